@@ -22,7 +22,7 @@ const (
 )
 
 // errRetryable marks failures that a new attempt with a new cut may avoid.
-var errAgain = errors.New("not complete")
+var errRetryable = errors.New("the backup is incomplete")
 
 // Cut is a consistent set of pinned states, one for each group. The nodes keep these states until Close.
 type Cut struct {
@@ -65,7 +65,7 @@ func newCut(ctx context.Context, reach Reach, m *clusterv1.RangeMap, lost []uint
 			c.nodes = append(c.nodes, node.GetNodeId())
 		}
 	}
-	_, away := c.tell(ctx, func(string) *nodev1.PinRequest { return &nodev1.PinRequest{Hold: true} })
+	_, away := c.pinAll(ctx, func(string) *nodev1.PinRequest { return &nodev1.PinRequest{Hold: true} })
 	c.nodes = slices.DeleteFunc(c.nodes, func(node string) bool { return away[node] != nil })
 	err := c.pinLiving(ctx, away)
 	if err == nil && len(lost) > 0 {
@@ -80,7 +80,7 @@ func newCut(ctx context.Context, reach Reach, m *clusterv1.RangeMap, lost []uint
 	}
 	c.renewing.Go(func() {
 		for ; ctx.Err() == nil; _ = pause(ctx, sessionRenewal) {
-			c.tell(ctx, func(string) *nodev1.PinRequest { return &nodev1.PinRequest{} }) // the first renewal also resumes the delivery of transfers
+			c.pinAll(ctx, func(string) *nodev1.PinRequest { return &nodev1.PinRequest{} }) // the first renewal also resumes the delivery of transfers
 		}
 	})
 	return c, nil
@@ -90,11 +90,11 @@ func newCut(ctx context.Context, reach Reach, m *clusterv1.RangeMap, lost []uint
 func (c *Cut) Close() {
 	c.stop()
 	c.renewing.Wait()
-	c.tell(context.Background(), func(string) *nodev1.PinRequest { return &nodev1.PinRequest{End: true} })
+	c.pinAll(context.Background(), func(string) *nodev1.PinRequest { return &nodev1.PinRequest{End: true} })
 }
 
 // pinAll sends a Pin request to all nodes in parallel. It returns the pinned states, and the error of each node that failed.
-func (c *Cut) tell(ctx context.Context, request func(node string) *nodev1.PinRequest) (states []*nodev1.PinnedGroup, faults map[string]error) {
+func (c *Cut) pinAll(ctx context.Context, request func(node string) *nodev1.PinRequest) (states []*nodev1.PinnedGroup, faults map[string]error) {
 	var mu sync.Mutex
 	var asking sync.WaitGroup
 	faults = map[string]error{}
@@ -105,7 +105,8 @@ func (c *Cut) tell(ctx context.Context, request func(node string) *nodev1.PinReq
 			answer, err := call(ctx, c.reach, pinTimeout, Node.Pin, r)
 			mu.Lock()
 			defer mu.Unlock()
-			if states = append(states, answer.GetGroups()...); err != nil {
+			states = append(states, answer.GetGroups()...)
+			if err != nil {
 				faults[node] = err
 			}
 		})
@@ -142,15 +143,16 @@ func (c *Cut) pinLiving(ctx context.Context, away map[string]error) error {
 				node := nodes[(int(id)+round)%len(nodes)]
 				wanted[node] = append(wanted[node], id)
 			} else if slices.ContainsFunc(c.Map.GetRanges(), func(r *clusterv1.Range) bool { return r.GetGroupId() == id }) {
-				return &unreadError{id, cmp.Or(why[id], "none of its nodes answers")}
+				return &unreadError{id, cmp.Or(why[id], "none of its nodes responds")}
 			}
 		}
 		if len(wanted) == 0 {
 			return nil
 		}
-		states, _ := c.tell(ctx, func(node string) *nodev1.PinRequest { return &nodev1.PinRequest{Hold: true, GroupIds: wanted[node]} })
+		states, _ := c.pinAll(ctx, func(node string) *nodev1.PinRequest { return &nodev1.PinRequest{Hold: true, GroupIds: wanted[node]} })
 		for _, state := range states {
-			if why[state.GetGroupId()] = state.GetError(); state.GetError() == "" {
+			why[state.GetGroupId()] = state.GetError()
+			if state.GetError() == "" {
 				c.States[state.GetGroupId()] = state
 			}
 		}
@@ -167,14 +169,14 @@ func (e *unreadError) Error() string {
 	return fmt.Sprintf("group %d cannot be read: %s; see: skerry doctor", e.group, e.why)
 }
 
-func (e *unreadError) Unwrap() error { return errAgain }
+func (e *unreadError) Unwrap() error { return errRetryable }
 
 // pinLost pins the most advanced replica of each lost group, which is safe because every applied entry was committed. A replica that
 // is known to differ from the majority is used only as a last resort.
 func (c *Cut) pinLost(ctx context.Context, away map[string]error) error {
-	states, faults := c.tell(ctx, func(string) *nodev1.PinRequest { return &nodev1.PinRequest{Hold: true, Stale: true, GroupIds: c.Lost} })
+	states, faults := c.pinAll(ctx, func(string) *nodev1.PinRequest { return &nodev1.PinRequest{Hold: true, Stale: true, GroupIds: c.Lost} })
 	if len(c.nodes) == 0 {
-		return errors.New("no node answers, or none runs a release with backups")
+		return errors.New("no node responds, or none runs a release that supports backups")
 	}
 	slices.SortFunc(states, func(a, b *nodev1.PinnedGroup) int { return cmp.Compare(b.GetApplied(), a.GetApplied()) })
 	c.Unread = map[string]string{}
@@ -182,7 +184,8 @@ func (c *Cut) pinLost(ctx context.Context, away map[string]error) error {
 		id, votes := g.GetGroupId(), map[string]bool{}
 		for _, voter := range g.Voters() {
 			node := voter.GetNodeId()
-			if votes[node] = true; away[node] != nil && slices.Contains(c.Lost, id) {
+			votes[node] = true
+			if away[node] != nil && slices.Contains(c.Lost, id) {
 				c.Unread[node] = away[node].Error()
 			}
 		}
@@ -218,7 +221,7 @@ func (c *Cut) tile() error {
 				c.Missing = append(c.Missing, span)
 				continue
 			case owner == nil:
-				return &unreadError{named, "it does not have all of its ranges at the moment"}
+				return &unreadError{named, "it does not currently own all of its ranges"}
 			case lost || len(c.Lost) == 0:
 				c.saved[group] = append(c.saved[group], span)
 			}

@@ -29,13 +29,13 @@ func (p Places) checkFolder(ctx context.Context, cluster *clusterv1.Cluster) err
 	}
 	held, err := os.ReadDir(options.Folder)
 	if err != nil {
-		return fmt.Errorf("%w: mount the volume; the schedule does not create its folder, so if it is a new one, create it", err)
+		return fmt.Errorf("%w: mount the volume; if the folder is new, create it, because scheduled backups do not", err)
 	}
 	if last.GetPlace() != place {
 		return nil
 	}
 	lacks := fmt.Errorf("the folder %s lacks the last backup, %s: mount the same volume on all nodes; "+
-		"if this is the right volume now, run on a node, as its user: skerry backup -to %[1]s", place, last.GetId())
+		"if this is the right volume, run this on a node, as the node's user: skerry backup -to %[1]s", place, last.GetId())
 	if len(held) == 0 {
 		return lacks
 	}

@@ -133,7 +133,7 @@ func (s Store) Find(ctx context.Context, id string) (Entry, error) {
 	case len(newest) == 1:
 		return newest[0], nil
 	case len(newest) == 0 && (id == "" || len(all) == 0):
-		return Entry{}, fmt.Errorf("there is no backup in %s: name the place that skerry backup -to was given", s.Place)
+		return Entry{}, fmt.Errorf("there is no backup in %s: use the folder or bucket that was passed to skerry backup -to", s.Place)
 	case len(newest) == 0:
 		return Entry{}, fmt.Errorf("there is no backup %s: see: skerry backup list %s", id, s.Place)
 	}

@@ -19,7 +19,7 @@ const (
 	// counted for each item.
 	stepBytes, stepsBytes, itemBytes = 1 << 20, 64 << 20, 256
 	// stepTimeout limits a step on one replica. stepRetryTimeout limits all attempts at the step, across the group's replicas.
-	stepTimeout, stepPatience = 10 * time.Second, time.Minute
+	stepTimeout, stepRetryTimeout = 10 * time.Second, time.Minute
 	// tokenLeap is added to the last job token. It exceeds the number of tokens that the old cluster can have issued after the backup.
 	tokenLeap = 1 << 40
 	// idMargin is how much older the time in a block's id may be than the block's object.
@@ -147,7 +147,8 @@ func (l *loader) add(ctx context.Context, f *feed, item *raftlogv1.Saved) {
 		return
 	}
 	f.items, f.blocks = append(f.items, item), f.blocks+item.Blocks()
-	if f.bytes += item.SizeVT() + itemBytes; f.bytes >= min(stepBytes, stepsBytes/len(l.feeds)) {
+	f.bytes += item.SizeVT() + itemBytes
+	if f.bytes >= min(stepBytes, stepsBytes/len(l.feeds)) {
 		f.flush(ctx, nil)
 	}
 }
@@ -164,7 +165,8 @@ func (l *loader) end(f *feed) *raftlogv1.RestoreEnd {
 	end := &raftlogv1.RestoreEnd{Blocks: f.blocks, Marks: &raftlogv1.MoveMarks{}}
 	for _, r := range l.target.Proto().GetRanges() {
 		if r.GetGroupId() == f.group.GetGroupId() {
-			end.Ranges = append(end.Ranges, &clusterv1.Range{RangeId: r.GetRangeId(), Keyspace: r.GetKeyspace(), Lo: r.GetLo(), Hi: r.GetHi(), GroupId: r.GetGroupId(), Epoch: r.GetEpoch()})
+			end.Ranges = append(end.Ranges, &clusterv1.Range{RangeId: r.GetRangeId(), Keyspace: r.GetKeyspace(), Lo: r.GetLo(), Hi: r.GetHi(),
+				GroupId: r.GetGroupId(), Epoch: r.GetEpoch()})
 		}
 	}
 	for _, part := range l.GetParts() {
@@ -192,13 +194,14 @@ func (l *loader) send(ctx context.Context, f *feed) error {
 		step.BackupId = l.GetId()
 		for end := step.GetPosition() + uint64(len(step.GetItems())); has.GetPosition() < end || step.GetEnd() != nil && !has.GetEnded(); {
 			if has.GetPosition() < step.GetPosition() || has.GetPosition() > end || has.GetEnded() {
-				return cmp.Or(ctx.Err(), fmt.Errorf("group %d was filled with other items: go on with the release that began the restore", id))
+				return cmp.Or(ctx.Err(), fmt.Errorf("group %d was loaded with different items: continue with the release that started the restore", id))
 			}
 			step.Position, step.Items = has.GetPosition(), step.GetItems()[has.GetPosition()-step.GetPosition():]
-			if err := retry.Transient(ctx, stepPatience, func() error {
+			if err := retry.Transient(ctx, stepRetryTimeout, func() error {
 				request := &nodev1.RestoreGroupRequest{NodeId: voters[turn%len(voters)].GetNodeId(), GroupId: id, Step: step}
 				answer, err := call(ctx, l.reach, stepTimeout, Node.RestoreGroup, request)
-				if has = answer.GetProgress(); err != nil {
+				has = answer.GetProgress()
+				if err != nil {
 					turn++
 				}
 				return err

@@ -30,7 +30,7 @@ var lockName = regexp.MustCompile(`^[A-Z2-7]{1,64}$`)
 func locksOf(cluster string) string  { return cluster + "/locks/" }
 func holderOf(cluster string) string { return cluster + "/holder" }
 
-var errLockLost = fmt.Errorf("the lock could not be written for %s", lockLost)
+var errLockLost = fmt.Errorf("the backup lock could not be renewed for %s", lockLost)
 
 // locked runs do while no other process writes or removes backups of the cluster. Deletions need the lock because a table that no
 // manifest names may belong to a backup in progress.
@@ -51,7 +51,7 @@ func (s Store) locked(ctx context.Context, cluster string, progress Progress, do
 			break
 		}
 		release()
-		progress("waiting for another backup of the cluster; one that was killed counts for a minute", 0, 0)
+		progress("waiting for another backup of the cluster; the lock of a killed backup expires after a minute", 0, 0)
 		if err := pause(ctx, mathrand.N(2*time.Second)); err != nil {
 			return err
 		}

@@ -51,8 +51,11 @@ func (b Backup) marks(ctx context.Context) (marks, error) {
 			s, at := found[of], mark{saved.GetIncarnation(), saved.GetNumber()}
 			if item.GetKeyspace() == ofTenants {
 				s.accepted, s.deletedUntil = at, saved.GetDeletedUntil()
-			} else if s.issued = at; saved.GetFinished() > 0 {
-				s.finished = mark{at.incarnation, saved.GetFinished()}
+			} else {
+				s.issued = at
+				if saved.GetFinished() > 0 {
+					s.finished = mark{at.incarnation, saved.GetFinished()}
+				}
 			}
 			found[of] = s
 		}
@@ -65,8 +68,9 @@ func (b Backup) marks(ctx context.Context) (marks, error) {
 func (m marks) consistent() error {
 	for of, s := range m {
 		if s.accepted.less(s.finished) || s.issued.less(s.accepted) {
-			return fmt.Errorf("%w: transfers of stream %d to tenant %.128q went on while groups were pinned: all nodes must answer, and run a release with backups",
-				errAgain, of.stream, of.tenant)
+			return fmt.Errorf("%w: transfers of stream %d to tenant %.128q were delivered while groups were being pinned: "+
+				"all nodes must be reachable and support backups",
+				errRetryable, of.stream, of.tenant)
 		}
 	}
 	return nil

@@ -16,10 +16,11 @@ import (
 // Whole returns an error if a complete cluster cannot be restored from the backup.
 func (b Backup) Whole() error {
 	if b.GetKind() == nodev1.Manifest_KIND_GROUPS {
-		return fmt.Errorf("backup %s has only what skerry recover saved of some groups: name another one; see: skerry backup list %s", b.GetId(), b.Store.Place)
+		return fmt.Errorf("backup %s has only some groups, saved by skerry recover: choose another backup; see: skerry backup list %s", b.GetId(), b.Store.Place)
 	}
 	if format := b.GetMap().GetCluster().FormatOrFirst(); format > clusterv1.MaxFormat {
-		return fmt.Errorf("backup %s has data format %d, this release works with up to %d: use release %s, or a newer one", b.GetId(), format, clusterv1.MaxFormat, b.GetVersion())
+		return fmt.Errorf("backup %s has data format %d, but this release supports up to %d: use release %s, or a newer one", b.GetId(), format,
+			clusterv1.MaxFormat, b.GetVersion())
 	}
 	return nil
 }
@@ -40,7 +41,7 @@ func (b Backup) Groups() (groups, ofStream int) {
 func (b Backup) Prepare(first *clusterv1.RangeMap, reason string) error {
 	cluster, old := first.GetCluster(), b.GetMap().GetCluster()
 	if needed := max(clusterv1.FeatureBackups.Format(), old.FormatOrFirst()); cluster.FormatOrFirst() < needed {
-		return fmt.Errorf("the restore takes data format %d, some nodes work with up to %d: upgrade them", needed, cluster.FormatOrFirst())
+		return fmt.Errorf("the restore needs data format %d, but some nodes support only up to %d: upgrade them", needed, cluster.FormatOrFirst())
 	}
 	var groups []uint64
 	for _, g := range first.GetGroups()[1:] {
@@ -75,11 +76,12 @@ func (b Backup) Fill(ctx context.Context, founders map[string]nodev1.NodeService
 	if err := b.Load(ctx, func(id string) (Node, error) { return founders[id], nil }, first, progress); err != nil {
 		return err
 	}
-	return retry.Transient(ctx, stepPatience, func() (err error) {
+	return retry.Transient(ctx, stepRetryTimeout, func() (err error) {
 		for _, node := range founders { // one of these nodes leads the directory
 			ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 			_, err = node.Operate(ctx, Advance(b.GetId(), clusterv1.Restoration_STATE_LOADED))
-			if cancel(); err == nil {
+			cancel()
+			if err == nil {
 				break
 			}
 		}

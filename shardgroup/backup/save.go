@@ -55,7 +55,7 @@ func (s Store) Take(ctx context.Context, o Options) (b Backup, err error) {
 			return err
 		}
 		for attempt := 1; ; attempt++ {
-			if b, err = w.attempt(ctx, s); !errors.Is(err, errAgain) || attempt >= attempts+len(w.unreadable) {
+			if b, err = w.attempt(ctx, s); !errors.Is(err, errRetryable) || attempt >= attempts+len(w.unreadable) {
 				return s.cleanUpIfFull(ctx, m.GetCluster().GetClusterId(), err)
 			}
 			o.Progress("trying again: "+err.Error(), 0, 0)
@@ -101,7 +101,8 @@ func (w *writer) attempt(ctx context.Context, s Store) (Backup, error) {
 	}, s}
 	w.blocks, w.all, w.damaged = 0, 0, nil
 	for _, group := range slices.Sorted(maps.Keys(cut.owned)) {
-		if b.Parts = append(b.Parts, &nodev1.BackupPart{Group: cut.States[group]}); cut.saved[group] != nil {
+		b.Parts = append(b.Parts, &nodev1.BackupPart{Group: cut.States[group]})
+		if cut.saved[group] != nil {
 			w.all += cut.States[group].GetBlocks()
 		}
 	}
@@ -170,7 +171,8 @@ func (w *writer) read(ctx context.Context, request *nodev1.ReadTableRequest, tak
 		w.mu.Lock()
 		_, known := w.stored[answer.GetTable().GetName()]
 		w.mu.Unlock()
-		if request.Content = !known && !request.Content; !request.Content {
+		request.Content = !known && !request.Content
+		if !request.Content {
 			take(answer)
 			request.Number++
 		}
@@ -193,7 +195,7 @@ func (w *writer) store(ctx context.Context, b Backup, answer *nodev1.ReadTableRe
 	switch {
 	case errors.Is(err, errDamaged):
 		delete(w.stored, t.GetName())
-		w.damaged = fmt.Errorf("%w: %w", errAgain, err)
+		w.damaged = fmt.Errorf("%w: %w", errRetryable, err)
 	case err != nil:
 		return fmt.Errorf("read back from %s: %w", b.Store.Place, err)
 	case len(content) > 0:

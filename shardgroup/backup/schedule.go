@@ -53,8 +53,8 @@ type Schedule struct {
 	overduePlace string
 
 	// tried is the time of the last backup attempt, and progressLogged the time of the last progress log line.
-	tried, told time.Time
-	triedPlace  string
+	tried, progressLogged time.Time
+	triedPlace            string
 }
 
 // NewSchedule returns the schedule of a node, given the node's data directory and release.
@@ -107,7 +107,7 @@ func (s *Schedule) watchFolder(ctx context.Context, cluster *clusterv1.Cluster) 
 // interrupted. While a check hangs, no further check of the same folder starts.
 func (s *Schedule) checkFolder(ctx context.Context, cluster *clusterv1.Cluster) error {
 	place := cluster.GetSettings().GetBackupTo()
-	hangs := fmt.Errorf("the folder %s has not answered for %s: check its volume", place, folderTimeout)
+	hangs := fmt.Errorf("the folder %s has not responded for %s: check its volume", place, folderTimeout)
 	if s.overdue != nil && len(s.overdue) == 0 && s.overduePlace == place {
 		return hangs
 	}
@@ -158,7 +158,7 @@ func (s *Schedule) backUp(ctx context.Context, cluster *clusterv1.Cluster) error
 		s.log.Warn("backups go to the file system of the data directory, and would be lost with it: is their volume mounted?", zap.String("folder", place))
 	}
 	began := time.Now()
-	s.told = began
+	s.progressLogged = began
 	b, err := store.Take(ctx, Options{
 		Reach: s.reach, Kind: nodev1.Manifest_KIND_SCHEDULED, Version: s.version, Progress: s.progress,
 		Map: func(context.Context) (*clusterv1.RangeMap, error) { return s.node.Map().Proto(), nil },
@@ -173,7 +173,7 @@ func (s *Schedule) backUp(ctx context.Context, cluster *clusterv1.Cluster) error
 	err = b.prune(ctx, keep, s.progress)
 	s.record(ctx, b.Recording())
 	if err != nil {
-		return fmt.Errorf("it is whole, but old ones were not removed: %w", err)
+		return fmt.Errorf("the backup is complete, but old backups could not be removed: %w", err)
 	}
 	return nil
 }
@@ -194,9 +194,9 @@ func (s *Schedule) trimIfFull(ctx context.Context, cluster *clusterv1.Cluster, f
 }
 
 func (s *Schedule) progress(what string, blocks, of uint64) {
-	if time.Since(s.told) > 30*time.Second {
-		s.told = time.Now()
-		s.log.Info("a backup is under way", zap.String("doing", what), zap.Uint64("blocks", blocks), zap.Uint64("of", of))
+	if time.Since(s.progressLogged) > 30*time.Second {
+		s.progressLogged = time.Now()
+		s.log.Info("a backup is in progress", zap.String("doing", what), zap.Uint64("blocks", blocks), zap.Uint64("of", of))
 	}
 }
 
@@ -204,6 +204,6 @@ func (s *Schedule) progress(what string, blocks, of uint64) {
 // backup.
 func (s *Schedule) record(ctx context.Context, request *nodev1.OperateRequest) {
 	if _, err := s.node.Service().Operate(ctx, request); err != nil {
-		s.log.Warn("the directory has no record of a backup", zap.Error(err))
+		s.log.Warn("recording the backup in the directory failed", zap.Error(err))
 	}
 }

@@ -53,7 +53,7 @@ func TestHungFolder(t *testing.T) {
 		}
 		for range 2 {
 			s.watchFolder(t.Context(), to("/hung"))
-			if !strings.Contains(s.FolderError(), "has not answered") || checks.Load() != 1 {
+			if !strings.Contains(s.FolderError(), "has not responded") || checks.Load() != 1 {
 				t.Errorf("after %d checks the node reports %q", checks.Load(), s.FolderError())
 			}
 			time.Sleep(folderInterval)

@@ -78,7 +78,8 @@ func Sum(tables []*nodev1.Table) (blocks, bytes uint64) {
 
 // SplitName divides a backup's name into place and id. The id is empty if the name is only a place.
 func SplitName(name string) (place, id string) {
-	if place, id = path.Split(strings.TrimSuffix(name, "/")); place != "" && isID(id) {
+	place, id = path.Split(strings.TrimSuffix(name, "/"))
+	if place != "" && isID(id) {
 		return cmp.Or(strings.TrimSuffix(place, "/"), "/"), id
 	}
 	return name, ""
@@ -125,7 +126,7 @@ func (s Store) Open(ctx context.Context, e Entry) (Backup, error) {
 	case written > format:
 		return b, fmt.Errorf("backup %s has format %d, this release reads up to %d: use the release that wrote it, or a newer one", e.ID, written, format)
 	case err != nil || !bytes.Equal(said, sum[:]) || protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(rest, b.Manifest) != nil:
-		return b, fmt.Errorf("%w: %s is cut short, was changed, or is no manifest: use another backup", errDamaged, e.name())
+		return b, fmt.Errorf("%w: %s is truncated, modified, or not a manifest: use another backup", errDamaged, e.name())
 	case b.GetId() != e.ID || b.Cluster() != e.Cluster:
 		return b, fmt.Errorf("%w: %s belongs to %s: copy a cluster's folder as a whole", errDamaged, e.name(), Entry{b.Cluster(), b.GetId()}.name())
 	}
@@ -168,7 +169,7 @@ func (b Backup) read(ctx context.Context, t *nodev1.Table) ([]byte, error) {
 	}
 	encoded, err := decompressor().DecodeAll(content, nil)
 	if err != nil || fmt.Sprintf("%x", sha256.Sum256(encoded)) != t.GetName() {
-		return nil, fmt.Errorf("%w: %s is cut short or was changed", errDamaged, name)
+		return nil, fmt.Errorf("%w: %s is truncated or modified", errDamaged, name)
 	}
 	return encoded, nil
 }
@@ -192,7 +193,8 @@ func (b Backup) each(ctx context.Context, tables []*nodev1.Table, take func(*nod
 			ahead = append(ahead, read)
 		}
 		content, err := ahead[0]()
-		if ahead = ahead[1:]; err == nil {
+		ahead = ahead[1:]
+		if err == nil {
 			err = take(t, content.GetItems())
 		}
 		if err != nil {

@@ -32,7 +32,7 @@ func (w *writer) readFailed(state *nodev1.PinnedGroup, err error) error {
 	if errors.As(err, &failed) && status.Code(failed) == codes.Internal {
 		w.avoid(state, err)
 	}
-	return fmt.Errorf("%w: group %d: %w", errAgain, state.GetGroupId(), err)
+	return fmt.Errorf("%w: group %d: %w", errRetryable, state.GetGroupId(), err)
 }
 
 // avoid makes later attempts skip a replica.
@@ -58,7 +58,7 @@ func (w *writer) checkLoss(cut *Cut) error {
 	for name, replica := range w.unreadable {
 		best := cut.States[name.group]
 		if !w.Force && slices.Contains(cut.Lost, name.group) && (best == nil || best.GetApplied() < replica.applied) {
-			return fmt.Errorf("the furthest replica of group %d cannot be read: %w; do without it with -force", name.group, replica.err)
+			return fmt.Errorf("the most advanced replica of group %d cannot be read: %w; use -force to continue without it", name.group, replica.err)
 		}
 	}
 	return nil

@@ -154,7 +154,7 @@ type chain struct {
 	inFlight bool
 	// alone is set after the destination refused a batch containing this pair as invalid. The pair then gets its own batches.
 	alone bool
-	trouble
+	backoff
 	queued bool
 }
 
@@ -176,11 +176,11 @@ func (c *chain) unacked(incarnation uint64) bool {
 // destination is the loop's state for one receiving group.
 type destination struct {
 	inFlight int
-	trouble
+	backoff
 }
 
 // backoff counts consecutive failures and holds the earliest time of the next attempt.
-type trouble struct {
+type backoff struct {
 	failures  int
 	notBefore time.Time
 	err       error
@@ -256,11 +256,11 @@ var (
 	// ErrRoute means that a batch failed because its range has changed.
 	ErrRoute = errors.New("the range has changed")
 	// ErrInvalid means that the destination will never accept the batch.
-	ErrInvalid = errors.New("the destination finds the transfers invalid")
+	ErrInvalid = errors.New("the destination rejected the transfers as invalid")
 	// ErrGap means that the destination lacks an earlier transfer of the chain, which the outbox no longer holds.
 	ErrGap = errors.New("the destination lacks transfers that it had accepted: was it rewound?")
 	// ErrIncarnation means that the destination has accepted transfers from a newer incarnation of the stream.
-	ErrIncarnation = errors.New("the destination knows a younger incarnation of the stream")
+	ErrIncarnation = errors.New("the destination knows a newer incarnation of the stream")
 	// ErrBroken means that the blocks of a transfer cannot be read from the outbox.
 	ErrBroken = errors.New("the outbox is broken")
 	// ErrUnrouted means that the range of the chain's tenant is unknown.
@@ -287,7 +287,7 @@ func (l *Loop) group(id uint64) *destination {
 }
 
 // fail records a failure and computes the backoff, with jitter.
-func (l *Loop) fail(t *trouble, now time.Time, err error, shortest, longest time.Duration) {
+func (l *Loop) fail(t *backoff, now time.Time, err error, shortest, longest time.Duration) {
 	pause := longest
 	if doubled := shortest << min(t.failures, 20); doubled > 0 {
 		pause = min(doubled, longest)

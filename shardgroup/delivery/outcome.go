@@ -25,12 +25,12 @@ func (l *Loop) ended(batch *Batch) {
 // batch or an earlier one. The error describes the first chain that was not accepted, or a malformed response.
 func (l *Loop) Delivered(now time.Time, batch *Batch, outcomes []*raftlogv1.AcceptOutcome) (int, error) {
 	if len(outcomes) != len(batch.Transfers) {
-		err := fmt.Errorf("%d outcomes of %d transfers", len(outcomes), len(batch.Transfers))
+		err := fmt.Errorf("the response has %d outcomes for %d transfers", len(outcomes), len(batch.Transfers))
 		l.Failed(now, batch, err)
 		return 0, err
 	}
 	l.ended(batch)
-	l.group(batch.Group).trouble = trouble{}
+	l.group(batch.Group).backoff = backoff{}
 	accepted := 0
 	var first error
 	for i, c := range batch.chains {
@@ -42,9 +42,9 @@ func (l *Loop) Delivered(now time.Time, batch *Batch, outcomes []*raftlogv1.Acce
 		case i+1 < len(batch.chains) && batch.chains[i+1] == c:
 			// Only the outcome of a chain's last transfer counts, because the earlier transfers may have closed a gap.
 		case fault == nil:
-			c.trouble, c.alone = trouble{}, false
+			c.backoff, c.alone = backoff{}, false
 		default:
-			l.fail(&c.trouble, now, fault, l.config.PairBackoffMin, l.config.PairBackoffMax)
+			l.fail(&c.backoff, now, fault, l.config.PairBackoffMin, l.config.PairBackoffMax)
 			if first == nil {
 				first = fmt.Errorf("stream %d, tenant %.128q: %w", c.pair.Stream, c.pair.Tenant, fault)
 			}
@@ -82,14 +82,14 @@ func (l *Loop) Failed(now time.Time, batch *Batch, err error) {
 	}
 	switch {
 	case errors.Is(err, ErrInvalid) && len(batch.Transfers) == 1:
-		l.fail(&batch.chains[0].trouble, now, err, l.config.PairBackoffMin, l.config.PairBackoffMax)
+		l.fail(&batch.chains[0].backoff, now, err, l.config.PairBackoffMin, l.config.PairBackoffMax)
 	case errors.Is(err, ErrInvalid):
 		// Send each chain separately, so that one invalid transfer does not block the others.
 		for _, c := range batch.chains {
 			c.alone = true
 		}
 	default:
-		l.fail(&l.group(batch.Group).trouble, now, err, l.config.BackoffMin, l.config.BackoffMax)
+		l.fail(&l.group(batch.Group).backoff, now, err, l.config.BackoffMin, l.config.BackoffMax)
 	}
 }
 

@@ -78,7 +78,8 @@ func (p *planner) discover() (bool, error) {
 				if err != nil {
 					return false, err
 				}
-				if p.rows++; p.rows > p.config.ScanRows {
+				p.rows++
+				if p.rows > p.config.ScanRows {
 					p.found[s.Stream] = at
 					return false, nil
 				}
@@ -115,7 +116,8 @@ func (p *planner) serve() (bool, error) {
 	var failed error
 	seen := 0
 	for ; seen < len(p.queue); seen++ {
-		if p.rows++; p.rows > p.config.ScanRows && seen > 0 {
+		p.rows++
+		if p.rows > p.config.ScanRows && seen > 0 {
 			break
 		}
 		c := p.queue[seen]
@@ -146,7 +148,7 @@ func (p *planner) serve() (bool, error) {
 // transfers could be sent, so that a pair that was just served moves to the back of the queue.
 func (p *planner) look(c *chain) (waiting bool, lacking lack, err error) {
 	pair := c.pair
-	waits := c.inFlight || p.pausing(&c.trouble)
+	waits := c.inFlight || p.pausing(&c.backoff)
 	switch {
 	case waits:
 	case c.last == (Mark{}):
@@ -254,8 +256,8 @@ func (p *planner) ack(pair Pair, upTo Mark) {
 func (p *planner) send(c *chain, row Row, batch *Batch) (*Batch, lack, error) {
 	group, ref, known := p.route(row.pair())
 	if !known {
-		p.fail(&c.trouble, p.now, ErrUnrouted, p.config.BackoffMin, p.config.BackoffMax)
-		p.pausing(&c.trouble)
+		p.fail(&c.backoff, p.now, ErrUnrouted, p.config.BackoffMin, p.config.BackoffMax)
+		p.pausing(&c.backoff)
 		return nil, nothing, nil
 	}
 	key := keyOf(group, ref)
@@ -272,8 +274,8 @@ func (p *planner) send(c *chain, row Row, batch *Batch) (*Batch, lack, error) {
 	blocks, err := p.outbox.Load(row)
 	switch {
 	case errors.Is(err, ErrBroken):
-		p.fail(&c.trouble, p.now, err, p.config.PairBackoffMin, p.config.PairBackoffMax)
-		p.pausing(&c.trouble)
+		p.fail(&c.backoff, p.now, err, p.config.PairBackoffMin, p.config.PairBackoffMax)
+		p.pausing(&c.backoff)
 		return nil, nothing, nil
 	case err != nil:
 		return nil, nothing, err
@@ -298,7 +300,7 @@ func (p *planner) send(c *chain, row Row, batch *Batch) (*Batch, lack, error) {
 }
 
 // pausing reports whether a backoff is still in effect.
-func (p *planner) pausing(t *trouble) bool { return p.waitsUntil(t.notBefore) }
+func (p *planner) pausing(t *backoff) bool { return p.waitsUntil(t.notBefore) }
 
 // waitsUntil reports whether end is in the future, and if so requests another plan by that time.
 func (p *planner) waitsUntil(end time.Time) bool {
@@ -321,7 +323,7 @@ func (p *planner) roomFor(key rangeKey) (bool, lack) {
 		return false, nothing
 	case d == nil || d.failures == 0:
 		return !full, room
-	case p.pausing(&d.trouble) || d.inFlight > 0:
+	case p.pausing(&d.backoff) || d.inFlight > 0:
 		return false, nothing
 	default:
 		return !full && p.probes < max(1, p.config.Concurrency/2), attempt

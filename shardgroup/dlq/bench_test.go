@@ -242,7 +242,8 @@ func (g *groups) Add(ctx context.Context, block *metastorev1.BlockMeta, encoded 
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.added[block.GetId()]++; g.added[block.GetId()] == 1 {
+	g.added[block.GetId()]++
+	if g.added[block.GetId()] == 1 {
 		g.blocks[block.GetId()] = block
 		g.order = append(g.order, block.GetId())
 	}

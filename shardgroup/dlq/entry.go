@@ -56,7 +56,7 @@ func (o outcome) rejects() bool {
 func (s *sweep) recover(e objects.Entry, k blockobject.Location) (outcome, error) {
 	if s.recovery.leftAlone() {
 		// Check for every entry, because the bucket's owner may change during a long sweep.
-		return leadership, fmt.Errorf("%w: the bucket is no longer this cluster's", ErrMoved)
+		return leadership, fmt.Errorf("%w: this cluster no longer owns the bucket", ErrMoved)
 	}
 	block, content, o, err := s.read(e, k)
 	if block == nil {
@@ -74,7 +74,7 @@ func (s *sweep) recover(e objects.Entry, k blockobject.Location) (outcome, error
 		// If the deletion fails, a later sweep adds the block again, which changes nothing.
 		if err := s.remove(e.Name); err != nil {
 			s.recovery.metrics.deletesFailed.Inc()
-			return success, fmt.Errorf("it was added, but cannot be deleted: %w", err)
+			return success, fmt.Errorf("the block was added, but its dead letter cannot be deleted: %w", err)
 		}
 		return success, nil
 	case errors.Is(err, ErrInvalid):
@@ -120,7 +120,8 @@ func (s *sweep) readEntry(e objects.Entry, k blockobject.Location) (*metastorev1
 	case errors.Is(err, objects.ErrNotFound):
 		return nil, nil, notFound, nil
 	case errors.Is(err, objects.ErrTooLarge):
-		return nil, nil, tooLarge, fmt.Errorf("%w: no metadata is so large, and it will never be recovered: look what it is, and delete it in the object store", err)
+		return nil, nil, tooLarge, fmt.Errorf("%w: the entry is too large to be block metadata, and will never be recovered: inspect it, "+
+			"and delete it from the bucket", err)
 	default:
 		return fails(err)
 	}
@@ -218,18 +219,18 @@ func (s *sweep) add(k blockobject.Location, block *metastorev1.BlockMeta, conten
 	defer cancel()
 	err := s.recovery.cluster.Add(ctx, block, content)
 	if errors.Is(err, ErrMoved) && !s.owns(blockPoint(block)) {
-		return fmt.Errorf("the group that it belongs to: %s", err)
+		return fmt.Errorf("add the block to its owning group: %s", err)
 	}
 	return err
 }
 
 // finishGrace is how long writes and deletions of objects may continue after the leadership has ended.
-const lastWords = time.Second
+const finishGrace = time.Second
 
 // finishing returns a context that outlives the leadership by finishGrace, for changes that are correct under any leader.
 func (s *sweep) finishing() (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.lane.ctx), s.recovery.options.Timeout)
-	unwatch := context.AfterFunc(s.lane.ctx, func() { time.AfterFunc(lastWords, cancel) })
+	unwatch := context.AfterFunc(s.lane.ctx, func() { time.AfterFunc(finishGrace, cancel) })
 	return ctx, func() { unwatch(); cancel() }
 }
 
@@ -253,10 +254,10 @@ func (s *sweep) moveAside(name string, content []byte, why outcome, fault error)
 	}
 	s.mu.Lock()
 	s.rejected++
-	tell := s.rejected <= rejectionsLogged
+	logged := s.rejected <= rejectionsLogged
 	s.mu.Unlock()
-	if tell {
-		s.log.Error("rejected a dead letter: its data is not found by queries; see: skerry dlq list -rejected",
+	if logged {
+		s.log.Error("rejected a dead letter: queries will not find its data; see: skerry dlq list -rejected",
 			zap.String("key", rejected(name)), zap.String("status", string(why)), zap.String("reason", shorten(fault.Error())))
 	}
 	return nil
@@ -272,7 +273,7 @@ func move(ctx context.Context, bucket objects.Bucket, from, to string, content [
 		return err
 	}
 	if err := remove(ctx, bucket, from); err != nil {
-		return fmt.Errorf("delete what is also at %s: %w", to, err)
+		return fmt.Errorf("delete the entry after copying it to %s: %w", to, err)
 	}
 	if _, err := bucket.Attributes(ctx, to); err == nil {
 		return nil

@@ -14,7 +14,7 @@ type lane struct {
 	group    uint64
 	// ctx ends when the leadership ends.
 	ctx      context.Context
-	troubles *troubles
+	backoffs *backoffs
 	// cursor is the last folder of the previous sweep if that sweep reached Options.Folders. Only the planning goroutine uses it.
 	cursor string
 
@@ -44,7 +44,7 @@ type Result struct {
 func newLane(ctx context.Context, r *Recovery, group uint64) *lane {
 	return &lane{
 		recovery: r, group: group, ctx: ctx,
-		troubles: newTroubles(r.options.BackoffMin, r.options.BackoffMax, r.options.Now),
+		backoffs: newBackoffs(r.options.BackoffMin, r.options.BackoffMax, r.options.Now),
 		due:      true,
 	}
 }
@@ -106,7 +106,7 @@ func (l *lane) ended(s *sweep, whole bool) {
 	s.result.Ended = l.recovery.options.Now()
 	l.recovery.metrics.sweeps.WithLabelValues(result).Inc()
 	l.recovery.metrics.duration.Observe(s.result.Ended.Sub(s.result.Started).Seconds())
-	s.tell(result)
+	s.logResult(result)
 	if s.result.Err == nil {
 		s.result.Err = s.entryErr
 	}
@@ -134,7 +134,7 @@ func (r *Result) keep(before Result) {
 
 // settle stores a result. whole means that the sweep saw all entries of the group. The caller holds l.mu.
 func (l *lane) settle(result Result, whole bool) {
-	l.troubles.swept(whole)
+	l.backoffs.swept(whole)
 	switch {
 	case result.Pending == 0, result.Pending < l.last.Pending:
 		l.stuck = time.Time{}
@@ -146,8 +146,8 @@ func (l *lane) settle(result Result, whole bool) {
 
 // resetBackoff clears the backoff of all entries, and requests a new sweep to cover the entries that a running sweep has already
 // skipped.
-func (l *lane) forgive() {
-	l.troubles.forgive()
+func (l *lane) resetBackoff() {
+	l.backoffs.resetBackoff()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.due = true

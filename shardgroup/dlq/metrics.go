@@ -25,27 +25,28 @@ func newMetrics(r *Recovery) *metrics {
 	m := &metrics{
 		attempts: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "pyroscope_metastore_dlq_recovery_attempts_total",
-			Help: "Dead letters that were tried, by how that ended. Any growth: segment-writers could not add blocks.",
+			Help: "Attempts to recover dead letters, by outcome. Any increase means that segment-writers could not add blocks.",
 		}, []string{"status"}),
 		sweeps: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_dlq_sweeps_total",
-			Help: "Sweeps of groups for dead letters: complete, stopped by a change of leader, failed because a folder could not be listed; and those that did not begin: list_failed, no_room on the disk.",
+			Help: "Dead letter sweeps of groups, by result: complete, stopped (leader change), failed (a folder could not be listed), " +
+				"list_failed (the queue could not be listed), no_room (disk full), left_alone (another metastore owns the queue).",
 		}, []string{"result"}),
 		lists: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_dlq_list_calls_total", Help: "Lists of the object store in search of dead letters, in pages of 1,000.",
+			Name: "skerry_dlq_list_calls_total", Help: "List requests to the object store for dead letters, one per 1,000 names.",
 		}),
 		duration: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "skerry_dlq_sweep_duration_seconds", Help: "Time of a sweep of one group, without listing the folders.",
+			Name: "skerry_dlq_sweep_duration_seconds", Help: "Duration of one group's dead letter sweep, excluding the search for folders.",
 			Buckets: prometheus.ExponentialBuckets(0.001, 4, 10),
 		}),
 		inProgress: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_dlq_entries_in_progress", Help: "Dead letters that are being recovered.",
 		}),
 		footers: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_dlq_footers_used_total", Help: "Dead letters that were unreadable, and recovered from the copy of the metadata in the object.",
+			Name: "skerry_dlq_footers_used_total", Help: "Unreadable dead letters that were recovered from the metadata in the object's footer.",
 		}),
 		deletesFailed: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_dlq_failed_deletes_total", Help: "Dead letters that were recovered, but not deleted. Growth: the node may lack the permission to delete.",
+			Name: "skerry_dlq_failed_deletes_total", Help: "Dead letters that were recovered, but not deleted. If it grows, check the node's delete permission.",
 		}),
 	}
 	for _, o := range outcomes {
@@ -55,10 +56,12 @@ func newMetrics(r *Recovery) *metrics {
 		m.sweeps.WithLabelValues(result)
 	}
 	pending := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "skerry_dlq_pending_entries", Help: "Dead letters that the last sweep of each group that the node leads has left. Above 0 for minutes: see skerry dlq list.",
+		Name: "skerry_dlq_pending_entries",
+		Help: "Dead letters left after the last sweep, in the groups that the node leads. If above 0 for minutes, run skerry dlq list.",
 	}, func() float64 { return float64(r.Pending()) })
 	oldest := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "skerry_dlq_oldest_entry_age_seconds", Help: "Age of the oldest dead letter of the groups that the node leads; 0 without any. Queries miss these profiles: see skerry dlq list.",
+		Name: "skerry_dlq_oldest_entry_age_seconds",
+		Help: "Age of the oldest dead letter in the groups that the node leads, or 0. Queries miss these profiles; run skerry dlq list.",
 	}, func() float64 { return r.oldestAge().Seconds() })
 	m.collectors = []prometheus.Collector{m.attempts, m.sweeps, m.lists, m.duration, m.inProgress, m.footers, m.deletesFailed, pending, oldest}
 	return m

@@ -39,7 +39,8 @@ func TestListByPages(t *testing.T) {
 			t.Fatal(err)
 		}
 		got = append(got, keysOf(entries)...)
-		if after = next; next == "" {
+		after = next
+		if next == "" {
 			break
 		}
 	}
@@ -108,7 +109,8 @@ func TestRetryAndPurge(t *testing.T) {
 				t.Fatal(done, err)
 			}
 			total += done.Entries
-			if after = done.Next; after == "" {
+			after = done.Next
+			if after == "" {
 				break
 			}
 		}

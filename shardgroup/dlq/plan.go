@@ -22,8 +22,8 @@ type plan struct {
 	lanes    map[uint64]*lane
 	found
 	// batch has the shards that will be listed in parallel. errs has the errors of earlier listings.
-	batch  []string
-	faults []error
+	batch []string
+	errs  []error
 }
 
 // found holds the sorted folders of each lane, and marks the lanes that have more folders than one sweep may take.
@@ -51,24 +51,25 @@ func (p *plan) make(ctx context.Context) error {
 			p.stray(0)
 			return
 		}
-		if p.batch = append(p.batch, shard.Name); len(p.batch) == planning {
+		p.batch = append(p.batch, shard.Name)
+		if len(p.batch) == planning {
 			p.list(ctx)
 		}
 	})
 	p.list(ctx)
-	return errors.Join(append(p.faults, err)...)
+	return errors.Join(append(p.errs, err)...)
 }
 
 // list lists the shards of the batch at the same time.
 func (p *plan) list(ctx context.Context) {
 	var (
-		all    sync.WaitGroup
-		parts  = make([]found, len(p.batch))
-		faults = make([]error, len(p.batch))
+		all   sync.WaitGroup
+		parts = make([]found, len(p.batch))
+		errs  = make([]error, len(p.batch))
 	)
 	for i, shard := range p.batch {
 		parts[i] = newFound()
-		all.Go(func() { faults[i] = p.shard(ctx, shard, parts[i]) })
+		all.Go(func() { errs[i] = p.shard(ctx, shard, parts[i]) })
 	}
 	all.Wait()
 	for i, part := range parts {
@@ -80,8 +81,8 @@ func (p *plan) list(ctx context.Context) {
 				p.full[l] = true
 			}
 		}
-		if faults[i] != nil && len(p.faults) < 3 {
-			p.faults = append(p.faults, fmt.Errorf("%s: %w", p.batch[i], faults[i]))
+		if errs[i] != nil && len(p.errs) < 3 {
+			p.errs = append(p.errs, fmt.Errorf("%s: %w", p.batch[i], errs[i]))
 		}
 	}
 	p.batch = p.batch[:0]
@@ -119,7 +120,7 @@ func (p *plan) stray(shard uint32) {
 // listPage is the number of names that object stores return per list call.
 const listPage = 1000
 
-var errListStalled = errors.New("the list does not go on")
+var errListStalled = errors.New("the listing has made no progress")
 
 // walk calls each for every listed name. The timeout applies to the wait for the next name or page, not to the whole listing. Pauses
 // due to throttling extend the timeout.
@@ -142,7 +143,8 @@ func (r *Recovery) walk(ctx context.Context, options objects.ListOptions, each f
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if names++; names > 1 && names%listPage == 1 {
+		names++
+		if names > 1 && names%listPage == 1 {
 			r.metrics.lists.Inc()
 		}
 		each(entry)

@@ -17,7 +17,7 @@ import (
 // a block again. The quarantine record is in the bucket, because the bucket outlives the group and the cluster, and a restored backup
 // may be older than the failure.
 
-var errQuarantined = errors.New("adding the block has stopped a replica; once the cause is fixed, name this key to skerry dlq retry")
+var errQuarantined = errors.New("adding the block has stopped a replica; once the cause is fixed, pass this key to skerry dlq retry")
 
 func quarantineKey(id ulid.ULID) string {
 	return blockobject.QuarantinePrefix + id.String() + "/reason.txt"

@@ -78,7 +78,7 @@ const (
 	entriesPerWorker = 4
 	defaultFolders   = 4096
 	// backoffsMax limits the number of failed entries that are tracked for each group.
-	troublesMax = 10_000
+	backoffsMax = 10_000
 	// listPause is the minimum time between two listings, however often sweeps are requested.
 	listPause = 500 * time.Millisecond
 )
@@ -175,7 +175,7 @@ func (r *Recovery) Kick() {
 func (r *Recovery) Sweep() int {
 	lanes := r.all()
 	for _, l := range lanes {
-		l.forgive()
+		l.resetBackoff()
 	}
 	r.Kick()
 	return len(lanes)
@@ -246,7 +246,8 @@ func (r *Recovery) sweep(ctx context.Context) {
 func (r *Recovery) listed(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.listErr = err; err == nil {
+	r.listErr = err
+	if err == nil {
 		r.listedAt = r.options.Now()
 	}
 }

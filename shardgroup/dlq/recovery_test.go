@@ -460,7 +460,7 @@ func TestListsThatFail(t *testing.T) {
 	b.await("the others", func() bool { return b.attempts("success") == 3 })
 	b.await("faults", func() bool {
 		status := b.recovery.Status()
-		return status.ListErr != nil && strings.Contains(status.ListErr.Error(), "does not go on") &&
+		return status.ListErr != nil && strings.Contains(status.ListErr.Error(), "has made no progress") &&
 			status.Groups[0].Err != nil && strings.Contains(status.Groups[0].Err.Error(), "denied")
 	})
 	b.bucket.set(nil)

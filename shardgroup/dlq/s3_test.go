@@ -65,8 +65,8 @@ func TestProxiesJudgeNoLetters(t *testing.T) {
 	server := objectstest.StartS3(t)
 	b := newBench(t)
 	options := server.Bucket(t)
-	faults := objectstest.Between(t, server)
-	options.Endpoint = faults.Endpoint
+	errs := objectstest.Between(t, server)
+	options.Endpoint = errs.Endpoint
 	bucket, err := objects.Open(objects.Options{S3: &options, Retry: objects.RetryOptions{Attempts: 1}}, prometheus.NewRegistry())
 	if err != nil {
 		t.Fatal(err)
@@ -81,7 +81,7 @@ func TestProxiesJudgeNoLetters(t *testing.T) {
 		}
 	}
 	for i, page := range []objectstest.Fault{{Status: 404, Page: "<html>default backend</html>"}, {Page: "<html>log in</html>"}} {
-		faults.Inject(func(r *http.Request) objectstest.Fault {
+		errs.Inject(func(r *http.Request) objectstest.Fault {
 			if strings.Contains(r.URL.Path, "/segments/") {
 				return page
 			}
@@ -96,7 +96,7 @@ func TestProxiesJudgeNoLetters(t *testing.T) {
 			t.Fatalf("%+v: %q are left", page, kept)
 		}
 	}
-	faults.Inject(func(*http.Request) objectstest.Fault { return objectstest.Fault{} })
+	errs.Inject(func(*http.Request) objectstest.Fault { return objectstest.Fault{} })
 	b.await("both blocks", func() bool { return b.cluster.has(old) && b.cluster.has(bad) })
 }
 

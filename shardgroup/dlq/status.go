@@ -49,7 +49,7 @@ func (r *Recovery) Status() Status {
 		g := GroupStatus{Group: l.group}
 		g.Result, g.StuckSince, _, g.Sweeping = l.state()
 		status.Groups = append(status.Groups, g)
-		l.troubles.each(func(name string, row trouble) {
+		l.backoffs.each(func(name string, row backoff) {
 			status.Failures = append(status.Failures, Failure{name, row.failures, row.err, row.notBefore})
 		})
 	}

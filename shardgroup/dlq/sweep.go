@@ -42,7 +42,8 @@ type sweep struct {
 func newSweep(l *lane, workers int, bytes int64) *sweep {
 	s := &sweep{
 		lane: l, log: l.recovery.log.With(zap.Uint64("group", l.group)),
-		slots: make(chan struct{}, entriesPerWorker*workers), access: make(chan struct{}, workers), budget: newBudget(bytes), result: Result{Started: l.recovery.options.Now()},
+		slots: make(chan struct{}, entriesPerWorker*workers), access: make(chan struct{}, workers), budget: newBudget(bytes),
+		result: Result{Started: l.recovery.options.Now()},
 	}
 	s.ctx, s.stop = context.WithCancelCause(l.ctx)
 	s.quarantine = sync.OnceValues(s.listQuarantine)
@@ -84,7 +85,7 @@ func (s *sweep) meet(e objects.Entry) {
 	s.mu.Lock()
 	s.result.Met++
 	s.mu.Unlock()
-	if s.troubles.waits(e.Name) {
+	if s.backoffs.waits(e.Name) {
 		s.left(written)
 		return
 	}
@@ -124,7 +125,7 @@ func (s *sweep) took(e objects.Entry, written time.Time, o outcome, err error) {
 		s.left(written)
 		return
 	case err != nil:
-		s.troubles.failed(e.Name, err)
+		s.backoffs.failed(e.Name, err)
 		s.left(written)
 		s.mu.Lock()
 		s.entryErr = fmt.Errorf("%s: %s: %w", e.Name, o, err)
@@ -132,7 +133,7 @@ func (s *sweep) took(e objects.Entry, written time.Time, o outcome, err error) {
 		s.log.Debug("a dead letter could not be recovered, will try again", zap.String("key", e.Name), zap.String("status", string(o)), zap.Error(err))
 		return
 	}
-	s.troubles.ended(e.Name)
+	s.backoffs.ended(e.Name)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -158,9 +159,9 @@ func (s *sweep) count(o outcome) {
 }
 
 // logResult logs the result of the sweep, unless the sweep had nothing to do.
-func (s *sweep) tell(result string) {
+func (s *sweep) logResult(result string) {
 	if s.cause != nil {
-		s.log.Info("left the rest of the dead letters to whom they belong", zap.Error(s.cause))
+		s.log.Info("stopped the sweep: the remaining dead letters are left to their new leader or owner", zap.Error(s.cause))
 	}
 	if s.result.Err != nil {
 		s.log.Warn("a sweep for dead letters failed, will try again", zap.Error(s.result.Err))

@@ -48,17 +48,17 @@ func readAll(paths []string) (contents [][]byte, err error) {
 // Each message in Faults is prefixed with the path of its file.
 func parseAll(paths []string, contents [][]byte) (all *Overrides, err error) {
 	for i, path := range paths {
-		said, err := Parse(contents[i])
+		parsed, err := Parse(contents[i])
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", path, err)
 		}
-		for j, fault := range said.Faults {
-			said.Faults[j] = path + ": " + fault
+		for j, fault := range parsed.Faults {
+			parsed.Faults[j] = path + ": " + fault
 		}
 		if all == nil {
-			all = said
+			all = parsed
 		} else {
-			all.overlay(said)
+			all.overlay(parsed)
 		}
 	}
 	return all, nil

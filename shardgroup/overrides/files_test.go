@@ -31,19 +31,20 @@ func TestSeveralFiles(t *testing.T) {
 	}
 	put("two", "a: {skerry_query_timeout: 1s, adaptive_placement_max_dataset_shards: 4}, b: {retention_period: 9d}, c: {retention_period: 1d}")
 	file.Reload()
-	said, err := file.Now()
+	parsed, err := file.Now()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !maps.Equal(said.Periods, map[string]time.Duration{"a": 365 * day, "b": 9 * day, "c": 0}) || said.FaultCount != 1 || !strings.HasPrefix(said.Faults[0], "one: line 1") {
-		t.Errorf("%+v", said)
+	if !maps.Equal(parsed.Periods, map[string]time.Duration{"a": 365 * day, "b": 9 * day, "c": 0}) ||
+		parsed.FaultCount != 1 || !strings.HasPrefix(parsed.Faults[0], "one: line 1") {
+		t.Errorf("%+v", parsed)
 	}
-	if r, p := said.Reads["a"], said.Placement["a"]; r.AtATime == nil || r.Time == nil || p.TenantShards == nil || p.MaxDatasetShards == nil {
+	if r, p := parsed.Reads["a"], parsed.Placement["a"]; r.AtATime == nil || r.Time == nil || p.TenantShards == nil || p.MaxDatasetShards == nil {
 		t.Errorf("limits of one file are lost: %+v, %+v", r, p)
 	}
 	put("two", "")
 	file.Reload()
-	if then, err := file.Now(); err != nil || then.Periods["b"] != day || then.Digest == said.Digest {
+	if then, err := file.Now(); err != nil || then.Periods["b"] != day || then.Digest == parsed.Digest {
 		t.Errorf("after a change of the second: %+v, %v", then, err)
 	}
 	put("with,comma", "")

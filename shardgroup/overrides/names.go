@@ -106,12 +106,12 @@ func (r *reader) checkName(e entry) {
 	if len(meant) > 0 {
 		text += fmt.Sprintf(" (probably meant: %.200s)", strings.Join(meant, ", "))
 	}
-	r.doubt(e.line, text, meant...)
+	r.suspendRetention(e.line, text, meant...)
 }
 
 // disguisedLimit reports whether a key is a limit's name with extra white space that YAML does not treat as indentation.
 func disguisedLimit(name string) bool { return !known[name] && known[strings.TrimSpace(name)] }
 
 func disguisedLimitText(name string) string {
-	return fmt.Sprintf("%+.64q has white space that YAML takes for part of the key, such as no-break spaces: write ordinary spaces", name)
+	return fmt.Sprintf("%+.64q has white space that YAML treats as part of the key, such as no-break spaces: write ordinary spaces", name)
 }

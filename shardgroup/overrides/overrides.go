@@ -52,7 +52,7 @@ type File struct {
 	seen   [][]byte
 	failed error
 	// parsed is the last usable content of the file, or nil if the file has never been usable.
-	said *Overrides
+	parsed *Overrides
 	// since is when the retention periods last changed.
 	since time.Time
 }
@@ -63,13 +63,13 @@ func Open(path string, log *zap.Logger, registerer prometheus.Registerer) (*File
 	f := &File{
 		paths: Paths(path), log: log.With(zap.String("file", path)), registerer: registerer,
 		successful: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_overrides_last_reload_successful", Help: "1 if all of the overrides file was right when it was last read. 0: skerry doctor names the line.",
+			Name: "skerry_overrides_last_reload_successful", Help: "1 if the overrides file had no errors at the last reload. If 0, skerry doctor shows the line.",
 		}),
 		successAt: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_overrides_last_reload_success_timestamp_seconds", Help: "When all of the overrides file was last right; 0 for never.",
+			Name: "skerry_overrides_last_reload_success_timestamp_seconds", Help: "Time of the last reload of the overrides file without errors; 0 for never.",
 		}),
 		inDoubt: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_overrides_tenants_in_doubt", Help: "Tenants of which nothing expires, since the overrides file is wrong about them.",
+			Name: "skerry_overrides_tenants_in_doubt", Help: "Tenants whose retention is suspended because of errors in the overrides file.",
 		}),
 	}
 	for i, collector := range f.collectors() {
@@ -110,11 +110,11 @@ func (f *File) Run(ctx context.Context, ticks <-chan time.Time) {
 // Periods returns the per-tenant retention periods, where 0 means forever. It fails with ErrUnknown while the file is unusable. The
 // returned map is never modified.
 func (f *File) Periods() (map[string]time.Duration, error) {
-	said, err := f.Now()
+	parsed, err := f.Now()
 	if err != nil {
 		return nil, err
 	}
-	return said.Periods, nil
+	return parsed.Periods, nil
 }
 
 // Now returns the current content of the file. Like Periods, it fails with ErrUnknown while the file is unusable.
@@ -122,9 +122,9 @@ func (f *File) Now() (*Overrides, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.failed != nil {
-		return nil, fmt.Errorf("%w: %w; nothing is removed until it can", ErrUnknown, f.failed)
+		return nil, fmt.Errorf("%w: %w; retention removes nothing until the file is fixed", ErrUnknown, f.failed)
 	}
-	return f.said, nil
+	return f.parsed, nil
 }
 
 // Placement returns the per-tenant limits of adaptive placement from the last usable content of the file. It fails with ErrUnknown if
@@ -132,20 +132,20 @@ func (f *File) Now() (*Overrides, error) {
 func (f *File) Placement() (map[string]adaptive.Override, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.said == nil {
-		return nil, fmt.Errorf("%w: %w; no placement rules are made until it can", ErrUnknown, f.failed)
+	if f.parsed == nil {
+		return nil, fmt.Errorf("%w: %w; no placement rules are computed until the file is fixed", ErrUnknown, f.failed)
 	}
-	return f.said.Placement, nil
+	return f.parsed.Placement, nil
 }
 
 // Reads returns a tenant's read limits from the last usable content of the file.
 func (f *File) Reads(tenant string) ReadLimits {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.said == nil {
+	if f.parsed == nil {
 		return ReadLimits{}
 	}
-	return f.said.Reads[tenant]
+	return f.parsed.Reads[tenant]
 }
 
 // Since returns when the retention periods last changed.
@@ -162,13 +162,13 @@ func (f *File) Reload() {
 	defer f.mu.Unlock()
 	if err != nil || f.seen == nil || !slices.EqualFunc(content, f.seen, bytes.Equal) {
 		f.seen = content
-		var said *Overrides
+		var parsed *Overrides
 		if err == nil {
-			said, err = parseAll(f.paths, content)
+			parsed, err = parseAll(f.paths, content)
 		}
-		f.take(said, err)
+		f.take(parsed, err)
 	}
-	if f.failed != nil || f.said.FaultCount > 0 {
+	if f.failed != nil || f.parsed.FaultCount > 0 {
 		f.successful.Set(0)
 		return
 	}
@@ -177,32 +177,34 @@ func (f *File) Reload() {
 }
 
 // take stores and logs the result of parsing new content.
-func (f *File) take(said *Overrides, err error) {
-	before, failed := f.said, f.failed
-	if f.failed = err; err != nil {
+func (f *File) take(parsed *Overrides, err error) {
+	before, failed := f.parsed, f.failed
+	f.failed = err
+	if err != nil {
 		if failed == nil || failed.Error() != err.Error() {
-			f.log.Error("the overrides file cannot be used: nothing is removed by retention until it can", zap.Error(err))
+			f.log.Error("the overrides file cannot be used: retention removes nothing until the file is fixed", zap.Error(err))
 		}
 		return
 	}
 	if before != nil {
-		said.keepLimits(before)
+		parsed.keepLimits(before)
 	}
-	if before == nil || before.Digest != said.Digest {
+	if before == nil || before.Digest != parsed.Digest {
 		f.since = time.Now()
 	}
-	f.said = said
-	f.inDoubt.Set(float64(len(said.Doubts)))
-	if failed == nil && reflect.DeepEqual(said, before) {
+	f.parsed = parsed
+	f.inDoubt.Set(float64(len(parsed.Doubts)))
+	if failed == nil && reflect.DeepEqual(parsed, before) {
 		return
 	}
-	log := f.log.With(zap.Int("retention_periods", len(said.Periods)-len(said.Doubts)), zap.Int("placement_limits", len(said.Placement)), zap.Int("read_limits", len(said.Reads)))
-	if said.FaultCount == 0 {
+	log := f.log.With(zap.Int("retention_periods", len(parsed.Periods)-len(parsed.Doubts)), zap.Int("placement_limits", len(parsed.Placement)),
+		zap.Int("read_limits", len(parsed.Reads)))
+	if parsed.FaultCount == 0 {
 		log.Info("read the overrides")
 		return
 	}
-	log.Error("read the overrides, but they are wrong about some tenants: correct them", zap.Int("faults", said.FaultCount),
-		zap.Strings("first_faults", said.Faults), zap.Int("tenants_of_which_nothing_expires", len(said.Doubts)))
+	log.Error("read the overrides, but the limits of some tenants have errors: correct them", zap.Int("faults", parsed.FaultCount),
+		zap.Strings("first_faults", parsed.Faults), zap.Int("tenants_of_which_nothing_expires", len(parsed.Doubts)))
 }
 
 // keepLimits restores the previous placement and read limits of tenants whose new limits have an error.

@@ -35,11 +35,13 @@ func TestParse(t *testing.T) {
 		"overrides: {a: {retention_period: 1h30m}, 12: {retention_period: \"2w\"}}\n":         {"a": 90 * time.Minute, "12": 14 * day},
 		"overrides: {a: {retention_period: 2160h}, 007: {retention_period: 1h}}\n":            {"a": 90 * day, "007": time.Hour},
 		"overrides:\n  a: &x {retention_period: 1y}\n  b: *x\n  c: {<<: *x, symbolizer: 1}\n": {"a": 365 * day, "b": 365 * day, "c": 365 * day},
-		"x: &x {retention_period: 1y}\ny: &y {retention_period: 1d}\noverrides:\n  a: {<<: [*x, *y]}\n  b: {<<: *x, retention_period: 2d}\n": {"a": 365 * day, "b": 2 * day},
-		"all: &all {a: {retention_period: 1y}}\noverrides:\n  <<: *all\n  b: {retention_period: 2d}\n":                                       {"a": 365 * day, "b": 2 * day},
-		"period: &p 5d\noverrides: {a: {retention_period: *p}}\n":                                                                            {"a": 5 * day},
-		"{\"overrides\": {\"a\": {\"retention_period\": \"7d\", \"max_query_length\": null}}}\n":                                             {"a": 7 * day},
-		"\ufeff---\r\noverrides:\r\n  a:\r\n    retention_period: 7d # a week\r\n...\r\n---\r\n":                                             {"a": 7 * day},
+		"x: &x {retention_period: 1y}\ny: &y {retention_period: 1d}\noverrides:\n  a: {<<: [*x, *y]}\n  b: {<<: *x, retention_period: " +
+			"2d}\n": {"a": 365 * day, "b": 2 * day},
+		"all: &all {a: {retention_period: 1y}}\noverrides:\n  <<: *all\n  b: {retention_period: " +
+			"2d}\n": {"a": 365 * day, "b": 2 * day},
+		"period: &p 5d\noverrides: {a: {retention_period: *p}}\n":                                {"a": 5 * day},
+		"{\"overrides\": {\"a\": {\"retention_period\": \"7d\", \"max_query_length\": null}}}\n": {"a": 7 * day},
+		"\ufeff---\r\noverrides:\r\n  a:\r\n    retention_period: 7d # a week\r\n...\r\n---\r\n": {"a": 7 * day},
 	} {
 		if got, err := overrides.Parse([]byte(content)); err != nil || !maps.Equal(got.Periods, want) || len(got.Placement)+got.FaultCount != 0 {
 			t.Errorf("%s: got %+v, %v, want %v", content, got, err, want)
@@ -61,12 +63,12 @@ func TestParseNothing(t *testing.T) {
 		"- overrides: {}\n": "line 1: the file must begin with the key `overrides`",
 		"text\n":            "must begin with the key",
 		"overrides: {\n":    "yaml:",
-		"overrides:\n  a:\n  \tretention_period: 1d\n":                "line 3: found character that cannot start any token; YAML takes no tabs",
-		"overrides: {}\noverrides: {a: {retention_period: 1d}}\n":     "line 2: `overrides` stands there for a second time",
+		"overrides:\n  a:\n  \tretention_period: 1d\n":                "line 3: found character that cannot start any token; YAML does not allow tabs",
+		"overrides: {}\noverrides: {a: {retention_period: 1d}}\n":     "line 2: `overrides` appears a second time",
 		"overrides: {}\n---\noverrides: {a: {retention_period: 1d}}":  "line 3: a second document begins",
 		"overrides: {}\n---\n{":                                       "yaml:",
-		"overrides:\n  retention_period: 90d\n  a: {}\n":              "line 2: retention_period stands there for no tenant",
-		"retention_period: 90d\noverrides: {}\n":                      "line 1: retention_period stands there for no tenant",
+		"overrides:\n  retention_period: 90d\n  a: {}\n":              "line 2: retention_period belongs to no tenant",
+		"retention_period: 90d\noverrides: {}\n":                      "line 1: retention_period belongs to no tenant",
 		"overrides:\n  a:\n\u00a0\u00a0retention_period: 90d\n":       `line 3: "\u00a0\u00a0retention_period" has white space`,
 		"overrides:\n  caf\xe9: {retention_period: 1d}\n":             "line 2 is not in UTF-8",
 		"x: &x {a: {}, b: {}}\noverrides: {<<: *x, <<: *x, <<: *z}\n": "unknown anchor",
@@ -86,26 +88,29 @@ func TestParseDoubts(t *testing.T) {
 		"a: {retention_period: 1d, limit_of_later_releases: {}}": {"a": `unknown limit "limit_of_later_releases"`},
 		"a: {retention_period: 3m}":                              {"a": `line 2: retention_period of tenant "a": "3m" is less than an hour`},
 		"a: {retention_period: 59m59s}":                          {"a": "less than an hour"},
-		"a: {retention_period: soon}":                            {"a": `"soon" is no duration: write a duration such as 31d, or 0 for ever`},
-		"a: {retention_period: -5d}":                             {"a": "no duration"},
-		"a: {retention_period: 90}":                              {"a": "no duration"},
-		"a: {retention_period: 90 d}":                            {"a": "no duration"},
-		"a: {retention_period: 1.5d}":                            {"a": "no duration"},
-		"a: {retention_period: 999999999y}":                      {"a": "no duration"},
+		"a: {retention_period: soon}":                            {"a": `"soon" is not a duration: write a duration such as 31d, or 0 for ever`},
+		"a: {retention_period: -5d}":                             {"a": "not a duration"},
+		"a: {retention_period: 90}":                              {"a": "not a duration"},
+		"a: {retention_period: 90 d}":                            {"a": "not a duration"},
+		"a: {retention_period: 1.5d}":                            {"a": "not a duration"},
+		"a: {retention_period: 999999999y}":                      {"a": "not a duration"},
 		"a: {retention_period: }":                                {"a": "followed by nothing"},
 		"a: {retention_period: [1d]}":                            {"a": "followed by several values"},
 		"a: 90d":                                                 {"a": `line 2: tenant "a" is followed by no limits`},
 		"a:\n    retention_period:1d":                            {"a": "followed by no limits"},
-		"a: {retention_period: 1d}\n  a: {retention_period: 2d}": {"a": `line 3: tenant "a" stands there for a second time, first in line 2`},
-		"a: {retention_period: 1d, retention_period: 2d}":        {"a": `"retention_period" of tenant "a" stands there for a second time`},
+		"a: {retention_period: 1d}\n  a: {retention_period: 2d}": {"a": `line 3: tenant "a" appears a second time, first in line 2`},
+		"a: {retention_period: 1d, retention_period: 2d}":        {"a": `"retention_period" of tenant "a" appears a second time`},
 		"a: &a\n    retention_period: 1d\n    <<: {no: *a}":      {"a": `unknown limit "no"`},
 		// The next cases have wrong indentation.
-		"a:\n    symbolizer: 1\n  \u00a0\u00a0retention_period: 90d":         {"a": `line 4: "\u00a0\u00a0retention_period" has white space`},
-		"b: {}\n\u00a0\u00a0a:\n    retention_period: 90d":                   {"a": "has limits of a tenant", "\u00a0\u00a0a": "has limits of a tenant"},
-		"a:\n  retention_period: 90d":                                        {"a": "line 3: retention_period stands beside the tenants", "retention_period": "indent it"},
-		"b: {}\n  a:\n    symbolizer: 1\n  retention_period: 90d":            {"a": "line 5: retention_period stands beside", "retention_period": "indent it"},
-		"a:\n  retention-period: 90d":                                        {"a": `line 3: tenant "retention-period" is followed by no limits`, "retention-period": "line 3"},
-		"b:\n    symbolizer: 1\n    a:\n      retention_period: 90d":         {"a": `line 4: "a" has limits of a tenant, but does not stand right below`, "b": `unknown limit "a"`},
+		"a:\n    symbolizer: 1\n  \u00a0\u00a0retention_period: 90d": {"a": `line 4: "\u00a0\u00a0retention_period" has white space`},
+		"b: {}\n\u00a0\u00a0a:\n    retention_period: 90d":           {"a": "has limits of a tenant", "\u00a0\u00a0a": "has limits of a tenant"},
+		"a:\n  retention_period: 90d": {"a": "line 3: retention_period is at the level of the tenants",
+			"retention_period": "indent it"},
+		"b: {}\n  a:\n    symbolizer: 1\n  retention_period: 90d": {"a": "line 5: retention_period is at the level", "retention_period": "indent it"},
+		"a:\n  retention-period: 90d": {"a": `line 3: tenant "retention-period" is followed by no limits`,
+			"retention-period": "line 3"},
+		"b:\n    symbolizer: 1\n    a:\n      retention_period: 90d": {"a": `line 4: "a" has limits of a tenant, but is not directly under`,
+			"b": `unknown limit "a"`},
 		"b: {}\na:\n  retention_period: 90d":                                 {"a": `line 3: "a" has limits of a tenant`},
 		"b: {}\noverride:\n  a:\n    retention_period: 90d\n  c: {later: 1}": {"a": `line 4: "a" has limits of a tenant`},
 	} {
@@ -198,7 +203,7 @@ func TestAliasesAreBounded(t *testing.T) {
 
 // The placement limits are read under Pyroscope's names.
 func TestParsePlacement(t *testing.T) {
-	said, err := overrides.Parse([]byte(`overrides:
+	parsed, err := overrides.Parse([]byte(`overrides:
   all:
     adaptive_placement_tenant_shards: 3
     adaptive_placement_default_dataset_shards: 2
@@ -212,19 +217,19 @@ func TestParsePlacement(t *testing.T) {
   none: {retention_period: 1d}
   one: {adaptive_placement_unit_size_bytes: 65536}
 `))
-	if err != nil || len(said.Placement) != 2 {
-		t.Fatalf("got %v, %v", said, err)
+	if err != nil || len(parsed.Placement) != 2 {
+		t.Fatalf("got %v, %v", parsed, err)
 	}
 	want := adaptive.Limits{
 		TenantShards: 7, MinDatasetShards: 4, MaxDatasetShards: 5, UnitBytes: 0,
 		BurstWindow: time.Minute, DecayWindow: day, LoadBalancing: adaptive.RoundRobin, IngestionTenantShards: 7,
 	}
-	if got := adaptive.DefaultLimits().With(said.Placement["all"]); got != want {
+	if got := adaptive.DefaultLimits().With(parsed.Placement["all"]); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	want = adaptive.DefaultLimits()
 	want.UnitBytes = 65536
-	if got := adaptive.DefaultLimits().With(said.Placement["one"]); got != want {
+	if got := adaptive.DefaultLimits().With(parsed.Placement["one"]); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
@@ -249,9 +254,9 @@ func TestWrongPlacement(t *testing.T) {
 	} {
 		replace(t, path, "overrides: {a: {retention_period: 7d, "+limit+"}, b: {adaptive_placement_max_dataset_shards: 3}}")
 		file.Reload()
-		said, err := file.Now()
-		if err != nil || said.FaultCount != 1 || !strings.Contains(said.Faults[0], want) || said.Periods["a"] != 7*day || len(said.Doubts) != 0 {
-			t.Errorf("%s: got %+v, %v, want %s", limit, said, err, want)
+		parsed, err := file.Now()
+		if err != nil || parsed.FaultCount != 1 || !strings.Contains(parsed.Faults[0], want) || parsed.Periods["a"] != 7*day || len(parsed.Doubts) != 0 {
+			t.Errorf("%s: got %+v, %v, want %s", limit, parsed, err, want)
 		}
 		limits, err := file.Placement()
 		if err != nil || *limits["a"].MaxDatasetShards != 64 || *limits["b"].MaxDatasetShards != 3 {
@@ -284,8 +289,8 @@ func TestLimitsOfReads(t *testing.T) {
 		if content != "" {
 			replace(t, path, content)
 			file.Reload()
-			if said, err := file.Now(); err != nil || said.FaultCount != 1 || !strings.Contains(said.Faults[0], fault) || len(said.Doubts) != 0 {
-				t.Errorf("%s: got %+v, %v", content, said, err)
+			if parsed, err := file.Now(); err != nil || parsed.FaultCount != 1 || !strings.Contains(parsed.Faults[0], fault) || len(parsed.Doubts) != 0 {
+				t.Errorf("%s: got %+v, %v", content, parsed, err)
 			}
 		}
 		own := file.Reads("a")

@@ -24,11 +24,11 @@ func TestSettingsPageNamesTheLimits(t *testing.T) {
 		if name == "" || name[0] == '#' {
 			continue
 		}
-		said, err := overrides.Parse(fmt.Appendf(nil, "overrides: {tenant: {%s: [1]}}", name))
+		parsed, err := overrides.Parse(fmt.Appendf(nil, "overrides: {tenant: {%s: [1]}}", name))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if said.FaultCount > 0 {
+		if parsed.FaultCount > 0 {
 			read = append(read, name)
 		}
 	}

@@ -60,7 +60,7 @@ func Parse(content []byte) (*Overrides, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &reader{left: entriesMax, said: &Overrides{
+	r := &reader{left: entriesMax, parsed: &Overrides{
 		Periods: map[string]time.Duration{}, Doubts: map[string]string{}, Placement: map[string]adaptive.Override{},
 		Reads: map[string]ReadLimits{}, mistaken: map[string]bool{},
 	}}
@@ -70,11 +70,11 @@ func Parse(content []byte) (*Overrides, error) {
 	if r.left <= 0 {
 		return nil, fmt.Errorf("with its aliases (*NAME) the file has more than %d keys: write fewer", entriesMax)
 	}
-	for tenant := range r.said.Doubts {
-		r.said.Periods[tenant] = 0
+	for tenant := range r.parsed.Doubts {
+		r.parsed.Periods[tenant] = 0
 	}
-	r.said.Digest = digest(r.said.Periods)
-	return r.said, nil
+	r.parsed.Digest = digest(r.parsed.Periods)
+	return r.parsed, nil
 }
 
 // digest returns a checksum of the periods that does not depend on the iteration order.
@@ -93,7 +93,7 @@ func explain(content []byte, err error) error {
 		return fmt.Errorf("line %d is not in UTF-8: save the file in that encoding", bytes.Count(before, []byte("\n"))+1)
 	}
 	if indentedByTabs.Match(content) {
-		return fmt.Errorf("%.300s; YAML takes no tabs to indent a line: write spaces", err)
+		return fmt.Errorf("%.300s; YAML does not allow tabs for indentation: use spaces", err)
 	}
 	return fmt.Errorf("%.300s", err)
 }
@@ -133,14 +133,14 @@ func (r *reader) document(document *yaml.Node) error {
 	for _, e := range r.entries(document) {
 		switch {
 		case e.name != "overrides" && known[e.name]:
-			return fmt.Errorf("line %d: %s stands there for no tenant: write it below one, below `overrides`", e.line, e.name)
+			return fmt.Errorf("line %d: %s belongs to no tenant: write it under a tenant in `overrides`", e.line, e.name)
 		case disguisedLimit(e.name):
 			return fmt.Errorf("line %d: %s", e.line, disguisedLimitText(e.name))
 		case e.name != "overrides":
 			// The key is either another component's setting, or a tenant that was not indented.
 			r.strays(e)
 		case e.again != 0:
-			return fmt.Errorf("line %d: `overrides` stands there for a second time: write all tenants below one", e.again)
+			return fmt.Errorf("line %d: `overrides` appears a second time: write all tenants under one `overrides`", e.again)
 		default:
 			section = e.value
 		}
@@ -164,25 +164,25 @@ func (r *reader) tenants(entries []entry) error {
 	for i, e := range entries {
 		switch {
 		case known[e.name] && i == 0:
-			return fmt.Errorf("line %d: %s stands there for no tenant: write it below one", e.line, e.name)
+			return fmt.Errorf("line %d: %s belongs to no tenant: write it under a tenant", e.line, e.name)
 		case known[e.name]:
 			// The limit was not indented, and belongs to the previous tenant.
-			r.doubt(e.line, fmt.Sprintf("%s stands beside the tenants: indent it, below the tenant that it is for", e.name), e.name, above)
+			r.suspendRetention(e.line, fmt.Sprintf("%s is at the level of the tenants: indent it under its tenant", e.name), e.name, above)
 			continue
 		case disguisedLimit(e.name):
-			r.doubt(e.line, disguisedLimitText(e.name), above)
+			r.suspendRetention(e.line, disguisedLimitText(e.name), above)
 			continue
 		}
 		r.checkName(e)
 		switch {
 		case e.again != 0:
-			r.doubt(e.again, fmt.Sprintf("tenant %.64q stands there for a second time, first in line %d: join the two", e.name, e.line), e.name)
+			r.suspendRetention(e.again, fmt.Sprintf("tenant %.64q appears a second time, first in line %d: merge the two entries", e.name, e.line), e.name)
 		case !empty(e.value) && e.value.Kind != yaml.MappingNode:
 			about := []string{e.name}
 			if bare {
 				about = append(about, above)
 			}
-			r.doubt(e.line, fmt.Sprintf("tenant %.64q is followed by no limits: write them below it, as in `retention_period: 31d`", e.name), about...)
+			r.suspendRetention(e.line, fmt.Sprintf("tenant %.64q is followed by no limits: write them below it, as in `retention_period: 31d`", e.name), about...)
 			continue
 		}
 		above, bare = e.name, empty(e.value)
@@ -197,9 +197,10 @@ func (r *reader) tenant(tenant string, entries []entry) {
 	for _, e := range entries {
 		switch {
 		case e.again != 0:
-			r.doubt(e.again, fmt.Sprintf("%.64q of tenant %.64q stands there for a second time, first in line %d: remove one", e.name, tenant, e.line), tenant)
+			r.suspendRetention(e.again, fmt.Sprintf("%.64q of tenant %.64q appears a second time, first in line %d: remove one", e.name, tenant, e.line), tenant)
 		case !known[e.name]:
-			r.doubt(e.line, fmt.Sprintf("tenant %.64q has the unknown limit %.64q: correct or remove it; the one of retention is retention_period", tenant, e.name), tenant)
+			r.suspendRetention(e.line, fmt.Sprintf("tenant %.64q has the unknown limit %.64q: correct or remove it; "+
+				"retention is set with retention_period", tenant, e.name), tenant)
 			r.strays(e)
 		default:
 			limits[e.name] = e.value
@@ -207,21 +208,21 @@ func (r *reader) tenant(tenant string, entries []entry) {
 	}
 	v := values{tenant: tenant}
 	if period := v.period(limits["retention_period"]); period != nil {
-		r.said.Periods[tenant] = *period
+		r.parsed.Periods[tenant] = *period
 	}
 	for _, f := range v.faults {
-		r.doubt(f.line, f.text, tenant)
+		r.suspendRetention(f.line, f.text, tenant)
 	}
 	v.faults = nil
 	if own := v.placement(limits); own != (adaptive.Override{}) {
-		r.said.Placement[tenant] = own
+		r.parsed.Placement[tenant] = own
 	}
 	if own := v.reads(limits); own != (ReadLimits{}) {
-		r.said.Reads[tenant] = own
+		r.parsed.Reads[tenant] = own
 	}
 	for _, f := range v.faults {
 		r.fault(f.line, f.text)
-		r.said.mistaken[tenant] = true
+		r.parsed.mistaken[tenant] = true
 	}
 }
 
@@ -234,8 +235,8 @@ func (r *reader) strays(e entry) {
 	below := r.entries(e.value)
 	for _, limit := range below {
 		if known[limit.name] {
-			text := fmt.Sprintf("%.64q has limits of a tenant, but does not stand right below `overrides`: correct its indentation", e.name)
-			r.doubt(e.line, text, append(probablyMeant(e.name), e.name)...)
+			text := fmt.Sprintf("%.64q has limits of a tenant, but is not directly under `overrides`: correct its indentation", e.name)
+			r.suspendRetention(e.line, text, append(probablyMeant(e.name), e.name)...)
 			return
 		}
 	}

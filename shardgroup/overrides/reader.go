@@ -12,8 +12,8 @@ const entriesMax = 4 << 20
 
 // reader collects the overrides of one file.
 type reader struct {
-	said *Overrides
-	left int // number of keys that may still be visited
+	parsed *Overrides
+	left   int // number of keys that may still be visited
 }
 
 // entry is a key and its value, with aliases resolved.
@@ -92,18 +92,19 @@ func resolve(node *yaml.Node) *yaml.Node {
 // fault records an error in a line.
 func (r *reader) fault(line int, text string) string {
 	text = fmt.Sprintf("line %d: %s", line, text)
-	if r.said.FaultCount++; len(r.said.Faults) < faultsMax {
-		r.said.Faults = append(r.said.Faults, text)
+	r.parsed.FaultCount++
+	if len(r.parsed.Faults) < faultsMax {
+		r.parsed.Faults = append(r.parsed.Faults, text)
 	}
 	return text
 }
 
 // suspendRetention records an error in a line, and adds the given tenants to Doubts so that none of their data expires.
-func (r *reader) doubt(line int, text string, tenants ...string) {
+func (r *reader) suspendRetention(line int, text string, tenants ...string) {
 	text = r.fault(line, text)
 	for _, tenant := range tenants {
-		if r.said.Doubts[tenant] == "" {
-			r.said.Doubts[tenant] = text
+		if r.parsed.Doubts[tenant] == "" {
+			r.parsed.Doubts[tenant] = text
 		}
 	}
 }

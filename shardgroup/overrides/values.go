@@ -29,7 +29,7 @@ func (v *values) period(node *yaml.Node) *time.Duration {
 	const name = "retention_period"
 	period := v.duration(node, name, "write a duration such as 31d, or 0 for ever")
 	if period != nil && *period != 0 && *period < periodMin {
-		v.fault(node, name, fmt.Sprintf("%.32q is less than an hour: m are minutes; write days, as in 90d, or 0 for ever", node.Value))
+		v.fault(node, name, fmt.Sprintf("%.32q is less than an hour: m means minutes; write days, as in 90d, or 0 for ever", node.Value))
 		return nil
 	}
 	return period
@@ -98,7 +98,7 @@ func (v *values) duration(node *yaml.Node, name, advice string) *time.Duration {
 	}
 	duration, err := model.ParseDuration(node.Value)
 	if err != nil {
-		v.fault(node, name, fmt.Sprintf("%.32q is no duration: %s", node.Value, advice))
+		v.fault(node, name, fmt.Sprintf("%.32q is not a duration: %s", node.Value, advice))
 		return nil
 	}
 	return (*time.Duration)(&duration)

@@ -116,7 +116,8 @@ func (c *Counters) Count(s *Sample) {
 		key := adaptive.Key{Tenant: d.tenant, Dataset: d.name, Shard: s.shard, Owner: s.owner}
 		counter := c.counters[key]
 		if counter == nil {
-			if counter = c.begin(key, now); counter == nil {
+			counter = c.begin(key, now)
+			if counter == nil {
 				c.metrics.dropped.WithLabelValues("counter").Inc()
 				continue
 			}
@@ -169,7 +170,8 @@ func (c *Counters) sweep(now time.Time, idle time.Duration) {
 		}
 		delete(c.counters, old.Key)
 		c.names -= nameBytes(old.Key)
-		if c.tenants[old.Tenant]--; c.tenants[old.Tenant] == 0 {
+		c.tenants[old.Tenant]--
+		if c.tenants[old.Tenant] == 0 {
 			delete(c.tenants, old.Tenant)
 		}
 		return true

@@ -94,10 +94,10 @@ func (m *Manager) Describe(request *nodev1.DescribePlacementRequest) *nodev1.Des
 	case fault != nil:
 		response.Error = fault.Error()
 	case !m.takenOver():
-		response.Error = "the objects are left to another metastore until a client adds a block here, and while the bucket's owner record forbids them; " +
+		response.Error = "placement rules are not written before a client has added a block here, or while another cluster owns the bucket; " +
 			"see skerry doctor, and to take over now: skerry dlq take-over"
 	case idle:
-		response.Error = "nothing has been added lately: the objects are left as they are, for another metastore may write them"
+		response.Error = "nothing has been added lately: the placement rules are not updated, because another metastore may be writing them"
 	}
 	if p == nil {
 		return response
@@ -114,7 +114,7 @@ func (m *Manager) Describe(request *nodev1.DescribePlacementRequest) *nodev1.Des
 	response.DatasetsTotal = uint64(len(rows))
 	limit := int(min(cmp.Or(request.GetLimit(), describeDefault), describeMax))
 	bytes := 0
-	for _, r := range rows[p.behind(rows, request):] {
+	for _, r := range rows[p.pageStart(rows, request):] {
 		if len(response.Datasets) >= limit || bytes >= describeBytes {
 			response.More = true
 			break
@@ -127,7 +127,7 @@ func (m *Manager) Describe(request *nodev1.DescribePlacementRequest) *nodev1.Des
 }
 
 // pageStart returns the index of the first row of the requested page.
-func (p *published) behind(rows []row, request *nodev1.DescribePlacementRequest) int {
+func (p *published) pageStart(rows []row, request *nodev1.DescribePlacementRequest) int {
 	if request.GetAfterTenant() == "" && request.GetAfterDataset() == "" {
 		return 0
 	}

@@ -28,7 +28,7 @@ func (m *Manager) Finding() *nodev1.Finding {
 	}
 	return &nodev1.Finding{
 		Severity: nodev1.Finding_SEVERITY_WARNING, Code: "placement-rules-old", Subject: "adaptive placement", Cause: cause,
-		Consequence: "Pyroscope's distributors spread datasets as the last rules say: what grows overloads its shards",
-		Command:     "skerry placement show; see to the object store",
+		Consequence: "Pyroscope's distributors keep using the last rules, so a growing dataset overloads its shards",
+		Command:     "skerry placement show; check the object store",
 	}
 }

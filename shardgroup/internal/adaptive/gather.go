@@ -51,7 +51,7 @@ type addSample func(by string, key adaptive.Key, bytes uint64, from, to planner.
 
 // ask queries all nodes, and calls add for each counter that has grown. It returns the number of nodes that responded, the number that
 // failed, and their errors.
-func (g *gathered) ask(ctx context.Context, patience time.Duration, add addSample) (answered, failed int, err error) {
+func (g *gathered) ask(ctx context.Context, timeout time.Duration, add addSample) (answered, failed int, err error) {
 	if g.first == 0 {
 		g.first = g.clock()
 	}
@@ -66,10 +66,11 @@ func (g *gathered) ask(ctx context.Context, patience time.Duration, add addSampl
 		all.Go(func() {
 			slots <- struct{}{}
 			defer func() { <-slots }()
-			limited, cancel := context.WithTimeout(ctx, patience)
+			limited, cancel := context.WithTimeout(ctx, timeout)
 			defer cancel()
-			if answers[i], faults[i] = g.askOne(limited, node); faults[i] != nil {
-				faults[i] = fmt.Errorf("node %s does not say what it counted: %w", node, faults[i])
+			answers[i], faults[i] = g.askOne(limited, node)
+			if faults[i] != nil {
+				faults[i] = fmt.Errorf("cannot read the placement counters of node %s: %w", node, faults[i])
 			}
 		})
 	}
@@ -97,7 +98,7 @@ func (g *gathered) askOne(ctx context.Context, node string) (answer, error) {
 			all.process, all.at, all.countingFor = page.GetProcessId(), g.clock(), time.Duration(page.GetCountingFor())
 		}
 		if page.GetProcessId() != all.process || all.process == "" {
-			return answer{}, errors.New("it was started again meanwhile")
+			return answer{}, errors.New("the node restarted between two pages")
 		}
 		all.counters = append(all.counters, page.GetCounters()...)
 		if !page.GetMore() {
@@ -105,7 +106,7 @@ func (g *gathered) askOne(ctx context.Context, node string) (answer, error) {
 		}
 		last := len(page.GetCounters()) - 1
 		if last < 0 || page.GetCounters()[last].GetNumber() <= after {
-			return answer{}, errors.New("a page does not go on where the one before ended")
+			return answer{}, errors.New("a page does not continue where the previous page ended")
 		}
 		after = page.GetCounters()[last].GetNumber()
 	}

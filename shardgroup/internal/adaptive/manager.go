@@ -45,13 +45,13 @@ type Manager struct {
 	since planner.Time
 
 	// Only the goroutine of Run uses the following fields.
-	gathered *gathered
-	stats    *adaptive.Statistics
-	ruler    *adaptive.Ruler // nil until the bucket has been read
-	created  planner.Time    // never decreases, even if the nodes' clocks differ
-	dropped  [2]uint64       // dropped rates and rules that the metric already includes
-	told     string          // text of the last logged error
-	sampled  planner.Time    // when a counter last grew; 0 for never
+	gathered   *gathered
+	stats      *adaptive.Statistics
+	ruler      *adaptive.Ruler // nil until the bucket has been read
+	created    planner.Time    // never decreases, even if the nodes' clocks differ
+	dropped    [2]uint64       // dropped rates and rules that the metric already includes
+	lastLogged string          // text of the last logged error
+	sampled    planner.Time    // when a counter last grew; 0 for never
 
 	mu        sync.Mutex
 	published *published
@@ -120,10 +120,10 @@ func (m *Manager) conclude(ctx context.Context, result outcome, err error) {
 	m.fault, m.idle = err, result == idle
 	m.mu.Unlock()
 	if err == nil {
-		m.told = ""
-	} else if text := err.Error(); text != m.told {
-		m.told = text
-		m.log.Warn("adaptive placement: an update is not as it should be, will try again", zap.String("result", string(result)),
+		m.lastLogged = ""
+	} else if text := err.Error(); text != m.lastLogged {
+		m.lastLogged = text
+		m.log.Warn("adaptive placement: an update failed or was incomplete, will try again", zap.String("result", string(result)),
 			zap.Duration("in", m.options.Interval), zap.Error(err))
 	}
 }
@@ -202,7 +202,7 @@ func (m *Manager) load(ctx context.Context) error {
 	m.created = planner.Time(max(rules.GetCreatedAt(), stats.GetCreatedAt()))
 	m.stats.Resume(stats, m.since)
 	m.ruler = adaptive.NewRuler(m.options.Config, rules, m.clock())
-	m.log.Info("adaptive placement: going on with the rules that were found", zap.Int("rules", len(rules.GetDatasets())),
+	m.log.Info("adaptive placement: continuing with the rules in the bucket", zap.Int("rules", len(rules.GetDatasets())),
 		zap.Stringer("created", planner.Time(rules.GetCreatedAt())), zap.Int("rates", m.stats.Len()))
 	return nil
 }

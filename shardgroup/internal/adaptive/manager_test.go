@@ -273,8 +273,10 @@ func TestManagerWrites(t *testing.T) {
 			`pyroscope_adaptive_placement_rules_last_update_time`:                                               float64(rules.CreatedAt) / 1e9,
 			`skerry_adaptive_placement_rates`:                                                                   2,
 			`pyroscope_adaptive_placement_dataset_shard_limit{dataset="shop",load_balancing="1",tenant="acme"}`: float64(rules.Datasets[0].DatasetShardLimit),
-			`pyroscope_adaptive_placement_dataset_shard_usage_bytes_per_second{dataset="shop",tenant="acme"}`:   float64(stats.Datasets[0].Usage[0] + stats.Datasets[0].Usage[1]),
-			`pyroscope_adaptive_placement_dataset_shard_usage_per_shard_bytes_per_second{dataset="shop",shard_id="2",shard_owner="w2",tenant="acme"}`: float64(stats.Datasets[0].Usage[1]),
+			`pyroscope_adaptive_placement_dataset_shard_usage_bytes_per_second{dataset="shop",tenant="acme"}`: float64(
+				stats.Datasets[0].Usage[0] + stats.Datasets[0].Usage[1]),
+			`pyroscope_adaptive_placement_dataset_shard_usage_per_shard_bytes_per_second{dataset="shop",shard_id="2",shard_owner="w2",tenant="acme"}`: float64(
+				stats.Datasets[0].Usage[1]),
 		} {
 			if shown[name] != want {
 				t.Errorf("%s is %v, want %v", name, shown[name], want)
@@ -331,7 +333,8 @@ func TestDeposedManagerWritesNothing(t *testing.T) {
 		asked := 0
 		c.change(func() {
 			c.asked = func() {
-				if asked++; asked == 2 {
+				asked++
+				if asked == 2 {
 					c.leader++ // depose the manager after it has written the rules, but before the statistics
 				}
 			}
@@ -367,7 +370,8 @@ func TestDeposedManagerWritesNothing(t *testing.T) {
 func TestIdleManagerWritesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, bucket := newFakeCluster("a", "b"), newBucket()
-		foreign := &adaptiveplacement.PlacementRules{CreatedAt: 5, Tenants: []*adaptiveplacement.TenantPlacement{{TenantId: "x"}}, Datasets: []*adaptiveplacement.DatasetPlacement{{Name: "y", DatasetShardLimit: 9}}}
+		foreign := &adaptiveplacement.PlacementRules{CreatedAt: 5, Tenants: []*adaptiveplacement.TenantPlacement{{TenantId: "x"}},
+			Datasets: []*adaptiveplacement.DatasetPlacement{{Name: "y", DatasetShardLimit: 9}}}
 		content, err := foreign.MarshalVT()
 		if err != nil {
 			t.Fatal(err)
@@ -401,7 +405,8 @@ func TestManagerLeavesObjectsToOthers(t *testing.T) {
 		m := c.takeOver(t, Options{Bucket: bucket}, 0)
 		defer m.end()
 		c.write(3)
-		if page := m.Describe(&nodev1.DescribePlacementRequest{}); bucket.written() != 0 || m.Finding() != nil || !strings.Contains(page.Error, "skerry dlq take-over") {
+		if page := m.Describe(&nodev1.DescribePlacementRequest{}); bucket.written() != 0 || m.Finding() != nil ||
+			!strings.Contains(page.Error, "skerry dlq take-over") {
 			t.Errorf("%d objects written, %v, %v", bucket.written(), m.Finding(), page)
 		}
 		c.mu.Lock()
@@ -421,7 +426,8 @@ func TestManagerGainsConfidence(t *testing.T) {
 		m := c.takeOver(t, Options{Bucket: bucket, Confidence: time.Minute}, 0)
 		defer m.end()
 		c.write(3)
-		if bucket.written() != 0 || m.count(t, `skerry_adaptive_placement_updates_total{result="waits"}`) != 3 || m.count(t, "pyroscope_adaptive_placement_rules") != 1 {
+		if bucket.written() != 0 || m.count(t, `skerry_adaptive_placement_updates_total{result="waits"}`) != 3 ||
+			m.count(t, "pyroscope_adaptive_placement_rules") != 1 {
 			t.Errorf("%d objects written, %v", bucket.written(), series(t, m.metrics))
 		}
 		c.write(2)

@@ -41,25 +41,27 @@ func NewMetrics() *Metrics {
 	}
 	dataset := []string{"tenant", "dataset"}
 	m := &Metrics{
-		updates: vector("updates", "Updates of the placement rules: made and written (ok), so, but without what some nodes counted (partial), made and not yet to be written (waits), not written since nothing is added here (idle), failed, or ended with the manager's tenure (superseded).", "result"),
-		pulls:   vector("pulls", "Nodes asked for the bytes that they counted by dataset. Failures: rules go by too little usage.", "result"),
-		writes:  vector("writes", "Writes of placement rules and statistics. Failures: distributors go on with old rules.", "object", "result"),
-		dropped: vector("dropped", "What was left out: segments that are minutes old when they come (old); since there are too many, samples without a counter on this node (counter) or a rate of the manager (rate), and datasets without a rule (rule).", "what"),
+		updates: vector("updates", "Updates of the placement rules, by result: ok, partial (written without some nodes' counts), "+
+			"waits (a new manager does not write yet), idle (not written because no blocks are added), failed, superseded (leader change).", "result"),
+		pulls:  vector("pulls", "Requests to nodes for their per-dataset byte counters. After failures the rules underestimate the usage.", "result"),
+		writes: vector("writes", "Writes of placement rules and statistics. After failures, distributors keep using the old rules.", "object", "result"),
+		dropped: vector("dropped", "Input that adaptive placement dropped: segments that arrived minutes late (old), "+
+			"or data beyond the limit on the node's counters (counter), the manager's rates (rate) or the rules (rule).", "what"),
 		limit: prometheus.NewDesc("pyroscope_adaptive_placement_dataset_shard_limit",
 			"Shards that a dataset is to be spread over.", append(dataset, "load_balancing"), nil),
 		usage: prometheus.NewDesc("pyroscope_adaptive_placement_dataset_shard_usage_bytes_per_second",
-			"Bytes per second that are added of a dataset.", dataset, nil),
+			"Bytes per second added to a dataset.", dataset, nil),
 		shardUsage: prometheus.NewDesc("pyroscope_adaptive_placement_dataset_shard_usage_per_shard_bytes_per_second",
-			"Bytes per second that are added of a dataset in one shard.", append(dataset, "shard_id", "shard_owner"), nil),
+			"Bytes per second added to a dataset in one shard.", append(dataset, "shard_id", "shard_owner"), nil),
 		nodeCounter: prometheus.NewDesc("skerry_adaptive_placement_counters", "Counters of added bytes on this node.", nil, nil),
 		gauges:      map[string]*prometheus.Desc{},
 	}
 	for name, help := range map[string]string{
-		gaugeUpdated: "When placement rules were last made, Unix seconds. Of the manager only.",
-		gaugeRules:   "Placement rules. Of the manager only.",
-		gaugeStats:   "Datasets in the placement statistics. Of the manager only.",
-		gaugeRates:   "Rates that the manager follows.",
-		gaugeSkewed:  "Datasets whose shards are loaded so unevenly that round-robin is better for them, going by the true deviation. Of the manager only.",
+		gaugeUpdated: "When placement rules were last made, Unix seconds. Only the manager exports it.",
+		gaugeRules:   "Placement rules. Only the manager exports it.",
+		gaugeStats:   "Datasets in the placement statistics. Only the manager exports it.",
+		gaugeRates:   "Per-shard ingestion rates that the manager tracks.",
+		gaugeSkewed:  "Datasets whose load is so uneven across shards that round-robin would suit them better. Only the manager exports it.",
 		gaugeWritten: "When the manager last wrote both objects, Unix seconds; 0 for never.",
 	} {
 		m.gauges[name] = prometheus.NewDesc(name, help, nil, nil)

@@ -36,7 +36,8 @@ func (s *Scans) Digest(replica Replica, mark []byte) (*nodev1.DigestReplicaRespo
 	s.mu.Lock()
 	if d := s.digest; d != nil && bytes.Equal(d.mark, mark) {
 		defer s.mu.Unlock()
-		if d.expiry.Reset(patience); d.life.Err() != nil && !d.state.GetDone() {
+		d.expiry.Reset(idleTimeout)
+		if d.life.Err() != nil && !d.state.GetDone() {
 			return nil, errOver
 		}
 		return proto.CloneOf(d.state), nil
@@ -46,12 +47,13 @@ func (s *Scans) Digest(replica Replica, mark []byte) (*nodev1.DigestReplicaRespo
 	}
 	d := &digest{mark: bytes.Clone(mark), state: &nodev1.DigestReplicaResponse{}}
 	d.life, d.end = context.WithCancel(context.Background())
-	d.expiry, s.digest = time.AfterFunc(patience, d.end), d
+	d.expiry, s.digest = time.AfterFunc(idleTimeout, d.end), d
 	s.mu.Unlock()
 	return &nodev1.DigestReplicaResponse{}, replica.AwaitMark(d.mark, func(index uint64, state *kv.Tx) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if d.state.Index = index; s.closed {
+		d.state.Index = index
+		if s.closed {
 			_ = state.Rollback() // the transaction is read-only
 			return
 		}
@@ -73,7 +75,8 @@ func (s *Scans) sum(d *digest, replica Replica, state *kv.Tx) {
 		began, piece = time.Now(), 0
 	}
 	tables, err := statemachine.DigestReadable(state, func(bytes int) error {
-		if piece += bytes; piece < digestPiece {
+		piece += bytes
+		if piece < digestPiece {
 			return nil
 		}
 		rest()

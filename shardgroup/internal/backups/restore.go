@@ -19,7 +19,7 @@ func (b *Backups) RestoreGroup(ctx context.Context, request *nodev1.RestoreGroup
 
 func (b *Backups) restoreGroup(ctx context.Context, request *nodev1.RestoreGroupRequest, progress *raftlogv1.RestoreProgress) error {
 	if b.options.Disk.RoomForBlocks() != nil { // not retryable: a step sent through another replica would fill this disk too
-		return fmt.Errorf("%w: the disk is almost full: make room, or take a larger one", fault.ErrUnwanted)
+		return fmt.Errorf("%w: the disk is almost full: free some space, or use a larger disk", fault.ErrUnwanted)
 	}
 	g, err := b.options.Groups.Data(request.GetGroupId())
 	if err != nil {
@@ -27,7 +27,7 @@ func (b *Backups) restoreGroup(ctx context.Context, request *nodev1.RestoreGroup
 	}
 	r := b.options.Cluster.Map().Proto().GetCluster().GetRestoration()
 	if r.GetBackupId() != request.GetStep().GetBackupId() || !slices.Contains(r.GetGroupIds(), g.GroupID) {
-		return fmt.Errorf("%w: group %d is not restored from backup %.64q", fault.ErrUnwanted, g.GroupID, request.GetStep().GetBackupId())
+		return fmt.Errorf("%w: group %d is not being restored from backup %.64q", fault.ErrUnwanted, g.GroupID, request.GetStep().GetBackupId())
 	}
 	result, err := b.options.Groups.Propose(ctx, g, groups.Command{Kind: raftlogv1.Kind_KIND_RESTORE, Payload: request.GetStep(), Outcome: progress})
 	if err == nil || result == nil || result.GetStatus() == raftlogv1.Result_STATUS_ROUTE { // ROUTE means that the group has no identity yet

@@ -15,7 +15,7 @@ import (
 )
 
 // idleTimeout is how long a pinned state is kept without being requested. Pinned states are released because they hold disk space.
-const patience = 2 * time.Minute
+const idleTimeout = 2 * time.Minute
 
 var errClosed = fmt.Errorf("%w: the node is shutting down", fault.ErrNotReady)
 
@@ -46,7 +46,8 @@ func (s *Scans) Busy() bool {
 // Close stops all scans and releases all pinned states.
 func (s *Scans) Close() {
 	s.mu.Lock()
-	if s.closed = true; s.digest != nil {
+	s.closed = true
+	if s.digest != nil {
 		s.digest.end()
 	}
 	ids := slices.Collect(maps.Keys(s.sessions))
@@ -79,8 +80,8 @@ func newMetrics() *metrics {
 		return family
 	}
 	return &metrics{
-		counter("skerry_node_scanned_bytes_total", "Bytes of rows that were read for a backup, or for a digest by which replicas are compared."),
-		counter("skerry_node_scan_seconds_total", "Time of work for backups and digests, without rests. Its rate is about the processors that they take."),
+		counter("skerry_node_scanned_bytes_total", "Bytes of rows read for backups, or for the digests that compare replicas."),
+		counter("skerry_node_scan_seconds_total", "Time spent on backups and digests, excluding pauses. Its rate is roughly the CPU cores that they use."),
 	}
 }
 

@@ -17,7 +17,7 @@ const (
 	holdMax     = 30 * time.Second
 )
 
-var errOver = fmt.Errorf("%w: the node does not have the state any more: it was restarted, or not asked for %s", fault.ErrUnwanted, patience)
+var errOver = fmt.Errorf("%w: the node has released the pinned state: the node restarted, or the session was idle for %s", fault.ErrUnwanted, idleTimeout)
 
 // session holds the states that one backup has pinned on this node.
 type session struct {
@@ -40,13 +40,14 @@ func (s *Scans) Keep(id string, hold bool) error {
 	case s.closed:
 		return errClosed
 	case s.sessions[id] != nil:
-		s.sessions[id].expiry.Reset(patience)
+		s.sessions[id].expiry.Reset(idleTimeout)
 	case len(s.sessions) >= sessionsMax:
-		return fmt.Errorf("%w: %d backups read from the node: wait for one to end", fault.ErrUnwanted, sessionsMax)
+		return fmt.Errorf("%w: %d backups are already reading from the node: wait for one to finish", fault.ErrUnwanted, sessionsMax)
 	default:
-		s.sessions[id] = &session{states: map[uint64]*kv.Tx{}, expiry: time.AfterFunc(patience, func() { s.End(id) })}
+		s.sessions[id] = &session{states: map[uint64]*kv.Tx{}, expiry: time.AfterFunc(idleTimeout, func() { s.End(id) })}
 	}
-	if s.sessions[id].heldUntil = (time.Time{}); hold {
+	s.sessions[id].heldUntil = (time.Time{})
+	if hold {
 		s.sessions[id].heldUntil = time.Now().Add(holdMax)
 	}
 	return nil
@@ -130,7 +131,8 @@ func (s *Scans) Read(ctx context.Context, request *nodev1.ReadTableRequest) (*no
 			}
 			read = len(t.encoded)
 		}
-		if response.Table = t.table; request.GetContent() {
+		response.Table = t.table
+		if request.GetContent() {
 			response.Content = compressor().EncodeAll(t.encoded, nil)
 		}
 		return nil
@@ -146,7 +148,7 @@ func (one *session) tablesOf(request *nodev1.ReadTableRequest) (*tables, error) 
 	case tx == nil:
 		return nil, errOver
 	case t != nil && t.group == request.GetGroupId() && t.marks == request.GetMarks() && (n == t.made || n+1 == t.made):
-		return t, t.fault
+		return t, t.err
 	case n > 0:
 		return nil, fmt.Errorf("%w: table %d of group %d is not the next one", fault.ErrBadRequest, n, request.GetGroupId())
 	default:

@@ -35,7 +35,7 @@ type tables struct {
 	// ahead is the first item of the next table.
 	ahead *raftlogv1.Saved
 	// err is the error that ended the scan. It is kept so that a failed scan does not look complete.
-	fault error
+	err error
 
 	// made counts the tables produced so far. table is the latest table, or nil after the end of the scan.
 	made    uint64
@@ -59,12 +59,13 @@ func (t *tables) close() {
 }
 
 func (t *tables) advance() (err error) {
-	defer func() { t.fault = err }()
+	defer func() { t.err = err }()
 	defer kv.Unreadable(&err)
 	content, table := &raftlogv1.SavedTable{}, &nodev1.Table{}
 	for size := 0; size < tableBytes; t.ahead = nil {
 		if t.ahead == nil {
-			if t.ahead, err, _ = t.next(); err != nil {
+			t.ahead, err, _ = t.next()
+			if err != nil {
 				return err
 			}
 		}
@@ -79,7 +80,8 @@ func (t *tables) advance() (err error) {
 	}
 	sum := sha256.Sum256(t.encoded)
 	table.Name, table.Bytes = hex.EncodeToString(sum[:]), uint64(len(t.encoded))
-	if t.made, t.table = t.made+1, table; len(content.Items) == 0 {
+	t.made, t.table = t.made+1, table
+	if len(content.Items) == 0 {
 		t.table = nil
 	}
 	return nil

@@ -141,7 +141,8 @@ func silentJobs(v statemachine.View, level uint32, now planner.Time) (silent uin
 				break
 			}
 			since = earlier(since, state.GetLeaseExpiresAt())
-			if silent++; silent == maxSilentJobs {
+			silent++
+			if silent == maxSilentJobs {
 				return silent, since, nil
 			}
 		}

@@ -20,17 +20,20 @@ type groupState struct{ options Options }
 
 var (
 	queueJobsDesc = prometheus.NewDesc("pyroscope_metastore_compaction_scheduler_queue_jobs",
-		"Compaction jobs of the groups that the node leads, by level of their sources and status. Many unassigned: too few workers.", []string{"level", "status"}, nil)
+		"Compaction jobs of the groups that the node leads, by level of their sources and status. Many unassigned jobs mean too few workers.",
+		[]string{"level", "status"}, nil)
 	queueBlocksDesc = prometheus.NewDesc("pyroscope_metastore_compaction_global_queue_blocks_current",
-		"Blocks that wait for compaction in the groups that the node leads. Steady growth: too few workers.", []string{"level"}, nil)
+		"Blocks that wait for compaction in the groups that the node leads. Steady growth means too few workers.", []string{"level"}, nil)
 	returnedDesc = prometheus.NewDesc("skerry_compaction_returned_blocks",
-		"Blocks that failed jobs gave back and that wait to be tried again. Above 0 for hours: see skerry compaction status.", []string{"level"}, nil)
+		"Blocks of failed jobs that are waiting for a retry. If above 0 for hours, run skerry compaction status.", []string{"level"}, nil)
 	lagDesc = prometheus.NewDesc("skerry_compaction_lag_seconds",
-		"Age of the block that waits longest in a group's compaction queue. Blocks of higher levels wait for others on purpose: alert on skerry_compaction_overdue_seconds.", []string{"group", "level"}, nil)
+		"Age of the oldest block in a group's compaction queue. Blocks of higher levels wait by design, "+
+			"so alert on skerry_compaction_overdue_seconds instead.", []string{"group", "level"}, nil)
 	overdueDesc = prometheus.NewDesc("skerry_compaction_overdue_seconds",
-		"How long work of a group has been due without a worker taking it. Minutes: compaction-workers are down, or too few.", []string{"group"}, nil)
+		"How long a group's due work has waited for a worker. If it reaches minutes, compaction-workers are down or too few.", []string{"group"}, nil)
 	tombstonesDesc = prometheus.NewDesc("skerry_tombstones",
-		"Tombstones of the groups that the node leads: those that wait, and those that a job carries. Steady growth: workers do not delete objects, and the bucket grows.", []string{"state"}, nil)
+		"Tombstones in the groups that the node leads, waiting or carried by a job. Steady growth means that workers are not deleting objects.",
+		[]string{"state"}, nil)
 	pausedDesc = prometheus.NewDesc("skerry_compaction_paused",
 		"1 if an operator paused the group's compaction. Blocks pile up until skerry compaction resume.", []string{"group"}, nil)
 )

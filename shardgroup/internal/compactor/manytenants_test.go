@@ -101,7 +101,8 @@ func TestManyTenantsWithOneBlock(t *testing.T) {
 		byTenant[b.TenantName()] = n
 		add := g.command(raftlogv1.Kind_KIND_ADD_BLOCK, b)
 		add.Range = &clusterv1.RangeRef{Keyspace: whole, Epoch: 1}
-		if adds = append(adds, add); len(adds) == 1000 {
+		adds = append(adds, add)
+		if len(adds) == 1000 {
 			g.apply(adds...)
 			adds = adds[:0]
 		}

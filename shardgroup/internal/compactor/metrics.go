@@ -35,26 +35,27 @@ func newMetrics() *metrics {
 	}
 	return &metrics{
 		polls: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_compaction_polls_total", Help: "Polls of compaction workers, by the code they were answered with. None on any node: no worker reaches the cluster.",
+			Name: "skerry_compaction_polls_total", Help: "Polls from compaction workers, by response code. If no node has any, no worker reaches the cluster.",
 		}, []string{"code"}),
 		decisions: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_compaction_decisions_total",
-			Help: "Decisions about polls: applied, nothing to do (empty), refused because the state had changed, not valid, of unknown outcome (failed).",
+			Help: "Compaction decisions, by outcome: applied, empty (nothing to do), refused (the state had changed), invalid, failed (outcome unknown).",
 		}, []string{"outcome"}),
 		planning: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "skerry_compaction_planning_duration_seconds", Help: "Time to decide a poll, without replicating the decision. It bounds how many polls a group answers.",
+			Name: "skerry_compaction_planning_duration_seconds", Help: "Time to decide a poll, without replicating the decision. It limits a group's poll rate.",
 			Buckets: prometheus.ExponentialBuckets(0.00005, 3, 10),
 		}),
 		reports: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_compaction_reports_total", Help: "Reports of workers about their jobs, by what became of them.",
+			Name: "skerry_compaction_reports_total", Help: "Reports of workers about their jobs, by outcome.",
 		}, []string{"outcome"}),
 		added:      scheduler("added", "Compaction jobs created."),
 		completed:  scheduler("completed", "Compaction jobs that succeeded."),
-		assigned:   scheduler("assigned", "Compaction jobs given to a worker, those that nobody had before."),
+		assigned:   scheduler("assigned", "Compaction jobs assigned to a worker for the first time."),
 		reassigned: scheduler("reassigned", "Compaction jobs given to another worker after their lease ended."),
-		evicted:    scheduler("evicted", "Failed compaction jobs taken apart to make room in a full queue."),
-		givenUp:    jobs("skerry_compaction_given_up_jobs_total", "Compaction jobs taken apart after too many failures; their blocks are tried again in smaller ones."),
-		failed:     jobs("skerry_compaction_failed_jobs_total", "Failures of compaction jobs: results that were refused, and leases that ended. Growth: workers crash or restart."),
+		evicted:    scheduler("evicted", "Failed compaction jobs dissolved to make room in a full queue."),
+		givenUp:    jobs("skerry_compaction_given_up_jobs_total", "Compaction jobs abandoned after too many failures. Their blocks are retried in smaller jobs."),
+		failed: jobs("skerry_compaction_failed_jobs_total",
+			"Compaction job failures: refused results and expired leases. Growth means that workers crash or restart."),
 	}
 }
 

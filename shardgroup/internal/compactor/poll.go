@@ -57,7 +57,7 @@ type polls struct {
 }
 
 // errStale means that the state machine refused a decision because the state had changed.
-var errStale = errors.New("the decision came too late")
+var errStale = errors.New("the decision is outdated")
 
 func (p *polls) poll(ctx context.Context, request *nodev1.PollCompactionRequest) (*nodev1.PollCompactionResponse, error) {
 	if updates := len(request.GetPoll().GetStatusUpdates()); updates > maxPollUpdates {
@@ -103,10 +103,10 @@ func (p *polls) carryOut(ctx context.Context, asked schedule.Request) (decision,
 			return d, err
 		}
 		p.metrics.decisions.WithLabelValues("refused").Inc()
-		p.log.Debug("a decision was refused, deciding anew", zap.Error(err))
+		p.log.Debug("a compaction decision was refused, planning again", zap.Error(err))
 	}
-	p.log.Warn("a poll was decided again and again, and always refused", zap.Int("times", maxDecisions), zap.Error(err))
-	return decision{}, fmt.Errorf("%w: decided %d times, always too late: %w", fault.ErrNotReady, maxDecisions, err)
+	p.log.Warn("every compaction decision for a poll was refused", zap.Int("times", maxDecisions), zap.Error(err))
+	return decision{}, fmt.Errorf("%w: all %d decisions for the poll were refused: %w", fault.ErrNotReady, maxDecisions, err)
 }
 
 // assignCreated fills the worker's remaining slots with the jobs that the first decision created, and adds them to the response. That
@@ -137,7 +137,7 @@ func (p *polls) assignCreated(ctx context.Context, first decision) {
 func (p *polls) enter(ctx context.Context) error {
 	if p.waiting.Add(1) > maxWaitingPolls {
 		p.waiting.Add(-1)
-		return fmt.Errorf("%w: %d polls wait: run fewer workers, or let them poll less often", fault.ErrOverloaded, maxWaitingPolls)
+		return fmt.Errorf("%w: %d polls are already waiting: run fewer workers, or let them poll less often", fault.ErrOverloaded, maxWaitingPolls)
 	}
 	defer p.waiting.Add(-1)
 	select {
@@ -196,7 +196,7 @@ func (p *polls) once(ctx context.Context, asked schedule.Request) (decision, err
 	p.metrics.reported(d.Decision)
 	p.metrics.carriedOut(d.Decision)
 	p.failures.note(d.Decision)
-	p.removeHollow(ctx, d.Complete)
+	p.removeEmptySegments(ctx, d.Complete)
 	return d, nil
 }
 

@@ -73,7 +73,7 @@ var controlActions = map[nodev1.ControlCompactionRequest_Action]raftlogv1.Contro
 func (c *Compactor) controlCompaction(ctx context.Context, request *nodev1.ControlCompactionRequest) (changed bool, err error) {
 	action, known := controlActions[request.GetAction()]
 	if !known {
-		return false, fmt.Errorf("%w: %s is no action", fault.ErrBadRequest, request.GetAction())
+		return false, fmt.Errorf("%w: %s is not a valid action", fault.ErrBadRequest, request.GetAction())
 	}
 	ofJob := action == raftlogv1.ControlCompaction_ACTION_RETRY_JOB || action == raftlogv1.ControlCompaction_ACTION_CANCEL_JOB
 	if ofJob != (request.GetJob() != "") {
@@ -86,7 +86,8 @@ func (c *Compactor) controlCompaction(ctx context.Context, request *nodev1.Contr
 	control := &raftlogv1.ControlCompaction{Action: action, Job: request.GetJob()}
 	result, err := c.options.Groups.Propose(ctx, g, groups.Command{Kind: raftlogv1.Kind_KIND_CONTROL_COMPACTION, Payload: control})
 	if result.GetStatus() == raftlogv1.Result_STATUS_CONFLICT {
-		return false, fmt.Errorf("%w: %s: it has ended, or was never of this group; look at the group's compaction status", fault.ErrBadRequest, result.GetMessage())
+		return false, fmt.Errorf("%w: %s: the job has ended, or never belonged to this group; see the group's compaction status", fault.ErrBadRequest,
+			result.GetMessage())
 	}
 	return result.GetStatus() == raftlogv1.Result_STATUS_OK, err
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // unmeasuredTimeout is how long load measurements may fail before replicas and leaders are balanced without fresh weights.
-const unmeasuredPatience = 10 * time.Minute
+const unmeasuredTimeout = 10 * time.Minute
 
 // balancer evens out the load and size of the groups. It has its own loop, so that measuring and planning do not delay repairs.
 type balancer struct {
@@ -58,7 +58,7 @@ func (b *balancer) balance(ctx context.Context) bool {
 	if err != nil {
 		return false
 	}
-	ranges := placement.JudgeRanges(picture, b.placement(), b.ledger.tell(operations))
+	ranges := placement.JudgeRanges(picture, b.placement(), b.ledger.withProgress(operations))
 	var survey placement.Survey
 	looks := b.pilot.Due(ranges) // no lock is needed, because only this goroutine modifies the pilot
 	if looks {
@@ -66,7 +66,8 @@ func (b *balancer) balance(ctx context.Context) bool {
 		b.options.Steps.WithLabelValues("measure load", map[bool]string{true: "ok", false: "failed"}[err == nil]).Inc()
 	}
 	b.piloting.Lock()
-	if b.unmeasured = err; err == nil {
+	b.unmeasured = err
+	if err == nil {
 		b.measured = time.Now()
 	}
 	if looks && err == nil {
@@ -79,7 +80,8 @@ func (b *balancer) balance(ctx context.Context) bool {
 	b.options.Balance.show(status)
 
 	b.weighing.Lock()
-	if b.weights, b.steadyAt = weights, 0; steady || time.Since(b.measured) > unmeasuredPatience {
+	b.weights, b.steadyAt = weights, 0
+	if steady || time.Since(b.measured) > unmeasuredTimeout {
 		b.steadyAt = picture.Map.GetCluster().GetMapVersion()
 	}
 	b.weighing.Unlock()
@@ -128,13 +130,13 @@ type BalanceMetrics struct {
 func NewBalanceMetrics() *BalanceMetrics {
 	m := &BalanceMetrics{
 		skew: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "skerry_rebalance_skew_ratio", Help: "The most load, or size, that a group has, divided by the mean; 1 is even. 0 but at the directory's leader.",
+			Name: "skerry_rebalance_skew_ratio", Help: "Highest load or size of a group, divided by the mean; 1 is even. Always 0 except on the directory's leader.",
 		}, []string{"of"}),
 		advised: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_rebalance_advised_moves", Help: "Moves that would end an imbalance of the groups which has lasted. Above 0: see skerry rebalance plan.",
+			Name: "skerry_rebalance_advised_moves", Help: "Moves that would fix a lasting imbalance between groups. If above 0, run skerry rebalance plan.",
 		}),
 		left: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_rebalance_pending_moves", Help: "Moves that a rebalance has still to make or to end. The same for hours: see skerry rebalance status.",
+			Name: "skerry_rebalance_pending_moves", Help: "Unfinished moves of the current rebalance. If constant for hours, run skerry rebalance status.",
 		}),
 	}
 	m.show(nil)

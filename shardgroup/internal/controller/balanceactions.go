@@ -97,20 +97,20 @@ func (o *operating) rebalance(ctx context.Context, want *nodev1.RebalanceAction)
 	case nodev1.RebalanceAction_ACTION_START:
 		return o.startRebalance(ctx, want)
 	case nodev1.RebalanceAction_ACTION_PAUSE:
-		steer.State, steps = clusterv1.Rebalance_STATE_PAUSED, []string{"pauses with its moves, until it is resumed"}
+		steer.State, steps = clusterv1.Rebalance_STATE_PAUSED, []string{"and its moves are paused until it is resumed"}
 	case nodev1.RebalanceAction_ACTION_RESUME:
 		steer.State, steps = clusterv1.Rebalance_STATE_RUNNING, []string{"goes on"}
 		steer.BytesPerSecond, steer.MovesAtOnce = want.GetBytesPerSecond(), want.GetMovesAtOnce()
 	case nodev1.RebalanceAction_ACTION_STOP:
-		steer.State, steps = clusterv1.Rebalance_STATE_STOPPED, []string{"ends: ranges that have moved stay where they are, moves under way are given up"}
+		steer.State, steps = clusterv1.Rebalance_STATE_STOPPED, []string{"ends: ranges that have moved stay where they are, moves in progress are cancelled"}
 		if o.picture.Map.GetCluster().GetSettings().GetRebalance() == clusterv1.RebalanceMode_REBALANCE_MODE_AUTO {
-			steps = append(steps, "the cluster may begin another one later; to keep it from that: skerry settings set rebalance=advise")
+			steps = append(steps, "the cluster may start another rebalance later; to prevent that: skerry settings set rebalance=advise")
 		}
 	default:
-		return nil, fmt.Errorf("%w: a rebalance is started, paused, resumed or stopped", fault.ErrBadRequest)
+		return nil, fmt.Errorf("%w: the rebalance action must be start, pause, resume or stop", fault.ErrBadRequest)
 	}
 	if !last.Open() && last.GetState() != steer.GetState() {
-		return nil, fmt.Errorf("%w: no rebalance runs: skerry rebalance start begins one", fault.ErrUnwise)
+		return nil, fmt.Errorf("%w: no rebalance runs: start one with skerry rebalance start", fault.ErrUnwise)
 	}
 	steps[0] = fmt.Sprintf("rebalance %d %s", last.GetId(), steps[0])
 	response, err := o.change(ctx, steps, &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_SteerRebalance{SteerRebalance: steer}})
@@ -131,7 +131,8 @@ func (o *operating) mayBegin() error {
 		return fmt.Errorf("%w: %w", fault.ErrUnwise, err)
 	}
 	if last := o.picture.Rebalance; last.Open() && !o.begunBefore() {
-		return fmt.Errorf("%w: rebalance %d has not ended: wait for it, change its limits with skerry rebalance resume, or run skerry rebalance stop", fault.ErrUnwise, last.GetId())
+		return fmt.Errorf("%w: rebalance %d has not ended: wait for it, change its limits with skerry rebalance resume, or run skerry rebalance stop",
+			fault.ErrUnwise, last.GetId())
 	}
 	return nil
 }
@@ -153,7 +154,8 @@ func (o *operating) startRebalance(ctx context.Context, want *nodev1.RebalanceAc
 	}
 	plan, known := o.balancer.shown.find(want.GetPlanId())
 	if !known {
-		return nil, fmt.Errorf("%w: plan %.20q is not known: plans are kept for an hour, and while the directory has the same leader; make another one with skerry rebalance plan",
+		return nil, fmt.Errorf("%w: plan %.20q is not known: plans expire after an hour, or when the directory's leader changes; "+
+			"make a new plan with skerry rebalance plan",
 			fault.ErrUnwise, want.GetPlanId())
 	}
 	survey, err := o.survey(ctx, o.picture, surveyTimeout)
@@ -176,14 +178,15 @@ func (o *operating) ranges() placement.Ranges {
 
 // beginRebalance records a new rebalance in the directory. The balancer then carries it out.
 func (o *operating) beginRebalance(ctx context.Context, r *clusterv1.Rebalance) (*nodev1.OperateResponse, error) {
-	if r.Id = o.picture.Rebalance.GetId() + 1; o.begunBefore() {
+	r.Id = o.picture.Rebalance.GetId() + 1
+	if o.begunBefore() {
 		r.Id--
 	}
 	what, settings := "makes the moves of the plan", o.picture.Map.GetCluster().GetSettings()
 	switch {
 	case len(r.GetMoves()) > 0:
 	case r.GetGoal().GetFill():
-		what = "moves to the new groups what evens out the load"
+		what = "moves ranges to the new groups to even out the load"
 	default:
 		what = "fits the groups to the nodes, with a plan that it makes once all groups are ready"
 	}
@@ -207,7 +210,7 @@ func rateText(bytesPerSecond uint64) string {
 // besideRebalance appends a warning to the steps of a change that moves ranges, if a rebalance is in progress.
 func (o *operating) besideRebalance(steps []string) []string {
 	if r := o.picture.Rebalance; r.Open() {
-		return append(steps, fmt.Sprintf("rebalance %d has not ended: it skips the moves that this makes pointless", r.GetId()))
+		return append(steps, fmt.Sprintf("rebalance %d has not ended: it will skip the moves that this change makes unnecessary", r.GetId()))
 	}
 	return steps
 }

@@ -80,11 +80,12 @@ func (c *Controller) compare(ctx context.Context, group *clusterv1.Group, round 
 	var digests []map[string][]byte
 	for _, answer := range answers {
 		if answer.GetIndex() != record.Index {
-			return fmt.Errorf("replicas met the mark at entries %d and %d", record.Index, answer.GetIndex())
+			return fmt.Errorf("replicas applied the comparison's mark at different entries, %d and %d", record.Index, answer.GetIndex())
 		}
 		record.Bytes, record.Work, digests = max(record.Bytes, answer.GetBytes()), max(record.Work, answer.GetWork()), append(digests, answer.GetTables())
 	}
-	if record.Differences, record.Majority = placement.Differences(group.Voters(), digests); len(record.Differences) > 0 {
+	record.Differences, record.Majority = placement.Differences(group.Voters(), digests)
+	if len(record.Differences) > 0 {
 		c.log.Error("replicas differ", zap.Uint64("group", group.GetGroupId()), zap.Uint64("entry", record.Index),
 			zap.String("where", clusterv1.DescribeDifferences(record.Differences)), zap.Bool("majority_agrees", record.Majority))
 	}
@@ -115,7 +116,7 @@ func (c *Controller) digests(ctx context.Context, group *clusterv1.Group) ([]*no
 			case err == nil && (first || answer.GetDone() || answer.GetBytes() > answers[i].GetBytes()):
 				answers[i], advanced[i] = answer, time.Now()
 			case time.Since(advanced[i]) > digestBeats*c.options.HeartbeatInterval:
-				return nil, fmt.Errorf("the digest of node %s does not get on", voter.GetNodeId())
+				return nil, fmt.Errorf("the digest of node %s is making no progress", voter.GetNodeId())
 			}
 		}
 		if !slices.ContainsFunc(answers, func(a *nodev1.DigestReplicaResponse) bool { return !a.GetDone() }) {

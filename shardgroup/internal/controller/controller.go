@@ -33,15 +33,15 @@ const (
 	// stepTimeout limits one call to a node or to the directory.
 	stepTimeout = 2 * time.Second
 	// The same failure is logged at most once per logInterval. loggedMax limits the failures that are tracked for this purpose.
-	toldAgain = 30 * time.Second
-	toldMax   = 4096
+	logInterval = 30 * time.Second
+	loggedMax   = 4096
 	// gatherBeats is how many heartbeat intervals a request waits for nodes that have not yet reported to a new leader. It must be
 	// small, because routers try another node after 2 s.
 	gatherBeats = 1.5
 	// After a leadership transfer is requested, the group is left alone until a new leader is reported or transferTimeout passes. The
 	// timeout doubles after each failed transfer, because the group accepts no writes during an attempt.
-	transferPatience    = 4 * time.Second
-	maxTransferPatience = 2 * time.Minute
+	transferTimeout    = 4 * time.Second
+	maxTransferTimeout = 2 * time.Minute
 )
 
 // Node is the part of the node API that the controller calls, on other nodes or on its own node.
@@ -110,7 +110,7 @@ type Controller struct {
 	running   map[work]underway
 	directory raft.Cached[statemachine.Directory]
 	// logged records when each failure was last logged.
-	told map[string]time.Time
+	logged map[string]time.Time
 	// ledger tracks the progress of range moves.
 	ledger   *ledger
 	balancer *balancer
@@ -124,7 +124,7 @@ type transfer struct {
 	at     time.Time
 	leader string // the old leader's node; the transfer is over once another node leads
 	// timeout is how long the transfer may take.
-	patience time.Duration
+	timeout time.Duration
 }
 
 // node returns the client for a node, which may be the local node.
@@ -132,9 +132,9 @@ func (c *Controller) node(nodeID string) (Node, error) { return c.options.Peers.
 
 // next returns the record of a new transfer in the same group. The timeout doubles if the previous transfer has just failed.
 func (t transfer) next(leader string) transfer {
-	next := transfer{time.Now(), leader, transferPatience}
-	if t.leader == leader && time.Since(t.at) < 2*t.patience {
-		next.patience = min(2*t.patience, maxTransferPatience)
+	next := transfer{time.Now(), leader, transferTimeout}
+	if t.leader == leader && time.Since(t.at) < 2*t.timeout {
+		next.timeout = min(2*t.timeout, maxTransferTimeout)
 	}
 	return next
 }
@@ -144,7 +144,7 @@ func New(g *raft.Replica, options Options, log *zap.Logger) *Controller {
 	c := &Controller{
 		options: options, group: g, since: planner.Time(g.Clock.Now().UnixNano()), began: time.Now(), reference: options.Clock.Reference(), log: log,
 		wake: make(chan struct{}, 1), gathered: make(chan struct{}), views: map[string]placement.NodeView{}, transfers: map[uint64]transfer{},
-		running: map[work]underway{}, told: map[string]time.Time{}, ledger: newLedger(),
+		running: map[work]underway{}, logged: map[string]time.Time{}, ledger: newLedger(),
 	}
 	c.balancer = &balancer{Controller: c, due: make(chan struct{}, 1), measured: c.began}
 	return c
@@ -226,8 +226,8 @@ func (c *Controller) gather(m *clusterv1.Map) {
 
 // awaitReports gives live nodes time to send their first report to a new leader.
 func (c *Controller) awaitReports(ctx context.Context) {
-	patience := time.Duration(gatherBeats * float64(c.options.HeartbeatInterval))
-	timer := time.NewTimer(time.Until(c.began.Add(patience)))
+	timeout := time.Duration(gatherBeats * float64(c.options.HeartbeatInterval))
+	timer := time.NewTimer(time.Until(c.began.Add(timeout)))
 	defer timer.Stop()
 	select {
 	case <-c.gathered:
@@ -251,7 +251,7 @@ func (c *Controller) awaitMembers(ctx context.Context) {
 
 // awaitHeartbeat waits for a node's next report, or until the node counts as silent. The wait is needed because a node that has just
 // stopped still counts as alive.
-func (c *Controller) awaitWord(ctx context.Context, nodeID string) {
+func (c *Controller) awaitHeartbeat(ctx context.Context, nodeID string) {
 	heard := func() planner.Time {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -406,12 +406,12 @@ func (c *Controller) count(kind, subject, action string, err error) bool {
 	key := kind + subject
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.told) > toldMax {
-		clear(c.told)
+	if len(c.logged) > loggedMax {
+		clear(c.logged)
 	}
-	if time.Since(c.told[key]) > toldAgain {
-		c.told[key] = time.Now()
-		c.log.Info("a step failed, will plan anew", zap.String("action", action), zap.Error(err))
+	if time.Since(c.logged[key]) > logInterval {
+		c.logged[key] = time.Now()
+		c.log.Info("a step failed, will plan again", zap.String("action", action), zap.Error(err))
 	}
 	return false
 }
@@ -431,7 +431,7 @@ func (c *Controller) settling(picture placement.Picture, action placement.Action
 		delete(c.transfers, action.Group)
 		return false
 	}
-	return time.Since(t.at) <= t.patience
+	return time.Since(t.at) <= t.timeout
 }
 
 // State describes the cluster for operators.
@@ -444,7 +444,7 @@ func (c *Controller) State(ctx context.Context) (*nodev1.ClusterStateResponse, e
 	c.mu.Lock()
 	notes := c.notes
 	c.mu.Unlock()
-	operations = c.ledger.tell(pausedWith(picture, operations))
+	operations = c.ledger.withProgress(pausedWith(picture, operations))
 	response := &nodev1.ClusterStateResponse{Map: picture.Map, Operations: operations, LeaderNodeId: c.options.Cluster.ID()}
 	actions, _ := placement.Plan(picture, c.placement())
 	for _, action := range actions {

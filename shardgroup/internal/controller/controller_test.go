@@ -69,14 +69,14 @@ func TestHandoversSettle(t *testing.T) {
 		}
 		delete(picture.Nodes, "y")
 		c.transfers[2] = transfer{}.next("x")
-		for patience := transferPatience; patience < time.Minute; patience *= 2 {
-			time.Sleep(patience)
+		for timeout := transferTimeout; timeout < time.Minute; timeout *= 2 {
+			time.Sleep(timeout)
 			if !c.settling(picture, action) {
-				t.Errorf("it is asked again after %v", patience)
+				t.Errorf("it is asked again after %v", timeout)
 			}
 			time.Sleep(time.Nanosecond)
 			if c.settling(picture, action) {
-				t.Errorf("it was asked more than %v ago", patience)
+				t.Errorf("it was asked more than %v ago", timeout)
 			}
 			c.transfers[2] = c.transfers[2].next("x")
 		}

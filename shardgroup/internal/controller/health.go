@@ -22,22 +22,23 @@ const healthBeats = 2
 
 var (
 	findingsDesc = prometheus.NewDesc("skerry_cluster_findings",
-		"Findings of the directory's leader. skerry doctor tells their subjects, and what to do.", []string{"code", "severity"}, nil)
+		"Findings of the directory's leader. Run skerry doctor for details and advice.", []string{"code", "severity"}, nil)
 	aliveDesc = prometheus.NewDesc("skerry_cluster_node_alive",
-		"1 if the node reports to the directory's leader. 0: its replicas count as missing.", []string{"node_id", "address"}, nil)
+		"1 if the node reports to the directory's leader. If 0, its replicas count as missing.", []string{"node_id", "address"}, nil)
 	ledDesc = prometheus.NewDesc("skerry_cluster_group_led",
-		"1 if the group has a leader and a quorum. 0: it takes no blocks and answers no queries.", []string{"group"}, nil)
+		"1 if the group has a leader and a quorum. If 0, it serves neither adds nor queries.", []string{"group"}, nil)
 	spareDesc = prometheus.NewDesc("skerry_cluster_group_spare_voters",
-		"Voters that the group can lose and still serve. Below 1: restart none of its nodes.", []string{"group"}, nil)
+		"Voters that the group can lose and still serve. If below 1, do not restart any of its nodes.", []string{"group"}, nil)
 	blocksDesc = prometheus.NewDesc("skerry_cluster_group_blocks",
-		"Blocks in the group's index. Growth without end: compaction or retention is behind.", []string{"group"}, nil)
+		"Blocks in the group's index. Endless growth means that compaction or retention is behind.", []string{"group"}, nil)
 	backupDesc = prometheus.NewDesc("skerry_cluster_backup_age_seconds",
-		"Age of the last backup; no series without one. With a schedule, backups by hand do not renew it. "+
+		"Age of the last backup; no series without one. With a schedule, manual backups do not reset it. "+
 			"The older it is, the more a rebuild has to read after a restore.", nil, nil)
 	comparedDesc = prometheus.NewDesc("skerry_cluster_group_comparison_age_seconds",
-		"Time since the group's replicas were compared. Far above compare-every: a replica is away or behind.", []string{"group"}, nil)
+		"Time since the group's replicas were compared. If far above compare-every, a replica is down or behind.", []string{"group"}, nil)
 	behindDesc = prometheus.NewDesc("skerry_cluster_replica_behind_entries",
-		"Raft entries that a living replica is behind its leader, by reports that are up to a second apart. Steady growth: the replica is stuck.", []string{"group", "node_id", "address"}, nil)
+		"Raft entries by which a live replica trails its leader, from reports up to a second apart. Steady growth means that it is stuck.",
+		[]string{"group", "node_id", "address"}, nil)
 )
 
 // Health exports the cluster-wide metrics of the directory's leader. Other nodes have no such series. Scrapes read cached values, so
@@ -70,7 +71,7 @@ func (c *Controller) watchHealth(ctx context.Context) {
 		picture, operations, err := c.picture()
 		unheard := func(node *clusterv1.Node) bool { return c.unheard(picture, node) }
 		if err == nil && !slices.ContainsFunc(picture.Map.GetNodes(), unheard) {
-			_, findings := c.diagnose(picture, c.ledger.tell(pausedWith(picture, operations)))
+			_, findings := c.diagnose(picture, c.ledger.withProgress(pausedWith(picture, operations)))
 			series = healthSeries(picture.Map.GetNodes(), placement.Judge(picture, c.placement()), findings)
 			series = append(series, ageSeries(picture)...)
 		}

@@ -47,7 +47,8 @@ func (c *Controller) launch(ctx context.Context, p *pace, w work, nodeID string,
 		if other.pace != p {
 			continue
 		}
-		if all++; other.nodeID == nodeID {
+		all++
+		if other.nodeID == nodeID {
 			here++
 		}
 	}

@@ -99,7 +99,8 @@ func (l *ledger) took(move *clusterv1.Operation, err error) (first bool) {
 	defer l.mu.Unlock()
 	known := l.of(move)
 	was := known.failure
-	if known.failure = ""; err != nil {
+	known.failure = ""
+	if err != nil {
 		known.failure = err.Error()
 	}
 	return err != nil && was == ""
@@ -119,7 +120,7 @@ func (l *ledger) keep(operations []*clusterv1.Operation) {
 }
 
 // withProgress returns the operations, with the progress of unfinished moves filled in.
-func (l *ledger) tell(operations []*clusterv1.Operation) []*clusterv1.Operation {
+func (l *ledger) withProgress(operations []*clusterv1.Operation) []*clusterv1.Operation {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	told := make([]*clusterv1.Operation, len(operations))
@@ -145,11 +146,13 @@ func (r *remembered) describe(move *clusterv1.Operation) *clusterv1.MoveProgress
 	}
 	if state := move.GetState(); state != clusterv1.Operation_STATE_RUNNING {
 		progress.Waits = "" // that reason applied to the copy, which is over
-		if progress.Phase = "handing over"; r.settled == state {
+		progress.Phase = "handing over"
+		if r.settled == state {
 			progress.Phase = "removing the other copy"
 		}
 	}
-	if progress.Waits = cmp.Or(r.failure, progress.GetWaits()); move.GetPaused() {
+	progress.Waits = cmp.Or(r.failure, progress.GetWaits())
+	if move.GetPaused() {
 		progress.Waits = "paused"
 	}
 	return progress

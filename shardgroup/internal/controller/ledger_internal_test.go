@@ -32,10 +32,11 @@ func TestProgressIsTold(t *testing.T) {
 		records[i] = proto.CloneOf(record)
 	}
 	for i, want := range []*clusterv1.MoveProgress{
-		nil, {Phase: "waiting for its turn"}, {Phase: "copying", Rows: 7}, {Phase: "copying", Rows: 7, Waits: "no disk"}, {Phase: "copying", Rows: 7, Waits: "paused"},
+		nil, {Phase: "waiting for its turn"}, {Phase: "copying", Rows: 7}, {Phase: "copying", Rows: 7, Waits: "no disk"},
+		{Phase: "copying", Rows: 7, Waits: "paused"},
 		{Phase: "handing over"}, {Phase: "removing the other copy"}, nil,
 	} {
-		if got := l.tell(all)[i]; !proto.Equal(got.GetProgress(), want) {
+		if got := l.withProgress(all)[i]; !proto.Equal(got.GetProgress(), want) {
 			t.Errorf("operation %d: %v, want %v", got.GetOperationId(), got.GetProgress(), want)
 		}
 		if !proto.Equal(all[i], records[i]) {

@@ -28,6 +28,6 @@ func (o *operating) namesKnown(format uint32) error {
 	}
 	slices.Sort(hosts)
 	return fmt.Errorf("%w: routers of an older release still call, from %s: upgrade or stop them first; "+
-		"a process that was upgraded a moment ago counts for %s (-force if you know better)",
+		"a router still counts for %s after its upgrade (-force if you know better)",
 		fault.ErrUnwise, strings.Join(slices.Compact(hosts), ", "), cluster.NamelessPatience)
 }

@@ -16,7 +16,7 @@ import (
 // moveRange starts to move a range to another group.
 func (o *operating) moveRange(ctx context.Context, want *nodev1.MoveAction) (*nodev1.OperateResponse, error) {
 	if format := o.picture.Map.GetCluster().FormatOrFirst(); !clusterv1.FeatureMoves.In(format) {
-		return nil, fmt.Errorf("%w: ranges move from data format %d on, the cluster uses %d: once all nodes run this release, run skerry upgrade finalize",
+		return nil, fmt.Errorf("%w: moving ranges needs data format %d, but the cluster uses %d: once all nodes run this release, run skerry upgrade finalize",
 			fault.ErrUnwise, clusterv1.FeatureMoves.Format(), format)
 	}
 	// Check for a repeated request first, because the range may no longer exist once its move has started.
@@ -58,7 +58,7 @@ func moveSteps(r *clusterv1.Range, target uint64) []string {
 	return []string{
 		fmt.Sprintf("range %d moves from group %d to group %d: its data is copied, while clients add and query", r.GetRangeId(), r.GetGroupId(), target),
 		fmt.Sprintf("then adds and queries of the range wait for a moment, until group %d has taken over", target),
-		fmt.Sprintf("group %d removes what it has of the range", r.GetGroupId()),
+		fmt.Sprintf("group %d removes its copy of the range", r.GetGroupId()),
 	}
 }
 
@@ -83,7 +83,7 @@ func (o *operating) controlOperation(ctx context.Context, want *nodev1.ControlOp
 		step = fmt.Sprintf("operation %d is given up: the range stays in group %d, and what was copied is removed", id, source)
 		change.Change = &raftlogv1.DirectoryChange_DecideMove{DecideMove: &raftlogv1.DecideMove{OperationId: id, Error: o.cancellation()}}
 	default:
-		return nil, fmt.Errorf("%w: an operation is paused, resumed or cancelled", fault.ErrBadRequest)
+		return nil, fmt.Errorf("%w: the action must be pause, resume or cancel", fault.ErrBadRequest)
 	}
 	owner, _ := sides(op)
 	held, _ := recorded(o.picture, o.operations).Pace(op)
@@ -94,9 +94,9 @@ func (o *operating) controlOperation(ctx context.Context, want *nodev1.ControlOp
 		return nil, fmt.Errorf("%w: operation %d pauses with its rebalance: run skerry rebalance resume", fault.ErrUnwise, id)
 	case op.GetState() == clusterv1.Operation_STATE_RUNNING || cancels && owner == source: // cancelling a move that was already given up changes nothing
 	case owner == source:
-		return nil, fmt.Errorf("%w: operation %d was given up: begin another one instead", fault.ErrUnwise, id)
+		return nil, fmt.Errorf("%w: operation %d was given up: start a new move instead", fault.ErrUnwise, id)
 	default:
-		return nil, fmt.Errorf("%w: operation %d cannot be stopped, it was decided: move the range back instead", fault.ErrUnwise, id)
+		return nil, fmt.Errorf("%w: operation %d cannot be stopped, because it is already committed: move the range back instead", fault.ErrUnwise, id)
 	}
 	return o.change(ctx, []string{step}, change)
 }

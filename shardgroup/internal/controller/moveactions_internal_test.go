@@ -103,17 +103,18 @@ func TestControlOfMovesIsChecked(t *testing.T) {
 		{7, pause, "operation 7 stops until it is resumed"},
 		{7, resume, "operation 7 goes on"},
 		{7, cancel, "operation 7 is given up: the range stays in group 2"},
-		{7, 0, "bad request: an operation is paused, resumed or cancelled"},
+		{7, 0, "bad request: the action must be pause, resume or cancel"},
 		{9, cancel, "bad request: there is no operation 9"},
 		{2, cancel, "refused by a check: operation 2 moves no range"},
-		{6, cancel, "refused by a check: operation 6 cannot be stopped, it was decided: move the range back instead"},
-		{4, pause, "it was decided: move the range back instead"},
+		{6, cancel, "refused by a check: operation 6 cannot be stopped, because it is already committed: move the range back instead"},
+		{4, pause, "it is already committed: move the range back instead"},
 		{5, cancel, "operation 5 is given up"}, // cancelling twice is allowed
 		{3, cancel, "operation 3 is given up"},
 		{5, resume, "refused by a check: operation 5 was given up"},
 	} {
 		o := movesOperated()
-		if got := answers(o.controlOperation(t.Context(), &nodev1.ControlOperationAction{OperationId: test.id, Action: test.action})); !strings.Contains(got, test.want) {
+		got := answers(o.controlOperation(t.Context(), &nodev1.ControlOperationAction{OperationId: test.id, Action: test.action}))
+		if !strings.Contains(got, test.want) {
 			t.Errorf("operation %d, %s: %s, want %s", test.id, test.action, got, test.want)
 		}
 	}

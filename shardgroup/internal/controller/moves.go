@@ -88,7 +88,7 @@ type mover struct {
 }
 
 // dueStep is a step of a move that is due.
-type errand struct {
+type dueStep struct {
 	work
 	*pace
 	// group is the group whose leader does the work.
@@ -97,18 +97,18 @@ type errand struct {
 }
 
 // next returns the step that is due, or false if there is none.
-func (m *mover) next() (errand, bool) {
+func (m *mover) next() (dueStep, bool) {
 	id := m.operation.GetOperationId()
 	switch owner, other := sides(m.operation); {
 	case m.operation.GetState() == clusterv1.Operation_STATE_RUNNING:
-		return errand{work{operation: id}, lasting, m.operation.GetGroupId(), m.copy}, !m.operation.GetPaused() || !m.ledger.isHeld(m.operation)
+		return dueStep{work{operation: id}, lasting, m.operation.GetGroupId(), m.copy}, !m.operation.GetPaused() || !m.ledger.isHeld(m.operation)
 	case m.ledger.isSettled(m.operation):
-		return errand{work{operation: id}, lasting, other, m.tidy}, true
+		return dueStep{work{operation: id}, lasting, other, m.tidy}, true
 	default:
 		// A cancelled move is settled concurrently with any call that is still copying. A completed move is normally settled by the
 		// step that finished the copy, and gets here only if that failed.
 		beside := m.operation.GetState() == clusterv1.Operation_STATE_GIVEN_UP
-		return errand{work{operation: id, beside: beside}, brief, owner, m.settle}, true
+		return dueStep{work{operation: id, beside: beside}, brief, owner, m.settle}, true
 	}
 }
 
@@ -225,7 +225,8 @@ func (m *mover) decide(ctx context.Context, refusal string) error {
 		return err
 	}
 	m.operation = proto.CloneOf(m.operation)
-	if m.operation.State = clusterv1.Operation_STATE_MOVED; refusal != "" {
+	m.operation.State = clusterv1.Operation_STATE_MOVED
+	if refusal != "" {
 		m.operation.State = clusterv1.Operation_STATE_GIVEN_UP
 	}
 	return nil

@@ -65,7 +65,8 @@ func newMoving(t *testing.T) *moving {
 	node := func(id string) *clusterv1.Node {
 		return &clusterv1.Node{NodeId: id, RaftAddress: id + ":1", ApiAddress: id + ":2", MaxFormat: clusterv1.MaxFormat}
 	}
-	m, err := clusterv1.NewRangeMap(clusterv1.InitialLayout{ClusterID: "cluster", Groups: 2, StreamGroups: 1, Node: node("a"), Peers: []*clusterv1.Node{node("b")}})
+	m, err := clusterv1.NewRangeMap(clusterv1.InitialLayout{ClusterID: "cluster", Groups: 2, StreamGroups: 1, Node: node("a"),
+		Peers: []*clusterv1.Node{node("b")}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -182,12 +183,14 @@ func (n movingNode) CopyRange(ctx context.Context, request *nodev1.CopyRangeRequ
 	}
 	answer := &nodev1.CopyRangeResponse{Progress: &clusterv1.MoveProgress{Phase: "copying", Rows: 5}, Refusal: n.refusal}
 	return answer, n.call("copy", func() bool {
-		if n.copies--; n.copies <= 0 && n.refusal == "" {
+		n.copies--
+		if n.copies <= 0 && n.refusal == "" {
 			answer.Sealed = true
 		}
 		if n.cancelled {
 			n.cancelled = false
-			n.mustChange(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_DecideMove{DecideMove: &raftlogv1.DecideMove{OperationId: 1, Error: "cancelled"}}})
+			n.mustChange(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_DecideMove{DecideMove: &raftlogv1.DecideMove{OperationId: 1,
+				Error: "cancelled"}}})
 		}
 		return false
 	})
@@ -203,7 +206,8 @@ func (n movingNode) StepMove(_ context.Context, request *nodev1.StepMoveRequest)
 		raftlogv1.MoveStep_STEP_LEAVE: moved && request.GetGroupId() == 2 || givenUp && request.GetGroupId() == 3,
 	}
 	allowed[raftlogv1.MoveStep_STEP_PURGE] = allowed[raftlogv1.MoveStep_STEP_LEAVE] && slices.Contains(n.done, "leave")
-	if !allowed[step] || request.GetStep().GetBefore().GetRangeId() != 1 || request.GetStep().GetAfter().GetGroupId() != 3 || request.GetStep().GetKept().GetGroupId() != 2 {
+	if !allowed[step] || request.GetStep().GetBefore().GetRangeId() != 1 || request.GetStep().GetAfter().GetGroupId() != 3 ||
+		request.GetStep().GetKept().GetGroupId() != 2 {
 		n.t.Errorf("group %d is told %v while the move is %s", request.GetGroupId(), request.GetStep(), op.GetState())
 	}
 	answer := &nodev1.StepMoveResponse{Outcome: &raftlogv1.MoveOutcome{}}
@@ -259,7 +263,8 @@ func TestMovesEnd(t *testing.T) {
 		{"moved", func(*moving) {}, clusterv1.Operation_STATE_DONE, "", "copy decide own leave purge end", 3},
 		{"refused", func(w *moving) { w.refusal = "too large" }, clusterv1.Operation_STATE_FAILED, "too large", "copy decide keep leave purge end", 2},
 		{"cancelled", func(w *moving) { w.cancelled = true }, clusterv1.Operation_STATE_FAILED, "cancelled", "copy keep leave purge end", 2},
-		{"cancelled just before the decision", func(w *moving) { w.cancelled, w.copies = true, 1 }, clusterv1.Operation_STATE_FAILED, "cancelled", "copy keep leave purge end", 2},
+		{"cancelled just before the decision", func(w *moving) { w.cancelled, w.copies = true, 1 }, clusterv1.Operation_STATE_FAILED, "cancelled",
+			"copy keep leave purge end", 2},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			calls := 0
@@ -280,7 +285,8 @@ func TestMovesEnd(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
-					if r := picture.Map.GetRanges()[0]; op.GetState() != test.state || op.GetError() != test.why || r.GetGroupId() != test.group || r.GetEpoch() != 2 || r.GetOperationId() != 0 {
+					if r := picture.Map.GetRanges()[0]; op.GetState() != test.state || op.GetError() != test.why ||
+						r.GetGroupId() != test.group || r.GetEpoch() != 2 || r.GetOperationId() != 0 {
 						t.Errorf("call %d, way %d: %v, the range is %v", i, way, op, r)
 					}
 					if order != test.order {

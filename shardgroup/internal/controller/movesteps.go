@@ -101,7 +101,7 @@ func (m *mover) send(ctx context.Context, group uint64, step raftlogv1.MoveStep_
 		Step: step, OperationId: operation.GetOperationId(),
 		Before: one(operation.GetBefore()), After: one(operation.GetAfter()), Kept: one(operation.GetKept()),
 	}}
-	err = fmt.Errorf("%w: no node that lives has a replica of group %d", fault.ErrNotReady, group)
+	err = fmt.Errorf("%w: no live node has a replica of group %d", fault.ErrNotReady, group)
 	for _, nodeID := range replicasOf(picture, group, m.aliveWithin) {
 		var answer *nodev1.StepMoveResponse
 		if answer, err = m.sendTo(ctx, nodeID, request); err == nil {

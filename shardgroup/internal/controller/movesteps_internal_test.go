@@ -54,8 +54,9 @@ func TestLeftoversGo(t *testing.T) {
 		move(6, 4, 3, failed), move(5, 3, 4, done), move(4, 4, 3, done), move(3, 3, 4, failed),
 	}
 	picture := placement.Picture{
-		Map:   &clusterv1.RangeMap{Cluster: &clusterv1.Cluster{NextOperationId: 10}, Groups: []*clusterv1.Group{{GroupId: 3}}},
-		Nodes: map[string]placement.NodeView{"a": {Report: &nodev1.NodeReport{Replicas: []*nodev1.GroupReplica{{GroupId: 3, State: nodev1.ReplicaState_REPLICA_STATE_RUNNING}}}}},
+		Map: &clusterv1.RangeMap{Cluster: &clusterv1.Cluster{NextOperationId: 10}, Groups: []*clusterv1.Group{{GroupId: 3}}},
+		Nodes: map[string]placement.NodeView{"a": {Report: &nodev1.NodeReport{Replicas: []*nodev1.GroupReplica{{GroupId: 3,
+			State: nodev1.ReplicaState_REPLICA_STATE_RUNNING}}}}},
 	}
 	for _, test := range []struct {
 		name     string

@@ -38,7 +38,7 @@ func (c *Controller) Operate(ctx context.Context, request *nodev1.OperateRequest
 	}
 	if state := request.GetSetNodeState(); state != nil && !request.GetForce() {
 		if state.GetState() == clusterv1.NodeState_NODE_STATE_LOST {
-			c.awaitWord(ctx, state.GetNodeId())
+			c.awaitHeartbeat(ctx, state.GetNodeId())
 		}
 		c.awaitMembers(ctx)
 	}
@@ -83,10 +83,11 @@ func (c *Controller) Operate(ctx context.Context, request *nodev1.OperateRequest
 		}
 		return o.change(ctx, settingsChanged(o.picture.Map.GetCluster().GetSettings(), action.ChangeSettings.GetSettings()),
 			&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_ChangeSettings{ChangeSettings: action.ChangeSettings}})
-	case *nodev1.OperateRequest_RecordBackup, *nodev1.OperateRequest_RecoverGroups, *nodev1.OperateRequest_AdvanceRestoration, *nodev1.OperateRequest_AskComparisons:
+	case *nodev1.OperateRequest_RecordBackup, *nodev1.OperateRequest_RecoverGroups, *nodev1.OperateRequest_AdvanceRestoration,
+		*nodev1.OperateRequest_AskComparisons:
 		return o.safeguard(ctx)
 	case *nodev1.OperateRequest_TakeOver:
-		return o.change(ctx, []string{"dead letters and placement rules in the bucket are this cluster's from now on: no other metastore may use them"},
+		return o.change(ctx, []string{"dead letters and placement rules in the bucket now belong to this cluster: no other metastore may use them"},
 			&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_TakeOver{TakeOver: action.TakeOver}})
 	case *nodev1.OperateRequest_ActivateFormat:
 		// Replicas of a release that does not know the format would stop at the command.
@@ -100,7 +101,7 @@ func (c *Controller) Operate(ctx context.Context, request *nodev1.OperateRequest
 		return o.change(ctx, []string{fmt.Sprintf("data format %d is used from now on: older builds cannot be started any more", action.ActivateFormat.GetFormat())},
 			&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_ActivateFormat{ActivateFormat: activate}})
 	default:
-		return nil, fmt.Errorf("%w: no action that this release knows", fault.ErrBadRequest)
+		return nil, fmt.Errorf("%w: the request has no action that this release supports", fault.ErrBadRequest)
 	}
 }
 
@@ -117,7 +118,7 @@ type operating struct {
 func (o *operating) allHeard() error {
 	for _, node := range o.picture.Map.GetNodes() {
 		if o.unheard(o.picture, node) {
-			return fmt.Errorf("%w: the directory's leader took over a moment ago, and has not heard of node %s yet", fault.ErrNotReady, node.GetNodeId())
+			return fmt.Errorf("%w: the directory's leader took over a moment ago, and has no heartbeat from node %s yet", fault.ErrNotReady, node.GetNodeId())
 		}
 	}
 	return nil
@@ -151,7 +152,7 @@ func (o *operating) refusal(err error, expected uint64) error {
 
 func (o *operating) setNodeState(ctx context.Context, want *raftlogv1.SetNodeState) (*nodev1.OperateResponse, error) {
 	if want.GetState() == clusterv1.NodeState_NODE_STATE_REMOVED || want.GetState() == clusterv1.NodeState_NODE_STATE_UNSPECIFIED {
-		return nil, fmt.Errorf("%w: a node is made UP, DRAINING, DECOMMISSIONING or LOST; REMOVED follows by itself", fault.ErrBadRequest)
+		return nil, fmt.Errorf("%w: the node state must be UP, DRAINING, DECOMMISSIONING or LOST; REMOVED is set automatically", fault.ErrBadRequest)
 	}
 	verdict := placement.Check(o.picture, o.placement(), want.GetNodeId(), want.GetState())
 	if len(verdict.Impossible) > 0 {
@@ -271,7 +272,7 @@ func (o *operating) transferLeader(ctx context.Context, want *nodev1.TransferLea
 		return nil, fmt.Errorf("%w: there is no group %d: see skerry groups", fault.ErrBadRequest, want.GetGroupId())
 	}
 	leader := leaderOf(o.picture, group.GetGroupId())
-	to, obstacle := o.heir(group, leader, want.GetNodeId())
+	to, obstacle := o.nextLeader(group, leader, want.GetNodeId())
 	switch {
 	case leader == "":
 		return nil, fmt.Errorf("%w: group %d has no leader", fault.ErrNotReady, group.GetGroupId())
@@ -290,14 +291,15 @@ func (o *operating) transferLeader(ctx context.Context, want *nodev1.TransferLea
 	if o.request.GetDryRun() || leader == to.GetNodeId() {
 		return response, nil
 	}
-	_, err := o.act(ctx, o.picture, placement.Action{Kind: placement.TransferLeader, Group: group.GetGroupId(), Replica: to.GetReplicaId(), Node: to.GetNodeId()}, 0)
+	_, err := o.act(ctx, o.picture, placement.Action{Kind: placement.TransferLeader, Group: group.GetGroupId(), Replica: to.GetReplicaId(),
+		Node: to.GetNodeId()}, 0)
 	response.Changed = err == nil
 	return response, err
 }
 
 // nextLeader picks the voter that should take over a group: the voter on the named node, or else any voter other than the leader. If
 // no candidate is able to lead, it returns one of them together with the obstacle.
-func (o *operating) heir(group *clusterv1.Group, leader, named string) (heir *clusterv1.Replica, obstacle string) {
+func (o *operating) nextLeader(group *clusterv1.Group, leader, named string) (nextLeader *clusterv1.Replica, obstacle string) {
 	silent := silentFollowers(placement.Judge(o.picture, o.placement()), group.GetGroupId())
 	for _, replica := range group.GetReplicas() {
 		id := replica.GetNodeId()
@@ -307,16 +309,16 @@ func (o *operating) heir(group *clusterv1.Group, leader, named string) (heir *cl
 		view, heard := o.picture.Nodes[id]
 		switch {
 		case !heard || o.picture.Now.Sub(view.LastHeard) > o.placement().AliveWithin:
-			heir, obstacle = replica, "is silent"
+			nextLeader, obstacle = replica, "is silent"
 		case view.Report.GetStopping():
-			heir, obstacle = replica, "is stopping"
+			nextLeader, obstacle = replica, "is stopping"
 		case silent[replica.GetReplicaId()]:
-			heir, obstacle = replica, "does not answer its leader by Raft"
+			nextLeader, obstacle = replica, "does not respond to its leader's Raft messages"
 		default:
 			return replica, ""
 		}
 	}
-	return heir, obstacle
+	return nextLeader, obstacle
 }
 
 // settingsChanged describes the changed settings, under the names that `skerry settings` uses.

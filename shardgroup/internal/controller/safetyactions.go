@@ -45,7 +45,8 @@ func (o *operating) recoverGroups(ctx context.Context, want *clusterv1.Restorati
 	}
 	for _, id := range cluster.GetRestoration().GetGroupIds() {
 		if o.halfRestored(id) && !slices.Contains(want.GetGroupIds(), id) {
-			return nil, fmt.Errorf("%w: group %d is not restored completely: repeat the command that began that, or name it, too, with -force", fault.ErrUnwise, id)
+			return nil, fmt.Errorf("%w: group %d is not restored completely: repeat the restore command, "+
+				"or include the group in this recovery with -force", fault.ErrUnwise, id)
 		}
 	}
 	recovery := &raftlogv1.RecoverGroups{Restoration: want}
@@ -64,7 +65,7 @@ func (o *operating) recoverGroups(ctx context.Context, want *clusterv1.Restorati
 	}
 	recovery.LostNodes = slices.Compact(slices.Sorted(slices.Values(recovery.LostNodes)))
 	for _, node := range recovery.LostNodes {
-		steps = append(steps, fmt.Sprintf("node %s is LOST, and is never let in again", node))
+		steps = append(steps, fmt.Sprintf("node %s is LOST, and can never rejoin", node))
 	}
 	return o.change(ctx, steps, &raftlogv1.DirectoryChange{
 		ExpectedMapVersion: cluster.GetMapVersion(), Change: &raftlogv1.DirectoryChange_RecoverGroups{RecoverGroups: recovery},

@@ -27,7 +27,7 @@ const (
 	surveyAtOnce = 64
 )
 
-var errOldNode = errors.New("it runs a release that measures no load: upgrade it")
+var errOldNode = errors.New("it runs a release that cannot measure load: upgrade it")
 
 // survey collects traffic samples from all live nodes, and then data sizes from each group's leader. For tenants with heavy traffic,
 // it requests the size of each shard.
@@ -80,7 +80,8 @@ func (c *Controller) survey(ctx context.Context, p placement.Picture, timeout ti
 func hotTenants(samples []*nodev1.LoadSample, groups int) (hot []uint64) {
 	by, all := map[uint64]float64{}, 0.0
 	for _, s := range samples {
-		if all += s.GetLoad().Processors(); s.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT {
+		all += s.GetLoad().Processors()
+		if s.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT {
 			by[clusterv1.TenantStart(s.GetFirst())] += s.GetLoad().Processors()
 		}
 	}
@@ -108,7 +109,7 @@ func (c *Controller) measure(ctx context.Context, requests map[string]*nodev1.Me
 			case status.Code(err) == codes.Unimplemented:
 				return fmt.Errorf("node %s: %w", id, errOldNode)
 			case err != nil:
-				return fmt.Errorf("node %s does not tell its load: %s", id, status.Convert(err).Message())
+				return fmt.Errorf("node %s did not report its load: %s", id, status.Convert(err).Message())
 			case answer.GetUncounted() > 0:
 				return fmt.Errorf("node %s has counted the blocks of %d of %d ranges", id, len(request.GetRanges())-int(answer.GetUncounted()), len(request.GetRanges()))
 			}

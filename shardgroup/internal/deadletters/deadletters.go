@@ -68,7 +68,7 @@ func New(options Options, log *zap.Logger) *DeadLetters {
 // called after it. Calls must not be concurrent.
 func (l *DeadLetters) Attach(bucket objects.Bucket, interval time.Duration) error {
 	if l.store.Load() != nil {
-		return errors.New("dead letters are recovered already")
+		return errors.New("dead letter recovery is already running")
 	}
 	d := &store{folders: dlq.Folders{Bucket: bucket}, interval: interval}
 	if interval > 0 {

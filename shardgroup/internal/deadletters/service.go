@@ -36,9 +36,10 @@ func letterStatus(ctx context.Context, err error) error {
 	case ctx.Err() != nil:
 		return status.FromContextError(ctx.Err()).Err()
 	case errors.Is(err, dlq.ErrKey), errors.Is(err, objects.ErrName):
-		return status.Errorf(codes.InvalidArgument, "%v: want %sSHARD/TENANT/ULID/meta.pb, or the same below %s; see: skerry dlq list", err, dlq.Prefix, dlq.RejectedPrefix)
+		return status.Errorf(codes.InvalidArgument, "%v: want %sSHARD/TENANT/ULID/meta.pb, or the same below %s; see: skerry dlq list", err, dlq.Prefix,
+			dlq.RejectedPrefix)
 	case errors.Is(err, objects.ErrNotFound):
-		return status.Errorf(codes.NotFound, "%v: it may be recovered by now", err)
+		return status.Errorf(codes.NotFound, "%v: the dead letter may already have been recovered", err)
 	case errors.Is(err, objects.ErrTooLarge):
 		return status.Error(codes.FailedPrecondition, err.Error())
 	}
@@ -68,11 +69,11 @@ func (l *DeadLetters) GetDLQStatus(ctx context.Context, _ *nodev1.GetDLQStatusRe
 }
 
 // bucketTimeout is shorter than a router's timeout for a status call, so that the router learns about a hanging bucket.
-const bucketPatience = 1500 * time.Millisecond
+const bucketTimeout = 1500 * time.Millisecond
 
 // examine runs look with a timeout. It reports the cause of any bucket failure in the format of objects.Report.
 func (d *store) examine(ctx context.Context, bucket *objects.Watched, response *nodev1.GetDLQStatusResponse) {
-	ctx, cancel := context.WithTimeoutCause(ctx, bucketPatience, objects.CauseSlow.Mark(fmt.Errorf("no answer within %s", bucketPatience)))
+	ctx, cancel := context.WithTimeoutCause(ctx, bucketTimeout, objects.CauseSlow.Mark(fmt.Errorf("no answer within %s", bucketTimeout)))
 	defer cancel()
 	// Use goroutines, because a client library that is waiting for credentials ignores the context.
 	seen, looked := &nodev1.GetDLQStatusResponse{LeftAlone: response.LeftAlone}, make(chan error, 1)

@@ -22,10 +22,12 @@ type metrics struct{ rejected, left prometheus.Gauge }
 func newMetrics() metrics {
 	return metrics{
 		rejected: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_dlq_rejected_entries", Help: "Dead letters that can never be added, counted up to 1,000 by the directory's leader. Above 0: see skerry dlq list -rejected.",
+			Name: "skerry_dlq_rejected_entries",
+			Help: "Rejected dead letters, counted up to 1,000 by the directory's leader. If above 0, run skerry dlq list -rejected.",
 		}),
 		left: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_dlq_left_entry_age_seconds", Help: "Age of the oldest dead letter that is left to another metastore, at the directory's leader. Minutes: nobody takes them, see skerry dlq take-over.",
+			Name: "skerry_dlq_left_entry_age_seconds", Help: "Age of the oldest dead letter left to another metastore, " +
+				"as seen by the directory's leader. If it reaches minutes, no metastore is recovering them; see skerry dlq take-over.",
 		}),
 	}
 }

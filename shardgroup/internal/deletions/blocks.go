@@ -46,7 +46,7 @@ func (d *Deletions) takeOut(ctx context.Context, request *nodev1.RemoveBlocksReq
 	}
 	// Replicas of older releases would stop at this command. The router checks the data format too, but either map may be out of date.
 	if !d.options.Cluster.Supports(feature) {
-		return nil, fmt.Errorf("%w: the node has not heard yet that the cluster's data format knows of removals", fault.ErrNotReady)
+		return nil, fmt.Errorf("%w: removing blocks needs a newer data format than this node currently sees", fault.ErrNotReady)
 	}
 	group, err := d.options.Groups.Data(request.GetGroupId())
 	if err != nil {

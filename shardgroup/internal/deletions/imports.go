@@ -64,7 +64,7 @@ func (d *Deletions) importTombstones(ctx context.Context, request *nodev1.Import
 		return nil, err
 	}
 	if len(answer.GetOutcomes()) != len(command.GetTombstones()) {
-		return nil, fmt.Errorf("%w: %d outcomes of %d tombstones", fault.ErrRefused, len(answer.GetOutcomes()), len(command.GetTombstones()))
+		return nil, fmt.Errorf("%w: the response has %d outcomes for %d tombstones", fault.ErrRefused, len(answer.GetOutcomes()), len(command.GetTombstones()))
 	}
 	outcomes := make([]raftlogv1.ImportOutcome, len(same))
 	for i, at := range same {
@@ -81,7 +81,7 @@ func (d *Deletions) importTombstones(ctx context.Context, request *nodev1.Import
 func importedTombstone(foreign *metastorev1.Tombstones) (*raftlogv1.Tombstone, error) {
 	blocks, shard := foreign.GetBlocks(), foreign.GetShard()
 	if (blocks == nil) == (shard == nil) {
-		return nil, fmt.Errorf("%w: a tombstone is either of blocks or of a shard", fault.ErrBadRequest)
+		return nil, fmt.Errorf("%w: a tombstone must name either blocks or a shard", fault.ErrBadRequest)
 	}
 	if blocks != nil {
 		if blocks.GetName() == "" || len(blocks.GetBlocks()) == 0 {

@@ -41,7 +41,7 @@ func (d *Deletions) sendStrays(ctx context.Context, g *raft.Replica) {
 		if err != nil && ctx.Err() == nil {
 			d.strays.WithLabelValues("failed").Inc()
 			if !failing {
-				d.log.Warn("tombstones cannot be handed to their tenants' groups, will go on trying", zap.Uint64("group", g.GroupID), zap.Error(err))
+				d.log.Warn("tombstones cannot be handed to their tenants' groups, will try again", zap.Uint64("group", g.GroupID), zap.Error(err))
 			}
 		}
 		failing = err != nil
@@ -62,7 +62,8 @@ func (d *Deletions) sendStraysOnce(ctx context.Context, g *raft.Replica, m *clus
 		sent := &raftlogv1.ForgetStrays{}
 		for _, t := range strays {
 			owner := m.Lookup(clusterv1.BlockPoint(t.GetTenant(), t.GetShard()))
-			if query.After = t.GetName(); failed[owner.GetGroupId()] {
+			query.After = t.GetName()
+			if failed[owner.GetGroupId()] {
 				continue
 			}
 			if err := d.sendStray(ctx, g.GroupID, owner, t); err != nil {

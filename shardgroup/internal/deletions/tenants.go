@@ -35,7 +35,7 @@ func (d *Deletions) deleteTenant(ctx context.Context, request *nodev1.DeleteTena
 	}
 	// A cutoff in the future would reject the tenant's new data until that time.
 	if latest := uint64(d.options.Clock.Time().Add(clockSkew).UnixMilli()); request.GetUntil() > latest {
-		return nil, fmt.Errorf("%w: the deletion reaches until %d, beyond %d: look at the router's clock", fault.ErrBadRequest, request.GetUntil(), latest)
+		return nil, fmt.Errorf("%w: the deletion's cutoff %d is later than the limit %d: check the router's clock", fault.ErrBadRequest, request.GetUntil(), latest)
 	}
 	group, err := d.options.Groups.Data(request.GetGroupId())
 	if err != nil {

@@ -97,7 +97,8 @@ func (b *Brake) Look(moving bool) float64 {
 		}
 		l.calls, l.slow = 0, 0
 	}
-	switch b.moving = moving; {
+	b.moving = moving
+	switch {
 	case !called:
 		b.rest = 0
 	case !moving || b.rest == 0:

@@ -97,7 +97,8 @@ func (c *Census) Samples(ctx context.Context, request *nodev1.MeasureLoadRequest
 			weight := float64(p.blocks)
 			// Keep the points of hot tenants and of streams separate. Query load is apportioned by each point's blocks, and every
 			// query reads all streams.
-			if _, exact := slices.BinarySearch(hot, clusterv1.TenantStart(p.at)); (exact || r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM) && len(coarse.samples) < exactMost {
+			_, exact := slices.BinarySearch(hot, clusterv1.TenantStart(p.at))
+			if (exact || r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM) && len(coarse.samples) < exactMost {
 				weight = math.Inf(1)
 			}
 			coarse.add(r.GetKeyspace(), p.at, p.at, &nodev1.Load{Blocks: p.blocks, Bytes: p.bytes}, weight)

@@ -96,7 +96,8 @@ func (m *Meter) Read(spans []*clusterv1.RangeRef, effort *Effort, worked time.Du
 }
 
 func (m *Meter) count(at span, s sums) {
-	if m.spans[at] = m.spans[at].plus(s, 1); len(m.spans) <= spansMost {
+	m.spans[at] = m.spans[at].plus(s, 1)
+	if len(m.spans) <= spansMost {
 		return
 	}
 	// At most a quarter of the spans can exceed four times the mean load, so merging the others frees enough room.
@@ -128,7 +129,8 @@ func (m *Meter) Fade(now time.Time, window time.Duration) {
 	left := math.Exp(-min(1, passed.Seconds()/window.Seconds()))
 	m.at, m.seconds = now, left*(m.seconds+passed.Seconds())
 	for at, s := range m.spans {
-		if m.spans[at] = (sums{}).plus(s, left); s.adds+s.queries+s.results < faded {
+		m.spans[at] = (sums{}).plus(s, left)
+		if s.adds+s.queries+s.results < faded {
 			delete(m.spans, at)
 		}
 	}

@@ -23,7 +23,8 @@ func TestRatesFollowTheCalls(t *testing.T) {
 	m := NewMeter(now)
 	after := func(seconds, adds int) float64 {
 		for range seconds {
-			if now = now.Add(time.Second); adds > 0 {
+			now = now.Add(time.Second)
+			if adds > 0 {
 				m.Added("", 1, adds, 1000*adds)
 			}
 			m.Fade(now, time.Minute)
@@ -33,7 +34,8 @@ func TestRatesFollowTheCalls(t *testing.T) {
 	wantNear(t, "right after a start", after(3, 100), 100)
 	wantNear(t, "later", after(597, 100), 100)
 	wantNear(t, "a window without adds", after(60, 0), 100/math.E)
-	if after(1800, 0); len(m.spans) > 0 {
+	after(1800, 0)
+	if len(m.spans) > 0 {
 		t.Error("it is never forgotten")
 	}
 }
@@ -42,7 +44,8 @@ func TestReadsCountWhereTheyWorked(t *testing.T) {
 	const tenants, streams = clusterv1.Keyspace_KEYSPACE_TENANT, clusterv1.Keyspace_KEYSPACE_STREAM
 	m := NewMeter(time.Unix(1, 0))
 	lo, hi := clusterv1.TenantSpan("a")
-	m.Read([]*clusterv1.RangeRef{{Keyspace: tenants, Lo: lo, Hi: hi}, {Keyspace: streams, Hi: 1 << 62}, {Keyspace: streams, Lo: 1 << 62}}, &Effort{tenants: 8000, streams: 2000}, time.Second)
+	m.Read([]*clusterv1.RangeRef{{Keyspace: tenants, Lo: lo, Hi: hi}, {Keyspace: streams, Hi: 1 << 62}, {Keyspace: streams, Lo: 1 << 62}},
+		&Effort{tenants: 8000, streams: 2000}, time.Second)
 	samples := m.Samples(time.Unix(2, 0), 100)
 	for i, want := range []float64{0.8, 0.05, 0.15} {
 		wantNear(t, fmt.Sprint(samples[i]), samples[i].GetLoad().GetQuerySeconds(), want)
@@ -53,7 +56,8 @@ func TestReadsCountWhereTheyWorked(t *testing.T) {
 func TestManyTenants(t *testing.T) {
 	m := NewMeter(time.Unix(1, 0))
 	for i := range 4 * spansMost {
-		if m.Added(fmt.Sprint(i), 1, 1, 0); i >= 3*spansMost {
+		m.Added(fmt.Sprint(i), 1, 1, 0)
+		if i >= 3*spansMost {
 			m.Added("hot", 1, 1, 0)
 		}
 	}

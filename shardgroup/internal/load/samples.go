@@ -15,7 +15,8 @@ type coarsener struct {
 
 func (c *coarsener) add(keyspace clusterv1.Keyspace, first, last uint64, load *nodev1.Load, weight float64) {
 	n := len(c.samples)
-	if c.weight += weight; n == 0 || c.weight > c.grain || c.samples[n-1].GetKeyspace() != keyspace {
+	c.weight += weight
+	if n == 0 || c.weight > c.grain || c.samples[n-1].GetKeyspace() != keyspace {
 		c.samples, c.weight = append(c.samples, &nodev1.LoadSample{Keyspace: keyspace, First: first, Last: last, Load: &nodev1.Load{}}), weight
 	}
 	c.samples[len(c.samples)-1].Load.Add(load)

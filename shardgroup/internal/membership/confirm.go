@@ -98,7 +98,7 @@ func (r *reconciler) confirmRemoval(ctx context.Context, record *clusterv1.Group
 		}
 		return nil
 	}
-	return fmt.Errorf("no member of the group could be asked: %w", errors.Join(faults...))
+	return fmt.Errorf("no member of the group could be queried: %w", errors.Join(faults...))
 }
 
 // directoryMap reads the current map, with at least the given version. It skips a local directory replica that the map no longer

@@ -20,9 +20,9 @@ const (
 	handoverParallel = 16
 	// A voter gets handoverTimeout to become the leader before the next voter is asked. Each voter is asked at most handoverTurns
 	// times, and handoverLimit bounds the whole handover of one group.
-	handoverPatience = time.Second
-	handoverTurns    = 2
-	handoverLimit    = 10 * time.Second
+	handoverTimeout = time.Second
+	handoverTurns   = 2
+	handoverLimit   = 10 * time.Second
 )
 
 // handover transfers the leadership of groups to other nodes.
@@ -43,7 +43,7 @@ func (h *handover) handOverAll(ctx context.Context) error {
 		if err := handOver(ctx, h.successors(g, phases), g.Leads, g.TransferLeader); err != nil {
 			mu.Lock()
 			defer mu.Unlock()
-			faults = append(faults, fmt.Errorf("group %d still leads here: %w", g.GroupID, err))
+			faults = append(faults, fmt.Errorf("this node still leads group %d: %w", g.GroupID, err))
 		}
 	}
 	for _, g := range h.host.Replicas() {
@@ -133,7 +133,7 @@ func handOver(ctx context.Context, voters []uint64, leads func() bool, ask func(
 		if err := ask(voters[turn%len(voters)]); err != nil {
 			refusal = err
 		}
-		for deadline := time.Now().Add(handoverPatience); leads() && time.Now().Before(deadline); {
+		for deadline := time.Now().Add(handoverTimeout); leads() && time.Now().Before(deadline); {
 			select {
 			case <-ctx.Done():
 				return errors.Join(ctx.Err(), refusal)
@@ -144,6 +144,6 @@ func handOver(ctx context.Context, voters []uint64, leads func() bool, ask func(
 	if !leads() {
 		return nil
 	}
-	err := fmt.Errorf("%w: none of %d other voters took it, asked %d times each", fault.ErrNotReady, len(voters), handoverTurns)
+	err := fmt.Errorf("%w: none of the %d other voters took over the leadership, after %d requests each", fault.ErrNotReady, len(voters), handoverTurns)
 	return errors.Join(err, refusal)
 }

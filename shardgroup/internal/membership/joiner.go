@@ -54,7 +54,7 @@ type joiner struct {
 //
 //	waiting ──Found, or a cluster at Join──► member ──Join accepted──► registered
 func (j *joiner) run(ctx context.Context) {
-	said := time.Now().Add(-waitingLog + 5*time.Second) // delay the first log line by 5 s, in case the node only waits for an election
+	loggedAt := time.Now().Add(-waitingLog + 5*time.Second) // delay the first log line by 5 s, in case the node only waits for an election
 	var greeted time.Time
 	for ctx.Err() == nil {
 		switch {
@@ -62,8 +62,8 @@ func (j *joiner) run(ctx context.Context) {
 			j.greetBeside(ctx)
 			err := j.lookForCluster(ctx)
 			j.attempts.note(err)
-			if err != nil && time.Since(said) > waitingLog {
-				said = time.Now()
+			if err != nil && time.Since(loggedAt) > waitingLog {
+				loggedAt = time.Now()
 				j.log.Info("the node has no cluster yet", zap.Strings("join", j.options.Join), zap.Error(j.waiting()))
 			}
 			loops.Pause(ctx, meetInterval)
@@ -76,8 +76,8 @@ func (j *joiner) run(ctx context.Context) {
 				loops.Wake(j.beat) // send a heartbeat at once, so that the node counts as alive
 				continue
 			}
-			if time.Since(said) > waitingLog && ctx.Err() == nil {
-				said = time.Now()
+			if time.Since(loggedAt) > waitingLog && ctx.Err() == nil {
+				loggedAt = time.Now()
 				j.log.Info("not registered with the cluster yet", zap.Error(err))
 			}
 			loops.Pause(ctx, registerInterval)

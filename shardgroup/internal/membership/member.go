@@ -76,11 +76,11 @@ type Member struct {
 
 // common holds the state that the components of a Member share.
 type common struct {
-	options Options
-	cluster *cluster.Cluster
-	host    *raft.Host
-	log     *zap.Logger
-	doors   doors
+	options     Options
+	cluster     *cluster.Cluster
+	host        *raft.Host
+	log         *zap.Logger
+	joinTargets joinTargets
 	// background tracks the goroutines that run until the node is closed.
 	background sync.WaitGroup
 	life       context.Context

@@ -147,7 +147,8 @@ func TestRegistrationPassesNodesThatHang(t *testing.T) {
 		peers := map[string]*fakePeer{"x": {}, "y": {}}
 		attempts := 0
 		join := func() (*nodev1.JoinResponse, error) {
-			if attempts++; attempts < 4 {
+			attempts++
+			if attempts < 4 {
 				return nil, status.Error(codes.Unavailable, "an election")
 			}
 			return &nodev1.JoinResponse{Map: mapOf("c", 2, peers)}, nil

@@ -15,9 +15,9 @@ import (
 
 // readiness remembers whether the node has been ready since it started.
 type readiness struct {
-	mu     sync.Mutex
-	once   bool
-	lonely time.Time // since when none of the node's groups has a leader; zero if any has
+	mu         sync.Mutex
+	once       bool
+	leaderless time.Time // since when none of the node's groups has a leader; zero if any has
 	// stopped has the groups that have stopped on other nodes; see watchStoppedGroups.
 	stopped map[uint64]bool
 }
@@ -54,7 +54,7 @@ func (m *Member) Ready() error {
 	case m.host.Suspended():
 		return fmt.Errorf("%w: the disk is full: replicas are stopped until there is space", fault.ErrNotReady)
 	case m.cluster.Map() == nil:
-		return fmt.Errorf("%w: no map yet: no other node of the cluster answers", fault.ErrNotReady)
+		return fmt.Errorf("%w: no map yet: no other node of the cluster responds", fault.ErrNotReady)
 	}
 	return m.judge()
 }
@@ -105,14 +105,15 @@ func (m *Member) judge() error {
 		r.once = true
 	}
 	if led > 0 || len(groups) == 0 {
-		r.lonely = time.Time{}
+		r.leaderless = time.Time{}
 		return nil
 	}
-	if r.lonely.IsZero() {
-		r.lonely = time.Now()
+	if r.leaderless.IsZero() {
+		r.leaderless = time.Now()
 	}
-	if lonely := time.Since(r.lonely); lonely > cutOff {
-		return fmt.Errorf("%w: no group has had a leader for %s: the node is cut off, or a majority of the nodes is away", fault.ErrNotReady, lonely.Round(time.Second))
+	if leaderless := time.Since(r.leaderless); leaderless > cutOff {
+		return fmt.Errorf("%w: no group has had a leader for %s: the node is cut off, or a majority of the nodes is down", fault.ErrNotReady,
+			leaderless.Round(time.Second))
 	}
 	return nil
 }
@@ -125,7 +126,7 @@ func (m *Member) checkTakenOver() error {
 	for _, replaced := range known.Proto().Replaced(self) {
 		for _, group := range known.Proto().GetGroups() {
 			if group.ReplicaOn(replaced.GetNodeId()) != nil {
-				return fmt.Errorf("%w: this node has taken the place of node %s, whose replica of group %d is not made anew yet; see: skerry operations",
+				return fmt.Errorf("%w: this node has taken the place of node %s, whose replica of group %d has not been recreated yet; see: skerry operations",
 					fault.ErrNotReady, replaced.GetNodeId(), group.GetGroupId())
 			}
 		}

@@ -65,7 +65,7 @@ func (r *registrar) admitNode(ctx context.Context, request *nodev1.JoinRequest) 
 	case err == nil:
 		r.cluster.Book.Learn(record)
 		for _, start := range change.GetAdmitNode().GetOver() {
-			r.log.Info("a node is where another one was: if it came with an empty data directory, that one's replicas are made anew",
+			r.log.Info("a node has taken over another node's address; if its data directory is empty, the old node's replicas are recreated",
 				zap.String("node", record.GetNodeId()), zap.String("address", record.GetApiAddress()), zap.String("replaces", start.GetNodeId()))
 		}
 		return m, nil
@@ -118,11 +118,12 @@ func (r *registrar) registration(ctx context.Context, m *clusterv1.Map, came *cl
 			if leader := r.cluster.Book.API(r.LeaderNode(clusterv1.DirectoryGroup)); leader != "" {
 				at = " -addr " + leader
 			}
-			return nil, fmt.Errorf("address %[1]s is that of node %[2]s; if all nodes run this release, others may have it after skerry upgrade finalize%[3]s; if node %[2]s will never come back: skerry replace %[2]s -force%[3]s",
+			return nil, fmt.Errorf("address %[1]s belongs to node %[2]s; if all nodes run this release, "+
+				"it can be reused after skerry upgrade finalize%[3]s; if node %[2]s will never come back: skerry replace %[2]s -force%[3]s",
 				address, other.GetNodeId(), at)
 		}
 		if err := r.checkOver(ctx, other, came, processID); err != nil {
-			return nil, fmt.Errorf("address %s is that of node %s, and %w", address, other.GetNodeId(), err)
+			return nil, fmt.Errorf("address %s belongs to node %s, and %w", address, other.GetNodeId(), err)
 		}
 		over = append(over, &raftlogv1.NodeStart{NodeId: other.GetNodeId(), Boots: other.GetBoots()})
 	}
@@ -152,7 +153,7 @@ func (r *registrar) checkOver(ctx context.Context, known, came *clusterv1.Node, 
 	}
 	answer, err = r.helloAt(ctx, known.GetApiAddress())
 	if err == nil && answer.GetNode().GetNodeId() == known.GetNodeId() && answer.GetNode().GetRaftAddress() == came.GetRaftAddress() {
-		return fmt.Errorf("it runs, and says so, too: give each an address of its own, see -raft.advertise-address")
+		return fmt.Errorf("that node is still running with this address: give each an address of its own, see -raft.advertise-address")
 	}
 	return nil
 }
@@ -188,7 +189,8 @@ func (r *registrar) checkTwin(ctx context.Context, request *nodev1.JoinRequest) 
 	}
 	answer, err := r.helloAt(ctx, address)
 	if err == nil && answer.GetNode().GetNodeId() == id && answer.GetProcessId() != request.GetProcessId() {
-		return fmt.Errorf("%w: another process runs as node %s at %s: two processes must not use copies of one data directory; stop one of them and empty its directory",
+		return fmt.Errorf("%w: another process runs as node %s at %s: two processes must not use copies of one data directory; "+
+			"stop one of them and empty its directory",
 			fault.ErrUnwanted, id, address)
 	}
 	return nil

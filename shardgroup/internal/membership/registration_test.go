@@ -44,18 +44,22 @@ func TestWhoIsAtAnAddress(t *testing.T) {
 		over   bool
 		fault  string
 	}{
-		"it answers":                 {node("new", "a:1", "a:2"), 2, map[string]*nodev1.HelloResponse{"a:1": process("new", "a:2", "p")}, true, ""},
-		"nobody answers":             {node("new", "a:1", "a:2"), 2, nil, false, "node new cannot be reached at a:1 to prove that it is there: connection refused"},
-		"the other one answers":      {node("new", "a:1", "a:2"), 2, map[string]*nodev1.HelloResponse{"a:1": process("old", "a:2", "q")}, false, "at a:1 node old answers, not node new"},
-		"a copy of it answers":       {node("new", "a:1", "a:2"), 2, map[string]*nodev1.HelloResponse{"a:1": process("new", "a:2", "q")}, false, "not node new"},
-		"both have a Raft address":   {node("new", "c:1", "a:2"), 2, map[string]*nodev1.HelloResponse{"c:1": process("new", "a:2", "p"), "a:1": process("old", "a:2", "q")}, false, "see -raft.advertise-address"},
-		"the other one has moved":    {node("new", "c:1", "a:2"), 2, map[string]*nodev1.HelloResponse{"c:1": process("new", "a:2", "p"), "a:1": process("old", "d:2", "q")}, true, ""},
-		"the other one is away":      {node("new", "c:1", "a:2"), 2, map[string]*nodev1.HelloResponse{"c:1": process("new", "a:2", "p")}, true, ""},
-		"that of a lost node":        {node("new", "b:1", "b:2"), 2, nil, false, ""},
-		"free":                       {node("new", "c:1", "c:2"), 2, nil, false, ""},
-		"its own":                    {node("old", "a:1", "a:2"), 2, nil, false, ""},
-		"free, in the first format":  {node("new", "c:1", "c:2"), 1, nil, false, ""},
-		"taken, in the first format": {node("new", "a:1", "a:2"), 1, map[string]*nodev1.HelloResponse{"a:1": process("new", "a:2", "p")}, false, "skerry replace old -force"},
+		"it answers":     {node("new", "a:1", "a:2"), 2, map[string]*nodev1.HelloResponse{"a:1": process("new", "a:2", "p")}, true, ""},
+		"nobody answers": {node("new", "a:1", "a:2"), 2, nil, false, "node new cannot be reached at a:1 to prove that it is there: connection refused"},
+		"the other one answers": {node("new", "a:1", "a:2"), 2, map[string]*nodev1.HelloResponse{"a:1": process("old", "a:2", "q")}, false,
+			"at a:1 node old answers, not node new"},
+		"a copy of it answers": {node("new", "a:1", "a:2"), 2, map[string]*nodev1.HelloResponse{"a:1": process("new", "a:2", "q")}, false, "not node new"},
+		"both have a Raft address": {node("new", "c:1", "a:2"), 2,
+			map[string]*nodev1.HelloResponse{"c:1": process("new", "a:2", "p"), "a:1": process("old", "a:2", "q")}, false, "see -raft.advertise-address"},
+		"the other one has moved": {node("new", "c:1", "a:2"), 2,
+			map[string]*nodev1.HelloResponse{"c:1": process("new", "a:2", "p"), "a:1": process("old", "d:2", "q")}, true, ""},
+		"the other one is away":     {node("new", "c:1", "a:2"), 2, map[string]*nodev1.HelloResponse{"c:1": process("new", "a:2", "p")}, true, ""},
+		"that of a lost node":       {node("new", "b:1", "b:2"), 2, nil, false, ""},
+		"free":                      {node("new", "c:1", "c:2"), 2, nil, false, ""},
+		"its own":                   {node("old", "a:1", "a:2"), 2, nil, false, ""},
+		"free, in the first format": {node("new", "c:1", "c:2"), 1, nil, false, ""},
+		"taken, in the first format": {node("new", "a:1", "a:2"), 1, map[string]*nodev1.HelloResponse{"a:1": process("new", "a:2", "p")}, false,
+			"skerry replace old -force"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := nodeWith(t, t.Context(), func(address string) (nodev1.NodeServiceClient, error) {
@@ -105,7 +109,8 @@ func TestAddressesAreForgotten(t *testing.T) {
 		{func() { book.Learn(&clusterv1.Node{NodeId: "b", RaftAddress: "c:1", ApiAddress: "c:2", Boots: 4}) }, "c:1 c:2"},
 		{func() { book.Follow([]*clusterv1.Node{forgotten}) }, "c:1 c:2"},
 	} {
-		if step.tell(); where() != step.want {
+		step.tell()
+		if where() != step.want {
 			t.Errorf("after step %d b is at %q, want %q", i, where(), step.want)
 		}
 	}

@@ -21,7 +21,7 @@ const resolveTimeout = 500 * time.Millisecond
 
 // joinTargets caches the addresses that Options.Join resolves to. DNS records change, so the names are resolved again, at most once
 // per meetInterval.
-type doors struct {
+type joinTargets struct {
 	mu        sync.Mutex
 	at        time.Time
 	addresses []string
@@ -31,30 +31,30 @@ func (c *common) joinAddresses(ctx context.Context) []string {
 	if c.options.Resolve == nil || len(c.options.Join) == 0 {
 		return c.options.Join
 	}
-	c.doors.mu.Lock()
-	defer c.doors.mu.Unlock()
-	if c.doors.addresses == nil || time.Since(c.doors.at) >= meetInterval {
+	c.joinTargets.mu.Lock()
+	defer c.joinTargets.mu.Unlock()
+	if c.joinTargets.addresses == nil || time.Since(c.joinTargets.at) >= meetInterval {
 		ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 		defer cancel()
-		c.doors.addresses, c.doors.at = c.options.Resolve(ctx, c.options.Join), time.Now()
+		c.joinTargets.addresses, c.joinTargets.at = c.options.Resolve(ctx, c.options.Join), time.Now()
 	}
-	return c.doors.addresses
+	return c.joinTargets.addresses
 }
 
 // helloResult is the result of a Hello call to one join address.
-type door struct {
+type helloResult struct {
 	address string
 	hello   *nodev1.HelloResponse
 	err     error
 }
 
 // helloAll sends Hello to all join addresses in parallel. The result omits this node, and the nodes of superseded clusters.
-func (j *joiner) knock(ctx context.Context) []door {
+func (j *joiner) helloAll(ctx context.Context) []helloResult {
 	ctx, cancel := context.WithTimeout(ctx, meetTimeout)
 	defer cancel()
 	var all sync.WaitGroup
 	addresses := j.joinAddresses(ctx)
-	found := make([]door, len(addresses))
+	found := make([]helloResult, len(addresses))
 	for i, address := range addresses {
 		all.Go(func() {
 			client, err := j.cluster.Stranger(address)
@@ -65,9 +65,11 @@ func (j *joiner) knock(ctx context.Context) []door {
 		})
 	}
 	all.Wait()
-	var others []door
+	var others []helloResult
 	for _, d := range found {
-		superseded := slices.ContainsFunc(found, func(other door) bool { return slices.Contains(other.hello.GetPredecessors(), d.hello.GetClusterId()) })
+		superseded := slices.ContainsFunc(found, func(other helloResult) bool {
+			return slices.Contains(other.hello.GetPredecessors(), d.hello.GetClusterId())
+		})
 		if d.hello.GetNode().GetNodeId() != j.cluster.ID() && !superseded {
 			others = append(others, d)
 		}
@@ -91,11 +93,11 @@ func (e *outsideError) Unwrap() error { return e.cause }
 // join it.
 func (j *joiner) lookForCluster(ctx context.Context) error {
 	if len(j.options.Join) == 0 {
-		return errors.New("no addresses to join at are set")
+		return errors.New("no join addresses are set")
 	}
 	var outside error
 	faults := []error{errors.New("no cluster at the addresses of -join")}
-	found := j.knock(ctx)
+	found := j.helloAll(ctx)
 	if err := oneCluster(found); err != nil {
 		return err
 	}
@@ -105,7 +107,7 @@ func (j *joiner) lookForCluster(ctx context.Context) error {
 			faults = append(faults, fmt.Errorf("%s: %s", d.address, status.Convert(d.err).Message()))
 			continue
 		case d.hello.GetClusterId() == "":
-			faults = append(faults, fmt.Errorf("%s: waits, too", d.address))
+			faults = append(faults, fmt.Errorf("%s: also has no cluster yet", d.address))
 			continue
 		}
 		m, err := j.askToJoin(ctx, d.address)
@@ -123,8 +125,8 @@ func (j *joiner) lookForCluster(ctx context.Context) error {
 }
 
 // oneCluster fails if the join addresses lead to different clusters, which can happen when an address is reused.
-func oneCluster(found []door) error {
-	var first door
+func oneCluster(found []helloResult) error {
+	var first helloResult
 	for _, d := range found {
 		id := d.hello.GetClusterId()
 		switch {
@@ -159,11 +161,11 @@ func (j *joiner) askToJoin(ctx context.Context, address string) (*clusterv1.Rang
 // some clients would then write to a new, empty cluster. Unreachable addresses are ignored, and so are clusters that the new cluster
 // supersedes.
 func (j *joiner) checkBeside(ctx context.Context, created *clusterv1.Cluster) error {
-	for _, d := range j.knock(ctx) {
+	for _, d := range j.helloAll(ctx) {
 		if other := d.hello.GetClusterId(); other != "" && other != created.GetClusterId() && !created.Supersedes(other) {
-			beside := &outsideError{other, d.address, errors.New("it asks every second")}
+			beside := &outsideError{other, d.address, errors.New("the node retries every second")}
 			errors.As(j.attempts.last(), &beside)
-			return fmt.Errorf("%w: %w; to found another cluster with this node, start it with a -join that leads to none", fault.ErrUnwanted, beside)
+			return fmt.Errorf("%w: %w; to create another cluster with this node, start it with a -join that leads to no cluster", fault.ErrUnwanted, beside)
 		}
 	}
 	return nil

@@ -55,7 +55,7 @@ func (m *Member) startKnown(known *clusterv1.Map) error {
 		case errors.Is(err, raft.ErrRemoved):
 			m.log.Info("the map is old: it names a replica that has left", zap.Uint64("group", record.GetGroupId()))
 		case errors.Is(err, fault.ErrNotReady):
-			m.log.Warn("a replica is not started in time, will try again", zap.Uint64("group", record.GetGroupId()), zap.Error(err))
+			m.log.Warn("a replica did not start in time, will try again", zap.Uint64("group", record.GetGroupId()), zap.Error(err))
 		case err != nil:
 			return err
 		}
@@ -66,6 +66,6 @@ func (m *Member) startKnown(known *clusterv1.Map) error {
 // compareSettings logs the configured settings that differ from those of the existing cluster. The cluster's settings stay in effect.
 func (m *Member) compareSettings(known *clusterv1.RangeMap) {
 	if groups := len(known.GetGroups()) - 1; m.options.Found && groups != m.options.Groups {
-		m.log.Info("the number of groups is that of the cluster", zap.Int("groups", groups), zap.Int("asked_for", m.options.Groups))
+		m.log.Info("ignoring the configured number of groups, because the cluster already exists", zap.Int("groups", groups), zap.Int("asked_for", m.options.Groups))
 	}
 }

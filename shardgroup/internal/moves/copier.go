@@ -113,7 +113,7 @@ type Outcome struct {
 	Obstacle *raftlogv1.Move
 }
 
-var errWrong = errors.New("the target does not have what was sent")
+var errWrong = errors.New("the target's rows differ from the rows that were sent")
 
 // Run continues the copy until it is complete, the time slice or the context ends, or an error occurs. Afterwards the source accepts
 // writes, unless it is sealed.
@@ -125,7 +125,8 @@ func (c *Copier) Run(ctx context.Context) (Outcome, error) {
 		case err == nil || errors.Is(err, errSliceOver):
 			return outcome, nil
 		case errors.Is(err, errWrong):
-			if c.wrong++; c.wrong >= c.options.Attempts {
+			c.wrong++
+			if c.wrong >= c.options.Attempts {
 				return Outcome{Refusal: fmt.Sprintf("%s, in %d copies: report this", err, c.wrong)}, nil
 			}
 			c.drop()
@@ -181,7 +182,7 @@ func (c *Copier) run(ctx context.Context) (_ Outcome, err error) {
 func (c *Copier) few(rows int, took time.Duration) bool {
 	c.rounds++
 	if took > c.options.FenceTimeout/4 {
-		c.progress.Waits = "the range changes faster than it can be copied: it moves once fewer blocks come"
+		c.progress.Waits = "the range changes faster than it can be copied: the move will finish when the write rate drops"
 		return false
 	}
 	return rows <= c.options.FenceRows<<min(c.rounds/fenceRounds, 16)
@@ -383,7 +384,7 @@ func (c *Copier) reopen(cause error) (Outcome, error) {
 	if c.fenced {
 		return Outcome{}, fmt.Errorf("the range may be fenced until its group has a leader: %w", cause)
 	}
-	return Outcome{}, fmt.Errorf("the range takes writes again: %w", cause)
+	return Outcome{}, fmt.Errorf("the range accepts writes again: %w", cause)
 }
 
 // reopenPause is the delay between attempts to lift the fence.

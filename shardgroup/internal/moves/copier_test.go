@@ -321,7 +321,8 @@ func TestLargeRangesAreCompared(t *testing.T) {
 	p.options.CheckBytes = 6000
 	read := 0
 	p.reading = func() error {
-		if read++; read%3 == 0 {
+		read++
+		if read%3 == 0 {
 			return context.DeadlineExceeded
 		}
 		return nil

@@ -17,7 +17,7 @@ import (
 
 // copyIdleTimeout is how long a copier is kept between calls. The directory's leader calls again within seconds, unless the move is
 // paused.
-const copyPatience = time.Minute
+const copyIdleTimeout = time.Minute
 
 // copies copies ranges of a group to other groups while the node leads it.
 type copies struct {
@@ -75,7 +75,7 @@ func (c *copies) enter(ctx context.Context, operation *clusterv1.Operation) (*co
 			options.FollowEach = 0 // nodes of the previous release may crash if a partly copied index shard is removed
 		}
 		one = &copied{turn: make(chan struct{}, 1), copier: NewCopier(tenure, operation, own{c.moves, c.group}, target, options)}
-		one.idle = time.AfterFunc(copyPatience, func() { c.forget(id, one) })
+		one.idle = time.AfterFunc(copyIdleTimeout, func() { c.forget(id, one) })
 		c.known[id] = one
 	}
 	c.calls.Add(1)
@@ -88,11 +88,11 @@ func (c *copies) enter(ctx context.Context, operation *clusterv1.Operation) (*co
 	case <-tenure.Done():
 	}
 	c.calls.Done()
-	return nil, nil, fmt.Errorf("%w: another call copies the range", fault.ErrNotReady)
+	return nil, nil, fmt.Errorf("%w: another call is copying the range", fault.ErrNotReady)
 }
 
 func (c *copies) leave(one *copied) {
-	one.idle.Reset(copyPatience)
+	one.idle.Reset(copyIdleTimeout)
 	<-one.turn
 	c.calls.Done()
 }

@@ -15,15 +15,15 @@ type metrics struct {
 func newMetrics() *metrics {
 	return &metrics{
 		rows: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_moves_copied_rows_total", Help: "Rows sent to other groups, of ranges that move there; some more than once, since they changed.",
+			Name: "skerry_moves_copied_rows_total", Help: "Rows copied to other groups by range moves. Rows that change are copied again.",
 		}),
 		bytes: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_moves_copied_bytes_total", Help: "Bytes sent to other groups, of ranges that move there. None for minutes while a move runs: see skerry operations.",
+			Name: "skerry_moves_copied_bytes_total", Help: "Bytes copied to other groups by range moves. If flat for minutes during a move, run skerry operations.",
 		}),
 		rest: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_moves_rest_ratio",
-			Help: "How many times as long as they work the node has moves of ranges rest. " +
-				"It rises up to 9 while they make its adds or queries slower; 0 without clients.",
+			Help: "Pause that the node requests of range moves, as a multiple of their working time. " +
+				"It rises to 9 while moves slow down adds or queries, and is 0 without clients.",
 		}),
 	}
 }

@@ -19,7 +19,8 @@ type Pace struct {
 
 // SetPace sets the pace of the next Run.
 func (c *Copier) SetPace(p Pace) {
-	if c.pace = p; c.options.FollowEach == 0 {
+	c.pace = p
+	if c.options.FollowEach == 0 {
 		c.pace.Rest = min(p.Rest, 1) // changes accumulate until the bulk copy ends, and too many would restart the copy
 	}
 }

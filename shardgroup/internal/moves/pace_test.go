@@ -62,7 +62,8 @@ func TestCopiesRest(t *testing.T) {
 func TestCopiesThatDoNotFollowHurry(t *testing.T) {
 	p := newTimed(t)
 	p.options.FollowEach = 0
-	if p.copy(moves.Pace{Rest: 9}); p.rested > p.worked {
+	p.copy(moves.Pace{Rest: 9})
+	if p.rested > p.worked {
 		t.Errorf("%s of rest for %s of work", p.rested, p.worked)
 	}
 }

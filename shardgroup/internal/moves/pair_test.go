@@ -29,7 +29,7 @@ type pair struct {
 	t              *testing.T
 	source, target *group
 	options        moves.CopyOptions
-	// changing selects when clients add blocks: before the fence step, or whenever the source's rows are read.
+	// changing is the kind of step at which clients add blocks to the source.
 	changing raftlogv1.MoveStep_Step
 	// These hooks run before a step is applied. If a hook returns an error, the sender gets only that error.
 	wait  func(context.Context, *raftlogv1.MoveStep) error

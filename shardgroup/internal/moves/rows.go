@@ -99,7 +99,7 @@ func (c *Copier) checkSpan(ctx context.Context) (int, error) {
 		return 0, err
 	}
 	if !bytes.Equal(here.GetDigest(), there.GetDigest()) {
-		return 0, fmt.Errorf("%w: %d rows instead of %d, or others", errWrong, there.GetRows(), here.GetRows())
+		return 0, fmt.Errorf("%w: the digests differ; the target has %d rows, the source %d", errWrong, there.GetRows(), here.GetRows())
 	}
 	c.same, c.checked = span.GetTo(), len(span.GetTo()) == 0
 	return int(here.GetRows()), nil

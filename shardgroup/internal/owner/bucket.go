@@ -87,10 +87,12 @@ func (b *Bucket) CheckFree(ctx context.Context) error {
 	found, err := read(ctx, store)
 	switch {
 	case err != nil:
-		return status.Errorf(codes.FailedPrecondition, "%s in %s cannot be read, so the bucket may belong to another cluster: %v; run skerry check bucket with the node's settings",
+		return status.Errorf(codes.FailedPrecondition,
+			"%s in %s cannot be read, so the bucket may belong to another cluster: %v; run skerry check bucket with the node's settings",
 			RecordName, store, err)
 	case found != nil && found.Mirror:
-		return status.Errorf(codes.FailedPrecondition, "skerry mirror has reserved %s for Pyroscope's metastore: if no other Skerry cluster uses the bucket, delete %s",
+		return status.Errorf(codes.FailedPrecondition,
+			"skerry mirror has reserved %s for Pyroscope's metastore: if no other Skerry cluster uses the bucket, delete %s",
 			store, RecordName)
 	case found != nil:
 		return status.Errorf(codes.FailedPrecondition, "%s belongs to cluster %s, and a new cluster would have an empty index of it: "+

@@ -218,9 +218,9 @@ func (g *Guard) TakeOver(ctx context.Context, actor, reason string, dryRun bool)
 	case found != nil && found.ClusterID == cluster.GetClusterId():
 		return "", nil
 	case found != nil && found.Mirror:
-		step += ", in place of Pyroscope's metastore: that one must be stopped"
+		step += ", in place of Pyroscope's metastore, which must be stopped"
 	case found != nil:
-		step += fmt.Sprintf(", in place of cluster %s: that one stops deleting objects, and must get no more adds", found.ClusterID)
+		step += fmt.Sprintf(", in place of cluster %s, which stops deleting objects and must get no more adds", found.ClusterID)
 	}
 	if dryRun {
 		return step, nil

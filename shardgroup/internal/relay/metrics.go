@@ -26,20 +26,21 @@ type metrics struct {
 func newMetrics() *metrics {
 	return &metrics{
 		delivered: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_transfers_delivered_total", Help: "Transfers that their tenants' groups accepted, some of them again.",
+			Name: "skerry_transfers_delivered_total", Help: "Transfers accepted by their tenants' groups, including repeats.",
 		}),
 		acked: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_transfers_acked_total", Help: "Acks of transfers of a stream and tenant that were applied; one stands for all transfers before it.",
+			Name: "skerry_transfers_acked_total", Help: "Applied transfer acks. One ack covers all earlier transfers of its stream and tenant.",
 		}),
 		failed: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_transfers_failed_total",
-			Help: "Attempts to deliver that failed: the destination did not answer (unreachable), has split or moved (route), is about to move (moving), takes the transfers for invalid (invalid) or lacks those before (refused); an ack failed (ack); the outboxes cannot be read (plan).",
+			Help: "Failed deliveries, by reason: unreachable, route (the range has split or moved), moving (the range is being moved), invalid, " +
+				"refused (the destination lacks earlier transfers), ack (an ack failed), plan (the outboxes cannot be read).",
 		}, []string{"reason"}),
 		batches: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "skerry_transfers_batch_size", Help: "Transfers of a batch.", Buckets: prometheus.ExponentialBuckets(1, 2, 11),
+			Name: "skerry_transfers_batch_size", Help: "Transfers per batch.", Buckets: prometheus.ExponentialBuckets(1, 2, 11),
 		}),
 		ages: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "skerry_transfers_age_seconds", Help: "Age of transfers when their tenants' groups had accepted them, since the completion of their jobs.",
+			Name: "skerry_transfers_age_seconds", Help: "Time from a job's completion until the tenant's group accepts its transfer.",
 			Buckets: prometheus.ExponentialBuckets(0.002, 1.5, 30),
 		}),
 		durations: prometheus.NewHistogram(prometheus.HistogramOpts{
@@ -68,9 +69,9 @@ func (m *metrics) aged(batch *delivery.Batch, outcomes []*raftlogv1.AcceptOutcom
 
 var (
 	transfersDesc = prometheus.NewDesc("skerry_transfers_waiting",
-		"Transfers that wait in the outboxes of a group's streams. Steady growth: a tenant's group takes nothing.", []string{"group"}, nil)
+		"Transfers that wait in the outboxes of a group's streams. Steady growth means that a tenant's group is not accepting them.", []string{"group"}, nil)
 	transfersAgeDesc = prometheus.NewDesc("skerry_transfers_oldest_seconds",
-		"Age of the transfer that waits longest in the outboxes of a group's streams. Minutes: see skerry transfers.", []string{"group"}, nil)
+		"Age of the oldest transfer in the outboxes of a group's streams. If it reaches minutes, run skerry transfers.", []string{"group"}, nil)
 	outboxesFullDesc = prometheus.NewDesc("skerry_transfers_full_outboxes",
 		"Streams of a group whose segments are not compacted since their outbox is full.", []string{"group"}, nil)
 )

@@ -87,7 +87,7 @@ func (v outboxView) Load(row delivery.Row) ([]*metastorev1.BlockMeta, error) {
 		return nil
 	})
 	if err == nil && len(blocks) != len(ids) {
-		err = fmt.Errorf("%w: transfer %d of stream %d to tenant %.128q has %d blocks, the index %d of them: inspect the store",
+		err = fmt.Errorf("%w: transfer %d of stream %d to tenant %.128q has %d blocks, but the index has only %d of them: inspect the store",
 			delivery.ErrBroken, row.Number, row.Stream, row.Tenant, len(ids), len(blocks))
 	}
 	return blocks, err

@@ -54,7 +54,7 @@ type relay struct {
 }
 
 // waitReason returns the error that delays a pair's transfers, or "" if this replica knows of none.
-func (r *relay) trouble(stream uint32, tenant string) string {
+func (r *relay) waitReason(stream uint32, tenant string) string {
 	t := r.tenure.Load()
 	m := r.node.options.Cluster.Map()
 	if t == nil || m == nil {
@@ -148,8 +148,8 @@ type tenure struct {
 	size    sizes
 	working sync.WaitGroup
 	// ended carries callbacks with the results of batches and acks to the planning goroutine.
-	ended chan func()
-	said  time.Time // time of the last warning
+	ended    chan func()
+	warnedAt time.Time // time of the last warning
 
 	mu    sync.Mutex
 	loop  *delivery.Loop
@@ -204,11 +204,11 @@ func (t *tenure) step() (wait, rest time.Duration) {
 	}
 	withAcks := outboxGather // the acks become overdue when the next plan is due
 	for _, batch := range plan.Batches {
-		attempt, patience := t.attempts[batch.Group], patienceWith(batch, t.group.Clock.Now())
-		withAcks = min(withAcks, patience)
+		attempt, gentleFor := t.attempts[batch.Group], untilOverdue(batch, t.group.Clock.Now())
+		withAcks = min(withAcks, gentleFor)
 		t.working.Go(func() {
 			started := time.Now()
-			outcomes, err := t.send(batch, attempt, patience)
+			outcomes, err := t.send(batch, attempt, gentleFor)
 			t.metrics.sent(len(batch.Transfers), time.Since(started))
 			t.metrics.aged(batch, outcomes, t.group.Clock.Now())
 			t.ended <- func() { t.delivered(batch, outcomes, err) }
@@ -292,10 +292,10 @@ func (t *tenure) failed(reason string, err error) {
 		return
 	}
 	t.metrics.failed.WithLabelValues(reason).Inc()
-	if reason == moving || time.Since(t.said) < relayLog {
+	if reason == moving || time.Since(t.warnedAt) < relayLog {
 		t.log.Debug("delivering transfers failed, will try again", zap.String("reason", reason), zap.Error(err))
 		return
 	}
-	t.said = time.Now()
+	t.warnedAt = time.Now()
 	t.log.Warn("delivering transfers failed, will try again", zap.String("reason", reason), zap.Error(err))
 }

@@ -91,10 +91,10 @@ func TestTurns(t *testing.T) {
 func TestPartsEndWithPatience(t *testing.T) {
 	failure := errors.New("failure")
 	for _, test := range []struct {
-		name           string
-		patience, each time.Duration
-		fails          error
-		want           [][]int
+		name            string
+		gentleFor, each time.Duration
+		fails           error
+		want            [][]int
 	}{
 		{"quick", overdueAfter, time.Millisecond, nil, [][]int{{1, 2}, {3, 4}, {5, 6}, {7}}},
 		{"slow", overdueAfter, overdueAfter / 2, nil, [][]int{{1, 2}, {3, 4}, {5, 6, 7}}},
@@ -106,7 +106,7 @@ func TestPartsEndWithPatience(t *testing.T) {
 			turns := newTurns(1, time.Hour)
 			first := func(items []int) []int { return items[:min(2, len(items))] }
 			all := func(items []int) []int { return items }
-			err := inParts(t.Context(), turns, test.patience, []int{1, 2, 3, 4, 5, 6, 7}, first, all, func(part []int) error {
+			err := inParts(t.Context(), turns, test.gentleFor, []int{1, 2, 3, 4, 5, 6, 7}, first, all, func(part []int) error {
 				if inTurn := len(turns.taken) == 1; inTurn != (len(part) <= 2) {
 					t.Errorf("%s: %v is sent in a turn: %t", test.name, part, inTurn)
 				}
@@ -125,11 +125,11 @@ func TestPatienceFollowsTheOldestTransfer(t *testing.T) {
 	now := time.Unix(1000, 0)
 	for age, want := range map[time.Duration]time.Duration{-time.Hour: overdueAfter, time.Second: overdueAfter - time.Second, overdueAfter: 0} {
 		batch := &delivery.Batch{MadeAt: []int64{now.Add(time.Hour).UnixNano(), now.Add(-age).UnixNano()}}
-		if got := patienceWith(batch, now); got != want {
+		if got := untilOverdue(batch, now); got != want {
 			t.Errorf("with a transfer of age %s: %s, want %s", age, got, want)
 		}
 		batch.Gathered = gatherMax
-		if got := patienceWith(batch, now); got != want+gatherMax {
+		if got := untilOverdue(batch, now); got != want+gatherMax {
 			t.Errorf("with a gathered transfer of age %s: %s, want %s", age, got, want+gatherMax)
 		}
 	}

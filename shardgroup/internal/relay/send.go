@@ -19,14 +19,14 @@ type partSize struct{ pairs, bytes int }
 // send delivers a batch to a replica of the destination group, and picks another replica for each attempt. If a part fails, the whole
 // batch is sent again later, which is harmless. A retry uses a few large commands, which are more likely to all succeed than many
 // small ones.
-func (t *tenure) send(batch *delivery.Batch, attempt int, patience time.Duration) (outcomes []*raftlogv1.AcceptOutcome, err error) {
+func (t *tenure) send(batch *delivery.Batch, attempt int, gentleFor time.Duration) (outcomes []*raftlogv1.AcceptOutcome, err error) {
 	if attempt > 0 {
 		if err := readable(&raftlogv1.AcceptTransfers{Transfers: batch.Transfers}); err != nil {
 			return nil, err
 		}
-		patience = 0
+		gentleFor = 0
 	}
-	err = inParts(t.ctx, t.node.turns, patience, batch.Transfers, t.size.part.first, t.size.overduePart.first, func(part []*raftlogv1.OutgoingTransfer) error {
+	err = inParts(t.ctx, t.node.turns, gentleFor, batch.Transfers, t.size.part.first, t.size.overduePart.first, func(part []*raftlogv1.OutgoingTransfer) error {
 		ctx, cancel := context.WithTimeout(t.ctx, peers.ProposalTimeout)
 		defer cancel()
 		request := &nodev1.AcceptTransfersRequest{GroupId: batch.Group, Range: batch.Range, Transfers: &raftlogv1.AcceptTransfers{Transfers: part}}
@@ -49,7 +49,8 @@ func (p partSize) first(transfers []*raftlogv1.OutgoingTransfer) []*raftlogv1.Ou
 		if i == 0 || transfer.GetStream() != transfers[i-1].GetStream() || transfer.GetTenant() != transfers[i-1].GetTenant() {
 			pairs++
 		}
-		if bytes += transfer.SizeVT(); i > 0 && (pairs > p.pairs || bytes > p.bytes || i == maxTransfers) {
+		bytes += transfer.SizeVT()
+		if i > 0 && (pairs > p.pairs || bytes > p.bytes || i == maxTransfers) {
 			return transfers[:i]
 		}
 	}

@@ -127,7 +127,7 @@ func (r *Relays) TransferStatus(ctx context.Context, request *nodev1.TransferSta
 		}
 		info := &nodev1.OutboxInfo{Stream: c.Stream, Tenant: c.Tenant, Transfers: c.Transfers, Blocks: c.Blocks, Oldest: c.Oldest + lag}
 		if led != nil {
-			info.Error = led.trouble(c.Stream, c.Tenant)
+			info.Error = led.waitReason(c.Stream, c.Tenant)
 		}
 		response.Outboxes = append(response.Outboxes, info)
 	}

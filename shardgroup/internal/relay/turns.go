@@ -44,17 +44,18 @@ func (t turns) take(ctx context.Context) (end func()) {
 
 // inParts sends items in order, and stops at the first error. Until gentleFor has passed, it sends small parts and takes a turn for
 // each. After that it sends larger parts without waiting, so that slow groups lose little throughput.
-func inParts[T any](ctx context.Context, turns turns, patience time.Duration, items []T, first, overdue func([]T) []T, send func([]T) error) error {
+func inParts[T any](ctx context.Context, turns turns, gentleFor time.Duration, items []T, first, overdue func([]T) []T, send func([]T) error) error {
 	for began := time.Now(); len(items) > 0; {
 		var part []T
 		end := func() {}
-		if time.Since(began) < patience {
+		if time.Since(began) < gentleFor {
 			part, end = first(items), turns.take(ctx)
 		} else {
 			part = overdue(items)
 		}
 		err := send(part)
-		if end(); err != nil {
+		end()
+		if err != nil {
 			return err
 		}
 		items = items[len(part):]
@@ -64,6 +65,6 @@ func inParts[T any](ctx context.Context, turns turns, patience time.Duration, it
 
 // untilOverdue returns the time until a batch's oldest transfer is overdue. The time for which the relay delayed the batch on purpose
 // does not count.
-func patienceWith(batch *delivery.Batch, now time.Time) time.Duration {
+func untilOverdue(batch *delivery.Batch, now time.Time) time.Duration {
 	return overdueAfter + batch.Gathered - max(0, now.Sub(time.Unix(0, slices.Min(batch.MadeAt))))
 }

@@ -24,10 +24,10 @@ func (s *Sweeper) ApproveRetention(ctx context.Context, request *nodev1.ApproveR
 func (s *Sweeper) approveRetention(ctx context.Context, request *nodev1.ApproveRetentionRequest) ([]*nodev1.RetentionQuestion, error) {
 	approval := request.GetApproval()
 	if approval.GetPeriod() <= 0 || approval.GetUntil() <= 0 {
-		return nil, fmt.Errorf("%w: an approval is for a period, and up to a moment", fault.ErrBadRequest)
+		return nil, fmt.Errorf("%w: an approval needs a retention period and a cutoff time", fault.ErrBadRequest)
 	}
 	if !s.options.Cluster.Supports(clusterv1.FeatureRetentionApprovals) {
-		return nil, fmt.Errorf("%w: the node has not heard yet that the cluster's data format knows of approvals", fault.ErrNotReady)
+		return nil, fmt.Errorf("%w: approvals need data format 2; this node still sees format 1", fault.ErrNotReady)
 	}
 	group, err := s.options.Groups.Data(request.GetGroupId())
 	if err != nil {

@@ -21,7 +21,7 @@ func newMetrics() *metrics {
 		}),
 		removedBlocks: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_retention_removed_blocks_total",
-			Help: "Blocks that retention removed. It should follow what compaction leaves, a retention period later.",
+			Help: "Blocks that retention removed. It should match compaction's output of one retention period earlier.",
 		}),
 		removedObjects: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_retention_removed_object_bytes_total",
@@ -32,7 +32,7 @@ func newMetrics() *metrics {
 		}),
 		asked: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_retention_index_shards_awaiting_approval",
-			Help: "Index shards that retention removes once an operator approves, in groups that the node leads. Above 0: see skerry retention plan.",
+			Help: "Index shards that retention removes once an operator approves, in groups that the node leads. If above 0, run skerry retention plan.",
 		}),
 	}
 }

@@ -62,7 +62,7 @@ type pass struct {
 }
 
 // follow adds a sweep to the pass. If the sweep completes the pass, it returns the mark to record, and otherwise nil.
-func (p *pass) follow(plan retention.Plan, after retention.Place, v judged) *raftlogv1.RetentionMark {
+func (p *pass) follow(plan retention.Plan, after retention.Place, v sweepBasis) *raftlogv1.RetentionMark {
 	if after == (retention.Place{}) {
 		*p = pass{applied: v.applied, record: v.record}
 	}
@@ -89,7 +89,7 @@ func (p *pass) follow(plan retention.Plan, after retention.Place, v judged) *raf
 }
 
 // sweepBasis describes the state from which a sweep was planned.
-type judged struct {
+type sweepBasis struct {
 	// asks is set if the sweep uses the group's retention record, and so may require approvals.
 	asks            bool
 	applied, record uint64
@@ -100,7 +100,7 @@ type judged struct {
 }
 
 // sweepCommand returns the Raft command for a sweep. Data format 1 has no retention record, and uses an older command.
-func sweepCommand(decision *raftlogv1.RetentionDecision, on judged, mark *raftlogv1.RetentionMark) groups.Command {
+func sweepCommand(decision *raftlogv1.RetentionDecision, on sweepBasis, mark *raftlogv1.RetentionMark) groups.Command {
 	if on.asks {
 		return groups.Command{Kind: raftlogv1.Kind_KIND_SWEEP_RETENTION, Payload: &raftlogv1.RetentionSweep{Decision: decision, Record: on.record, Mark: mark}}
 	}
@@ -168,7 +168,7 @@ func (s *Sweeper) preview(ctx context.Context, v statemachine.View, groupID uint
 	}
 	// Allow for clock skew, because the operator may have got the request for approval from another node.
 	if approval.Until > open.Until.Add(clock.Tolerance) {
-		return nil, fmt.Errorf("%w: retention asks about data up to %v, not %v", fault.ErrBadRequest, open.Until, approval.Until)
+		return nil, fmt.Errorf("%w: retention needs approval only for data up to %v, not %v", fault.ErrBadRequest, open.Until, approval.Until)
 	}
 	config.Record.Approvals = append(config.Record.Approvals, approval)
 	left, err := s.asked(ctx, v, config, approval.Period)

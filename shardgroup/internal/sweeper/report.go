@@ -22,14 +22,14 @@ func (s *Sweeper) RetentionReport() *nodev1.RetentionReport {
 	if s.options.Overrides == nil {
 		return report
 	}
-	said, err := s.options.Overrides.Now()
+	parsed, err := s.options.Overrides.Now()
 	if err != nil {
 		report.Stopped, report.FaultCount, report.Faults = true, 1, []string{fault.Reportable(err.Error())}
 		return report
 	}
-	report.Tenants, report.Digest, report.UnchangedFor = uint32(len(said.Periods)), said.Digest, int64(time.Since(s.options.Overrides.Since()))
-	report.FaultCount, report.TenantsInDoubt = uint32(said.FaultCount), uint32(len(said.Doubts))
-	for _, what := range said.Faults {
+	report.Tenants, report.Digest, report.UnchangedFor = uint32(len(parsed.Periods)), parsed.Digest, int64(time.Since(s.options.Overrides.Since()))
+	report.FaultCount, report.TenantsInDoubt = uint32(parsed.FaultCount), uint32(len(parsed.Doubts))
+	for _, what := range parsed.Faults {
 		report.Faults = append(report.Faults, fault.Reportable(what))
 	}
 	return report

@@ -25,7 +25,7 @@ import (
 const sweepPause = 5 * time.Second
 
 // approvalPause is the time between sweeps while an approval is pending, so that the approval takes effect soon.
-const answerPause = time.Minute
+const approvalPause = time.Minute
 
 // groupSweeper removes a group's expired index shards while this replica leads the group. Each sweep plans from the current state, so
 // the next sweep makes up for a lost or late sweep.
@@ -58,11 +58,11 @@ func (s *Sweeper) periods() (retention.Periods, error) {
 	case s.options.Overrides == nil:
 		return s.options.Retention.Periods, nil
 	}
-	said, err := s.options.Overrides.Now()
+	parsed, err := s.options.Overrides.Now()
 	if err != nil {
 		return retention.Periods{}, err
 	}
-	return retention.Periods{Default: s.options.Retention.Periods.Default, Overrides: said.Periods, Doubts: said.Doubts}, nil
+	return retention.Periods{Default: s.options.Retention.Periods.Default, Overrides: parsed.Periods, Doubts: parsed.Doubts}, nil
 }
 
 // RetentionOf returns a tenant's limits, with only the retention fields set.
@@ -106,7 +106,7 @@ func (s *groupSweeper) run(ctx context.Context, epoch uint64, sweep sweepFunc) {
 			continue
 		}
 		if len(s.pass.questions) > 0 {
-			timer.Reset(min(s.interval, answerPause))
+			timer.Reset(min(s.interval, approvalPause))
 			continue
 		}
 		timer.Reset(s.interval)
@@ -137,7 +137,7 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 	}
 	var plan retention.Plan
 	var mark *raftlogv1.RetentionMark
-	var on judged
+	var on sweepBasis
 	err = s.group.Inspect(func(v statemachine.View) (err error) {
 		if len(v.Ranges) == 0 {
 			return nil // the group owns no ranges, so any data that it has is being moved
@@ -152,7 +152,7 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 		if again.Before(now) {
 			now = again
 		}
-		on = judged{
+		on = sweepBasis{
 			asks: config.Record != nil, applied: v.Applied, record: v.Retention.GetRevision(),
 			seen: v.Retention.GetMark().GetSeen(), remembersApprovals: s.node.options.Cluster.Supports(clusterv1.FeatureStandingApprovals),
 		}
@@ -195,7 +195,8 @@ func (s *groupSweeper) held() (held bool, err error) {
 }
 
 // planRetention plans a sweep with the current retention periods.
-func planRetention(ctx context.Context, v statemachine.View, config retention.Config, periods func() (retention.Periods, error), now func() time.Time, after retention.Place) (retention.Plan, error) {
+func planRetention(ctx context.Context, v statemachine.View, config retention.Config, periods func() (retention.Periods, error), now func() time.Time,
+	after retention.Place) (retention.Plan, error) {
 	var err error
 	if config.Periods, err = periods(); err != nil {
 		return retention.Plan{}, fmt.Errorf("%w: retention periods are not known: %w", fault.ErrNotReady, err)
@@ -204,17 +205,17 @@ func planRetention(ctx context.Context, v statemachine.View, config retention.Co
 		return retention.Plan{}, fmt.Errorf("retention periods: %w", err)
 	}
 	// Use the wall clock, not log time. Otherwise one entry from a node whose clock was ahead would expire data on all nodes.
-	return retention.Make(patientView{planview.Of(v), ctx}, config, planner.Time(now().UnixNano()), after)
+	return retention.Make(yieldingView{planview.Of(v), ctx}, config, planner.Time(now().UnixNano()), after)
 }
 
 // yieldingView is a view that lets other reads run between rows, and stops when its context ends.
-type patientView struct {
+type yieldingView struct {
 	retention.View
 	ctx context.Context
 }
 
 // Rows implements retention.View.
-func (v patientView) Rows(after retention.Place) iter.Seq2[retention.Row, error] {
+func (v yieldingView) Rows(after retention.Place) iter.Seq2[retention.Row, error] {
 	return func(yield func(retention.Row, error) bool) {
 		for row, err := range v.View.Rows(after) {
 			if err == nil {
@@ -228,7 +229,7 @@ func (v patientView) Rows(after retention.Place) iter.Seq2[retention.Row, error]
 }
 
 // remove proposes the removals. superseded is true if another leader has claimed the group, which then does the sweeping.
-func (s *groupSweeper) remove(ctx context.Context, epoch uint64, remove []retention.Removal, on judged, mark *raftlogv1.RetentionMark,
+func (s *groupSweeper) remove(ctx context.Context, epoch uint64, remove []retention.Removal, on sweepBasis, mark *raftlogv1.RetentionMark,
 ) (superseded bool, err error) {
 	outcome := &raftlogv1.RetentionOutcome{}
 	command := sweepCommand(retentionDecision(epoch, remove), on, mark)

@@ -29,7 +29,7 @@ func TestPlansLookAtTheirContext(t *testing.T) {
 	}}
 	config := retention.Defaults()
 	config.RowsMax = math.MaxInt
-	if _, err := retention.Make(patientView{view, ctx}, config, planner.Time(1000*24*time.Hour), retention.Place{}); !errors.Is(err, context.Canceled) {
+	if _, err := retention.Make(yieldingView{view, ctx}, config, planner.Time(1000*24*time.Hour), retention.Place{}); !errors.Is(err, context.Canceled) {
 		t.Errorf("ended with %v", err)
 	}
 }

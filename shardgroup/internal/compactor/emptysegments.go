@@ -20,9 +20,9 @@ import (
 // removeEmptySegments removes segments whose tenants have all been deleted. Workers produce no result from such segments, so they
 // would be scheduled again forever. The candidates are the sources of jobs that ended without a result. If the removal fails, it is
 // tried again when the next such job ends.
-func (p *polls) removeHollow(ctx context.Context, ended []schedule.Completion) {
+func (p *polls) removeEmptySegments(ctx context.Context, ended []schedule.Completion) {
 	for shard, ids := range withoutResult(ended) {
-		removed, err := p.removeHollowOf(ctx, shard, ids)
+		removed, err := p.removeEmptySegmentsOf(ctx, shard, ids)
 		switch {
 		case err != nil:
 			p.log.Debug("segments of deleted tenants cannot be removed yet", zap.Uint32("shard", shard), zap.Error(err))
@@ -49,7 +49,7 @@ func withoutResult(ended []schedule.Completion) map[uint32][]string {
 	return found
 }
 
-func (p *polls) removeHollowOf(ctx context.Context, shard uint32, names []string) (int, error) {
+func (p *polls) removeEmptySegmentsOf(ctx context.Context, shard uint32, names []string) (int, error) {
 	m := p.options.Cluster.Map()
 	if m == nil || len(names) == 0 {
 		return 0, nil
@@ -71,17 +71,17 @@ func (p *polls) removeHollowOf(ctx context.Context, shard uint32, names []string
 	if err != nil {
 		return 0, err
 	}
-	hollow := &raftlogv1.RemoveBlocks{Shard: shard}
+	removal := &raftlogv1.RemoveBlocks{Shard: shard}
 	for _, name := range names {
 		// Keep an entry that never had datasets, because nothing is known about the content of its object.
 		if left, known := seen[name]; known && left == 0 && added[name] > 0 {
-			hollow.Blocks = append(hollow.Blocks, name)
+			removal.Blocks = append(removal.Blocks, name)
 		}
 	}
-	if len(hollow.GetBlocks()) == 0 {
+	if len(removal.GetBlocks()) == 0 {
 		return 0, nil
 	}
-	outcome, err := p.options.Deletions.Remove(ctx, &nodev1.RemoveBlocksRequest{GroupId: p.group.GroupID, Range: ref, Blocks: hollow})
+	outcome, err := p.options.Deletions.Remove(ctx, &nodev1.RemoveBlocksRequest{GroupId: p.group.GroupID, Range: ref, Blocks: removal})
 	return len(outcome.GetRemoved()), err
 }
 

@@ -8,17 +8,17 @@ import (
 
 // backoffs tracks the failed entries of a group, so that sweeps can skip them for a while. It holds at most backoffsMax entries.
 // Further failed entries are retried in every sweep.
-type troubles struct {
+type backoffs struct {
 	shortest, longest time.Duration
 	now               func() time.Time
 
 	mu    sync.Mutex
 	sweep uint64
-	rows  map[string]*trouble
+	rows  map[string]*backoff
 }
 
 // backoff is the retry state of one entry.
-type trouble struct {
+type backoff struct {
 	failures  uint32
 	notBefore time.Time
 	err       string
@@ -26,12 +26,12 @@ type trouble struct {
 	met uint64
 }
 
-func newTroubles(shortest, longest time.Duration, now func() time.Time) *troubles {
-	return &troubles{shortest: shortest, longest: longest, now: now, rows: map[string]*trouble{}}
+func newBackoffs(shortest, longest time.Duration, now func() time.Time) *backoffs {
+	return &backoffs{shortest: shortest, longest: longest, now: now, rows: map[string]*backoff{}}
 }
 
 // waits reports whether an entry is still in backoff.
-func (t *troubles) waits(name string) bool {
+func (t *backoffs) waits(name string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	row := t.rows[name]
@@ -43,15 +43,15 @@ func (t *troubles) waits(name string) bool {
 }
 
 // failed records a failure. The backoff has jitter, so that entries that failed together are not always retried together.
-func (t *troubles) failed(name string, err error) {
+func (t *backoffs) failed(name string, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	row := t.rows[name]
 	if row == nil {
-		if len(t.rows) >= troublesMax {
+		if len(t.rows) >= backoffsMax {
 			return
 		}
-		row = &trouble{met: t.sweep}
+		row = &backoff{met: t.sweep}
 		t.rows[name] = row
 	}
 	pause := t.longest
@@ -65,7 +65,7 @@ func (t *troubles) failed(name string, err error) {
 }
 
 // ended forgets an entry.
-func (t *troubles) ended(name string) {
+func (t *backoffs) ended(name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.rows, name)
@@ -73,7 +73,7 @@ func (t *troubles) ended(name string) {
 
 // swept is called after each sweep. After a complete sweep it forgets the entries that were not seen, because another process has
 // handled them.
-func (t *troubles) swept(whole bool) {
+func (t *backoffs) swept(whole bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if whole {
@@ -87,7 +87,7 @@ func (t *troubles) swept(whole bool) {
 }
 
 // resetBackoff makes all entries eligible for an immediate retry.
-func (t *troubles) forgive() {
+func (t *backoffs) resetBackoff() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, row := range t.rows {
@@ -96,11 +96,11 @@ func (t *troubles) forgive() {
 }
 
 // each calls visit for every tracked entry, in no particular order.
-func (t *troubles) each(tell func(name string, row trouble)) {
+func (t *backoffs) each(visit func(name string, row backoff)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for name, row := range t.rows {
-		tell(name, *row)
+		visit(name, *row)
 	}
 }
 
