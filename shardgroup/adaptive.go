@@ -40,7 +40,7 @@ func (n *Node) SpreadDatasets(options adaptive.Options) error {
 	if err := options.Validate(); err != nil {
 		return fmt.Errorf("%w: adaptive placement: %w", fault.ErrBadRequest, err)
 	}
-	err := fmt.Errorf("%w: adaptive placement is on already", fault.ErrBadRequest)
+	err := fmt.Errorf("%w: adaptive placement is already enabled", fault.ErrBadRequest)
 	n.adaptive.start.Do(func() {
 		n.adaptive.options = options
 		counters := adaptive.NewCounters(n.processID, n.clock.Time, n.metrics.adaptive)
@@ -124,7 +124,7 @@ func (c placedCluster) Samples(ctx context.Context, node string, request *nodev1
 func (c placedCluster) Leads(ctx context.Context) error {
 	answer, err := c.directory.Read(ctx, statemachine.ReadStatus{})
 	if err != nil {
-		return fmt.Errorf("it is not certain that this node still leads the directory: %w", err)
+		return fmt.Errorf("cannot confirm that this node still leads the directory: %w", err)
 	}
 	if now := answer.(statemachine.Status).LeaderEpoch; now != c.epoch {
 		return fmt.Errorf("%w: another leader of the directory took over", fault.ErrNotReady)

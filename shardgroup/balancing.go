@@ -11,12 +11,12 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/load"
 )
 
-// censusPatience is how long MeasureLoad waits for the sizes of ranges to be counted.
-const censusPatience = 500 * time.Millisecond
+// censusTimeout is how long MeasureLoad waits for the sizes of ranges to be counted.
+const censusTimeout = 500 * time.Millisecond
 
 // MeasureLoad returns the load that this node has measured. It does not wait for the replicas to catch up.
 func (s service) MeasureLoad(ctx context.Context, request *nodev1.MeasureLoadRequest) (*nodev1.MeasureLoadResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, censusPatience)
+	ctx, cancel := context.WithTimeout(ctx, censusTimeout)
 	defer cancel()
 	sizes, uncounted := s.node.census.Samples(ctx, request)
 	return &nodev1.MeasureLoadResponse{Samples: append(sizes, s.node.meter.Samples(time.Now(), int(request.GetSamples()))...), Uncounted: uncounted}, nil

@@ -78,7 +78,8 @@ func TestLoadFollowsRanges(t *testing.T) {
 			}).GetPlan().GetGroups()
 			return groups != nil && groups[to-2].GetBefore().GetBlocks() == 30
 		})
-		if has, other := groups[to-2].GetBefore(), groups[3-to].GetBefore(); has.GetAdds() == 0 || has.GetQuerySeconds() == 0 || other.Processors() > 0 || other.GetBytes() > 0 {
+		if has, other := groups[to-2].GetBefore(), groups[3-to].GetBefore(); has.GetAdds() == 0 ||
+			has.GetQuerySeconds() == 0 || other.Processors() > 0 || other.GetBytes() > 0 {
 			t.Errorf("all ranges are in group %d: %v", to, groups)
 		}
 	}
@@ -92,7 +93,8 @@ func TestNoFillWithoutNodes(t *testing.T) {
 	f.awaitVoters(3)
 	f.setState(f.node("c").ID(), clusterv1.NodeState_NODE_STATE_DRAINING)
 	groups := len(f.state().GetMap().GetGroups())
-	_, err := f.operate(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_CreateGroups{CreateGroups: &nodev1.CreateGroupsAction{Count: 1, Fill: &clusterv1.RebalanceGoal{}}}})
+	_, err := f.operate(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_CreateGroups{CreateGroups: &nodev1.CreateGroupsAction{Count: 1,
+		Fill: &clusterv1.RebalanceGoal{}}}})
 	if err == nil || !strings.Contains(err.Error(), "1 of the 3 voters") || len(f.state().GetMap().GetGroups()) != groups {
 		t.Errorf("got %v", err)
 	}

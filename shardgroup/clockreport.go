@@ -74,10 +74,11 @@ func (c *clockWatch) tell() {
 	}
 	c.wrong = fault != nil
 	if fault != nil {
-		c.log.Warn("the node deletes nothing until its clock is right, and leads only what no other node can", zap.Error(fault))
+		c.log.Warn("the node's clock is not trusted: until it is corrected, the node deletes nothing and leads only groups that no other node can lead",
+			zap.Error(fault))
 		return
 	}
-	c.log.Info("the node's clock agrees with those of a majority again")
+	c.log.Info("the node's clock agrees with the majority of nodes again")
 }
 
 // clockState is the Prometheus collector of the clock metrics.
@@ -85,9 +86,9 @@ type clockState struct{ clock *clockWatch }
 
 var (
 	clockAheadDesc = prometheus.NewDesc("skerry_clock_ahead_seconds",
-		"How far the node's clock is ahead of those of a majority of the nodes; negative: behind.", nil, nil)
+		"Offset of the node's clock from the majority of nodes. Positive means ahead, negative means behind.", nil, nil)
 	clockTrustedDesc = prometheus.NewDesc("skerry_clock_trusted",
-		"1 if a majority of the living nodes agrees with the node's clock. Else the node deletes nothing.", nil, nil)
+		"1 if a majority of the live nodes agrees with the node's clock. At 0 the node deletes nothing.", nil, nil)
 )
 
 // Describe implements prometheus.Collector.

@@ -41,7 +41,7 @@ func TestClockIsToldOf(t *testing.T) {
 	n.clock.Compare(n.clock.Moment(), &nodev1.ClockReference{Id: 1, Elapsed: 1, Majority: time.Now().UnixNano() - 1})
 	check("right", 1, 0, "")
 	off = -time.Hour
-	check("an hour behind", 0, -3600, "1h0m0s behind those of a majority: set it")
+	check("an hour behind", 0, -3600, "1h0m0s behind the majority of nodes: correct it")
 	off = 0
 	check("set", 1, 0, "")
 	n.clock.Compare(n.clock.Moment(), &nodev1.ClockReference{Id: 1, Elapsed: 1, Split: true})

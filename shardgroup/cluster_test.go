@@ -40,7 +40,8 @@ func foundWith(t testing.TB, size, groups int, rtt time.Duration, change func(*s
 	slowtest.Skip(t)
 	layout := shardgroup.FoundingLayout{ClusterID: uuid.NewString(), Groups: groups, CreatedAt: time.Now().UnixNano()}
 	for range size {
-		layout.Nodes = append(layout.Nodes, &clusterv1.Node{NodeId: uuid.NewString(), RaftAddress: freeAddress(t), State: clusterv1.NodeState_NODE_STATE_UP, MaxFormat: clusterv1.MaxFormat})
+		layout.Nodes = append(layout.Nodes, &clusterv1.Node{NodeId: uuid.NewString(), RaftAddress: freeAddress(t),
+			State: clusterv1.NodeState_NODE_STATE_UP, MaxFormat: clusterv1.MaxFormat})
 	}
 	founding, err := shardgroup.NewFounding(layout)
 	if err != nil {

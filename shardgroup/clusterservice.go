@@ -41,7 +41,7 @@ func (s service) Hello(_ context.Context, request *nodev1.HelloRequest) (*nodev1
 func (s service) Found(ctx context.Context, request *nodev1.FoundRequest) (*nodev1.FoundResponse, error) {
 	n := s.node
 	if request.GetNodeId() != n.ID() {
-		return nil, fault.ToStatus(fmt.Errorf("%w: this is node %s, not %s: its data directory is another one now; create the cluster with the node as it is",
+		return nil, fault.ToStatus(fmt.Errorf("%w: this is node %s, not %s: its data directory has changed; create the cluster again with the node's current id",
 			fault.ErrUnwanted, n.ID(), request.GetNodeId()), clusterv1.DirectoryGroup)
 	}
 	founding := n.cluster.FirstMap()
@@ -68,12 +68,12 @@ func (s service) Join(ctx context.Context, request *nodev1.JoinRequest) (*nodev1
 	clusterID := n.ClusterID()
 	switch {
 	case clusterID == "":
-		return nil, fault.ToStatus(fmt.Errorf("%w: this node waits for a cluster itself", fault.ErrNotReady), clusterv1.DirectoryGroup)
+		return nil, fault.ToStatus(fmt.Errorf("%w: this node is not part of a cluster yet", fault.ErrNotReady), clusterv1.DirectoryGroup)
 	case request.GetClusterId() != "" && request.GetClusterId() != clusterID:
 		return nil, fault.ToStatus(fmt.Errorf("%w: cluster %s, the node belongs to cluster %s: correct its -join, or start it with an empty data directory",
 			fault.ErrOtherCluster, clusterID, request.GetClusterId()), clusterv1.DirectoryGroup)
 	case request.GetNode().GetNodeId() == "":
-		return nil, fault.ToStatus(fmt.Errorf("%w: no node", fault.ErrBadRequest), clusterv1.DirectoryGroup)
+		return nil, fault.ToStatus(fmt.Errorf("%w: the request has no node id", fault.ErrBadRequest), clusterv1.DirectoryGroup)
 	}
 	if n.host.Replica(clusterv1.DirectoryGroup) == nil && !request.GetForwarded() {
 		return membership.Forward(ctx, n.member, func(ctx context.Context, client nodev1.NodeServiceClient) (*nodev1.JoinResponse, error) {
@@ -196,7 +196,8 @@ func (s service) RangeMap(ctx context.Context, request *nodev1.RangeMapRequest) 
 	}
 	m := answer.(*clusterv1.RangeMap)
 	if m == nil || m.GetCluster().GetMapVersion() < request.GetMinVersion() {
-		return nil, fault.ToStatus(fmt.Errorf("%w: the directory has map version %d, asked for %d", fault.ErrNotReady, m.GetCluster().GetMapVersion(), request.GetMinVersion()), clusterv1.DirectoryGroup)
+		return nil, fault.ToStatus(fmt.Errorf("%w: the directory has map version %d, but the request needs at least %d",
+			fault.ErrNotReady, m.GetCluster().GetMapVersion(), request.GetMinVersion()), clusterv1.DirectoryGroup)
 	}
 	return &nodev1.RangeMapResponse{Map: m}, nil
 }
@@ -219,10 +220,10 @@ func (s service) Retire(ctx context.Context, request *nodev1.RetireRequest) (*no
 		return nil, fault.ToStatus(fmt.Errorf("%w: %s", fault.ErrUnwanted, fmt.Sprintf(format, args...)), clusterv1.DirectoryGroup)
 	}
 	if id := s.node.ClusterID(); id == "" || id != request.GetClusterId() {
-		return refuse("the node is not of cluster %.64q", request.GetClusterId())
+		return refuse("the node does not belong to cluster %.64q", request.GetClusterId())
 	}
 	if _, err := s.RangeMap(ctx, &nodev1.RangeMapRequest{}); err == nil {
-		return refuse("the directory has a majority: the cluster needs no recovery as a whole")
+		return refuse("the directory has a majority, so the cluster does not need a full recovery")
 	}
 	if ctx.Err() != nil {
 		return nil, fault.ToStatus(ctx.Err(), clusterv1.DirectoryGroup)

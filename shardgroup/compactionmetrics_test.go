@@ -67,7 +67,8 @@ func TestCompactionMetrics(t *testing.T) {
 		scheduler + "jobs 0 unassigned": 0,
 	})
 	poll(t, node, 1)
-	want(map[string]float64{scheduler + "jobs 0 unassigned": 1, scheduler + "added_jobs_total 0": 1, "pyroscope_metastore_compaction_global_queue_blocks_current 0": 2})
+	want(map[string]float64{scheduler + "jobs 0 unassigned": 1, scheduler + "added_jobs_total 0": 1,
+		"pyroscope_metastore_compaction_global_queue_blocks_current 0": 2})
 	first := poll(t, node, 1).GetPoll()
 	want(map[string]float64{scheduler + "jobs 0 assigned": 1, scheduler + "assigned_jobs_total 0": 1})
 	clock.advance(16 * time.Second)

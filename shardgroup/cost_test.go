@@ -46,7 +46,8 @@ func TestQueriesAreCounted(t *testing.T) {
 			t.Errorf("%s: counted %v, want %d", item.Name, got, *item.Of(total))
 		}
 	}
-	if reads, rounds := counterOf(t, registry, "skerry_group_reads_total", group), counterOf(t, registry, "skerry_group_read_rounds_total", group); reads < 2 || rounds < 2 || rounds > reads {
+	reads, rounds := counterOf(t, registry, "skerry_group_reads_total", group), counterOf(t, registry, "skerry_group_read_rounds_total", group)
+	if reads < 2 || rounds < 2 || rounds > reads {
 		t.Errorf("%v reads in %v rounds", reads, rounds)
 	}
 }

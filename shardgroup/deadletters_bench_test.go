@@ -28,7 +28,8 @@ func BenchmarkDeadLetters(b *testing.B) {
 	}
 	defer node.Close()
 	retried(b, func() (*nodev1.OperateResponse, error) {
-		return node.Service().Operate(b.Context(), &nodev1.OperateRequest{RequestId: make([]byte, 16), Action: &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}})
+		return node.Service().Operate(b.Context(),
+			&nodev1.OperateRequest{RequestId: make([]byte, 16), Action: &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}})
 	})
 	folder, err := objects.OpenFolder(b.TempDir())
 	if err != nil {

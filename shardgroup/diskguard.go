@@ -30,8 +30,8 @@ import (
 // Commands that free space (retention and deletions) are never refused.
 
 const (
-	// diskPatience is how long a starting node waits for the first results of the disk checks.
-	diskPatience = 5 * time.Second
+	// diskCheckTimeout is how long a starting node waits for the first results of the disk checks.
+	diskCheckTimeout = 5 * time.Second
 )
 
 // diskGuard watches the node's disk and reacts as the table above describes.
@@ -56,10 +56,10 @@ func (g *diskGuard) watch(options disk.Options, registerer prometheus.Registerer
 		return err
 	}
 	g.watchdog.Subscribe(func(_ string, status disk.Status) { g.onDisk(status) })
-	ctx, cancel := context.WithTimeout(g.life, diskPatience)
+	ctx, cancel := context.WithTimeout(g.life, diskCheckTimeout)
 	defer cancel()
 	if err := g.watchdog.Await(ctx); err != nil {
-		g.log.Warn("the disk was not judged in time: the node starts as if it were well", zap.Duration("after", diskPatience), zap.Error(err))
+		g.log.Warn("the first disk check timed out: the node starts and assumes that the disk is healthy", zap.Duration("after", diskCheckTimeout), zap.Error(err))
 	}
 	return nil
 }
@@ -68,12 +68,12 @@ func (g *diskGuard) watch(options disk.Options, registerer prometheus.Registerer
 func (g *diskGuard) onDisk(status disk.Status) {
 	full := status.Level == disk.Full
 	if g.host.Suspend(full) {
-		g.log.Warn("the disk's space changed", zap.Bool("replicas_stopped", full), zap.Uint64("free_bytes", status.FreeBytes))
+		g.log.Warn("the disk became full or has free space again", zap.Bool("replicas_stopped", full), zap.Uint64("free_bytes", status.FreeBytes))
 		g.member.Changed()
 	}
 	switch status.State {
 	case disk.Stalled, disk.Failed:
-		g.fail(fmt.Errorf("the disk of %s %s (%v): the process ends so that others take over; check the disk and start the node again",
+		g.fail(fmt.Errorf("the disk of %s %s (%v): the process exits so that other nodes take over; check the disk and start the node again",
 			g.dir, status.State, status.Err))
 	}
 	if status.Level == disk.Low {
@@ -104,7 +104,7 @@ func (g *diskGuard) shed() {
 	g.background.Go(func() {
 		defer g.shedding.Store(false)
 		if err := g.member.HandOver(g.life); err != nil && g.life.Err() == nil {
-			g.log.Info("not all leaders could be moved away from a bad disk", zap.Error(err))
+			g.log.Info("disk space is low, and leadership of some groups could not be handed over", zap.Error(err))
 		}
 	})
 }

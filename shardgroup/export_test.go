@@ -175,7 +175,9 @@ func (n *Node) Recorded() map[uint64]uint64 {
 }
 
 // Decide plans the response to a poll on a given state, as a leader does, and encodes the decision for the log.
-func Decide(v statemachine.View, config schedule.Config, now planner.Time, poll *metastorev1.PollCompactionJobsRequest) (*raftlogv1.CompactionDecision, *metastorev1.PollCompactionJobsResponse, error) {
+func Decide(
+	v statemachine.View, config schedule.Config, now planner.Time, poll *metastorev1.PollCompactionJobsRequest,
+) (*raftlogv1.CompactionDecision, *metastorev1.PollCompactionJobsResponse, error) {
 	view, asked := planview.Of(v), schedule.FromPoll(poll)
 	if err := compactor.OwnsJobs(v, asked.Updates); err != nil {
 		return nil, nil, err

@@ -52,7 +52,8 @@ type fleet struct {
 // quick returns a planner configuration with shortened durations.
 func quick() schedule.Config {
 	config := schedule.Defaults()
-	config.Compaction.Levels = []compaction.Level{{BlocksMax: 20, AgeMax: 100 * time.Millisecond}, {BlocksMax: 10, AgeMax: 200 * time.Millisecond}, {BlocksMax: 10, AgeMax: 300 * time.Millisecond}}
+	config.Compaction.Levels = []compaction.Level{{BlocksMax: 20, AgeMax: 100 * time.Millisecond},
+		{BlocksMax: 10, AgeMax: 200 * time.Millisecond}, {BlocksMax: 10, AgeMax: 300 * time.Millisecond}}
 	config.Compaction.TombstoneDelay, config.Compaction.TombstoneRide = 500*time.Millisecond, 100*time.Millisecond
 	config.Lease = 400 * time.Millisecond
 	config.GiveUpAfter = 100 * time.Millisecond
@@ -230,7 +231,8 @@ func (f *fleet) work(ctx context.Context, random *rand.Rand) {
 		}
 		var updates []*metastorev1.CompactionJobStatusUpdate
 		for _, job := range jobs {
-			if job.polls--; job.polls > 0 {
+			job.polls--
+			if job.polls > 0 {
 				updates = append(updates, inProgress(job.assignment))
 				continue
 			}
@@ -296,7 +298,9 @@ func (f *fleet) done(ctx context.Context, random *rand.Rand, job *held, trouble 
 }
 
 // poll tries one node after another, as the router does. It returns nil if no node responds.
-func (f *fleet) poll(ctx context.Context, random *rand.Rand, capacity uint32, updates ...*metastorev1.CompactionJobStatusUpdate) *metastorev1.PollCompactionJobsResponse {
+func (f *fleet) poll(
+	ctx context.Context, random *rand.Rand, capacity uint32, updates ...*metastorev1.CompactionJobStatusUpdate,
+) *metastorev1.PollCompactionJobsResponse {
 	first := random.IntN(3)
 	sent := time.Now()
 	f.reports(sent, updates)

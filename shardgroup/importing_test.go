@@ -23,7 +23,8 @@ func TestImportTombstones(t *testing.T) {
 	whole := rangeMap(t, node).Cover(clusterv1.Keyspace_KEYSPACE_TENANT, 0, 0)[0].Ref
 	day := time.Date(2025, 1, 2, 0, 0, 0, 0, time.UTC)
 	of := func(start time.Time, length time.Duration) *metastorev1.Tombstones {
-		return &metastorev1.Tombstones{Shard: &metastorev1.ShardTombstone{Name: "theirs", Timestamp: start.UnixNano(), Duration: int64(length), Tenant: "anna", Shard: 3}}
+		return &metastorev1.Tombstones{Shard: &metastorev1.ShardTombstone{Name: "theirs", Timestamp: start.UnixNano(),
+			Duration: int64(length), Tenant: "anna", Shard: 3}}
 	}
 	good := func() *nodev1.ImportTombstonesRequest {
 		return &nodev1.ImportTombstonesRequest{GroupId: dataGroup, Range: proto.CloneOf(whole), Tombstones: []*metastorev1.Tombstones{
@@ -91,15 +92,17 @@ func TestImportedTombstonesYield(t *testing.T) {
 	node := openWith(t, func(*shardgroup.Options) {})
 	m := rangeMap(t, node)
 	whole, block := m.Cover(clusterv1.Keyspace_KEYSPACE_TENANT, 0, 0)[0].Ref, testBlock(1, "anna", 3, 1)
-	answer, err := node.Service().ImportTombstones(t.Context(), &nodev1.ImportTombstonesRequest{GroupId: dataGroup, Range: whole, Tombstones: []*metastorev1.Tombstones{
-		{Blocks: &metastorev1.BlockTombstones{Name: "job", Tenant: "anna", Shard: 3, CompactionLevel: 1, Blocks: []string{block.Id}}},
-	}})
+	answer, err := node.Service().ImportTombstones(t.Context(),
+		&nodev1.ImportTombstonesRequest{GroupId: dataGroup, Range: whole, Tombstones: []*metastorev1.Tombstones{
+			{Blocks: &metastorev1.BlockTombstones{Name: "job", Tenant: "anna", Shard: 3, CompactionLevel: 1, Blocks: []string{block.Id}}},
+		}})
 	if err != nil || !slices.Equal(answer.GetOutcomes(), []raftlogv1.ImportOutcome{raftlogv1.ImportOutcome_IMPORT_OUTCOME_ADDED}) {
 		t.Fatalf("%v, %v", answer, err)
 	}
-	if _, err := node.Service().AcceptTransfers(t.Context(), &nodev1.AcceptTransfersRequest{GroupId: dataGroup, Range: whole, Transfers: &raftlogv1.AcceptTransfers{
-		Transfers: []*raftlogv1.OutgoingTransfer{{Stream: 3, Incarnation: 1, Tenant: "anna", Number: 1, Blocks: []*metastorev1.BlockMeta{proto.CloneOf(block)}}},
-	}}); err != nil {
+	if _, err := node.Service().AcceptTransfers(t.Context(),
+		&nodev1.AcceptTransfersRequest{GroupId: dataGroup, Range: whole, Transfers: &raftlogv1.AcceptTransfers{
+			Transfers: []*raftlogv1.OutgoingTransfer{{Stream: 3, Incarnation: 1, Tenant: "anna", Number: 1, Blocks: []*metastorev1.BlockMeta{proto.CloneOf(block)}}},
+		}}); err != nil {
 		t.Fatal(err)
 	}
 	wantBlocks(t, node, m, []*metastorev1.BlockMeta{block})

@@ -81,7 +81,8 @@ func TestLateReceiveIsCleared(t *testing.T) {
 	s.ended(id, clusterv1.Operation_STATE_FAILED)
 
 	op, node := s.operation(id), s.c.node(0).Service()
-	step := &raftlogv1.MoveStep{Step: raftlogv1.MoveStep_STEP_RECEIVE, OperationId: id, Copy: math.MaxInt64, Before: proto.CloneOf(op.GetBefore()[0]), After: proto.CloneOf(op.GetAfter()[0])}
+	step := &raftlogv1.MoveStep{Step: raftlogv1.MoveStep_STEP_RECEIVE, OperationId: id, Copy: math.MaxInt64,
+		Before: proto.CloneOf(op.GetBefore()[0]), After: proto.CloneOf(op.GetAfter()[0])}
 	answer, err := node.StepMove(t.Context(), &nodev1.StepMoveRequest{GroupId: to, Step: step})
 	if err != nil || answer.GetOutcome().GetMove().GetState() != raftlogv1.Move_STATE_RECEIVING {
 		t.Fatalf("the late step was not taken: %v, %v", answer, err)

@@ -37,7 +37,8 @@ func TestFoundingIsInterrupted(t *testing.T) {
 		if err := node.Ready(); err == nil || !strings.Contains(err.Error(), "create one with skerry init, or join one with -join") {
 			t.Errorf("a waiting node says: %v", err)
 		}
-		if _, err := node.Service().RangeMap(t.Context(), &nodev1.RangeMapRequest{}); status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "skerry init") {
+		if _, err := node.Service().RangeMap(t.Context(), &nodev1.RangeMapRequest{}); status.Code(err) != codes.FailedPrecondition ||
+			!strings.Contains(err.Error(), "skerry init") {
 			t.Errorf("a waiting node tells routers: %v", err)
 		}
 		layout.Nodes = append(layout.Nodes, f.hello(node).GetNode())
@@ -90,7 +91,7 @@ func TestFoundingIsInterrupted(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = wiped.Service().Found(t.Context(), &nodev1.FoundRequest{Map: m, NodeId: was})
-	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "its data directory is another one now") {
+	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "its data directory has changed") {
 		t.Errorf("a wiped node was founded under its old id: %v", err)
 	}
 	if err := foundNode(t, wiped, m); status.Code(err) != codes.InvalidArgument {
@@ -167,7 +168,7 @@ func TestBuildsOutOfRangeAreRefused(t *testing.T) {
 		}})
 		return err
 	}
-	if err := join(99, 100); status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "run a release that works with it") {
+	if err := join(99, 100); status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "run a release that supports the cluster's format") {
 		t.Errorf("a build of the far future: %v", err)
 	}
 	if err := join(clusterv1.MinFormat, clusterv1.MaxFormat); err != nil {

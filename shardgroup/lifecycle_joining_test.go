@@ -43,7 +43,8 @@ func TestNothingIsFoundedBesideACluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	err = foundNode(t, d, founding)
-	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "cluster "+a.ClusterID()+", found at a, has not let this node in yet") || d.ClusterID() != "" {
+	if status.Code(err) != codes.FailedPrecondition ||
+		!strings.Contains(err.Error(), "cluster "+a.ClusterID()+", found at a, has not let this node in yet") || d.ClusterID() != "" {
 		t.Fatalf("founded beside cluster %s: %v, the node has %q", a.ClusterID(), err, d.ClusterID())
 	}
 	await(t, "the reason", func() bool {

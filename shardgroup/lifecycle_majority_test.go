@@ -141,7 +141,8 @@ func TestUnattendedFoundingRefusesAnOwnedBucket(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m, err := clusterv1.NewRangeMap(clusterv1.InitialLayout{ClusterID: "6f1c1d0e-6a55-4a53-9b0a-000000000001", Node: f.hello(node).GetNode(), Groups: 1, StreamGroups: 1})
+	m, err := clusterv1.NewRangeMap(clusterv1.InitialLayout{ClusterID: "6f1c1d0e-6a55-4a53-9b0a-000000000001",
+		Node: f.hello(node).GetNode(), Groups: 1, StreamGroups: 1})
 	if err == nil {
 		err = node.RecoverDeadLetters(bucket, 0)
 	}

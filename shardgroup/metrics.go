@@ -35,23 +35,25 @@ type metrics struct {
 func newMetrics(registerer prometheus.Registerer) *metrics {
 	m := &metrics{registerer: registerer, raft: raft.NewMetrics()}
 	m.mapVersion = prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "skerry_node_map_version", Help: "Version of the node's copy of the map. Lower than on other nodes for minutes: it does not reach the directory.",
+		Name: "skerry_node_map_version", Help: "Version of the node's copy of the map. If it lags other nodes for minutes, the node cannot reach the directory.",
 	})
 	m.misdirected = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "skerry_node_misdirected_calls_total",
-		Help: "Calls of routers and nodes that were refused: they meant another node, whose address this was (stranger), or did not say which (nameless).",
+		Help: "Calls refused because they were addressed to another node that had this address before (stranger), or named no target node (nameless).",
 	}, []string{"reason"})
 	m.heartbeats = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "skerry_node_heartbeats_total", Help: "Reports to the directory's leader: taken (ok), or not (failed). Steady failures: the node is cut off, or the directory has no leader.",
+		Name: "skerry_node_heartbeats_total",
+		Help: "Heartbeats to the directory's leader, by result (ok, failed). Steady failures mean that the node is cut off or the directory has no leader.",
 	}, []string{"result"})
 	m.reporting = prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "skerry_node_reporting", Help: "1 if the directory's leader took the node's last report. 0 on all nodes: the directory has no leader.",
+		Name: "skerry_node_reporting", Help: "1 if the directory's leader accepted the node's last heartbeat. If it is 0 on all nodes, the directory has no leader.",
 	})
 	m.actions = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "skerry_controller_steps_total", Help: "Steps that the directory's leader took to bring the cluster to what is wanted. Steps that keep failing: see skerry operations.",
+		Name: "skerry_controller_steps_total",
+		Help: "Steps that the controller ran to bring the cluster to its desired state. If steps keep failing, see skerry operations.",
 	}, []string{"kind", "result"})
 	m.moves = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "skerry_controller_moves_total", Help: "Moves of ranges to other groups that the directory's leader ended: moved or given_up.",
+		Name: "skerry_controller_moves_total", Help: "Range moves that the controller finished, by outcome (moved, given_up).",
 	}, []string{"outcome"})
 	m.collectors = append(m.raft.Collectors(), m.mapVersion, m.misdirected, m.heartbeats, m.actions, m.moves, m.reporting, &m.health)
 	m.adaptive = adaptive.NewMetrics()
@@ -66,11 +68,11 @@ func newMetrics(registerer prometheus.Registerer) *metrics {
 func (m *metrics) watchIndexCache(cache *statemachine.Cache) {
 	m.add(
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "skerry_index_cache_bytes", Help: "Memory that cached strings and label sets take, up to -store.index-cache-bytes.",
+			Name: "skerry_index_cache_bytes", Help: "Memory used by cached strings and label sets, limited by -store.index-cache-bytes.",
 		}, func() float64 { return float64(cache.Bytes()) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "skerry_index_stream_loads_total",
-			Help: "Times that the label sets of a stream were read from the disk to add or remove segments. More than one a second: raise -store.index-cache-bytes.",
+			Help: "Times that a stream's label sets were read from disk to add or remove segments. Above one per second, raise -store.index-cache-bytes.",
 		}, func() float64 { return float64(cache.StreamLoads()) }),
 	)
 }

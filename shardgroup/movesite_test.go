@@ -92,7 +92,8 @@ func (s *site) operate(request *nodev1.OperateRequest) *nodev1.OperateResponse {
 // move starts to move a range, and returns the operation's id.
 func (s *site) move(r *clusterv1.Range, group uint64) uint64 {
 	s.Helper()
-	return s.operate(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_Move{Move: &nodev1.MoveAction{RangeId: r.GetRangeId(), GroupId: group}}}).GetOperationId()
+	return s.operate(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_Move{Move: &nodev1.MoveAction{RangeId: r.GetRangeId(),
+		GroupId: group}}}).GetOperationId()
 }
 
 func (s *site) control(operation uint64, action nodev1.ControlOperationAction_Action) {

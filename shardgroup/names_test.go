@@ -97,7 +97,8 @@ func TestCallsSayWhomTheyMean(t *testing.T) {
 		return state.GetMap().GetNodes()[0].GetMaxFormat() == clusterv1.MaxFormat && len(state.GetNodes()[0].GetReport().GetNamelessCallers()) > 0
 	})
 	finalize := &nodev1.OperateRequest{Action: &nodev1.OperateRequest_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: clusterv1.SecondFormat}}}
-	if _, err := f.operate(finalize); status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "from 127.0.0.1: upgrade or stop them first") {
+	if _, err := f.operate(finalize); status.Code(err) != codes.FailedPrecondition ||
+		!strings.Contains(err.Error(), "from 127.0.0.1: upgrade or stop them first") {
 		t.Errorf("the format is raised although an old router calls: %v", err)
 	}
 	finalize.Force = true

@@ -193,7 +193,8 @@ func TestNodeKeepsWhatItAcknowledged(t *testing.T) {
 	}
 	defer closeNode(t, again)
 	kept := rangeMap(t, again)
-	if again.ID() != node.ID() || again.ClusterID() != node.ClusterID() || !slices.EqualFunc(kept.Proto().GetRanges(), m.Proto().GetRanges(), func(a, b *clusterv1.Range) bool { return proto.Equal(a, b) }) {
+	if again.ID() != node.ID() || again.ClusterID() != node.ClusterID() ||
+		!slices.EqualFunc(kept.Proto().GetRanges(), m.Proto().GetRanges(), func(a, b *clusterv1.Range) bool { return proto.Equal(a, b) }) {
 		t.Error("identity or ranges changed over a restart")
 	}
 	if boots := kept.Node(node.ID()).GetBoots(); boots != 2 {
@@ -300,7 +301,8 @@ func TestNodeAnswersBadRequests(t *testing.T) {
 		"too many datasets": {add(func(r *nodev1.AddBlockRequest) {
 			r.Block = append(r.Block, bytes.Repeat([]byte{0x52, 0}, metastorev1.MaxDatasets)...)
 		}), codes.InvalidArgument},
-		"overlapping ranges":          {read(&nodev1.QueryRequest{GroupId: 2, Selector: "{}", Ranges: []*clusterv1.RangeRef{{Keyspace: 2, Hi: 9}, {Keyspace: 2, Lo: 8}}}), codes.InvalidArgument},
+		"overlapping ranges": {read(&nodev1.QueryRequest{GroupId: 2, Selector: "{}",
+			Ranges: []*clusterv1.RangeRef{{Keyspace: 2, Hi: 9}, {Keyspace: 2, Lo: 8}}}), codes.InvalidArgument},
 		"cancelled":                   {cancelled, codes.Canceled},
 		"bad selector":                {read(&nodev1.QueryRequest{GroupId: 2, Selector: "{"}), codes.InvalidArgument},
 		"query without range":         {read(&nodev1.QueryRequest{GroupId: 2, Selector: "{}", Ranges: []*clusterv1.RangeRef{nil}}), codes.InvalidArgument},
@@ -353,7 +355,7 @@ func TestNodeRefusesForeignData(t *testing.T) {
 		}
 	}
 	closeNode(t, open(t, ours)) // the refused starts did no damage
-	wantHalvesOfOneTime(t, ours)
+	wantLogAndStoreToMatch(t, ours)
 	// Combine another cluster's store with this node's identity and Raft log.
 	if err := os.Rename(filepath.Join(ours, "store"), filepath.Join(ours, "aside")); err != nil {
 		t.Fatal(err)
@@ -376,8 +378,8 @@ func TestNodeRefusesForeignData(t *testing.T) {
 	}
 }
 
-// wantHalvesOfOneTime checks that a node refuses to start if its log or its store is replaced by an older copy.
-func wantHalvesOfOneTime(t *testing.T, dir string) {
+// wantLogAndStoreToMatch checks that a node refuses to start if its log or its store is replaced by an older copy.
+func wantLogAndStoreToMatch(t *testing.T, dir string) {
 	t.Helper()
 	before := t.TempDir()
 	if err := os.CopyFS(before, os.DirFS(dir)); err != nil {

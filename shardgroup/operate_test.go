@@ -49,7 +49,8 @@ func TestOperatorsControlCompaction(t *testing.T) {
 	poll(t, node, 2)
 	held := poll(t, node, 1).GetPoll().GetAssignments()[0]
 	got := compactionStatus(t, node)
-	if len(got.GetJobs()) != 1 || got.GetJobs()[0].GetSources() != 20 || got.GetJobs()[0].GetToken() != held.GetToken() || !strings.Contains(got.GetJobs()[0].GetReason(), "leased until") {
+	if len(got.GetJobs()) != 1 || got.GetJobs()[0].GetSources() != 20 || got.GetJobs()[0].GetToken() != held.GetToken() ||
+		!strings.Contains(got.GetJobs()[0].GetReason(), "leased until") {
 		t.Errorf("got %v", got)
 	}
 	// A retry takes the job away from its worker, and another worker gets it.
@@ -80,7 +81,8 @@ func TestOperatorsControlCompaction(t *testing.T) {
 			t.Errorf("%s of %q: %v", wrong.action, wrong.job, err)
 		}
 	}
-	if _, err := node.Service().ControlCompaction(t.Context(), &nodev1.ControlCompactionRequest{GroupId: clusterv1.DirectoryGroup, Action: pause}); status.Code(err) != codes.InvalidArgument {
+	if _, err := node.Service().ControlCompaction(t.Context(),
+		&nodev1.ControlCompactionRequest{GroupId: clusterv1.DirectoryGroup, Action: pause}); status.Code(err) != codes.InvalidArgument {
 		t.Errorf("got %v", err)
 	}
 }
@@ -103,7 +105,8 @@ func TestListsAreBounded(t *testing.T) {
 	due := blockTime.Truncate(retention.PartitionDuration).Add(retention.PartitionDuration + retention.Defaults().Grace + 31*24*time.Hour)
 	clock.advance(due.Sub(clock.now()) + 30*time.Minute)
 	plan := planRetention(t, node, 0)
-	if len(plan.GetRemove()) != 10 || plan.GetTruncated() || plan.GetRemove()[0].GetBlocks() != 1 || !strings.Contains(plan.GetRemove()[0].GetReason(), "all data before") {
+	if len(plan.GetRemove()) != 10 || plan.GetTruncated() || plan.GetRemove()[0].GetBlocks() != 1 ||
+		!strings.Contains(plan.GetRemove()[0].GetReason(), "all data before") {
 		t.Errorf("got %v", plan)
 	}
 	if plan := planRetention(t, node, 4); len(plan.GetRemove()) != 4 || !plan.GetTruncated() {

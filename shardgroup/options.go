@@ -186,7 +186,7 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Peers == nil {
 		o.Peers = func(address string) (nodev1.NodeServiceClient, error) {
-			return nil, fmt.Errorf("%w: no way to reach the node at %s is configured", fault.ErrNotReady, address)
+			return nil, fmt.Errorf("%w: cannot reach the node at %s: no peer client is configured", fault.ErrNotReady, address)
 		}
 	}
 	if o.Now == nil {
@@ -228,10 +228,11 @@ func (o Options) Validate() error {
 		errs = append(errs, errors.New("cache and memtable sizes cannot be negative"))
 	}
 	if o.MaxReads < 1 || o.MaxQueuedReads < 1 || o.QueryTimeout < 0 {
-		errs = append(errs, errors.New("the limits of reads and their time cannot be negative"))
+		errs = append(errs, errors.New("the read limits and the query timeout cannot be negative"))
 	}
 	if o.MaxAnswersBytes < reads.MaxAnswerBytes {
-		errs = append(errs, fmt.Errorf("the bound of all answers is %d bytes, must hold one of %d", o.MaxAnswersBytes, reads.MaxAnswerBytes))
+		errs = append(errs, fmt.Errorf("the memory limit for all responses is %d bytes, must be at least %d (the largest response)",
+			o.MaxAnswersBytes, reads.MaxAnswerBytes))
 	}
 	if err := o.Disk.Validate(); err != nil {
 		errs = append(errs, err)
@@ -254,7 +255,8 @@ func (o Options) validateCompaction() []error {
 	}
 	for level, rules := range levels {
 		if want := queue.Full[level]; rules.BlocksMax != want {
-			errs = append(errs, fmt.Errorf("compaction: level %d: %d blocks in a job, must be %d: all replicas keep the queue's order for that number", level, rules.BlocksMax, want))
+			errs = append(errs, fmt.Errorf("compaction: level %d: %d blocks in a job, must be %d, because all replicas order the queue for that number",
+				level, rules.BlocksMax, want))
 		}
 	}
 	return errs

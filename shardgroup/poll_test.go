@@ -66,7 +66,8 @@ func TestPollCycle(t *testing.T) {
 	clock.advance(10 * time.Second)
 	wantEntries(t, node, 1, func() { answer = poll(t, node, 2, inProgress(assignment)) })
 	renewed := answer.GetPoll().GetAssignments()
-	if len(renewed) != 1 || renewed[0].GetToken() != assignment.GetToken() || renewed[0].GetLeaseExpiresAt() <= assignment.GetLeaseExpiresAt() || answer.GetFreed() != 0 {
+	if len(renewed) != 1 || renewed[0].GetToken() != assignment.GetToken() ||
+		renewed[0].GetLeaseExpiresAt() <= assignment.GetLeaseExpiresAt() || answer.GetFreed() != 0 {
 		t.Errorf("got %v", answer)
 	}
 	sources, err := sourcesOf(t.Context(), t, node, m, job)
@@ -124,7 +125,8 @@ func wantDeletion(t *testing.T, node *shardgroup.Node, clock *testClock, ids []s
 	if len(answer.GetCompactionJobs()) != 1 || len(answer.GetCompactionJobs()[0].GetTombstones()) != 1 {
 		t.Fatalf("got %v", answer)
 	}
-	if got := answer.GetCompactionJobs()[0].GetTombstones()[0].GetBlocks(); !slices.Equal(got.GetBlocks(), ids) || got.GetShard() != 1 || got.GetCompactionLevel() != 0 {
+	if got := answer.GetCompactionJobs()[0].GetTombstones()[0].GetBlocks(); !slices.Equal(got.GetBlocks(), ids) ||
+		got.GetShard() != 1 || got.GetCompactionLevel() != 0 {
 		t.Errorf("tombstone %v", got)
 	}
 	poll(t, node, 0, success(answer.GetAssignments()[0], &metastorev1.CompactedBlocks{SourceBlocks: &metastorev1.BlockList{}}))
@@ -239,7 +241,8 @@ func TestReportsNeverFailPolls(t *testing.T) {
 	bad = merge(job, sources)
 	bad.NewBlocks[0].Shard++
 	poll(t, node, 0, success(answer.GetAssignments()[0], bad))
-	if got := compactionStatus(t, node); len(got.GetJobs()) != 0 || got.GetLevels()[0].GetBlocksReturned() != 3 || len(got.GetKeys()) != 2 || !strings.Contains(got.GetKeys()[0].GetReason(), "failed") {
+	if got := compactionStatus(t, node); len(got.GetJobs()) != 0 || got.GetLevels()[0].GetBlocksReturned() != 3 ||
+		len(got.GetKeys()) != 2 || !strings.Contains(got.GetKeys()[0].GetReason(), "failed") {
 		t.Errorf("got %v", got)
 	}
 	// The blocks are then compacted after all, with a result that covers only some of them.
@@ -287,7 +290,8 @@ func TestReportsOnly(t *testing.T) {
 	}
 	request.AlsoFill = true
 	wantEntries(t, node, 1, func() { answer, err = node.Service().PollCompaction(t.Context(), request) })
-	if err != nil || !answer.GetFilled() || len(answer.GetPoll().GetCompactionJobs()) != 1 || len(answer.GetPoll().GetAssignments()) != 2 || answer.GetFreed() != 1 {
+	if err != nil || !answer.GetFilled() || len(answer.GetPoll().GetCompactionJobs()) != 1 ||
+		len(answer.GetPoll().GetAssignments()) != 2 || answer.GetFreed() != 1 {
 		t.Errorf("also to be filled: got %v, %v", answer, err)
 	}
 }
@@ -406,7 +410,8 @@ func TestLeaderChangesDuringPoll(t *testing.T) {
 			return c.node(0).Service().AddBlock(t.Context(), addRequest(t, m, testBlock(serial, "", 1, 0, "anna")))
 		})
 	}
-	noChange := pollRequest(0, &metastorev1.CompactionJobStatusUpdate{Name: "unknown", Token: 7, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS})
+	noChange := pollRequest(0,
+		&metastorev1.CompactionJobStatusUpdate{Name: "unknown", Token: 7, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS})
 	noChange.ReportsOnly = true // otherwise the freed slot would be filled with a new job
 	for _, test := range []struct {
 		name    string

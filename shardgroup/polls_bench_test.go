@@ -90,7 +90,8 @@ func drain(b *testing.B, node *shardgroup.Node, workers int, polls *atomic.Int64
 					return
 				}
 				polls.Add(1)
-				if idle++; len(answer.GetPoll().GetCompactionJobs()) > 0 {
+				idle++
+				if len(answer.GetPoll().GetCompactionJobs()) > 0 {
 					idle = 0
 				} else if idle > 1000 {
 					b.Error("nothing is due")

@@ -191,7 +191,8 @@ func TestRecordsDoNotWaitForEver(t *testing.T) {
 	serial := 0
 	before, _, _ := b.Log(group)
 	for record := before; record == before; record, _, _ = b.Log(group) {
-		if f.add(b, serial, serial+1); serial > 2000 {
+		f.add(b, serial, serial+1)
+		if serial > 2000 {
 			t.Fatal("no record")
 		}
 		serial++

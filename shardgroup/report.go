@@ -43,10 +43,10 @@ func (n *Node) report(ctx context.Context) *nodev1.NodeReport {
 
 // replicas describes the node's replicas, including those that cannot run.
 func (n *Node) replicas(ctx context.Context) []*nodev1.GroupReplica {
-	ctx, cancel := context.WithTimeout(ctx, min(membershipPatience, n.options.HeartbeatInterval))
+	ctx, cancel := context.WithTimeout(ctx, min(membershipTimeout, n.options.HeartbeatInterval))
 	defer cancel()
 	return append(n.host.Describe(ctx), n.member.Absent()...)
 }
 
-// membershipPatience is how long a report waits for the groups to return their membership.
-const membershipPatience = 100 * time.Millisecond
+// membershipTimeout is how long a report waits for the groups to return their membership.
+const membershipTimeout = 100 * time.Millisecond

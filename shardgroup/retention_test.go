@@ -71,7 +71,8 @@ func TestRetentionFollowsOverrides(t *testing.T) {
 		t.Errorf("left: %s", left)
 	}
 	listed := tombstones(t, node)
-	if len(listed) != 1 || listed[0].GetTombstone().GetShard().GetTenant() != "carl" || listed[0].GetTombstone().GetShard().GetTimestamp() != blockTime.UnixNano() {
+	if len(listed) != 1 || listed[0].GetTombstone().GetShard().GetTenant() != "carl" ||
+		listed[0].GetTombstone().GetShard().GetTimestamp() != blockTime.UnixNano() {
 		t.Errorf("tombstones %v", listed)
 	}
 	plan := planRetention(t, node, 0)

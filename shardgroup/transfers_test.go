@@ -39,7 +39,8 @@ func TestAcceptTransfersValidates(t *testing.T) {
 	whole := m.Cover(clusterv1.Keyspace_KEYSPACE_TENANT, 0, 0)[0].Ref
 	good := func() *nodev1.AcceptTransfersRequest {
 		return &nodev1.AcceptTransfersRequest{GroupId: dataGroup, Range: proto.CloneOf(whole), Transfers: &raftlogv1.AcceptTransfers{
-			Transfers: []*raftlogv1.OutgoingTransfer{{Stream: 3, Incarnation: 1, Tenant: "anna", Number: 1, Blocks: []*metastorev1.BlockMeta{testBlock(1, "anna", 3, 1)}}},
+			Transfers: []*raftlogv1.OutgoingTransfer{{Stream: 3, Incarnation: 1, Tenant: "anna", Number: 1,
+				Blocks: []*metastorev1.BlockMeta{testBlock(1, "anna", 3, 1)}}},
 		}}
 	}
 	for name, spoil := range map[string]func(*nodev1.AcceptTransfersRequest, *raftlogv1.OutgoingTransfer){
@@ -109,10 +110,12 @@ func TestTransfersWaitForSickGroups(t *testing.T) {
 	}
 	poll(t, node, 0, success(answer.GetAssignments()[0], merge(answer.GetCompactionJobs()[0], sources)))
 	got := transferStatus(t, node, dataGroup)
-	if got.GetTransfers() != 2 || got.GetBlocks() != 2 || len(got.GetOutboxes()) != 2 || got.GetOldest() != clock.now().UnixNano() || got.GetOutboxes()[0].GetStream() != 1 {
+	if got.GetTransfers() != 2 || got.GetBlocks() != 2 || len(got.GetOutboxes()) != 2 ||
+		got.GetOldest() != clock.now().UnixNano() || got.GetOutboxes()[0].GetStream() != 1 {
 		t.Errorf("what waits is %v", got)
 	}
-	if limited, err := node.Service().TransferStatus(t.Context(), &nodev1.TransferStatusRequest{GroupId: dataGroup, Limit: 1, FromLeader: true}); err != nil || !limited.GetTruncated() || limited.GetTransfers() != 2 {
+	limited, err := node.Service().TransferStatus(t.Context(), &nodev1.TransferStatusRequest{GroupId: dataGroup, Limit: 1, FromLeader: true})
+	if err != nil || !limited.GetTruncated() || limited.GetTransfers() != 2 {
 		t.Errorf("limited: %v, %v", limited, err)
 	}
 	clock.advance(90 * time.Second)

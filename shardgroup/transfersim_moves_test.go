@@ -110,7 +110,8 @@ func (s *transferSim) beginMove() {
 // moving reports whether a range is being moved. Such a range is neither split nor merged.
 func (s *transferSim) moving(r *clusterv1.Range) bool {
 	op := s.moves.operation
-	return slices.ContainsFunc(slices.Concat(op.GetBefore(), op.GetAfter(), op.GetKept()), func(o *clusterv1.Range) bool { return o.GetRangeId() == r.GetRangeId() })
+	return slices.ContainsFunc(slices.Concat(op.GetBefore(), op.GetAfter(), op.GetKept()),
+		func(o *clusterv1.Range) bool { return o.GetRangeId() == r.GetRangeId() })
 }
 
 func (s *transferSim) newDriver(op *clusterv1.Operation, g *simGroup, leader *simReplica) *simDriver {
@@ -232,7 +233,8 @@ func (s *transferSim) decideMove(state clusterv1.Operation_State) {
 // endMove makes both groups apply the outcome of the move, starting with the group that owns the range.
 func (s *transferSim) endMove(op *clusterv1.Operation) {
 	owner, other := s.groups[op.GetAfter()[0].GetGroupId()], s.groups[op.GetGroupId()]
-	step := &raftlogv1.MoveStep{Step: raftlogv1.MoveStep_STEP_OWN, OperationId: op.GetOperationId(), Before: op.GetBefore()[0], After: op.GetAfter()[0], Kept: op.GetKept()[0]}
+	step := &raftlogv1.MoveStep{Step: raftlogv1.MoveStep_STEP_OWN, OperationId: op.GetOperationId(),
+		Before: op.GetBefore()[0], After: op.GetAfter()[0], Kept: op.GetKept()[0]}
 	if op.GetState() == clusterv1.Operation_STATE_GIVEN_UP {
 		owner, other, step.Step = other, owner, raftlogv1.MoveStep_STEP_KEEP
 	}
@@ -248,7 +250,8 @@ func (s *transferSim) endMove(op *clusterv1.Operation) {
 		return
 	}
 	s.note("operation %d has ended", op.GetOperationId())
-	if s.moves.operation = nil; op.GetState() == clusterv1.Operation_STATE_MOVED {
+	s.moves.operation = nil
+	if op.GetState() == clusterv1.Operation_STATE_MOVED {
 		s.stats.moved++
 	} else {
 		s.stats.givenUp++

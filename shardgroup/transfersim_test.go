@@ -714,7 +714,8 @@ func (s *transferSim) judge(r *simReader) bool {
 	}
 	if !fits {
 		s.stats.rereads++
-		if r.rounds++; r.rounds > 5 {
+		r.rounds++
+		if r.rounds > 5 {
 			s.stats.giveUps++
 			return true
 		}
@@ -761,7 +762,8 @@ func (r *simReader) again(keyspace clusterv1.Keyspace, point uint64) {
 // step simulates one random event.
 func (s *transferSim) step() {
 	s.now = s.now.Add(time.Duration(s.random.IntN(30)) * time.Millisecond)
-	if s.clocks.pass(); s.clocks.random.IntN(15) == 0 {
+	s.clocks.pass()
+	if s.clocks.random.IntN(15) == 0 {
 		s.note("%s", s.clocks.disturb())
 	}
 	switch action := s.random.IntN(100); {

@@ -61,7 +61,8 @@ func TestNodeAPIOverGRPC(t *testing.T) {
 		t.Fatalf("a stale epoch: %v", err)
 	}
 	detail, ok := refusal.Details()[0].(*clusterv1.RouteError)
-	if !ok || detail.GetReason() != clusterv1.RouteError_REASON_STALE_EPOCH || len(detail.GetCurrent()) != 1 || detail.GetCurrent()[0].GetEpoch() != stream.GetEpoch() {
+	if !ok || detail.GetReason() != clusterv1.RouteError_REASON_STALE_EPOCH || len(detail.GetCurrent()) != 1 ||
+		detail.GetCurrent()[0].GetEpoch() != stream.GetEpoch() {
 		t.Errorf("a stale epoch: detail %v", refusal.Details()[0])
 	}
 }

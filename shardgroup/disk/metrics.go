@@ -16,16 +16,17 @@ func newMetrics() *metrics {
 	}
 	return &metrics{
 		probes: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "skerry_disk_probe_duration_seconds", Help: "Time of probes that ended: a small write and its sync. Above 10 ms the disk is slow.",
+			Name: "skerry_disk_probe_duration_seconds", Help: "Duration of completed disk probes (a small write and a sync). Above 10 ms the disk is slow.",
 			Buckets: prometheus.ExponentialBuckets(0.0001, 4, 10),
 		}, []string{"directory"}),
-		state: gauge("state", "Whether the disk takes writes: 0 healthy, 1 slow, 2 stalled, 3 failed. Above 1 the process ends."),
+		state: gauge("state", "State of the disk: 0 healthy, 1 slow, 2 stalled, 3 failed. Above 1 the process exits."),
 		level: gauge("level", "Free space: 0 normal, 1 low, 2 full. At 1 the node refuses blocks, at 2 its replicas stop."),
 		free:  gauge("free_bytes", "Bytes that may still be written. Below -disk.low-bytes the node refuses blocks."),
 		total: gauge("total_bytes", "Size of the disk."),
-		sync:  gauge("sync_seconds", "How long syncs take, of the Raft log's and of probes, but for what passes. A node that is much slower than the others gives its leaders away."),
+		sync: gauge("sync_seconds",
+			"Sustained sync time of the Raft log and probes, ignoring spikes. A node that is much slower than the others hands over leadership."),
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_disk_failures_total", Help: "Probes, and looks at the free space, that ended with an error. Any growth: look at the disk.",
+			Name: "skerry_disk_failures_total", Help: "Disk probes and free space checks that failed. If it grows at all, check the disk.",
 		}, []string{"directory", "what"}),
 	}
 }

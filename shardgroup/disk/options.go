@@ -38,17 +38,17 @@ func (o Options) Validate() error {
 	for _, d := range []struct {
 		name  string
 		value time.Duration
-	}{{"interval", o.Interval}, {"time to be slow", o.SlowAfter}, {"time to be stalled", o.StallAfter}} {
+	}{{"interval", o.Interval}, {"slow threshold", o.SlowAfter}, {"stall threshold", o.StallAfter}} {
 		if d.value < 0 {
 			errs = append(errs, fmt.Errorf("the %s of disk probes is %s, must be positive", d.name, d.value))
 		}
 	}
 	full := o.withDefaults()
 	if full.SlowAfter > full.StallAfter {
-		errs = append(errs, fmt.Errorf("a disk would be stalled after %s, before it is slow after %s", full.StallAfter, full.SlowAfter))
+		errs = append(errs, fmt.Errorf("the disk's stall threshold (%s) must not be shorter than its slow threshold (%s)", full.StallAfter, full.SlowAfter))
 	}
 	if o.SoftBytes > 0 && o.HardBytes > o.SoftBytes {
-		errs = append(errs, fmt.Errorf("a disk would be full below %d free bytes, before it is low below %d", o.HardBytes, o.SoftBytes))
+		errs = append(errs, fmt.Errorf("the disk's full threshold (%d free bytes) must not exceed its low threshold (%d)", o.HardBytes, o.SoftBytes))
 	}
 	return errors.Join(errs...)
 }
@@ -70,10 +70,12 @@ func (o Options) withDefaults() Options {
 
 // limits returns the soft and the hard limit for a disk of the given size. The hard limit never exceeds the soft one.
 func (o Options) limits(total uint64) (soft, hard uint64) {
-	if soft = o.SoftBytes; soft == 0 {
+	soft = o.SoftBytes
+	if soft == 0 {
 		soft = max(min(total/softShare, softBytesMax), softBytesMin, o.HardBytes)
 	}
-	if hard = o.HardBytes; hard == 0 {
+	hard = o.HardBytes
+	if hard == 0 {
 		hard = min(max(soft/hardShare, hardBytesMin), soft)
 	}
 	return soft, hard

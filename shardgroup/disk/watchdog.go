@@ -57,7 +57,7 @@ func Watch(directories []string, options Options, log *zap.Logger, registerer pr
 	now := time.Now()
 	for _, directory := range directories {
 		if _, twice := w.statuses[directory]; twice {
-			return nil, fmt.Errorf("directory %s is to be watched twice", directory)
+			return nil, fmt.Errorf("directory %s is listed twice", directory)
 		}
 		w.statuses[directory] = Status{Since: now}
 		w.synced[directory] = &syncs{}
@@ -108,11 +108,11 @@ func (w *Watchdog) Close() {
 		case <-idle:
 			for _, directory := range w.Directories() {
 				if err := w.options.FS.Clean(directory); err != nil {
-					w.log.Warn("the file of the disk probes could not be removed; it does no harm", zap.String("directory", directory), zap.Error(err))
+					w.log.Warn("cannot remove the disk probe file; this is harmless", zap.String("directory", directory), zap.Error(err))
 				}
 			}
 		case <-timer.C:
-			w.log.Error("a disk hangs: its probe is left alone")
+			w.log.Error("a disk hangs: shutting down without waiting for its probe")
 		}
 		w.metrics.unregister(w.registerer)
 	})
@@ -189,25 +189,25 @@ func (w *Watchdog) publish(directory string, status Status) {
 	if before.State == status.State && before.Level == status.Level {
 		return
 	}
-	w.tellLog(directory, before, status)
+	w.logChange(directory, before, status)
 	for _, tell := range w.subscribers {
 		tell(directory, status)
 	}
 }
 
-func (w *Watchdog) tellLog(directory string, before, now Status) {
+func (w *Watchdog) logChange(directory string, before, now Status) {
 	log := w.log.With(zap.String("directory", directory))
 	if before.State != now.State {
 		switch now.State {
 		case Healthy:
-			log.Info("the disk takes writes as it should again", zap.Stringer("before", before.State), zap.Duration("for", now.Since.Sub(before.Since)))
+			log.Info("the disk is healthy again", zap.Stringer("before", before.State), zap.Duration("for", now.Since.Sub(before.Since)))
 		case Slow:
-			log.Warn("the disk is slow: leaders move to nodes with quicker ones, if there are any; look for a failing or overloaded disk",
+			log.Warn("the disk is slow: leadership moves to nodes with faster disks, if there are any; check for a failing or overloaded disk",
 				zap.Duration("sync_takes", now.Sync))
 		case Stalled:
-			log.Error("the disk stalls: a small write is not synced yet", zap.Duration("after", w.options.StallAfter))
+			log.Error("the disk is stalled: the sync of a small probe write has not completed", zap.Duration("after", w.options.StallAfter))
 		case Failed:
-			log.Error("the disk fails", zap.Error(now.Err))
+			log.Error("the disk has failed", zap.Error(now.Err))
 		}
 	}
 	if before.Level == now.Level {
@@ -220,7 +220,7 @@ func (w *Watchdog) tellLog(directory string, before, now Status) {
 	case now.Level < before.Level:
 		log.Info("the disk has space again", zap.Stringer("level", now.Level))
 	case now.Level == Low:
-		log.Warn("the disk gets full: free space, or enlarge it")
+		log.Warn("the disk is almost full: free space, or enlarge it")
 	case now.Level == Full:
 		log.Error("the disk is full: free space, or enlarge it")
 	}

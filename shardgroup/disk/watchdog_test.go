@@ -406,9 +406,9 @@ func TestUnsubscribe(t *testing.T) {
 
 func TestWatchRefuses(t *testing.T) {
 	for want, options := range map[string]disk.Options{
-		"must be positive":           {Interval: -1},
-		"before it is slow after 2s": {StallAfter: time.Second},
-		"before it is low below":     {SoftBytes: 1, HardBytes: 2},
+		"must be positive":                     {Interval: -1},
+		"shorter than its slow threshold (2s)": {StallAfter: time.Second},
+		"must not exceed its low threshold":    {SoftBytes: 1, HardBytes: 2},
 	} {
 		if _, err := disk.Watch([]string{"d"}, options, zap.NewNop(), prometheus.NewRegistry()); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %s", err, want)
@@ -440,7 +440,8 @@ func TestRealDirectories(t *testing.T) {
 	if err := os.Mkdir(lost, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	w, err := disk.Watch([]string{good, lost}, disk.Options{Interval: 5 * time.Millisecond, SlowAfter: time.Minute, StallAfter: time.Hour}, zap.NewNop(), prometheus.NewRegistry())
+	w, err := disk.Watch([]string{good, lost}, disk.Options{Interval: 5 * time.Millisecond, SlowAfter: time.Minute, StallAfter: time.Hour},
+		zap.NewNop(), prometheus.NewRegistry())
 	if err != nil {
 		t.Fatal(err)
 	}

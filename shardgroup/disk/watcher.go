@@ -18,9 +18,9 @@ type watcher struct {
 	// noSpace is true if the last probe failed for lack of space, regardless of the free space that the file system reports.
 	noSpace bool
 	// counted is the level according to the free space that the file system reports.
-	counted     Level
-	spaceFailed bool
-	saidScarce  time.Time
+	counted        Level
+	spaceFailed    bool
+	scarceLoggedAt time.Time
 	// judged is closed once both the first probe and the first free space check have completed.
 	wasProbed, wasMeasured bool
 	judged                 chan struct{}
@@ -101,11 +101,11 @@ func (w *watcher) run(ctx context.Context) {
 				late[i].timer.Stop()
 			}
 			w.probed(found)
-			w.tellJudged(true, w.wasMeasured)
+			w.signalReady(true, w.wasMeasured)
 		case found := <-measured:
 			measuring = false
 			w.measured(found)
-			w.tellJudged(w.wasProbed, true)
+			w.signalReady(w.wasProbed, true)
 		case <-late[0].timer.C:
 			w.hangs(late[0].state, late[0].after)
 		case <-late[1].timer.C:
@@ -114,8 +114,8 @@ func (w *watcher) run(ctx context.Context) {
 	}
 }
 
-// tellJudged releases the callers of Await once both first results have arrived.
-func (w *watcher) tellJudged(probed, measured bool) {
+// signalReady releases the callers of Await once both first results have arrived.
+func (w *watcher) signalReady(probed, measured bool) {
 	if first := !w.wasProbed || !w.wasMeasured; first && probed && measured {
 		close(w.judged)
 	}
@@ -175,7 +175,7 @@ func (w *watcher) probed(found answer) {
 	switch {
 	case scarce(found.err):
 		// This error says nothing about the disk, so keep a Failed state. Only clear the effect of the overdue probe, which has ended.
-		w.tellScarce(found.err)
+		w.logScarce(found.err)
 		if w.status.State != Failed {
 			w.enter(w.working(), nil)
 		}
@@ -197,11 +197,11 @@ func scarce(err error) bool {
 	return false
 }
 
-// tellScarce logs, at a limited rate, that a probe could not run.
-func (w *watcher) tellScarce(err error) {
-	if now := time.Now(); w.saidScarce.IsZero() || now.Sub(w.saidScarce) >= scarceLog {
-		w.saidScarce = now
-		w.log.Error("the disk cannot be probed, which says nothing about it: raise the limit of open files, or free memory",
+// logScarce logs, at a limited rate, that a probe could not run.
+func (w *watcher) logScarce(err error) {
+	if now := time.Now(); w.scarceLoggedAt.IsZero() || now.Sub(w.scarceLoggedAt) >= scarceLog {
+		w.scarceLoggedAt = now
+		w.log.Error("the disk cannot be probed because the process lacks resources: raise the limit of open files, or free memory",
 			zap.String("directory", w.directory), zap.Error(err))
 	}
 }
@@ -237,7 +237,7 @@ func (w *watcher) measured(found answer) {
 	}
 	w.metrics.failures.WithLabelValues(w.directory, "space").Inc()
 	if !w.spaceFailed {
-		w.log.Error("the free space of the disk cannot be told", zap.String("directory", w.directory), zap.Error(found.err))
+		w.log.Error("cannot read the free space of the disk", zap.String("directory", w.directory), zap.Error(found.err))
 	}
 	w.spaceFailed = true
 }

@@ -134,7 +134,7 @@ func (j *journal) open(position []byte) error {
 	case 4 * 8:
 		j.salt, last, size, j.end = word(0), word(1), word(2), int(word(3))
 	default:
-		return damaged(j.dir, "the position in it is stored as %x", position)
+		return damaged(j.dir, "the stored journal position %x is malformed", position)
 	}
 	names, err := j.fs.List(j.dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -152,7 +152,7 @@ func (j *journal) open(position []byte) error {
 		return damaged(j.pathOf(last), "it is missing")
 	}
 	if len(numbers) > 0 && numbers[len(numbers)-1] > last+1 {
-		return damaged(j.pathOf(numbers[len(numbers)-1]), "it is younger than the store beside it")
+		return damaged(j.pathOf(numbers[len(numbers)-1]), "it is newer than the log's database")
 	}
 	for _, number := range numbers {
 		s, err := j.openSegment(number)
@@ -177,7 +177,7 @@ func (j *journal) dropSpare(s *segment, first bool) error {
 	content := make([]byte, s.size)
 	err := s.read(content, 0)
 	if s.recordIn(content) || first && slices.ContainsFunc(content, func(b byte) bool { return b != 0 }) {
-		err = damaged(s.path, "it is younger than the store beside it")
+		err = damaged(s.path, "it is newer than the log's database")
 	}
 	if err == nil {
 		err = j.fs.Remove(s.path)

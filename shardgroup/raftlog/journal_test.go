@@ -63,7 +63,8 @@ func grow(l *Log, of id, want *expected, size int) error {
 func forget(t *testing.T, l *Log, of id, want *expected) {
 	t.Helper()
 	want.snapshot, want.first, want.state.Commit = want.last(), want.last(), want.last()
-	must(t, l.SaveSnapshots([]raftpb.Update{{ShardID: of.ShardID, ReplicaID: of.ReplicaID, Snapshot: raftpb.Snapshot{Index: want.snapshot, Term: want.state.Term}}}))
+	must(t, l.SaveSnapshots([]raftpb.Update{{ShardID: of.ShardID, ReplicaID: of.ReplicaID,
+		Snapshot: raftpb.Snapshot{Index: want.snapshot, Term: want.state.Term}}}))
 	must(t, l.RemoveEntriesTo(of.ShardID, of.ReplicaID, want.snapshot))
 }
 
@@ -99,7 +100,8 @@ func TestPowerFailsAnywhere(t *testing.T) {
 					mu.Lock()
 					defer mu.Unlock()
 					if armed && op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
-						if left--; left == 0 {
+						left--
+						if left == 0 {
 							crashed = disk.CrashClone(crash)
 						}
 					}
@@ -334,7 +336,8 @@ func TestReadsDuringASync(t *testing.T) {
 // a restart, while concurrent reads and removals continue.
 func TestJournalWaitsUntilAllowed(t *testing.T) {
 	dir, of, want, allowed := t.TempDir(), id{ShardID: 1, ReplicaID: 1}, &expected{}, false
-	opened, err := NewFactory(0, zap.NewNop(), prometheus.NewRegistry()).Journaling(func() bool { return allowed }).Create(config.NodeHostConfig{}, nil, []string{dir}, nil)
+	opened, err := NewFactory(0, zap.NewNop(), prometheus.NewRegistry()).Journaling(func() bool { return allowed }).
+		Create(config.NodeHostConfig{}, nil, []string{dir}, nil)
 	must(t, err)
 	l := opened.(*Log)
 	defer l.Close()

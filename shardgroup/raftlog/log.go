@@ -175,7 +175,7 @@ func (l *Log) openJournal() error {
 			return err
 		}
 		if at, missing := j.lacks(r.places); missing {
-			return damaged(j.pathOf(at.segment), "it is missing or cut short, and had entry %d of group %d", at.index, of.ShardID)
+			return damaged(j.pathOf(at.segment), "it is missing or truncated, and held entry %d of group %d", at.index, of.ShardID)
 		}
 	}
 	j.end, err = j.active().replay(j.end, l.replayRecord)

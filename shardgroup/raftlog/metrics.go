@@ -29,30 +29,34 @@ func newMetrics(registerer prometheus.Registerer) *metrics {
 	m := &metrics{
 		registerer: registerer,
 		syncs: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "skerry_raft_log_sync_duration_seconds", Help: "Time to make durable what the node's groups wrote to their Raft logs, at once. Each add waits for one: above 10 ms the disk is slow.",
+			Name:    "skerry_raft_log_sync_duration_seconds",
+			Help:    "Duration of syncs of the Raft log, which all groups share. Each add waits for one sync. Above 10 ms the disk is slow.",
 			Buckets: prometheus.ExponentialBuckets(0.0001, 2, 16),
 		}),
 		bytes: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_raft_log_written_bytes_total", Help: "Bytes written to the Raft log, before compactions.",
 		}),
 		avoided: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_raft_log_syncs_avoided_total", Help: "Saves that had nothing to make durable: commit indexes only.",
+			Name: "skerry_raft_log_syncs_avoided_total", Help: "Saves that needed no sync, because they only advanced commit indexes.",
 		}),
 		stalls: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_raft_log_stalls_total", Help: "Saves that had to wait until the Raft log had written out or compacted older ones. Growth: the disk is too slow for the load.",
+			Name: "skerry_raft_log_stalls_total", Help: "Saves that waited for a flush or compaction of the Raft log. If it grows, the disk is too slow for the load.",
 		}),
 		bypassed: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_raft_log_journal_bypassed_total", Help: "Saves that took the slower way past the Raft log's journal: they were large, brought a snapshot, or no file was ready.",
+			Name: "skerry_raft_log_journal_bypassed_total",
+			Help: "Saves that bypassed the Raft log's journal, which is slower: they were large, carried a snapshot, or no journal file was ready.",
 		}),
 		moved: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_raft_log_journal_moved_bytes_total", Help: "Entries that were still needed when their file of the journal was used again, and were written once more. Most while a replica is away.",
+			Name: "skerry_raft_log_journal_moved_bytes_total",
+			Help: "Bytes of live entries rewritten so that their journal file could be reused. It grows fastest while a replica is down.",
 		}),
 		unmade: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_raft_log_journal_failures_total", Help: "Failed attempts to get the next file of the journal ready. Writes go on without it. The log says why: check the disk.",
+			Name: "skerry_raft_log_journal_failures_total",
+			Help: "Failed attempts to prepare the next journal file. Writes continue without it. Check the log and the disk.",
 		}),
 	}
 	m.all = []prometheus.Collector{m.syncs, m.bytes, m.avoided, m.stalls, m.bypassed, m.moved, m.unmade, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "skerry_raft_log_disk_usage_bytes", Help: "Space that the Raft log takes on the disk. It is bounded, and larger while a replica is away.",
+		Name: "skerry_raft_log_disk_usage_bytes", Help: "Disk space used by the Raft log. It is bounded, and larger while a replica is down.",
 	}, m.diskUsage)}
 	return m
 }
@@ -64,7 +68,7 @@ func (m *metrics) register(db *pebble.DB) error {
 		if err := m.registerer.Register(c); err != nil {
 			m.all = m.all[:i]
 			m.unregister()
-			return errors.Join(errors.New("metrics of the Raft log"), err)
+			return errors.Join(errors.New("cannot register the metrics of the Raft log"), err)
 		}
 	}
 	return nil

@@ -31,7 +31,8 @@ func TestFailingFlushesArePaced(t *testing.T) {
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		switch made++; made {
+		made++
+		switch made {
 		case 1:
 			first = time.Now()
 		case tries:

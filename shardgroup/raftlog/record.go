@@ -56,7 +56,7 @@ func (l *Log) replayRecord(offset int, body []byte) error {
 			index, size := in.next(), in.next()
 			in.skip(checksumBytes)
 			if end := max(r.last, r.snapshot); index > end+1 && !in.malformed {
-				return damaged(s.path, "it goes on with entry %d of group %d, but the store beside it ends at entry %d", index, r.ShardID, end)
+				return damaged(s.path, "it continues with entry %d of group %d, but the log's database ends at entry %d", index, r.ShardID, end)
 			}
 			r.replaceFrom(index)
 			r.placed(place{index, s.number, uint32(offset + len(body) - len(in.rest)), uint32(size)})
@@ -84,7 +84,7 @@ func (s *segment) entry(at place, buffer *[]byte) (entry raftpb.Entry, encoded [
 	}
 	// Check the index too, because a stale entry from the file's previous use also has a valid checksum.
 	if err := entry.Unmarshal(encoded); err != nil || entry.Index != at.index {
-		return entry, nil, damaged(s.path, "byte %d has something else than entry %d: a write was lost", at.offset, at.index)
+		return entry, nil, damaged(s.path, "byte %d does not hold entry %d: a write was lost", at.offset, at.index)
 	}
 	return entry, encoded, nil
 }

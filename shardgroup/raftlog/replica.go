@@ -56,7 +56,7 @@ func (l *Log) load(of id) (*replica, error) {
 	}
 	var ok bool
 	if r.places, ok = decodePlaces(row); !ok {
-		return nil, damaged(l.journal.dir, "the places of the entries in it are malformed")
+		return nil, damaged(l.journal.dir, "the stored locations of its entries are malformed")
 	}
 	iterator, err := l.entries(of, 0, 0)
 	if err != nil {
@@ -113,7 +113,8 @@ func (r *replica) replaceFrom(index uint64) {
 		return
 	}
 	r.keepPlaces(r.places[:r.places.from(index)])
-	if r.last = index - 1; r.replaced == 0 || index < r.replaced {
+	r.last = index - 1
+	if r.replaced == 0 || index < r.replaced {
 		r.replaced = index
 	}
 }
@@ -132,7 +133,8 @@ func (r *replica) keepPlaces(some places) {
 // dropReplaced deletes the rows of entries that a new leader has replaced.
 func (r *replica) dropReplaced(batch *pebble.Batch) error {
 	from := r.replaced
-	if r.replaced = 0; from == 0 {
+	r.replaced = 0
+	if from == 0 {
 		return nil
 	}
 	return batch.DeleteRange(entryKey(r.id, from), entriesEnd(r.id), nil)

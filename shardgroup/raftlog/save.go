@@ -80,7 +80,7 @@ func (l *Log) saveInJournal(updates []raftpb.Update) error {
 	if err := l.aside(active.file.SyncData); err != nil {
 		return err
 	}
-	l.tellSync(start, len(record))
+	l.reportSync(start, len(record))
 	return nil
 }
 
@@ -88,7 +88,8 @@ func (l *Log) saveInStore(updates []raftpb.Update) error {
 	for len(updates) > 0 {
 		n, size := 1, bytesOf(updates[0].EntriesToSave)
 		for ; n < len(updates); n++ {
-			if size += bytesOf(updates[n].EntriesToSave); size > l.maxBatch {
+			size += bytesOf(updates[n].EntriesToSave)
+			if size > l.maxBatch {
 				break
 			}
 		}
@@ -134,7 +135,7 @@ func (l *Log) SaveSnapshots(updates []raftpb.Update) error {
 	if err := l.syncRows(); err != nil {
 		return fmt.Errorf("write the Raft log: %w", err)
 	}
-	l.tellSync(start, 0)
+	l.reportSync(start, 0)
 	return nil
 }
 

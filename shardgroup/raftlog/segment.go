@@ -116,7 +116,7 @@ func (s *segment) replay(from int, visit func(offset int, body []byte) error) (e
 		last, rest, end = record, rest[len(record):], end+len(record)
 	}
 	if s.recordIn(rest) {
-		return 0, damaged(s.path, "records follow byte %d, but the one there cannot be read, or the store beside it has lost a write", end)
+		return 0, damaged(s.path, "records follow byte %d, but the record at that offset is corrupt, or the log's database has lost a write", end)
 	}
 	if last == nil {
 		// The space of the next header must be zeroed; see write.

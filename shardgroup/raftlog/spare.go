@@ -39,9 +39,9 @@ func (l *Log) keepSpare(ctx context.Context) {
 		}
 		l.metrics.unmade.Inc()
 		if errors.Is(err, ErrDamaged) {
-			l.log.Error("an entry of the Raft log cannot be read, so its journal file cannot be used again: check the disk", zap.Error(err))
+			l.log.Error("an entry of the Raft log cannot be read, so its journal file cannot be reused: check the disk", zap.Error(err))
 		} else {
-			l.log.Warn("the Raft log's journal gets no new file: writes go on, but slower: check the disk", zap.Error(err))
+			l.log.Warn("cannot create a new journal file for the Raft log, so writes are slower: check the disk", zap.Error(err))
 		}
 		loops.Pause(ctx, sparePause)
 	}
@@ -62,7 +62,7 @@ func (l *Log) makeSpare() error {
 		var spare *segment
 		var err error
 		if old == nil {
-			spare, err = j.create(number, size, l.restUnlessPressed)
+			spare, err = j.create(number, size, l.restUnlessUrgent)
 		} else if err = l.empty(old); err == nil {
 			spare, err = j.recycle(old, number, size)
 		}
@@ -76,8 +76,8 @@ func (l *Log) makeSpare() error {
 	}
 }
 
-// restUnlessPressed pauses the zeroing of a new segment, unless the active segment has less than a quarter left.
-func (l *Log) restUnlessPressed() {
+// restUnlessUrgent pauses the zeroing of a new segment, unless the active segment has less than a quarter left.
+func (l *Log) restUnlessUrgent() {
 	l.mu.Lock()
 	active := l.journal.active()
 	pressed := active == nil || l.journal.room() < active.size/4

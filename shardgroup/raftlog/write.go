@@ -64,7 +64,7 @@ func (l *Log) seal(batch *pebble.Batch) error {
 	if err := l.commit(batch, pebble.Sync); err != nil {
 		return err
 	}
-	l.tellSync(start, size)
+	l.reportSync(start, size)
 	return nil
 }
 
@@ -85,7 +85,7 @@ func (l *Log) sealWith(write func(*pebble.Batch) error) error {
 	return l.unlessFailed(err)
 }
 
-func (l *Log) tellSync(start time.Time, bytes int) {
+func (l *Log) reportSync(start time.Time, bytes int) {
 	took := time.Since(start)
 	l.metrics.synced(took, bytes)
 	if l.synced != nil {

@@ -74,7 +74,7 @@ func (h header) put(to []byte) {
 // parseHeader decodes and validates a frame's header. It refuses any method other than the expected one.
 func parseHeader(from []byte, only method) (header, error) {
 	if binary.BigEndian.Uint16(from) != mark {
-		return header{}, fmt.Errorf("%w: it begins with %x", ErrFrame, from[:4])
+		return header{}, fmt.Errorf("%w: it starts with the unexpected bytes %x", ErrFrame, from[:4])
 	}
 	if crc32.Checksum(from[:12], castagnoli) != binary.BigEndian.Uint32(from[12:]) {
 		return header{}, fmt.Errorf("%w: its header is damaged", ErrFrame)

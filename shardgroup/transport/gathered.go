@@ -37,7 +37,7 @@ func (g *gathered) hold(batch raftpb.MessageBatch) bool {
 	most := gatherCommitsFor
 	for i := range batch.Requests {
 		switch m := &batch.Requests[i]; {
-		case !patient(m):
+		case !canDelay(m):
 			return false
 		case !onlyCommits(m):
 			most = gatherFor
@@ -47,7 +47,7 @@ func (g *gathered) hold(batch raftpb.MessageBatch) bool {
 		g.most = most
 		g.flush.Reset(most)
 	}
-	waiting := append(dropTold(g.waiting.Requests, batch.Requests), batch.Requests...) // copy the messages, because the caller owns the slice
+	waiting := append(dropRedundant(g.waiting.Requests, batch.Requests), batch.Requests...) // copy the messages, because the caller owns the slice
 	g.waiting, g.waiting.Requests = batch, waiting
 	return true
 }
@@ -64,12 +64,12 @@ func (g *gathered) with(batch raftpb.MessageBatch) raftpb.MessageBatch {
 	if len(batch.Requests) == 0 {
 		return waiting
 	}
-	left := dropTold(waiting.Requests, batch.Requests)
+	left := dropRedundant(waiting.Requests, batch.Requests)
 	batch.Requests = slices.Concat(left, batch.Requests)
 	return batch
 }
 
-func patient(m *raftpb.Message) bool {
+func canDelay(m *raftpb.Message) bool {
 	switch m.Type {
 	case raftpb.Heartbeat, raftpb.HeartbeatResp:
 		return m.Hint == 0 && m.HintHigh == 0
@@ -80,8 +80,8 @@ func patient(m *raftpb.Message) bool {
 
 func onlyCommits(m *raftpb.Message) bool { return m.Type == raftpb.Replicate && len(m.Entries) == 0 }
 
-// dropTold removes the waiting commit notifications that a message in others makes redundant.
-func dropTold(waiting, others []raftpb.Message) []raftpb.Message {
+// dropRedundant removes the waiting commit notifications that a message in others makes redundant.
+func dropRedundant(waiting, others []raftpb.Message) []raftpb.Message {
 	return slices.DeleteFunc(waiting, func(m raftpb.Message) bool {
 		return onlyCommits(&m) && slices.ContainsFunc(others, func(o raftpb.Message) bool {
 			return o.Type == raftpb.Replicate && o.ShardID == m.ShardID && o.To == m.To && o.From == m.From && o.Term == m.Term &&

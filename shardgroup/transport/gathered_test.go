@@ -194,12 +194,14 @@ func TestCommitsWaitLonger(t *testing.T) {
 		{heartbeatFor(5, 0), gatherFor},
 		{committed(6, 7, 100, 99), gatherFor},
 	} {
-		if g.hold(gather(step.held)); g.most != step.most {
+		g.hold(gather(step.held))
+		if g.most != step.most {
 			t.Errorf("what waits may do so for %s, want %s", g.most, step.most)
 		}
 	}
 	g.with(raftpb.MessageBatch{})
-	if g.hold(gather(committed(3, 7, 101, 100))); g.most != gatherCommitsFor {
+	g.hold(gather(committed(3, 7, 101, 100)))
+	if g.most != gatherCommitsFor {
 		t.Errorf("what waits next may do so for %s", g.most)
 	}
 }

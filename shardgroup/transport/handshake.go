@@ -91,7 +91,7 @@ func readPrefix(from io.Reader) ([]byte, error) {
 
 func stranger(begin []byte) error {
 	if begin[0] == 0x16 || begin[0] == 0x15 { // TLS record types: handshake, alert
-		return fmt.Errorf("%w: it speaks TLS, and this node is configured without", ErrStranger)
+		return fmt.Errorf("%w: it speaks TLS, but TLS is not configured on this node", ErrStranger)
 	}
 	return fmt.Errorf("%w: it begins with %q", ErrStranger, begin)
 }
@@ -121,7 +121,7 @@ func readHello(from io.Reader) (hello, error) {
 		return hello{}, fmt.Errorf("%w: its hello is damaged", ErrStranger)
 	}
 	if h.kind != messageKind && h.kind != snapshotKind {
-		return hello{}, fmt.Errorf("%w: it sends what is unknown here (%d)", ErrStranger, h.kind)
+		return hello{}, fmt.Errorf("%w: its connection kind (%d) is unknown", ErrStranger, h.kind)
 	}
 	return h, nil
 }
@@ -155,7 +155,7 @@ func readAnswer(from io.Reader, deployment uint64) error {
 		return err
 	}
 	if crc32.Checksum(content[:answerBytes-4], castagnoli) != binary.BigEndian.Uint32(rest[10:]) {
-		return fmt.Errorf("%w: its answer is damaged", ErrStranger)
+		return fmt.Errorf("%w: its handshake response is damaged", ErrStranger)
 	}
 	theirs := binary.BigEndian.Uint64(rest[2:])
 	switch v := verdict(binary.BigEndian.Uint16(rest)); {
@@ -164,7 +164,7 @@ func readAnswer(from io.Reader, deployment uint64) error {
 	case v == otherVersion:
 		return fmt.Errorf("%w: this node speaks %d", ErrVersion, formatVersion)
 	case v != accepted:
-		return fmt.Errorf("%w: its answer is unknown here (%d)", ErrStranger, v)
+		return fmt.Errorf("%w: its handshake response (%d) is unknown", ErrStranger, v)
 	}
 	return nil
 }

@@ -33,7 +33,7 @@ func (t *Transport) serve(raw net.Conn) {
 	case t.ctx.Err() != nil:
 	case errors.Is(err, ErrFrame):
 		t.metrics.badFrames.Inc()
-		log.Error("closed a Raft connection: what came over it is damaged or not for this node; Raft sends it again", zap.Error(err))
+		log.Error("closed a Raft connection after a damaged or unexpected frame; Raft will resend the messages", zap.Error(err))
 	default:
 		log.Debug("a Raft connection ended", zap.Error(err))
 	}
@@ -92,7 +92,7 @@ func (t *Transport) refuse(log *zap.Logger, err error) {
 	switch {
 	case errors.Is(err, io.EOF):
 		// A caller that disconnects without sending anything is probably a port check.
-		log.Debug("a caller left before it said anything")
+		log.Debug("a caller disconnected without sending anything")
 		return
 	case t.ctx.Err() != nil:
 		return
@@ -103,9 +103,10 @@ func (t *Transport) refuse(log *zap.Logger, err error) {
 			line += ": by this node's clock the caller's certificate is not valid: set the clock if it is wrong, else renew the certificate"
 		}
 	case errors.Is(err, ErrForeign):
-		reason, line = refusedCluster, "refused a Raft connection: the caller belongs to another cluster; check the addresses that its cluster is told"
+		reason = refusedCluster
+		line = "refused a Raft connection: the caller belongs to another cluster; check the peer addresses that are configured in that cluster"
 	case errors.Is(err, ErrVersion):
-		reason, line = refusedVersion, "refused a Raft connection: the caller's release cannot speak with this one"
+		reason, line = refusedVersion, "refused a Raft connection: the caller uses an incompatible protocol version"
 	}
 	t.metrics.refused.WithLabelValues(reason).Inc()
 	log.Warn(line, zap.Error(err))
@@ -128,7 +129,7 @@ func (t *Transport) receiveMessages(conn net.Conn) error {
 	}
 }
 
-var errSnapshot = errors.New("the snapshot is not wanted")
+var errSnapshot = errors.New("the snapshot was refused")
 
 // receiveSnapshot passes chunks to dragonboat, and acknowledges the last chunk once dragonboat has accepted it. A refused chunk
 // ends the connection.

@@ -24,21 +24,24 @@ func newMetrics() *metrics {
 		sentFrames:     counter("sent_frames_total", "Batches of messages and chunks of snapshots sent to other nodes.", "kind"),
 		receivedFrames: counter("received_frames_total", "Batches of messages and chunks of snapshots received from other nodes.", "kind"),
 		connections: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "skerry_raft_transport_connections", Help: "Open connections with other nodes, those in their handshake included.",
+			Name: "skerry_raft_transport_connections", Help: "Open connections with other nodes, including those still in the handshake.",
 		}, []string{"direction"}),
 		failedDials: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_raft_transport_failed_dials_total", Help: "Connections to other nodes that were not established. Steady growth: a node is down, or its Raft address is wrong.",
+			Name: "skerry_raft_transport_failed_dials_total",
+			Help: "Failed connection attempts to other nodes. Steady growth means that a node is down or its Raft address is wrong.",
 		}),
 		refused: counter("refused_connections_total",
-			"Incoming connections refused: too many (limit), TLS failed (tls), not of this cluster (cluster), another version (version), not a peer or no hello in time (hello).", "reason"),
+			"Incoming connections refused: too many (limit), TLS failed (tls), not of this cluster (cluster), another version (version), "+
+				"not a peer or no hello in time (hello).", "reason"),
 		badFrames: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_raft_transport_bad_frames_total", Help: "Incoming connections closed because of a frame that was damaged, too large or unexpected. Growth: look at the network.",
+			Name: "skerry_raft_transport_bad_frames_total",
+			Help: "Incoming connections closed because of a frame that was damaged, too large or unexpected. If it grows, check the network.",
 		}),
 		repeats: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_raft_transport_repeats_dropped_total", Help: "Large messages not sent because the same replica was sent the same a moment ago.",
+			Name: "skerry_raft_transport_repeats_dropped_total", Help: "Large messages dropped as duplicates of a message just sent to the same replica.",
 		}),
 		reconnects: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_raft_transport_reconnects_total", Help: "Connections that had ended and were made again to send a message.",
+			Name: "skerry_raft_transport_reconnects_total", Help: "Closed connections that were re-established to send a message.",
 		}),
 	}
 	// Create all series now, because rate() needs an initial value.

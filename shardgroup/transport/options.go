@@ -82,10 +82,10 @@ func (o Options) Validate() error {
 		errs = append(errs, errors.New("only one side of Raft connections has TLS: set both the server's and the client's, or neither"))
 	}
 	if s := o.ServerTLS; s != nil && len(s.Certificates) == 0 && s.GetCertificate == nil && s.GetConfigForClient == nil {
-		errs = append(errs, errors.New("the TLS of Raft's server has no certificate"))
+		errs = append(errs, errors.New("the Raft server's TLS configuration has no certificate"))
 	}
 	if o.ConnectionsMax < 0 {
-		errs = append(errs, fmt.Errorf("the bound of Raft connections is %d, must be positive, or 0 for %d", o.ConnectionsMax, defaultConnectionsMax))
+		errs = append(errs, fmt.Errorf("the limit of Raft connections is %d, must be positive, or 0 for %d", o.ConnectionsMax, defaultConnectionsMax))
 	}
 	return errors.Join(errs...)
 }

@@ -111,7 +111,7 @@ func (t *Transport) present(ctx context.Context, raw net.Conn, target string, k 
 		return nil, err
 	}
 	if err := readAnswer(conn, self.deployment); errors.Is(err, io.EOF) {
-		return nil, fmt.Errorf("it hung up instead of an answer: too many connections, or one side only uses TLS; its log tells: %w", err)
+		return nil, fmt.Errorf("the peer hung up during the handshake: it has too many connections, or only one side uses TLS; see its log: %w", err)
 	} else if err != nil && strings.Contains(err.Error(), "remote error: tls: expired certificate") {
 		return nil, fmt.Errorf("by the other side's clock this node's certificate is not valid: set that clock if it is wrong, else renew the certificate: %w", err)
 	} else if err != nil {
@@ -161,10 +161,10 @@ func (l *link) listen() {
 	for {
 		_, _, err := reader.next()
 		if err == nil && l.kind == messageKind {
-			err = fmt.Errorf("%w: nothing is acknowledged here", ErrFrame)
+			err = fmt.Errorf("%w: unexpected acknowledgement on a message connection", ErrFrame)
 		}
 		if err != nil {
-			l.fail(fmt.Errorf("the other side left: %w", err))
+			l.fail(fmt.Errorf("the peer closed the connection: %w", err))
 			return
 		}
 		select {
@@ -242,7 +242,7 @@ func (l *link) SendChunk(chunk raftpb.Chunk) error {
 	case <-timer.C:
 		return l.fail(fmt.Errorf("the snapshot was not acknowledged within %s", l.transport.timeouts.ack))
 	case <-l.ctx.Done():
-		return l.fail(fmt.Errorf("the snapshot was not taken: %w", context.Cause(l.ctx)))
+		return l.fail(fmt.Errorf("the peer did not accept the snapshot: %w", context.Cause(l.ctx)))
 	}
 }
 

@@ -22,7 +22,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const (
 	deployment = 7
-	patience   = time.Minute
+	window     = time.Minute
 )
 
 // peer is a transport whose handlers pass what they receive to the test.
@@ -164,7 +164,7 @@ func (p *peer) logged(t testing.TB, want string) {
 
 func eventually(t testing.TB, what string, met func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !met(); time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(window); !met(); time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("waited for %s in vain", what)
 		}
@@ -176,7 +176,7 @@ func receive[T any](t testing.TB, from <-chan T) T {
 	select {
 	case got := <-from:
 		return got
-	case <-time.After(patience):
+	case <-time.After(window):
 		t.Fatal("nothing came")
 		panic("unreachable")
 	}
@@ -223,7 +223,7 @@ func dialRaw(t testing.TB, address string, first []byte) net.Conn {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = conn.Close() })
-	if err := conn.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(window)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := conn.Write(first); err != nil {

@@ -90,8 +90,8 @@ func (r *repeats) note(message raftpb.Message, now time.Time) {
 	if r.last == nil {
 		r.last = map[replica]largeMessage{}
 	}
-	patience := r.within + time.Duration(bytes)*time.Second/repeatBytesPerSecond
-	r.last[to] = largeMessage{term: message.Term, after: message.LogIndex, until: now.Add(patience)}
+	window := r.within + time.Duration(bytes)*time.Second/repeatBytesPerSecond
+	r.last[to] = largeMessage{term: message.Term, after: message.LogIndex, until: now.Add(window)}
 }
 
 // forget makes room by removing the expired records, or all records if that is not enough.

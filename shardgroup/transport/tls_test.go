@@ -181,7 +181,7 @@ func TestTLSIsRequired(t *testing.T) {
 		"of another authority":  {trusting, options, "tls", "certificate", "TLS failed"},
 		"to another authority":  {strange, options, "tls", "unknown authority", "TLS failed"},
 		"under another name":    {elsewhere, options, "tls", "elsewhere.example", "TLS failed"},
-		"plain to TLS":          {Options{}, options, "tls", "one side only uses TLS", "TLS failed"},
+		"plain to TLS":          {Options{}, options, "tls", "only one side uses TLS", "TLS failed"},
 		"TLS to plain":          {options, Options{}, "hello", "TLS failed", "it speaks TLS"},
 		"nothing wrong":         {options, options, "", "", ""},
 		"nothing wrong, no TLS": {Options{}, Options{}, "", "", ""},

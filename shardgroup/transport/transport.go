@@ -182,7 +182,7 @@ func (t *Transport) accept(listener net.Listener) {
 		case errors.Is(err, net.ErrClosed):
 			return
 		case err != nil:
-			t.log.Error("accepting Raft connections fails for the moment", zap.Error(err), zap.Duration("again_in", pause))
+			t.log.Error("cannot accept Raft connections, will retry", zap.Error(err), zap.Duration("again_in", pause))
 			select {
 			case <-t.ctx.Done():
 				return

@@ -151,7 +151,7 @@ func TestOtherVersionIsRefused(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 	_ = conn.Close() // the listener waits for this close, or for its timeout
-	b.logged(t, "release cannot speak")
+	b.logged(t, "incompatible protocol version")
 	if b.value(t, "refused_connections_total", "version") != 1 {
 		t.Error("not counted")
 	}
@@ -253,7 +253,7 @@ func TestBadFrames(t *testing.T) {
 				t.Fatal(err)
 			}
 			demandClosed(t, conn)
-			b.logged(t, "damaged or not for this node")
+			b.logged(t, "damaged or unexpected frame")
 			if got := b.value(t, "bad_frames_total"); got != 1 {
 				t.Errorf("counted %v", got)
 			}
@@ -379,7 +379,7 @@ func TestPeerLeaves(t *testing.T) {
 		t.Fatal(err)
 	}
 	receive(t, l.ctx.Done())
-	if err := l.SendMessageBatch(batchOf(1, 1)); err == nil || !strings.Contains(err.Error(), "the other side left") {
+	if err := l.SendMessageBatch(batchOf(1, 1)); err == nil || !strings.Contains(err.Error(), "the peer closed the connection") {
 		t.Errorf("got %v", err)
 	}
 	if got := a.value(t, "sent_frames_total"); got != 0 {

@@ -163,7 +163,7 @@ func (c *Clock) judge(now time.Time) (nodev1.ClockReport_Verdict, int64) {
 }
 
 // ErrDoubted means that the node's clock is not trusted, so it must not be used to decide on deletions.
-var ErrDoubted = errors.New("the clock is in doubt")
+var ErrDoubted = errors.New("the clock is not trusted")
 
 // Trusted returns the wall clock time if a majority of the live nodes agrees with it. Otherwise it returns ErrDoubted with
 // advice.
@@ -176,11 +176,12 @@ func (c *Clock) Trusted() (time.Time, error) {
 	case nodev1.ClockReport_VERDICT_AGREES:
 		return time.Unix(0, c.wall(now)), nil
 	case nodev1.ClockReport_VERDICT_WRONG:
-		return time.Time{}, fmt.Errorf("%w: the clock of this node is %s those of a majority: set it", ErrDoubted, Distance(ahead))
+		return time.Time{}, fmt.Errorf("%w: the clock of this node is %s the majority of nodes: correct it", ErrDoubted, Distance(ahead))
 	case nodev1.ClockReport_VERDICT_SPLIT:
-		return time.Time{}, fmt.Errorf("%w: no majority of the nodes has clocks within %s: set them", ErrDoubted, Tolerance)
+		return time.Time{}, fmt.Errorf("%w: no majority of the nodes has clocks within %s of each other: synchronize them", ErrDoubted, Tolerance)
 	default:
-		return time.Time{}, fmt.Errorf("%w: it was not compared with those of other nodes within %s: the directory must have a leader", ErrDoubted, freshness)
+		return time.Time{}, fmt.Errorf("%w: it was not compared with other nodes' clocks in the last %s: check that the directory has a leader",
+			ErrDoubted, freshness)
 	}
 }
 

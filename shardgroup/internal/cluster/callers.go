@@ -35,8 +35,8 @@ var introductions = map[string]bool{
 
 var nodeMethods = "/" + nodev1.NodeService_ServiceDesc.ServiceName + "/"
 
-// strangersLog is the minimum time between log lines about calls that are addressed to another node.
-const strangersLog = 30 * time.Second
+// misdirectedLogInterval is the minimum time between log lines about calls that are addressed to another node.
+const misdirectedLogInterval = 30 * time.Second
 
 // Callers checks that incoming calls are addressed to this node.
 type Callers struct {
@@ -45,8 +45,8 @@ type Callers struct {
 	misdirected *prometheus.CounterVec
 	log         *zap.Logger
 	Nameless    namelessCallers
-	// toldStrangers is when a call for another node was last logged.
-	toldStrangers atomic.Pointer[time.Time]
+	// lastLogged is when a call for another node was last logged.
+	lastLogged atomic.Pointer[time.Time]
 }
 
 func NewCallers(c *Cluster, misdirected *prometheus.CounterVec, log *zap.Logger) *Callers {
@@ -79,12 +79,12 @@ func (c *Callers) check(ctx context.Context, method string) error {
 	}
 	is := nodev1.Names{ClusterID: c.cluster.ClusterID(), NodeID: c.cluster.ID()}
 	if is.Answer(ctx) != nil { // fails if the caller has disconnected, which gRPC would report as an internal error
-		return status.Error(codes.Canceled, "the caller has gone")
+		return status.Error(codes.Canceled, "the caller has disconnected")
 	}
 	called := nodev1.CalledNames(ctx)
 	if err := called.Mismatch(is); err != nil {
 		c.misdirected.WithLabelValues("stranger").Inc()
-		c.tellStrangers(callerHost(ctx), err)
+		c.logMisdirected(callerHost(ctx), err)
 		return status.Error(codes.Unavailable, err.Error())
 	}
 	if called.ClusterID != "" && called.NodeID != "" || introductions[method] && nodev1.KnowsNames(ctx) {
@@ -97,18 +97,18 @@ func (c *Callers) check(ctx context.Context, method string) error {
 		}
 		c.misdirected.WithLabelValues("nameless").Inc()
 		c.Nameless.note(host, time.Now())
-		return status.Errorf(codes.Unavailable, "the call does not say which node it means: upgrade the router or node at %s to the release of this one", host)
+		return status.Errorf(codes.Unavailable, "the call does not name its target node: upgrade the router or node at %s to this node's release", host)
 	}
 	c.Nameless.note(host, time.Now())
 	return nil
 }
 
-// tellStrangers logs, at a limited rate, that callers expect another node at this address. They may expect the identity that
+// logMisdirected logs, at a limited rate, that callers expect another node at this address. They may expect the identity that
 // this node had before it lost its disk.
-func (c *Callers) tellStrangers(host string, err error) {
+func (c *Callers) logMisdirected(host string, err error) {
 	now := time.Now()
-	if last := c.toldStrangers.Load(); (last == nil || now.Sub(*last) > strangersLog) && c.toldStrangers.CompareAndSwap(last, &now) {
-		c.log.Warn("calls mean another node at this address; if this one lost its data directory, its cluster is where they come from",
+	if last := c.lastLogged.Load(); (last == nil || now.Sub(*last) > misdirectedLogInterval) && c.lastLogged.CompareAndSwap(last, &now) {
+		c.log.Warn("received calls for a different node at this address; if this node lost its data directory, the callers belong to its old cluster",
 			zap.String("from", host), zap.Error(err))
 	}
 }

@@ -104,7 +104,7 @@ func (c *Cluster) Begin(own *clusterv1.RangeMap, first func() (*clusterv1.RangeM
 	case c.identity.ClusterID == "" || first == nil:
 		return nil
 	}
-	known, err := c.youngest(own)
+	known, err := c.newestMap(own)
 	if err != nil || known != nil {
 		return err
 	}
@@ -118,7 +118,7 @@ func (c *Cluster) Begin(own *clusterv1.RangeMap, first func() (*clusterv1.RangeM
 
 // Remember loads the node's last known map, from its files or from own, the map in its replica of the directory.
 func (c *Cluster) Remember(own *clusterv1.RangeMap) error {
-	m, err := c.youngest(own)
+	m, err := c.newestMap(own)
 	if err != nil {
 		return err
 	}
@@ -126,7 +126,7 @@ func (c *Cluster) Remember(own *clusterv1.RangeMap) error {
 		m = c.FirstMap()
 	}
 	if m == nil && c.identity.Founders > 0 {
-		return fmt.Errorf("%w %s: founding its cluster of %d nodes was not completed: repeat it as it was begun, or start with an empty directory",
+		return fmt.Errorf("%w %s: the creation of its cluster of %d nodes was not completed: repeat it with the same settings, or start with an empty directory",
 			fault.ErrDataDir, c.options.DataDir, c.identity.Founders)
 	}
 	if m == nil {
@@ -139,8 +139,8 @@ func (c *Cluster) Remember(own *clusterv1.RangeMap) error {
 	return nil
 }
 
-// youngest returns the newer of two maps: the one in the map file, and own. It returns nil if there is neither.
-func (c *Cluster) youngest(own *clusterv1.RangeMap) (*clusterv1.RangeMap, error) {
+// newestMap returns the newer of two maps: the one in the map file, and own. It returns nil if there is neither.
+func (c *Cluster) newestMap(own *clusterv1.RangeMap) (*clusterv1.RangeMap, error) {
 	m, err := loadMapFile(c.options.DataDir, mapFile)
 	if err != nil {
 		return nil, err
@@ -214,14 +214,14 @@ func (c *Cluster) raiseFormat(data uint32) error {
 	c.mu.Lock()
 	c.identity.Format = raised.Format
 	c.mu.Unlock()
-	c.log.Info("the data directory has a new format: earlier releases refuse it from here on", zap.Int("format", raised.Format), zap.Uint32("cluster_format", data))
+	c.log.Info("the data directory has a new format: earlier releases can no longer open it", zap.Int("format", raised.Format), zap.Uint32("cluster_format", data))
 	return nil
 }
 
 // EnterFormat raises the data directory's format. A replica calls it before it writes anything in the given data format.
 func (c *Cluster) EnterFormat(data uint32) error {
 	if data > clusterv1.MaxFormat {
-		return fmt.Errorf("the cluster uses data format %d, this release works with formats up to %d: run a release that works with it", data, clusterv1.MaxFormat)
+		return fmt.Errorf("the cluster uses data format %d, this release works with formats up to %d: upgrade this node", data, clusterv1.MaxFormat)
 	}
 	return c.raiseFormat(data)
 }

@@ -74,10 +74,12 @@ func LoadIdentity(dir string, fresh Identity) (Identity, error) {
 		return Identity{}, fault.Unidentified(dir, "%s is damaged (%w)", identityFile, err)
 	}
 	if newest := identityFormat(waited, clusterv1.MaxFormat); id.Format > newest {
-		return Identity{}, fmt.Errorf("%w %s: it has format %d, this release knows formats up to %d: run the release that wrote it, or a newer one", fault.ErrDataDir, dir, id.Format, newest)
+		return Identity{}, fmt.Errorf("%w %s: it has format %d, this release knows formats up to %d: run the release that wrote it, or a newer one",
+			fault.ErrDataDir, dir, id.Format, newest)
 	}
 	if id.Format >= 1 && id.Format < identityFormatFirst {
-		return Identity{}, fmt.Errorf("%w %s: it has format %d, of a development build that no release reads: start with an empty directory, or run the build that wrote it", fault.ErrDataDir, dir, id.Format)
+		return Identity{}, fmt.Errorf("%w %s: it has format %d from a development build, which no release can read: "+
+			"start with an empty directory, or run the build that wrote it", fault.ErrDataDir, dir, id.Format)
 	}
 	decoder := json.NewDecoder(bytes.NewReader(content))
 	decoder.DisallowUnknownFields()
@@ -110,10 +112,11 @@ func newIdentity(dir string, id Identity) (Identity, error) {
 		return e.Name() == durable.TemporaryPrefix+identityFile || foreignTo(e.Name())
 	})
 	if slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.Name() == "store" || e.Name() == "raft" }) {
-		return Identity{}, fault.Unidentified(dir, "%s is missing beside the data", identityFile)
+		return Identity{}, fault.Unidentified(dir, "%s is missing, although the directory holds data", identityFile)
 	}
 	if len(entries) > 0 {
-		return Identity{}, fmt.Errorf("%w %s: it holds files (%s, …) but no %s, so they are not Skerry's: choose an empty or a new directory", fault.ErrDataDir, dir, entries[0].Name(), identityFile)
+		return Identity{}, fmt.Errorf("%w %s: it holds files (%s, …) but no %s, so they are not Skerry's: choose an empty or a new directory",
+			fault.ErrDataDir, dir, entries[0].Name(), identityFile)
 	}
 	return id, id.write(dir)
 }

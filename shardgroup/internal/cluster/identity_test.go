@@ -34,8 +34,9 @@ func TestIdentityRefusals(t *testing.T) {
 	known := format(identityFormat(Alone, clusterv1.FirstFormat))
 	good := `{` + known + `,"cluster_id":"781759dd-31df-4f24-9cb7-a9d7db00a9ef","node_id":"ebb89aca-41bc-48f3-b0fd-217d7692dd8e"}`
 	for name, test := range map[string]struct{ file, content, want string }{
-		"newer format":  {identityFile, strings.Replace(good, known, format(identityFormat(waited, clusterv1.MaxFormat)+1)+`,"more":{}`, 1), "run the release that wrote it"},
-		"identity lost": {"store", "", "is missing beside the data"},
+		"newer format": {identityFile, strings.Replace(good, known, format(identityFormat(waited, clusterv1.MaxFormat)+1)+`,"more":{}`, 1),
+			"run the release that wrote it"},
+		"identity lost": {"store", "", "is missing, although the directory holds data"},
 		"foreign files": {"photos.zip", "", "choose an empty or a new directory"},
 		"empty":         {identityFile, "", "skerry replace NODE"},
 		"no JSON":       {identityFile, "{", "skerry replace NODE"},

@@ -19,11 +19,12 @@ func Outlived(m *clusterv1.Map, came *clusterv1.Node) error {
 	case known.Gone():
 		return fault.NodeRemoved(known)
 	case came.GetBoots() < known.GetBoots():
-		return fmt.Errorf("%w: node %s has started %d times, this data directory knows of %d: it ran at %s since, or the directory is an old copy; "+
-			"stop this process, and if no other runs, start with an empty data directory",
+		return fmt.Errorf("%w: node %s has started %d times, this data directory knows of %d: it has since run at %s, or the directory is an old copy; "+
+			"stop this process, and if the node is not running elsewhere, start with an empty data directory",
 			fault.ErrUnwanted, known.GetNodeId(), known.GetBoots(), came.GetBoots(), known.GetApiAddress())
 	case came.GetBoots() == known.GetBoots() && moved(known, came):
-		return fmt.Errorf("%w: start %d of node %s is at %s, this one at %s: the data directory was copied; stop this process and start it with an empty data directory",
+		return fmt.Errorf("%w: start number %d of node %s is registered at %s, but this process is at %s: "+
+			"the data directory was copied; stop this process and start it with an empty data directory",
 			fault.ErrUnwanted, known.GetBoots(), known.GetNodeId(), known.GetApiAddress(), came.GetApiAddress())
 	}
 	return nil

@@ -34,7 +34,7 @@ var (
 	ErrUnwanted = errors.New("refused")
 	// ErrOtherCluster means that a node of another cluster responded: the address is wrong or has been reassigned. It does not mean
 	// that anything is wrong with the calling node.
-	ErrOtherCluster = errors.New("a node of another cluster answers")
+	ErrOtherCluster = errors.New("a node of another cluster responded")
 	// ErrUnwise means that a safety check refused an operator's change. The change can be forced.
 	ErrUnwise = errors.New("refused by a check")
 	// ErrDataDir is wrapped by every refusal to use a data directory.

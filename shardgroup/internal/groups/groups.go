@@ -15,7 +15,7 @@ import (
 )
 
 // ErrNotLeading makes routers look for the leader.
-var ErrNotLeading = fmt.Errorf("%w: this replica does not lead it, or has just begun to: ask the leader", fault.ErrNotReady)
+var ErrNotLeading = fmt.Errorf("%w: this replica is not the leader, or has only just been elected: retry on the leader", fault.ErrNotReady)
 
 // Groups are the groups that have a replica on this node.
 type Groups interface {

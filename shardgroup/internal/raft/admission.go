@@ -52,8 +52,8 @@ type inventory struct {
 
 func (i *inventory) raftDir() string { return filepath.Join(i.dataDir, "raft") }
 
-// halves is what the log, the store and the map say about a replica before it starts.
-type halves struct {
+// replicaState is what the log, the store and the map say about a replica before it starts.
+type replicaState struct {
 	// Replica ids: the one in the map, the one recorded in the store (0 for none), the last one removed, and the one being removed.
 	replicaID, recorded, removed, removing uint64
 	// Whether the Raft log knows the replica.
@@ -70,7 +70,7 @@ var ErrReplaced = errors.New("the store holds another replica of the group")
 var ErrRemoved = errors.New("the replica was removed from this node")
 
 // fault returns an error if the log and the store do not belong together.
-func (h halves) fault() error {
+func (h replicaState) fault() error {
 	switch {
 	case h.replicaID <= h.removed || h.replicaID == h.removing:
 		return ErrRemoved
@@ -83,7 +83,7 @@ func (h halves) fault() error {
 	case !h.logged && h.applied > 0:
 		return fmt.Errorf("the store holds data up to entry %d, but the Raft log is gone", h.applied)
 	case h.applied < h.synced:
-		return fmt.Errorf("the store is older than the Raft log: it holds data up to entry %d, the log begins after entry %d", h.applied, h.synced)
+		return fmt.Errorf("the store is older than the Raft log: it holds data up to entry %d, the log starts after entry %d", h.applied, h.synced)
 	default:
 		return nil
 	}
@@ -99,7 +99,7 @@ func (i *inventory) admit(groupID, replicaID uint64, logged bool) error {
 	if err != nil {
 		return err
 	}
-	h := halves{replicaID: replicaID, logged: logged}
+	h := replicaState{replicaID: replicaID, logged: logged}
 	if h.recorded, err = readID(local, replicasBucket, groupID); err != nil {
 		return err
 	}
@@ -119,7 +119,7 @@ func (i *inventory) admit(groupID, replicaID uint64, logged bool) error {
 	case errors.Is(fault, ErrReplaced):
 		return fmt.Errorf("group %d: %w: it has replica %d, the map names replica %d", groupID, ErrReplaced, h.recorded, h.replicaID)
 	case errors.Is(fault, ErrRemoved):
-		return fmt.Errorf("group %d: %w: replica %d cannot come back", groupID, ErrRemoved, h.replicaID)
+		return fmt.Errorf("group %d: %w: replica %d cannot be started again", groupID, ErrRemoved, h.replicaID)
 	case fault != nil:
 		return i.mismatch(groupID, fault)
 	}
@@ -200,14 +200,14 @@ func (i *inventory) admitLog(groupID, replicaID uint64) (err error) {
 func (i *inventory) lostEnd(groupID, last, acknowledged uint64) error {
 	what := fmt.Sprintf("group %d: the Raft log lost its end: it ends at entry %d, the node had acknowledged entry %d", groupID, last, acknowledged)
 	if err := durable.Write(i.raftDir(), lostFile, []byte(what+"\n")); err != nil {
-		i.log.Error("cannot note that the Raft log lost its end; the next start finds it out again", zap.Error(err))
+		i.log.Error("cannot record that the Raft log lost acknowledged entries; the next start will detect the loss again", zap.Error(err))
 	}
 	return i.lost(what)
 }
 
 func (i *inventory) lost(what string) error {
 	return fault.Unusable(i.dataDir, i.nodeID,
-		"%s: the disk did not keep what it said was synced, and the other groups' replicas may lack votes and entries, too: check the disk", what)
+		"%s: the disk lost synced writes, so the replicas of other groups may have lost votes and entries too: check the disk", what)
 }
 
 // checkLog checks that the Raft log exists if the store records any replicas. Without this check, a replica that lost its log

@@ -12,24 +12,24 @@ import (
 
 func TestHalvesOfAReplica(t *testing.T) {
 	for name, test := range map[string]struct {
-		halves halves
-		ok     bool
+		replicaState replicaState
+		ok           bool
 	}{
-		"new":                              {halves{replicaID: 3}, true},
-		"started before":                   {halves{replicaID: 3, recorded: 3, logged: true, applied: 9, synced: 9}, true},
-		"applied more than was synced":     {halves{replicaID: 3, recorded: 3, logged: true, applied: 10, synced: 9}, true},
-		"crash before anything was synced": {halves{replicaID: 3, recorded: 3, logged: true}, true},
-		"crash before the log was made":    {halves{replicaID: 3, recorded: 3}, true},
-		"store lost":                       {halves{replicaID: 3, logged: true}, false},
-		"data of an unknown group":         {halves{replicaID: 3, applied: 1}, false},
-		"another replica":                  {halves{replicaID: 3, recorded: 4, logged: true}, false},
-		"log lost":                         {halves{replicaID: 3, recorded: 3, applied: 1}, false},
-		"removed before":                   {halves{replicaID: 3, removed: 3}, false},
-		"being removed":                    {halves{replicaID: 3, recorded: 3, removing: 3, logged: true, applied: 9, synced: 9}, false},
-		"one before is being removed":      {halves{replicaID: 4, recorded: 3, removing: 3}, false},
-		"store older than the log":         {halves{replicaID: 3, recorded: 3, logged: true, applied: 8, synced: 9}, false},
+		"new":                              {replicaState{replicaID: 3}, true},
+		"started before":                   {replicaState{replicaID: 3, recorded: 3, logged: true, applied: 9, synced: 9}, true},
+		"applied more than was synced":     {replicaState{replicaID: 3, recorded: 3, logged: true, applied: 10, synced: 9}, true},
+		"crash before anything was synced": {replicaState{replicaID: 3, recorded: 3, logged: true}, true},
+		"crash before the log was made":    {replicaState{replicaID: 3, recorded: 3}, true},
+		"store lost":                       {replicaState{replicaID: 3, logged: true}, false},
+		"data of an unknown group":         {replicaState{replicaID: 3, applied: 1}, false},
+		"another replica":                  {replicaState{replicaID: 3, recorded: 4, logged: true}, false},
+		"log lost":                         {replicaState{replicaID: 3, recorded: 3, applied: 1}, false},
+		"removed before":                   {replicaState{replicaID: 3, removed: 3}, false},
+		"being removed":                    {replicaState{replicaID: 3, recorded: 3, removing: 3, logged: true, applied: 9, synced: 9}, false},
+		"one before is being removed":      {replicaState{replicaID: 4, recorded: 3, removing: 3}, false},
+		"store older than the log":         {replicaState{replicaID: 3, recorded: 3, logged: true, applied: 8, synced: 9}, false},
 	} {
-		if err := test.halves.fault(); (err == nil) != test.ok {
+		if err := test.replicaState.fault(); (err == nil) != test.ok {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

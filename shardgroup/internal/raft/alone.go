@@ -16,8 +16,8 @@ import (
 const (
 	// campaignRetry is the pause between attempts to elect the only replica of a group.
 	campaignRetry = 10 * time.Millisecond
-	// campaignPatience limits these attempts. After it, the group waits for the normal election timeout.
-	campaignPatience = 5 * time.Second
+	// campaignTimeout limits these attempts. After it, the group waits for the normal election timeout.
+	campaignTimeout = 5 * time.Second
 )
 
 // campaign makes the only replica of a group its leader at once, without waiting for the election timeout. It delivers a
@@ -34,7 +34,7 @@ func (h *Host) campaign(ctx context.Context, g *Replica, record *clusterv1.Group
 	if deliver == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, campaignPatience)
+	ctx, cancel := context.WithTimeout(ctx, campaignTimeout)
 	defer cancel()
 	for ; ctx.Err() == nil && !g.leader.known(); loops.Pause(ctx, campaignRetry) {
 		if info := g.host.GetNodeHostInfo(dragonboat.NodeHostInfoOption{SkipLogInfo: true}); info == nil || !appliedAlone(info.ShardInfoList, g.GroupID, g.ID) {

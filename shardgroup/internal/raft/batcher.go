@@ -89,7 +89,7 @@ func (b *batcher) enqueue(p *proposal) error {
 	}
 	if len(b.waiting) >= maxWaitingCommands || b.bytes+p.size > maxWaitingBytes {
 		b.metrics.overloads.Inc()
-		return fmt.Errorf("%w: %d commands with %d bytes wait", fault.ErrOverloaded, len(b.waiting), b.bytes)
+		return fmt.Errorf("%w: %d commands with %d bytes are queued", fault.ErrOverloaded, len(b.waiting), b.bytes)
 	}
 	b.waiting = append(b.waiting, p)
 	b.bytes += p.size
@@ -132,11 +132,13 @@ func (b *batcher) take() []*proposal {
 		bytes += p.size
 	}
 	b.metrics.queued.Sub(float64(taken))
-	if b.waiting = b.waiting[taken:]; len(b.waiting) == 0 {
+	b.waiting = b.waiting[taken:]
+	if len(b.waiting) == 0 {
 		b.waiting = nil // release the backing array
 	}
 	if batch == nil {
-		if b.inFlight--; b.inFlight == 0 {
+		b.inFlight--
+		if b.inFlight == 0 {
 			b.idle.Broadcast()
 		}
 	}

@@ -20,8 +20,8 @@ const (
 	// catchUpRetry is the first pause between attempts while a group elects a leader. It doubles with each attempt.
 	catchUpRetry    = 20 * time.Millisecond
 	catchUpRetryMax = time.Second
-	// catchUpPatience is how long a replica may take to catch up before a warning is logged. Elections take less.
-	catchUpPatience = 10 * time.Second
+	// catchUpWarnAfter is how long a replica may take to catch up before a warning is logged. Elections take less.
+	catchUpWarnAfter = 10 * time.Second
 )
 
 // catchUp runs once after each start of a replica. It initializes the group's identity if necessary, and waits until the replica
@@ -34,7 +34,7 @@ func (h *Host) catchUp(ctx context.Context, g *Replica, record *clusterv1.Group)
 		cancel()
 		if err == nil {
 			g.caughtUp.Store(true)
-			g.unsettled.Store(nil)
+			g.catchUpErr.Store(nil)
 			if told {
 				h.log.Info("a replica has caught up", zap.Uint64("group", g.GroupID), zap.Duration("after", time.Since(began)))
 			}
@@ -46,10 +46,10 @@ func (h *Host) catchUp(ctx context.Context, g *Replica, record *clusterv1.Group)
 			h.options.Listener.Fail(err)
 			return
 		}
-		g.unsettled.Store(&err)
-		if !told && ctx.Err() == nil && time.Since(began) > catchUpPatience {
+		g.catchUpErr.Store(&err)
+		if !told && ctx.Err() == nil && time.Since(began) > catchUpWarnAfter {
 			told = true
-			h.log.Warn("a replica has not caught up since its start, will go on trying",
+			h.log.Warn("a replica has not caught up since its start, still retrying",
 				zap.Uint64("group", g.GroupID), zap.Duration("for", time.Since(began)), zap.Error(err))
 		}
 		loops.Pause(ctx, wait)
@@ -61,7 +61,7 @@ func (g *Replica) Behind() (reason error, behind bool) {
 	if g.caughtUp.Load() {
 		return nil, false
 	}
-	if found := g.unsettled.Load(); found != nil {
+	if found := g.catchUpErr.Load(); found != nil {
 		reason = *found
 	}
 	return reason, true
@@ -109,7 +109,7 @@ func (h *Host) identify(ctx context.Context, g *Replica, record *clusterv1.Group
 func (h *Host) bootstrapDirectory(ctx context.Context, directory *Replica) error {
 	founding := h.options.Cluster.FirstMap()
 	if founding == nil {
-		return fmt.Errorf("%w: the directory is empty, and this node does not know how its cluster began", fault.ErrNotReady)
+		return fmt.Errorf("%w: the directory is empty, and this node does not have the cluster's first map", fault.ErrNotReady)
 	}
 	payload, err := (&raftlogv1.BootstrapDirectory{Map: founding}).MarshalVT()
 	if err != nil {

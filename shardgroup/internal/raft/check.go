@@ -23,7 +23,7 @@ import (
 // prepare checks and admits a replica that is about to start, and returns its store. A damaged replica fails instead.
 func (h *Host) prepare(groupID, replicaID uint64) (db *kv.DB, err error) {
 	damage := checkLogOf(h.Log(), h.raftDir(), groupID, replicaID)
-	if isPassing(damage) {
+	if isTransient(damage) {
 		return nil, fmt.Errorf("group %d: %w", groupID, damage)
 	}
 	if damage == nil {
@@ -42,9 +42,9 @@ func (h *Host) prepare(groupID, replicaID uint64) (db *kv.DB, err error) {
 	return nil, damage
 }
 
-// isPassing reports whether an error is a transient condition of the machine, such as a full disk, and not a sign of damaged
+// isTransient reports whether an error is a transient condition of the machine, such as a full disk, and not a sign of damaged
 // data. The replica's start is then retried. It compares error texts, because dragonboat's panics keep only the text.
-func isPassing(err error) bool {
+func isTransient(err error) bool {
 	passing := []syscall.Errno{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EACCES, syscall.EPERM}
 	return err != nil && slices.ContainsFunc(passing, func(errno syscall.Errno) bool { return strings.Contains(err.Error(), errno.Error()) })
 }
@@ -91,7 +91,7 @@ func checkLogOf(log *raftlog.Log, raftDir string, groupID, replicaID uint64) err
 		return fmt.Errorf("the snapshot that it received at entry %d is missing", record.Index)
 	}
 	err = catch(func() error { return checkSnapshotStart(found[0]) })
-	if err != nil && !isPassing(err) {
+	if err != nil && !isTransient(err) {
 		return fmt.Errorf("the snapshot that it received is damaged: %s: %w", found[0], err)
 	}
 	return err
@@ -118,7 +118,7 @@ func checkSnapshotStart(path string) error {
 		return err
 	}
 	if len(content) <= snapshotHeaderBytes+crc32.Size+snapshotTailBytes {
-		return errors.New("it is cut short")
+		return errors.New("the file is truncated")
 	}
 	if !validSnapshotHeader(content[:snapshotHeaderBytes]) {
 		return errors.New("its header is malformed")

@@ -18,7 +18,7 @@ func TestPassingErrorsAreNoDamage(t *testing.T) {
 		failed(syscall.EMFILE): true, failed(syscall.EACCES): true, panicked: true,
 		failed(syscall.EIO): false, failed(syscall.ENOENT): false, raftlog.ErrDamaged: false,
 	} {
-		if isPassing(err) != want {
+		if isTransient(err) != want {
 			t.Errorf("%v: want passing to be %t", err, want)
 		}
 	}

@@ -135,7 +135,7 @@ func (h *Host) fail(f *failure, details ...zap.Field) {
 			h.options.Listener.Quarantine(f.block, fmt.Errorf("group %d: %w", f.groupID, f.cause))
 		}
 		h.metrics.stopped.WithLabelValues(strconv.FormatUint(f.groupID, 10), entry, f.block.GetId()).Set(1)
-		h.log.Error("a replica has stopped, and the node goes on without it: skerry doctor says what to do",
+		h.log.Error("a replica has stopped, and the node keeps running without it: run skerry doctor for advice",
 			append([]zap.Field{zap.Uint64("group", f.groupID), zap.Uint64("replica", f.replicaID), zap.Error(f.cause)}, details...)...)
 	}
 	_ = h.raft.StopReplica(f.groupID, f.replicaID) // it may not have started, or have stopped already
@@ -164,13 +164,13 @@ func (g *Replica) CheckRead(err error) error {
 // data is intact.
 func (h *Host) noteDamage(g *Replica, cause error) {
 	if h.failures.record(&failure{groupID: g.GroupID, replicaID: g.ID, cause: cause, running: true}) {
-		h.log.Error("a replica's data is damaged, so other replicas serve the reads that meet the damage: skerry doctor says what to do",
+		h.log.Error("a replica's data is damaged, so other replicas serve the affected reads: run skerry doctor for advice",
 			zap.Uint64("group", g.GroupID), zap.Uint64("replica", g.ID), zap.Error(cause))
 	}
 }
 
-// wayOut returns the advice that is appended to errors about unusable data.
-func wayOut(dataDir, nodeID string) string {
+// recoveryAdvice returns the advice that is appended to errors about unusable data.
+func recoveryAdvice(dataDir, nodeID string) string {
 	return "check the disk, and " + fault.WayOut(dataDir, nodeID)
 }
 
@@ -179,7 +179,7 @@ func Unusable(err error, dataDir, nodeID string) error {
 	if !paced.IsDamage(err) && !errors.Is(err, raftlog.ErrDamaged) {
 		return err
 	}
-	return fmt.Errorf("%w %s: %w; %s", fault.ErrDataDir, dataDir, err, wayOut(dataDir, nodeID))
+	return fmt.Errorf("%w %s: %w; %s", fault.ErrDataDir, dataDir, err, recoveryAdvice(dataDir, nodeID))
 }
 
 // DiskDamage describes a damaged file of the store or the Raft log, and returns the empty string if none is known.
@@ -200,7 +200,7 @@ func (h *Host) WritesBlocked() error {
 	if !blocksWrites {
 		return nil
 	}
-	return fmt.Errorf("%w, so nothing more can be written; %s", err, wayOut(h.dataDir, h.nodeID))
+	return fmt.Errorf("%w, so nothing more can be written; %s", err, recoveryAdvice(h.dataDir, h.nodeID))
 }
 
 func (h *Host) damage() (blocksWrites bool, err error) {
@@ -221,7 +221,7 @@ func (h *Host) beforeFormat(format uint32) error {
 	return nil
 }
 
-var errFormat = errors.New("the node cannot enter a later data format")
+var errFormat = errors.New("the node cannot switch to a newer data format")
 
 // fatalTimeout is how long fatal waits for the process to exit.
 const fatalTimeout = 30 * time.Second

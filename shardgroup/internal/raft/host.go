@@ -141,7 +141,8 @@ func (h *Host) Open(clusterID string) error {
 // openRaft starts dragonboat. If the log cannot be read or written, dragonboat may panic, or swallow the panic and return nil.
 // openRaft turns both into an error that an operator can understand.
 func (h *Host) openRaft(deployment uint64) (raft *dragonboat.NodeHost, err error) {
-	broken := fmt.Sprintf("start Raft on %s: the log in %s cannot be opened, see the lines before: check the disk and start the node again; if that fails, %s",
+	broken := fmt.Sprintf("start Raft on %s: the log in %s cannot be opened, see the preceding log lines: "+
+		"check the disk and start the node again; if that fails, %s",
 		h.options.RaftAddress, h.raftDir(), fault.WayOut(h.dataDir, h.nodeID))
 	defer func() {
 		if r := recover(); r != nil {

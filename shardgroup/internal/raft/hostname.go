@@ -43,7 +43,8 @@ func followHostname(raftDir, hostname string, deployment uint64) error {
 	}
 	switch {
 	case len(hosts) > 1:
-		return fmt.Errorf("%w: %s holds the Raft logs of %d hosts (%v); only one can be this node's: move the others away", fault.ErrDataDir, raftDir, len(hosts), hosts)
+		return fmt.Errorf("%w: %s holds the Raft logs of %d hosts (%v); only one can be this node's: move the others away",
+			fault.ErrDataDir, raftDir, len(hosts), hosts)
 	case len(hosts) == 1 && hosts[0] != hostname:
 		if err := os.Rename(filepath.Join(raftDir, hosts[0]), filepath.Join(raftDir, hostname)); err != nil {
 			return err

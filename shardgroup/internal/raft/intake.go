@@ -19,9 +19,9 @@ import (
 // It also repeats TimeoutNow messages (see remind), and records which followers respond (see followers).
 type intake struct {
 	host *Host
-	// deaf is set once the log is known to have lost entries. All messages are then dropped, so that the node cannot vote; see
+	// logLost is set once the log is known to have lost entries. All messages are then dropped, so that the node cannot vote; see
 	// lostEnd.
-	deaf atomic.Bool
+	logLost atomic.Bool
 
 	mu sync.Mutex
 	// received tracks the snapshot that each group is receiving.
@@ -33,8 +33,8 @@ type received struct {
 	bytes, next uint64 // bytes received so far, and the count at which free space is checked next
 }
 
-// doubtsMax is the number of consecutive heartbeats with a commit index past the log's end that proves the loss of entries.
-const doubtsMax = 3
+// commitsPastLogMax is the number of consecutive heartbeats with a commit index past the log's end that proves the loss of entries.
+const commitsPastLogMax = 3
 
 func newIntake(h *Host) *intake {
 	return &intake{host: h, received: map[uint64]*received{}}
@@ -45,7 +45,7 @@ func newIntake(h *Host) *intake {
 func (i *intake) chunks(next raftio.ChunkHandler) raftio.ChunkHandler {
 	return func(chunk raftpb.Chunk) (taken bool) {
 		g := i.host.Replica(chunk.ShardID)
-		if i.deaf.Load() || g == nil || g.ID != chunk.ReplicaID || i.host.Suspended() {
+		if i.logLost.Load() || g == nil || g.ID != chunk.ReplicaID || i.host.Suspended() {
 			return false // no replica would use the snapshot, and it would stay on the disk
 		}
 		if chunk.ChunkId == 0 && i.host.refusals.waits(g.GroupID) != nil {
@@ -53,7 +53,7 @@ func (i *intake) chunks(next raftio.ChunkHandler) raftio.ChunkHandler {
 		}
 		defer func() {
 			if fault := recover(); fault != nil {
-				i.host.refusals.refuse(g.GroupID, fmt.Errorf("the group's data cannot be received: %v", fault))
+				i.host.refusals.refuse(g.GroupID, fmt.Errorf("the group's snapshot cannot be received: %v", fault))
 				taken = false
 			}
 		}()
@@ -100,7 +100,7 @@ func (i *intake) fits(chunk raftpb.Chunk) error {
 // panic.
 func (i *intake) messages(next raftio.MessageHandler) raftio.MessageHandler {
 	return func(batch raftpb.MessageBatch) {
-		if i.deaf.Load() {
+		if i.logLost.Load() {
 			return
 		}
 		batch.Requests = slices.DeleteFunc(batch.Requests, func(message raftpb.Message) bool {
@@ -149,7 +149,7 @@ func (i *intake) remind(next raftio.MessageHandler, batch raftpb.MessageBatch, c
 				return
 			case <-time.After(pause):
 			}
-			if !i.deaf.Load() {
+			if !i.logLost.Load() {
 				batch.Requests = []raftpb.Message{call}
 				next(batch)
 			}
@@ -171,10 +171,10 @@ func (i *intake) agrees(message raftpb.Message) bool {
 	}
 	_, last := (*log).GetRange()
 	if message.Commit <= last {
-		g.doubts.Store(0)
+		g.commitsPastLog.Store(0)
 		return true
 	}
-	if g.doubts.Add(1) == doubtsMax && i.deaf.CompareAndSwap(false, true) {
+	if g.commitsPastLog.Add(1) == commitsPastLogMax && i.logLost.CompareAndSwap(false, true) {
 		i.host.options.Listener.Fail(i.host.lostEnd(g.GroupID, last, message.Commit))
 	}
 	return false

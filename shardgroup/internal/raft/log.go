@@ -43,7 +43,8 @@ func (l raftLogger) Infof(format string, args ...any) { l.sugar().Debugf(format,
 //   - the use of stale reads, which is intended
 //   - two ticks arriving together, half an election timeout; the disk watchdog reports such stalls better
 func (l raftLogger) Warningf(format string, args ...any) {
-	if l == "config" || l == "raft" || strings.Contains(format, "rej out-of-order ConfChange") || strings.HasPrefix(format, "StaleRead called") || strings.Contains(format, "LocalTick msgs in one batch") {
+	if l == "config" || l == "raft" || strings.Contains(format, "rej out-of-order ConfChange") || strings.HasPrefix(format, "StaleRead called") ||
+		strings.Contains(format, "LocalTick msgs in one batch") {
 		l.sugar().Debugf(format, args...)
 		return
 	}

@@ -145,7 +145,7 @@ func (r *machine) applySingly(entries []dbsm.Entry, batchErr error) {
 			return
 		}
 	}
-	r.host.log.Warn("entries were applied only at the second attempt", zap.Uint64("group", r.replica.GroupID), zap.Error(batchErr))
+	r.host.log.Warn("a batch of entries failed to apply, but succeeded when retried entry by entry", zap.Uint64("group", r.replica.GroupID), zap.Error(batchErr))
 }
 
 // blame describes why an entry cannot be applied.
@@ -159,7 +159,8 @@ func (r *machine) blame(entry dbsm.Entry, err error) failure {
 	f, what := failure{entry: entry.Index}, ""
 	if command := r.Culprit(entry); command != nil {
 		what = fmt.Sprintf(" (%s)", command.GetKind())
-		if f.block = addedBlock(command); f.block != nil {
+		f.block = addedBlock(command)
+		if f.block != nil {
 			what = fmt.Sprintf(" (it adds block %s)", f.block.GetId())
 		}
 	}

@@ -55,7 +55,8 @@ func (o *outages) begin(address string) bool {
 func (o *outages) end(address string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.failing[address]--; o.failing[address] > 0 {
+	o.failing[address]--
+	if o.failing[address] > 0 {
 		return false
 	}
 	delete(o.failing, address)
@@ -143,7 +144,7 @@ func (c *mailConnection) SendMessageBatch(batch raftpb.MessageBatch) error {
 	if !c.failing {
 		c.failing = true
 		if c.mailbox.outages.begin(c.address) {
-			c.mailbox.log.Warn("a node cannot be reached by Raft, will go on trying: check that it runs, and the network to its Raft address",
+			c.mailbox.log.Warn("a node cannot be reached by Raft, retrying: check that it is running and that its Raft address is reachable",
 				zap.String("address", c.address), zap.Error(err))
 		}
 	}

@@ -287,7 +287,7 @@ func TestOutageIsToldOnce(t *testing.T) {
 			if down {
 				return nil, errors.New("down")
 			}
-			return deaf{}, nil
+			return discardConn{}, nil
 		}
 		var connections []*mailConnection
 		for range 3 {
@@ -324,8 +324,8 @@ func TestOutageIsToldOnce(t *testing.T) {
 	})
 }
 
-// deaf is a connection that accepts and discards all messages.
-type deaf struct{}
+// discardConn is a connection that accepts and discards all messages.
+type discardConn struct{}
 
-func (deaf) Close()                                     {}
-func (deaf) SendMessageBatch(raftpb.MessageBatch) error { return nil }
+func (discardConn) Close()                                     {}
+func (discardConn) SendMessageBatch(raftpb.MessageBatch) error { return nil }

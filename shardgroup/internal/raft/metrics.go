@@ -73,13 +73,16 @@ func NewMetrics() *Metrics {
 			Name: "skerry_group_leader", Help: "1 if the node's replica leads the group. A group without a leader serves nothing.",
 		}, []string{"group"}),
 		elections: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_group_leaderships_total", Help: "Times that the node's replica began to lead the group. Many without restarts: the network or a disk is unsteady.",
+			Name: "skerry_group_leaderships_total",
+			Help: "Times that the node's replica became the group's leader. Frequent changes without restarts point to an unstable network or disk.",
 		}, []string{"group"}),
 		fsmApply: prometheus.NewHistogramVec(native("pyroscope_metastore_fsm_apply_command_duration_seconds",
-			"Time to apply entries in one transaction, by the highest command among them: 1 adds, 3 compaction, 4 retention, 0 others. High: too few processors, or the store is behind."), []string{"command"}),
-		recording: latency("pyroscope_metastore_boltdb_persist_snapshot_duration_seconds", "Time to write the store out and make snapshot records. Seconds: the disk is slow."),
+			"Time to apply a batch of entries, by its highest command type: 1 adds, 3 compaction, 4 retention, 0 others. "+
+				"High values mean too little CPU or an overloaded store."), []string{"command"}),
+		recording: latency("pyroscope_metastore_boltdb_persist_snapshot_duration_seconds",
+			"Time to flush the store and make snapshot records. Several seconds indicate a slow disk."),
 		recorded: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "pyroscope_metastore_boltdb_persist_snapshot_size_bytes", Help: "Size of the store at the last snapshot records, or at the start.",
+			Name: "pyroscope_metastore_boltdb_persist_snapshot_size_bytes", Help: "Size of the store after the last round of snapshot records, or at startup.",
 		}),
 		fsmEntries: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "skerry_group_update_entries", Help: "Raft entries applied in one storage transaction.",
@@ -88,7 +91,8 @@ func NewMetrics() *Metrics {
 		writeMetrics: writeMetrics{
 			applyCommand: latency("pyroscope_metastore_raft_apply_command_duration_seconds", "Time from proposing an entry until it is applied."),
 			commitTimes: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-				Name: "skerry_group_commit_duration_seconds", Help: "Time from proposing an entry until it is applied. High with quick disks: the network or the processors are slow.",
+				Name:    "skerry_group_commit_duration_seconds",
+				Help:    "Time from proposing an entry until it is applied. If it is high although disks are fast, check the network and the CPU.",
 				Buckets: prometheus.ExponentialBuckets(0.001, 3, 9),
 			}, []string{"group"}),
 			batchCommands: prometheus.NewHistogramVec(prometheus.HistogramOpts{
@@ -96,39 +100,44 @@ func NewMetrics() *Metrics {
 				Buckets: prometheus.ExponentialBuckets(1, 2, 11),
 			}, []string{"group"}),
 			waiting: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-				Name: "skerry_group_waiting_commands", Help: "Commands that wait for an entry in flight. Hundreds: adds come faster than the group writes them.",
+				Name: "skerry_group_waiting_commands",
+				Help: "Commands queued while a Raft entry is in flight. Hundreds mean that adds arrive faster than the group can write them.",
 			}, []string{"group"}),
 			refused: prometheus.NewCounterVec(prometheus.CounterOpts{
-				Name: "skerry_group_refused_commands_total", Help: "Commands refused because the group's queue was full. Growth: spread streams over more groups.",
+				Name: "skerry_group_refused_commands_total", Help: "Commands refused because the group's queue was full. If it grows, spread streams over more groups.",
 			}, []string{"group"}),
 			AppliedBytes: prometheus.NewCounterVec(prometheus.CounterOpts{
-				Name: "skerry_group_applied_bytes_total", Help: "Bytes of the Raft entries that the node's replica applied. All replicas of a group should have the same rate.",
+				Name: "skerry_group_applied_bytes_total",
+				Help: "Bytes of the Raft entries that the node's replica applied. All replicas of a group should have the same rate.",
 			}, []string{"group"}),
 			proposals: newProposalMetrics(),
 		},
 		readMetrics: readMetrics{
-			readIndexWait: latency("pyroscope_metastore_raft_read_index_wait_duration_seconds", "Time that a linearizable read waits for its read index round. High: the network is slow, or the replica is behind."),
+			readIndexWait: latency("pyroscope_metastore_raft_read_index_wait_duration_seconds",
+				"Time that a linearizable read waits for its read index round. High values mean a slow network or a lagging replica."),
 			readRounds: prometheus.NewCounterVec(prometheus.CounterOpts{
-				Name: "skerry_group_read_rounds_total", Help: "Read index rounds: confirmations of the leader that reads share.",
+				Name: "skerry_group_read_rounds_total", Help: "ReadIndex rounds. Each confirms the leader for one or more concurrent reads.",
 			}, []string{"group"}),
 			groupReads: prometheus.NewCounterVec(prometheus.CounterOpts{
 				Name: "skerry_group_reads_total", Help: "Linearizable reads that waited for a read index round.",
 			}, []string{"group"}),
 			lookupTimes: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-				Name: "skerry_group_query_duration_seconds", Help: "Time of reads of the state machine, without waiting. High: queries are large, see skerry query -explain.",
+				Name:    "skerry_group_query_duration_seconds",
+				Help:    "Duration of state machine reads, excluding the wait before they start. High values mean large queries; see skerry query -explain.",
 				Buckets: prometheus.ExponentialBuckets(0.0001, 4, 10),
 			}, []string{"group"}),
 		},
 		stopped: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "skerry_group_replica_stopped",
-			Help: "1 if the node's replica has stopped for good. Entry and block are those that could not be applied; both are empty after damage.",
+			Help: "1 if the node's replica has stopped permanently. The labels name the entry and block that failed to apply, and are empty for damaged data.",
 		}, []string{"group", "entry", "block"}),
 		refusedSnapshots: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_node_refused_snapshots_total", Help: "Attempts to take in a group's data that were given up: it did not fit on the disk, or was damaged. Growth: the log says which.",
+			Name: "skerry_node_refused_snapshots_total",
+			Help: "Snapshots that the node refused because they did not fit on the disk or were damaged. The log gives the reason.",
 		}),
 		undelivered: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_node_undelivered_raft_messages_total",
-			Help: "Raft messages dropped because their node could not be reached, or this node's disk hung. Steady growth: a node is down or cut off.",
+			Help: "Raft messages dropped because their node could not be reached, or this node's disk hung. Steady growth means that a node is down or cut off.",
 		}),
 	}
 	for _, item := range nodev1.CostItems() {
@@ -252,9 +261,9 @@ func newProposalMetrics() *proposalMetrics {
 		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: "skerry_proposed_" + what + "_total", Help: help}, []string{"kind"})
 	}
 	m := &proposalMetrics{
-		commands: counter("commands", "Commands that the node proposed, by kind; those tried again count again."),
+		commands: counter("commands", "Commands that the node proposed, by kind, including retries."),
 		bytes:    counter("bytes", "Bytes of the commands that the node proposed, by kind."),
-		entries:  counter("entries", "Raft entries that the node proposed, by kind of command; commands that share an entry have a part of it each."),
+		entries:  counter("entries", "Raft entries that the node proposed, by kind of command. Commands that share an entry each count as a fraction of it."),
 		kinds:    map[raftlogv1.Kind]proposedKind{},
 	}
 	for number, name := range raftlogv1.Kind_name {

@@ -24,7 +24,7 @@ const receivingSuffix = ".receiving"
 func (h *Host) removeReceived(g *Replica, chunk raftpb.Chunk) {
 	pattern := filepath.Join(snapshotDirs(h.raftDir(), fmt.Sprint(g.GroupID), fmt.Sprint(g.ID)), fmt.Sprintf("snapshot-%016X-*"+receivingSuffix, chunk.Index))
 	if err := removeAll(pattern); err != nil {
-		h.log.Warn("what was received of a group's data cannot be removed; the next start does it", zap.Uint64("group", g.GroupID), zap.Error(err))
+		h.log.Warn("cannot delete a partially received snapshot; it will be deleted at the next start", zap.Uint64("group", g.GroupID), zap.Error(err))
 	}
 }
 

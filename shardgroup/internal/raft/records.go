@@ -60,12 +60,12 @@ func (r *records) applied(work int64) {
 	}
 }
 
-// lastRecords tracks a group's recent snapshot records. Only the running round uses impatient and indexes.
+// lastRecords tracks a group's recent snapshot records. Only the running round uses doneSkipping and indexes.
 type lastRecords struct {
 	// work is the work applied since the group's last record.
 	work atomic.Int64
-	// impatient is true once the group has skipped as many rounds as it may for an unavailable member.
-	impatient bool
+	// doneSkipping is true once the group has skipped as many rounds as it may for an unavailable member.
+	doneSkipping bool
 	// indexes has the Raft indexes of the last records, oldest first.
 	indexes []uint64
 }
@@ -99,17 +99,17 @@ func (h *Host) RecordRound(ctx context.Context) {
 	for _, g := range groups {
 		unrecorded += g.records.work.Load()
 	}
-	patient := unrecorded <= (roundsKept+1)*h.records.every
+	maySkip := unrecorded <= (roundsKept+1)*h.records.every
 	began := time.Now()
 	var making sync.WaitGroup
 	for _, g := range groups {
 		work := g.records.work.Load()
-		if work < h.records.every/recordPart || g.records.waits(incomplete[g.GroupID], patient) {
+		if work < h.records.every/recordPart || g.records.waits(incomplete[g.GroupID], maySkip) {
 			continue
 		}
 		making.Go(func() {
 			if err := g.record(ctx); err != nil {
-				h.log.Warn("a snapshot record was not made: it will be tried again after more writes, and a start reads more of the log until then",
+				h.log.Warn("cannot make a snapshot record, will retry after more writes; until then a restart reads more of the Raft log",
 					zap.Uint64("group", g.GroupID), zap.Error(err))
 				return
 			}
@@ -125,20 +125,20 @@ func (h *Host) RecordRound(ctx context.Context) {
 func (h *Host) recall(g *Replica) {
 	work, err := h.raftLog.unrecorded(g.GroupID, g.ID)
 	if err != nil {
-		h.log.Warn("nobody knows how much of the Raft log a start reads: it may take longer", zap.Uint64("group", g.GroupID), zap.Error(err))
+		h.log.Warn("cannot measure the Raft log since the last snapshot record; the next restart may take longer", zap.Uint64("group", g.GroupID), zap.Error(err))
 		return
 	}
-	if untold := work - g.records.work.Load(); untold > 0 {
-		g.records.work.Add(untold)
-		h.records.applied(untold)
+	if uncounted := work - g.records.work.Load(); uncounted > 0 {
+		g.records.work.Add(uncounted)
+		h.records.applied(uncounted)
 	}
 }
 
 // waits reports whether the group skips a round because a member is unavailable. Once the group has stopped skipping, it does
 // not skip again until all members are back. Otherwise the log would be kept for roundsKept of these longer intervals.
-func (r *lastRecords) waits(away, patient bool) bool {
-	r.impatient = away && (r.impatient || !patient)
-	return away && !r.impatient
+func (r *lastRecords) waits(away, maySkip bool) bool {
+	r.doneSkipping = away && (r.doneSkipping || !maySkip)
+	return away && !r.doneSkipping
 }
 
 // record makes a snapshot record, and truncates the entries that are older than the last roundsKept rounds.

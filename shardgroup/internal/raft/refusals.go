@@ -51,7 +51,8 @@ type noRoomError struct {
 }
 
 func (e *noRoomError) Error() string {
-	return fmt.Sprintf("the group's data does not fit on the disk: it takes %d MB or more, %d MB are free, of which %d MB must stay free: free space, or enlarge the disk",
+	return fmt.Sprintf("the group's data does not fit on the disk: it needs at least %d MB, %d MB are free, of which %d MB must stay free: "+
+		"free space, or enlarge the disk",
 		(e.needs-e.kept)>>20, e.free>>20, e.kept>>20)
 }
 
@@ -77,7 +78,7 @@ func (r *refusals) refuse(groupID uint64, fault error) {
 	r.groups[groupID] = given
 	r.mu.Unlock()
 	r.refused.Inc()
-	r.log.Error("a replica cannot take in its group's data: the node goes on without it, and tries again",
+	r.log.Error("a replica cannot load its group's snapshot; the node keeps running and will retry",
 		zap.Uint64("group", groupID), zap.Time("again_at", given.until), zap.Error(given.fault))
 }
 

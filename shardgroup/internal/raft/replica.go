@@ -64,10 +64,10 @@ type Replica struct {
 	starting sync.WaitGroup
 	// caughtUp is set once the group has its identity and the replica has applied everything that was acknowledged before its start.
 	caughtUp atomic.Bool
-	// unsettled is the reason why the replica has not caught up yet. It is nil afterwards.
-	unsettled atomic.Pointer[error]
-	members   membershipCache
-	status    Cached[statemachine.Status]
+	// catchUpErr is the reason why the replica has not caught up yet. It is nil afterwards.
+	catchUpErr atomic.Pointer[error]
+	members    membershipCache
+	status     Cached[statemachine.Status]
 	// changes is incremented after each change of the replica's state.
 	changes atomic.Uint64
 	records lastRecords
@@ -78,8 +78,8 @@ type Replica struct {
 	machine atomic.Pointer[statemachine.Machine]
 	// updated is the index of the last entry of the last completed update, or 0 before the first update.
 	updated atomic.Uint64
-	// doubts counts the consecutive heartbeats whose commit index was past the end of the log; see intake.
-	doubts atomic.Int32
+	// commitsPastLog counts the consecutive heartbeats whose commit index was past the end of the log; see intake.
+	commitsPastLog atomic.Int32
 	// followers tracks which members respond while this replica leads. A voter counts as silent after followerTimeout.
 	followers       followers
 	followerTimeout time.Duration
@@ -139,7 +139,7 @@ func (h *Host) newReplica(id, replicaID uint64) *Replica {
 }
 
 // errGivenUp means that a replica stopped during its start, because it could not restore a snapshot; see Host.recovered.
-var errGivenUp = fmt.Errorf("%w: the replica stopped, since it cannot take in its group's data", fault.ErrNotReady)
+var errGivenUp = fmt.Errorf("%w: the replica stopped because it cannot load its group's snapshot", fault.ErrNotReady)
 
 // startReplica starts the replica in dragonboat. The group's initial members start with the initial membership. All other
 // replicas join, and learn the membership from the log. A restarted replica reads it from its own log.
@@ -171,7 +171,7 @@ func (h *Host) startReplica(g *Replica, record *clusterv1.Group, db *kv.DB) erro
 			return h.raft.StartOnDiskReplica(members, !founder && !restart, h.machineFactory(g, db), config)
 		})
 		var panicked *panicError // for example, on a damaged metadata file of a snapshot
-		if errors.As(err, &panicked) && !isPassing(err) {
+		if errors.As(err, &panicked) && !isTransient(err) {
 			h.fail(&failure{groupID: g.GroupID, replicaID: g.ID, cause: fmt.Errorf("its Raft files cannot be loaded: %w", err)})
 		}
 		if err != nil {
@@ -226,7 +226,7 @@ func untilUnloaded(ctx context.Context, start func() error) error {
 			return err
 		}
 		if ctx.Err() != nil || time.Now().After(deadline) {
-			return fmt.Errorf("%w: Raft has not let go of the replica within %s: %w", fault.ErrNotReady, loadTimeout, err)
+			return fmt.Errorf("%w: Raft has not unloaded the replica within %s: %w", fault.ErrNotReady, loadTimeout, err)
 		}
 	}
 }

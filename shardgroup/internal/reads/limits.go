@@ -32,22 +32,22 @@ type limits struct {
 
 	mu      sync.Mutex
 	entered int
-	tenants map[string]int // admitted reads by tenant
-	asked   map[asker]int  // admitted queries by tenant and group, since one query reads in every group that holds part of its data
+	tenants map[string]int      // admitted reads by tenant
+	asked   map[tenantGroup]int // admitted queries by tenant and group, since one query reads in every group that holds part of its data
 }
 
-type asker struct {
+type tenantGroup struct {
 	tenant string
 	group  uint64
 }
 
-// asks reports whether the read is a client query, to which per-tenant limits apply. Reads by workers and operators are exempt,
+// isQuery reports whether the read is a client query, to which per-tenant limits apply. Reads by workers and operators are exempt,
 // so that a low limit cannot stall a tenant's compaction.
-func (k readKind) asks() bool { return k.kind == questionBlocks || k.kind == questionLabels }
+func (k readKind) isQuery() bool { return k.kind == queryBlocks || k.kind == queryLabels }
 
 func newLimits(options Options, metrics *metrics, usage *readUsage) *limits {
 	return &limits{
-		most: options.MaxReads + options.MaxQueuedReads, tenants: map[string]int{}, asked: map[asker]int{},
+		most: options.MaxReads + options.MaxQueuedReads, tenants: map[string]int{}, asked: map[tenantGroup]int{},
 		turns: turns.New(options.MaxReads), own: func(string) overrides.ReadLimits { return overrides.ReadLimits{} },
 		time: options.QueryTimeout, metrics: metrics, memory: wirecodec.NewMemory(options.MaxAnswersBytes), usage: usage,
 	}
@@ -68,7 +68,7 @@ func (l *limits) of(who readKind) bounds {
 		return b
 	}
 	b.places = (3*l.most + 3) / 4
-	if who.asks() {
+	if who.isQuery() {
 		b.ReadLimits = l.own(who.tenant)
 	}
 	if b.Time != nil {
@@ -79,21 +79,22 @@ func (l *limits) of(who readKind) bounds {
 
 // enter admits a read, or returns ErrOverloaded. If it returns nil, the caller must call leave.
 func (l *limits) enter(who readKind, group uint64) error {
-	own, tenant, as := l.of(who), who.tenant, asker{who.tenant, group}
+	own, tenant, as := l.of(who), who.tenant, tenantGroup{who.tenant, group}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if own.AtATime != nil && l.asked[as] >= int(*own.AtATime) {
 		l.metrics.readsRefused.WithLabelValues("tenant").Inc()
-		return fmt.Errorf("%w: tenant %.64q asks %d questions at a time, as many as it may: try again later, or raise its skerry_max_reads in the overrides file", fault.ErrOverloaded, tenant, *own.AtATime)
+		return fmt.Errorf("%w: tenant %.64q has reached its limit of %d concurrent queries: "+
+			"try again later, or raise its skerry_max_reads in the overrides file", fault.ErrOverloaded, tenant, *own.AtATime)
 	}
 	if l.entered >= l.most || l.tenants[tenant] >= own.places {
 		l.metrics.readsRefused.WithLabelValues("queue").Inc()
 		l.usage.refused()
-		return fmt.Errorf("%w: %d reads are in progress or wait on the node: try again later, or raise the node's limit of reads", fault.ErrOverloaded, l.entered)
+		return fmt.Errorf("%w: %d reads are running or queued on the node: try again later, or raise the node's limit of reads", fault.ErrOverloaded, l.entered)
 	}
 	l.entered++
 	l.tenants[tenant]++
-	if who.asks() {
+	if who.isQuery() {
 		l.asked[as]++
 	}
 	l.metrics.readsInProgress.Inc()
@@ -105,14 +106,16 @@ func (l *limits) leave(who readKind, group uint64) {
 	defer l.mu.Unlock()
 	l.metrics.readsInProgress.Dec()
 	l.entered--
-	if l.tenants[who.tenant]--; l.tenants[who.tenant] == 0 {
+	l.tenants[who.tenant]--
+	if l.tenants[who.tenant] == 0 {
 		delete(l.tenants, who.tenant)
 	}
-	if !who.asks() {
+	if !who.isQuery() {
 		return
 	}
-	as := asker{who.tenant, group}
-	if l.asked[as]--; l.asked[as] == 0 {
+	as := tenantGroup{who.tenant, group}
+	l.asked[as]--
+	if l.asked[as] == 0 {
 		delete(l.asked, as)
 	}
 }
@@ -167,7 +170,7 @@ const (
 
 func (g *growing) to(bytes uint64) error {
 	if g.most != nil && bytes > *g.most {
-		return fmt.Errorf("%w: it has more than the %d bytes that the tenant may have (skerry_max_answer_bytes)", statemachine.ErrTooLarge, *g.most)
+		return fmt.Errorf("%w: it exceeds the tenant's limit of %d bytes (skerry_max_answer_bytes)", statemachine.ErrTooLarge, *g.most)
 	}
 	if bytes <= g.taken {
 		return nil

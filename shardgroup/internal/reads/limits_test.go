@@ -32,7 +32,7 @@ func TestReadsAreBoundedInNumber(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := l.enter(readKind{"", "blocks"}, 2); !errors.Is(err, fault.ErrOverloaded) || !strings.Contains(err.Error(), "3 reads are in progress or wait") {
+	if err := l.enter(readKind{"", "blocks"}, 2); !errors.Is(err, fault.ErrOverloaded) || !strings.Contains(err.Error(), "3 reads are running or queued") {
 		t.Errorf("the fourth: %v", err)
 	}
 	l.leave(readKind{"", "blocks"}, 2)
@@ -165,7 +165,8 @@ func TestReadsAreBoundedInTime(t *testing.T) {
 			}
 		}
 		start := time.Now()
-		if _, err := l.within(t.Context(), readKind{"a", "blocks"}, slow); !errors.Is(err, fault.ErrTooSlow) || time.Since(start).Round(10*time.Millisecond) != time.Second {
+		if _, err := l.within(t.Context(), readKind{"a", "blocks"}, slow); !errors.Is(err, fault.ErrTooSlow) ||
+			time.Since(start).Round(10*time.Millisecond) != time.Second {
 			t.Errorf("ended after %s with %v", time.Since(start), err)
 		}
 		// If the caller's own deadline expires, the error is DeadlineExceeded and not the node's ErrTooSlow.

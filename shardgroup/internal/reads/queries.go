@@ -38,7 +38,7 @@ func (r *Reads) QueryBlocks(ctx context.Context, request *nodev1.QueryRequest) (
 	if err != nil {
 		return nil, fault.ToStatus(err, request.GetGroupId())
 	}
-	what := readingOf(request, questionBlocks)
+	what := readingOf(request, queryBlocks)
 	answer, err := read[*nodev1.QueryBlocksResponse](ctx, r, what, func(ctx context.Context, grown growth) statemachine.Query {
 		query.Context, query.Grown, query.Worked = ctx, grown, what.effort.Add
 		return statemachine.QueryBlocks(query)
@@ -52,7 +52,7 @@ func (r *Reads) QueryLabels(ctx context.Context, request *nodev1.QueryRequest) (
 	if err != nil {
 		return nil, fault.ToStatus(err, request.GetGroupId())
 	}
-	what := readingOf(request, questionLabels)
+	what := readingOf(request, queryLabels)
 	answer, err := read[*nodev1.QueryLabelsResponse](ctx, r, what, func(ctx context.Context, grown growth) statemachine.Query {
 		query.Context, query.Grown, query.Worked = ctx, grown, what.effort.Add
 		return statemachine.QueryLabels(query)

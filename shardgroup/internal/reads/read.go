@@ -31,7 +31,7 @@ func read[T any](ctx context.Context, r *Reads, what reading, query func(context
 		var none T
 		return none, fault.ToStatus(err, what.group)
 	}
-	if what.who.asks() {
+	if what.who.isQuery() {
 		r.options.Brake.Took(load.Query, began, time.Now())
 	}
 	return answer.(T), nil

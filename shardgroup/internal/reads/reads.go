@@ -68,12 +68,12 @@ type metrics struct {
 func newMetrics() *metrics {
 	return &metrics{
 		readsInProgress: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_node_reads_in_progress", Help: "Reads of data in progress, those that wait included. Above -limits.max-reads, queries wait.",
+			Name: "skerry_node_reads_in_progress", Help: "Reads of data that are running or queued. Above -limits.max-reads, queries wait.",
 		}),
 		readsRefused: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_node_refused_reads_total",
-			Help: "Reads of data refused: too many in progress (queue), their answers too large together (bytes), " +
-				"one too slow (time), too many of a tenant with a limit of its own (tenant).",
+			Help: "Refused reads, by limit: too many in progress (queue), no memory for the response (bytes), " +
+				"query timeout (time), or the tenant's own concurrency limit (tenant).",
 		}, []string{"limit"}),
 	}
 }

@@ -26,8 +26,8 @@ const (
 type readKind struct{ tenant, kind string }
 
 const (
-	questionBlocks = "blocks"
-	questionLabels = "labels"
+	queryBlocks = "blocks"
+	queryLabels = "labels"
 )
 
 // readUsage tracks which tenants use the CPU time of a node's reads. It reports on the last completed period.
@@ -85,8 +85,9 @@ func (u *readUsage) turn() {
 	}
 	u.begun = u.now()
 	if most := u.was.most(); u.was.refused > 0 && len(most) > 0 {
-		u.log.Warn("reads were refused because others took the memory or the places for them", zap.Uint64("refused", u.was.refused),
-			zap.String("most_tenant", most[0].tenant), zap.String("most_kind", most[0].kind), zap.Duration("most_time", u.was.of[most[0]]), zap.Duration("all_time", u.was.all))
+		u.log.Warn("reads were refused because other reads had used up the memory or the concurrency limit", zap.Uint64("refused", u.was.refused),
+			zap.String("most_tenant", most[0].tenant), zap.String("most_kind", most[0].kind),
+			zap.Duration("most_time", u.was.of[most[0]]), zap.Duration("all_time", u.was.all))
 	}
 }
 
@@ -116,7 +117,7 @@ func (u *readUsage) report() *nodev1.ReadReport {
 func millicores(d time.Duration) uint32 { return uint32(1000 * d / usagePeriod) }
 
 var busiestReads = prometheus.NewDesc("skerry_node_busiest_reads_processors",
-	"Processors that the reads of a tenant kept busy in the last minute, of the three kinds of questions that took the most.", []string{"tenant", "kind"}, nil)
+	"CPU cores used by reads in the last minute, for the three busiest combinations of tenant and query kind.", []string{"tenant", "kind"}, nil)
 
 // Describe and Collect implement prometheus.Collector. The metric has at most three series.
 func (u *readUsage) Describe(to chan<- *prometheus.Desc) { to <- busiestReads }

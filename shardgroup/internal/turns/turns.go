@@ -87,7 +87,8 @@ type tenant struct {
 
 // New returns a scheduler that lets at most the given number of reads run at a time.
 func New(most int) *Turns {
-	return &Turns{processors: runtime.GOMAXPROCS(0), most: most, now: time.Now, yield: yield, disk: diskBound{processorTime: processorTime}, tenants: map[string]*tenant{}}
+	return &Turns{processors: runtime.GOMAXPROCS(0), most: most, now: time.Now, yield: yield,
+		disk: diskBound{processorTime: processorTime}, tenants: map[string]*tenant{}}
 }
 
 // Wrote records a write, so that reads leave some CPUs free for a while.
@@ -144,7 +145,8 @@ func (t *Turns) Begin(ctx context.Context, name string, allowed time.Duration) (
 	t.mu.Lock()
 	t.arrived++
 	r.number = t.arrived
-	if r.tenant = t.tenants[name]; r.tenant == nil {
+	r.tenant = t.tenants[name]
+	if r.tenant == nil {
 		r.tenant = &tenant{name: name, had: t.level}
 		t.tenants[name] = r.tenant
 	}
@@ -166,7 +168,8 @@ func (r *Read) End() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r.stop()
-	if r.tenant.reads--; r.tenant.reads == 0 {
+	r.tenant.reads--
+	if r.tenant.reads == 0 {
 		delete(t.tenants, r.tenant.name)
 	}
 	t.fill()
@@ -348,7 +351,8 @@ func (t *Turns) next(shorts, longs bool) (kind, int) {
 	if !shorts {
 		k = long
 	}
-	if t.given++; t.given%oldestEach != 0 {
+	t.given++
+	if t.given%oldestEach != 0 {
 		return k, t.first(k, (*Read).before)
 	}
 	first := t.first(k, (*Read).earlier)

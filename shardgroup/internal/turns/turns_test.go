@@ -149,11 +149,13 @@ func TestLongReadsYield(t *testing.T) {
 				time.Sleep(c.others)
 			}
 			m.read("a", "short", shortTurn-step)
-			if m.ending.Wait(); yields > 0 {
+			m.ending.Wait()
+			if yields > 0 {
 				t.Error("a short read yields")
 			}
 			m.read("a", "long", cost)
-			if m.ending.Wait(); yields < c.least || yields > c.most {
+			m.ending.Wait()
+			if yields < c.least || yields > c.most {
 				t.Errorf("others take %s: %d yields, want %d to %d", c.others, yields, c.least, c.most)
 			}
 		})

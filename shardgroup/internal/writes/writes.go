@@ -115,7 +115,7 @@ func checkAddBlock(request *nodev1.AddBlockRequest) (*metastorev1.BlockMeta, err
 	}
 	block, err := metastorev1.DecodeBlock(request.GetBlock())
 	if err != nil {
-		return nil, fmt.Errorf("%w: not a block's metadata: %w", fault.ErrBadRequest, err)
+		return nil, fmt.Errorf("%w: cannot decode the block's metadata: %w", fault.ErrBadRequest, err)
 	}
 	if err := metastorev1.ValidateBlock(block); err != nil {
 		return nil, err
