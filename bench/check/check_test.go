@@ -11,7 +11,8 @@ import (
 	typesv1 "github.com/skerrydb/skerry/proto/types/v1"
 )
 
-// block has a dataset of a with two sets of labels at 10 to 20, and one of b at 15 to 30.
+// block returns a test block. Tenant a has a dataset with two label sets and the times 10 to 20. Tenant b has one with the times 15 to
+// 30.
 func block() *metastorev1.BlockMeta {
 	return &metastorev1.BlockMeta{
 		Id: "01M80E7JAR10CSPS1GYJMT6K45", Shard: 2, MinTime: 10, MaxTime: 30, CreatedBy: 1, Size: 100,
@@ -19,7 +20,7 @@ func block() *metastorev1.BlockMeta {
 		Datasets: []*metastorev1.Dataset{
 			{Tenant: 2, Name: 5, MinTime: 10, MaxTime: 20, Size: 7, TableOfContents: []uint64{1, 2}, Labels: []int32{2, 4, 5, 6, 7, 2, 4, 5, 6, 8}},
 			{Tenant: 3, Name: 5, MinTime: 15, MaxTime: 30, Size: 8, Labels: []int32{1, 4, 5}},
-			{Tenant: 2, Name: 5, MinTime: 10, MaxTime: 20}, // without labels nothing finds it
+			{Tenant: 2, Name: 5, MinTime: 10, MaxTime: 20}, // has no labels, so no query matches it
 		},
 	}
 }
@@ -28,7 +29,7 @@ func TestSelect(t *testing.T) {
 	heap := []check.Matcher{{Name: "type", Value: "heap"}}
 	for name, c := range map[string]struct {
 		query check.Query
-		// The labels of datasets that are found, by tenant.
+		// want holds the labels of the matching datasets, by tenant.
 		want map[string][]int32
 	}{
 		"begins at the end":     {check.Query{Tenants: []string{"a", "b"}, From: 20, To: 50}, map[string][]int32{"a": nil, "b": nil}},
@@ -56,7 +57,7 @@ func TestSelect(t *testing.T) {
 	}
 }
 
-// Whatever a block says is in its hash; how its strings are numbered is not.
+// A block's hash depends on all its fields, but not on the order of its string table.
 func TestHash(t *testing.T) {
 	h := check.NewHasher()
 	want := h.Block(block())
@@ -76,7 +77,7 @@ func TestHash(t *testing.T) {
 		"order":    func(b *metastorev1.BlockMeta) { b.Datasets[0], b.Datasets[1] = b.Datasets[1], b.Datasets[0] },
 		"contents": func(b *metastorev1.BlockMeta) { b.Datasets[0].TableOfContents[1]++ }, "format": func(b *metastorev1.BlockMeta) { b.Datasets[0].Format = 1 },
 		"label": func(b *metastorev1.BlockMeta) { b.Datasets[0].Labels[4] = 8 }, "sets": func(b *metastorev1.BlockMeta) { b.Datasets[0].Labels = b.Datasets[0].Labels[:5] },
-		// A wrong answer may hold anything.
+		// The hasher must cope with malformed labels, which a wrong response may contain.
 		"broken labels": func(b *metastorev1.BlockMeta) { b.Datasets[0].Labels = []int32{-5, 99, 3} },
 	} {
 		changed := proto.CloneOf(block())

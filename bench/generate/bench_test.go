@@ -8,7 +8,7 @@ import (
 	"github.com/skerrydb/skerry/bench/generate"
 )
 
-// BenchmarkBlock is what the measurer itself takes for each block: making one, and hashing one of an answer.
+// BenchmarkBlock measures the benchmark's own overhead per block: generating it, and hashing it in a response.
 func BenchmarkBlock(b *testing.B) {
 	for _, shape := range []generate.Shape{generate.Standard, generate.Real} {
 		settings := generate.Settings{Seed: 1, Blocks: 1 << 20, Shape: shape}

@@ -19,7 +19,7 @@ import (
 	"github.com/skerrydb/skerry/proto/blockobject"
 )
 
-// These benchmarks measure what skerry bench cannot cause through the public API, on the clusters that it uses.
+// These benchmarks measure situations that skerry bench cannot create through the public API. They use the same local clusters.
 
 func must(b *testing.B, errs ...error) {
 	b.Helper()
@@ -45,9 +45,9 @@ func threeNodes(b *testing.B, o Options) *Cluster {
 	return c
 }
 
-// BenchmarkIdle measures what each node of a cluster uses while nothing happens. An iteration is one second.
+// BenchmarkIdle measures the resource usage of each node in an idle cluster. An iteration is one second.
 func BenchmarkIdle(b *testing.B) {
-	const settle = 20 * time.Second // the work that follows a start is not to count
+	const settle = 20 * time.Second // exclude the work that follows startup
 	for _, groups := range []int{1, 64} {
 		b.Run(fmt.Sprintf("groups=%d", groups), func(b *testing.B) {
 			c := threeNodes(b, Options{Groups: groups})
@@ -89,8 +89,8 @@ func threadWaits(b *testing.B, c *Cluster) (total float64) {
 	return total
 }
 
-// BenchmarkDeadLetterBacklog measures how fast 16 groups recover a backlog from a local folder. An iteration is one dead
-// letter, so give their number: -benchtime 100000x. The objects of old dead letters must be looked for, too.
+// BenchmarkDeadLetterBacklog measures how fast 16 groups recover a backlog from a local directory. An iteration is one dead letter, so
+// set their number with -benchtime 100000x. Old dead letters cost more, because their objects must be checked too.
 func BenchmarkDeadLetterBacklog(b *testing.B) {
 	const groups = 16
 	for _, age := range []string{"new", "old"} {
@@ -111,7 +111,7 @@ func BenchmarkDeadLetterBacklog(b *testing.B) {
 			b.StopTimer()
 			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "letters/s")
 
-			const sweep = 2 * time.Second // nothing shows when a sweep of an empty queue has ended
+			const sweep = 2 * time.Second // a fixed wait, because the end of a sweep of an empty queue is not observable
 			time.Sleep(sweep)
 			lists := counted(b, c, "skerry_dlq_list_calls_total", "")
 			dlq("retry")
@@ -149,7 +149,7 @@ func writeLetters(b *testing.B, bucket string, old bool) {
 	}
 }
 
-// counted adds up a counter over all nodes, in the series that have the label.
+// counted returns the sum of a counter over all nodes, for the series that have the given label.
 func counted(b *testing.B, c *Cluster, name, label string) (total float64) {
 	b.Helper()
 	for _, n := range c.nodes {

@@ -12,7 +12,7 @@ import (
 	"github.com/skerrydb/skerry/bench/usage"
 )
 
-// script makes a program that is started instead of a server; who answers for it says whether it is ready.
+// script returns a process that runs a shell script instead of a server. The handler ready serves its readiness checks.
 func script(t *testing.T, body string, ready http.HandlerFunc) *process {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "server")
@@ -60,7 +60,7 @@ func TestProcess(t *testing.T) {
 			never(w, r)
 		}
 	})
-	for range 2 { // lives
+	for range 2 { // start and stop the process twice
 		asked = 0
 		if err := p.start(); err != nil {
 			t.Fatal(err)
@@ -72,7 +72,7 @@ func TestProcess(t *testing.T) {
 		if err != nil || u.Memory <= 0 || u.Peak < u.Memory {
 			t.Errorf("%+v, %v", u, err)
 		}
-		// It has no handler, so the signal is what ends it.
+		// The script does not handle SIGTERM, so the signal kills it.
 		if err := p.stop(); err == nil || !strings.Contains(err.Error(), "terminated") {
 			t.Error(err)
 		}

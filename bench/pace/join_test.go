@@ -13,7 +13,7 @@ import (
 	"github.com/skerrydb/skerry/bench/pace"
 )
 
-// TestJoin makes one measurement of two, of which the second is slower, and fails other calls.
+// TestJoin joins two measurements. The second is slower, and its calls fail with a different code.
 func TestJoin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		run := func(each time.Duration, code codes.Code) *pace.Measurement {
@@ -47,7 +47,7 @@ func TestJoin(t *testing.T) {
 	})
 }
 
-// TestStopEndsAnOpenLoop though its many callers could have begun calls that are far off.
+// Stop must end an open loop promptly, even if it has many idle callers that could have reserved future calls.
 func TestStopEndsAnOpenLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()

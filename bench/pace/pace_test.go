@@ -21,11 +21,11 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// slow answers in a millisecond, but takes no call for a second from its first second on.
+// slow is a server that responds in a millisecond, but stalls during the second second of the run.
 type slow struct {
 	metastorev1.UnimplementedIndexServiceServer
 	began time.Time
-	// Holds one token: a mutex would keep the fake clock from going on.
+	// turn is a lock. A mutex would not work, because blocking on it keeps synctest's fake clock from advancing.
 	turn chan struct{}
 }
 
@@ -39,7 +39,7 @@ func (s *slow) AddBlock(context.Context, *metastorev1.AddBlockRequest) (*metasto
 	return &metastorev1.AddBlockResponse{}, nil
 }
 
-// against runs in fake time, against the slow server.
+// against runs a measurement against the slow server, in fake time.
 func against(t *testing.T, o pace.Options) (s pace.Summary) {
 	synctest.Test(t, func(t *testing.T) {
 		listener := bufconn.Listen(1 << 20)
@@ -71,7 +71,7 @@ func against(t *testing.T, o pace.Options) (s pace.Summary) {
 	return s
 }
 
-// The stall makes a quarter of all calls late. A closed loop with one caller sees one.
+// In an open loop, the stall delays a quarter of all calls. A closed loop with one caller sees only one slow call.
 func TestOpenLoopCountsFromTheIntendedStart(t *testing.T) {
 	open := against(t, pace.Options{Callers: 4, Rate: 100, Duration: 4 * time.Second, Grace: time.Second})
 	if open.Answered != 400 || open.Failed != 0 || open.Unsent != 0 {
@@ -87,7 +87,7 @@ func TestOpenLoopCountsFromTheIntendedStart(t *testing.T) {
 	if median := open.Latency.At(0.5); median > 2_000 {
 		t.Errorf("median %d µs", median)
 	}
-	// From the real start only those that were under way are.
+	// Measured from their actual start, only the calls in flight during the stall are slow.
 	if late := open.Service.At(0.95); late > 10_000 {
 		t.Errorf("service of a twentieth takes %d µs", late)
 	}
@@ -98,7 +98,7 @@ func TestOpenLoopCountsFromTheIntendedStart(t *testing.T) {
 }
 
 func TestWhatIsNotSentCounts(t *testing.T) {
-	// The server does 1,000 calls a second, and is asked for twice that.
+	// The server handles 1,000 calls a second, and the loop requests twice that rate.
 	s := against(t, pace.Options{Callers: 1, Rate: 2000, Duration: 3 * time.Second})
 	if s.Answered+s.Unsent != 6000 || s.Unsent < 3_900 || s.Unsent > 4_100 || s.Latency.Count != 6000 {
 		t.Errorf("%d answered, %d unsent, %d in the histogram", s.Answered, s.Unsent, s.Latency.Count)
@@ -138,7 +138,7 @@ func TestOutcomes(t *testing.T) {
 		if s.Latency.Count != 2250 || len(s.WrongExamples) != 10 || len(s.ErrorExamples) != 10 {
 			t.Errorf("%d latencies, examples %q", s.Latency.Count, s.WrongExamples)
 		}
-		// 1500 seconds do not fit 600 intervals of a second.
+		// A run of 1500 seconds does not fit into 600 one-second intervals, so the intervals must have been merged.
 		answered := uint64(0)
 		for _, p := range s.Series {
 			answered += p.Answered
@@ -187,7 +187,7 @@ func TestOptionsAreChecked(t *testing.T) {
 	}
 }
 
-// A caller that is refused at once waits before it calls again, but not longer than the run.
+// A caller whose call is rejected backs off before its next call, but not beyond the end of the run.
 func TestRefusedCallersPause(t *testing.T) {
 	for code, want := range map[codes.Code]uint64{codes.Unavailable: 4, codes.ResourceExhausted: 4, codes.Internal: 34} {
 		synctest.Test(t, func(t *testing.T) {

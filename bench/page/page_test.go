@@ -49,7 +49,7 @@ func report(t *testing.T) string {
 		for repetition := range 4 {
 			f.Runs = append(f.Runs, result.Run{Scenario: "write", Target: "t", Callers: 2, Repetition: repetition, Blocks: 1000, Summary: measured(t, time.Duration(1+n)*time.Millisecond)})
 		}
-		// One that was never answered has nothing to draw.
+		// A run without any successful call has nothing to plot.
 		f.Runs = append(f.Runs, result.Run{Scenario: "poll", Target: "t", Callers: 1, Summary: pace.Summary{Failed: 3}})
 		files = append(files, f)
 	}
@@ -67,7 +67,7 @@ func report(t *testing.T) string {
 
 func TestReport(t *testing.T) {
 	html := report(t)
-	// It is well-formed, so that nothing is left to browsers.
+	// The page must be well-formed XML, so that it does not depend on a browser's error recovery.
 	decoder := xml.NewDecoder(strings.NewReader(strings.NewReplacer("<!DOCTYPE html>", "", `<meta charset="utf-8">`, "").Replace(html)))
 	elements := map[string]int{}
 	for {
@@ -92,7 +92,7 @@ func TestReport(t *testing.T) {
 			}
 		}
 	}
-	// Latency and throughput of writes, disk, memory, latency over size; polls have none.
+	// Five plots: latency and throughput of writes, and disk, memory and latency by size. The failed polls have none.
 	if elements["svg"] != 5 {
 		t.Errorf("%d plots", elements["svg"])
 	}
@@ -116,7 +116,7 @@ func TestReport(t *testing.T) {
 
 var coordinate = regexp.MustCompile(`-?[0-9.]+(e[-+]?[0-9]+)?`)
 
-// inside demands that all numbers are on the canvas.
+// inside checks that all coordinates lie within the canvas.
 func inside(t *testing.T, numbers string, limit float64) {
 	t.Helper()
 	for _, text := range coordinate.FindAllString(numbers, -1) {

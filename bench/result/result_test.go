@@ -21,7 +21,8 @@ func TestMedian(t *testing.T) {
 		sample         []float64
 		want, low, top float64
 	}{
-		// With 6 all of them, as 2/64 < 5 %; with 9 the second least and most, as 20/512 < 5 %.
+		// For 6 values the interval spans all of them (2/64 < 5 %). For 9 it runs from the second smallest to the second largest
+		// (20/512 < 5 %).
 		"six":  {[]float64{6, 1, 5, 2, 4, 3}, 3.5, 1, 6},
 		"nine": {[]float64{9, 8, 7, 6, 5, 4, 3, 2, 1}, 5, 2, 8},
 	} {
@@ -40,7 +41,7 @@ func TestMedian(t *testing.T) {
 func TestRatio(t *testing.T) {
 	a := []float64{10, 11, 12, 13}
 	got := result.Ratio(a, []float64{20, 22, 24, 26})
-	// Twice 4: the least of 16 ratios, and the most, as 2/70 < 5 %.
+	// With two samples of 4, the interval runs from the smallest to the largest of the 16 ratios (2/70 < 5 %).
 	if math.Abs(got.Estimate-2) > 0.05 || !near(got.Low, 20.0/13) || !near(got.High, 2.6) {
 		t.Errorf("%+v", got)
 	}
@@ -54,7 +55,7 @@ func TestRatio(t *testing.T) {
 	}
 }
 
-// Intervals hold the truth as often as they say: of medians and ratios of skewed samples.
+// The 95 % intervals of medians and ratios must contain the true value about 95 % of the time, even for skewed samples.
 func TestIntervalsCover(t *testing.T) {
 	const rounds = 4000
 	random := rand.New(rand.NewPCG(1, 2))
@@ -179,7 +180,7 @@ func TestErr(t *testing.T) {
 	}
 }
 
-// Refusals are no fault where they are measured, unless nobody answers anything.
+// Rejected calls are not an error in a run with MayRefuse, unless the target served no call at all.
 func TestErrOfRefusals(t *testing.T) {
 	refused := result.Run{Scenario: "mixed tenant-24h", Target: "a", MayRefuse: true, Summary: pace.Summary{Failed: 7, Errors: map[string]uint64{"Unavailable": 5, "ResourceExhausted": 2}}}
 	answered := result.Run{Scenario: "mixed write", Target: "a", Summary: pace.Summary{Answered: 1}}

@@ -22,27 +22,27 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// bug is what a fake gets wrong.
+// bug is a kind of misbehaviour of the fake.
 type bug string
 
 const (
 	none      bug = ""
-	lose      bug = "lose"       // acknowledges, forgets now and then
-	twice     bug = "twice"      // answers with a block twice
-	stray     bug = "stray"      // answers with a block that nobody asked for
-	other     bug = "other"      // answers with another size
-	lastTwice bug = "last twice" // the youngest
+	lose      bug = "lose"       // occasionally acknowledges a block without storing it
+	twice     bug = "twice"      // returns a block twice
+	stray     bug = "stray"      // returns a block that does not match the query
+	other     bug = "other"      // returns a block with a wrong size
+	lastTwice bug = "last twice" // returns the newest block twice
 	lastOther bug = "last other"
-	noLabels  bug = "labels"   // forgets a set of labels
-	flaky     bug = "flaky"    // refuses now and then; no bug
+	noLabels  bug = "labels"   // omits a label set
+	flaky     bug = "flaky"    // occasionally rejects a call, which is not a bug
 	forget    bug = "forget"   // compaction loses a result
 	keep      bug = "keep"     // compaction keeps the sources, too
-	restless  bug = "restless" // answers as before the last 20 adds
-	cleanup   bug = "cleanup"  // has jobs without blocks for ever; no bug
+	restless  bug = "restless" // responses omit the last 20 adds
+	cleanup   bug = "cleanup"  // always has jobs without source blocks, which is not a bug
 	stalled   bug = "stalled"  // hands out no jobs
 )
 
-// fake is a metastore in memory that selects as package check does.
+// fake is an in-memory metastore that uses package check to evaluate queries.
 type fake struct {
 	metastorev1.UnimplementedMetadataQueryServiceServer
 
@@ -82,7 +82,7 @@ func (f *fake) GetBlockMetadata(_ context.Context, request *metastorev1.GetBlock
 	return answer, nil
 }
 
-// asked is the query of a selector with one matcher at most.
+// asked converts a request to a check.Query. The selector may have at most one matcher.
 func asked(tenants []string, from, to int64, selector string, labels []string) check.Query {
 	q := check.Query{Tenants: tenants, From: from, To: to, Labels: labels}
 	for _, name := range []string{generate.LabelService, generate.LabelUnsymbolized} {
@@ -144,7 +144,7 @@ func (f *fake) QueryMetadataLabels(_ context.Context, r *metastorev1.QueryMetada
 
 const fakeJobBlocks = 10
 
-// PollCompactionJobs makes jobs of segments of a shard, once.
+// PollCompactionJobs creates jobs from the segments of each shard, and assigns each segment only once.
 func (f *fake) PollCompactionJobs(_ context.Context, r *metastorev1.PollCompactionJobsRequest) (*metastorev1.PollCompactionJobsResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

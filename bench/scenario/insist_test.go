@@ -8,7 +8,7 @@ import (
 	"github.com/skerrydb/skerry/bench/scenario"
 )
 
-// TestInsist adds through refusals: nobody is told of them, and all blocks are there.
+// Insist retries rejected adds, so no call counts as failed and all blocks are stored.
 func TestInsist(t *testing.T) {
 	session, g := newSession(t, flaky, small)
 	m, gaps, err := session.Insist(t.Context(), calls(4, 200))
@@ -27,7 +27,7 @@ func TestInsist(t *testing.T) {
 	}
 }
 
-// TestInsistIsChecked loses acknowledged blocks: that is noticed.
+// The check after Insist must detect acknowledged blocks that the server lost.
 func TestInsistIsChecked(t *testing.T) {
 	session, _ := newSession(t, lose, small)
 	m, _, err := session.Insist(t.Context(), calls(4, 300))

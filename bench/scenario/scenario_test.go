@@ -44,7 +44,7 @@ func TestRightAnswers(t *testing.T) {
 	for _, shape := range []generate.Shape{generate.Standard, generate.Real} {
 		settings := small
 		settings.Shape = shape
-		// One that refuses now and then is right, too.
+		// A server that occasionally rejects calls must still pass the checks.
 		session, g := loaded(t, flaky, settings)
 		m, err := session.Write(t.Context(), calls(4, 50))
 		if s := summary(t, m, err); s.Failed == 0 || s.Answered+s.Failed != 50 {
@@ -57,7 +57,7 @@ func TestRightAnswers(t *testing.T) {
 				t.Errorf("%s, %s: %+v", shape, kind.Name, s)
 			}
 			found[kind.Name] = asked.Items
-			// Each of a pool of 8 was asked twice.
+			// Each of the pool's 8 queries was sent twice.
 			if asked.Items != 2*asked.Expected.Count {
 				t.Errorf("%s, %s: %d items, want twice %d", shape, kind.Name, asked.Items, asked.Expected.Count)
 			}
@@ -92,7 +92,7 @@ func TestWrongAnswers(t *testing.T) {
 	}
 }
 
-// Questions while others write: what was acknowledged before must be there.
+// Queries that run during writes must find all blocks that were acknowledged before the query started.
 func TestMixed(t *testing.T) {
 	slowtest.Skip(t)
 	for b, wrong := range map[bug]bool{none: false, flaky: false, restless: true, twice: true, lastTwice: true, lastOther: true} {
@@ -101,12 +101,12 @@ func TestMixed(t *testing.T) {
 			kind := scenario.Kinds(g)[1]
 			end := g.Settings().End
 			for i := range kind.Queries {
-				kind.Queries[i].From, kind.Queries[i].To = end-1000, end+1000 // fresh ones, too
+				kind.Queries[i].From, kind.Queries[i].To = end-1000, end+1000 // include the fresh blocks
 			}
 			if err := session.Prepare(t.Context(), kind); err != nil {
 				t.Fatal(err)
 			}
-			// Answers that were right before the first adds are the base of all checks.
+			// The expected responses are calculated before these adds, so the checks must also account for the blocks added since.
 			_, err := session.Together(t.Context(), []scenario.Group{{Options: calls(2, 20)}})
 			if err != nil {
 				t.Fatal(err)
@@ -126,7 +126,7 @@ func TestMixed(t *testing.T) {
 	}
 }
 
-// Each time the blocks that are there when it begins are the base of all checks.
+// Each call of Mixed bases its checks on the blocks that are stored when it starts.
 func TestMixedAgain(t *testing.T) {
 	slowtest.Skip(t)
 	for b, wrong := range map[bug]bool{none: false, twice: true} {
@@ -135,7 +135,7 @@ func TestMixedAgain(t *testing.T) {
 			kind := scenario.Kinds(g)[1]
 			end := g.Settings().End
 			for i := range kind.Queries {
-				kind.Queries[i].From, kind.Queries[i].To = end-3600_000, end+1000 // blocks that are there, and fresh ones
+				kind.Queries[i].From, kind.Queries[i].To = end-3600_000, end+1000 // cover both stored and fresh blocks
 			}
 			expected := -1
 			for range 2 {

@@ -12,7 +12,7 @@ import (
 	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
-// Small queries notice data that compaction lost or doubled, and accept what it only joined.
+// Small queries detect data that compaction lost or duplicated, and accept data that it only merged.
 func TestSmallQueriesCheckCompactedData(t *testing.T) {
 	slowtest.Skip(t)
 	for b, wrong := range map[bug]bool{none: false, forget: true, keep: true} {
@@ -31,7 +31,7 @@ func TestSmallQueriesCheckCompactedData(t *testing.T) {
 	}
 }
 
-// A server that takes adds but hands out no jobs has no steady rate: its backlog holds the callers back.
+// If a server accepts adds but hands out no jobs, the growing backlog must block the callers.
 func TestSteadyLoadWaitsForCompaction(t *testing.T) {
 	session, _ := newSession(t, stalled, generate.Settings{Seed: 3, Blocks: 400, Days: 0.04, Shards: 1})
 	session.Track()

@@ -21,7 +21,7 @@ func generator(t *testing.T, blocks uint64) *generate.Generator {
 	return g
 }
 
-// TestEngines measures a little over each engine: all answers are right, and all are asked the same.
+// TestEngines runs a short measurement on each engine. All responses must be correct, and all engines must get the same queries.
 func TestEngines(t *testing.T) {
 	slowtest.Skip(t)
 	const blocks = 400
@@ -66,7 +66,7 @@ func TestEngines(t *testing.T) {
 	}
 }
 
-// TestFirstAnswerIsChecked has blocks expected that are not there.
+// firstAnswer must fail if expected blocks are missing.
 func TestFirstAnswerIsChecked(t *testing.T) {
 	for _, name := range []string{engine.Pebble, engine.Bbolt} {
 		g := generator(t, 300)

@@ -17,14 +17,14 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// operated is a cluster whose moves go on by one state with each look.
+// operated is a fake cluster whose moves advance by one state with each ClusterState call.
 type operated struct {
 	adminv1.UnimplementedAdminServiceServer
 	mu    sync.Mutex
 	state *nodev1.ClusterStateResponse
-	// Where ranges were moved to.
+	// targets records the destination group of each move.
 	targets []uint64
-	// All moves are given up.
+	// stubborn makes all moves fail.
 	stubborn bool
 }
 
@@ -77,13 +77,13 @@ func (o *operated) Operate(_ context.Context, request *adminv1.OperateRequest) (
 	return &adminv1.OperateResponse{Outcome: &nodev1.OperateResponse{Changed: true, OperationId: id}}, nil
 }
 
-// TestMove moves the larger range of segments to the group that has none, and back, and tells what came of it.
+// The move step moves the larger stream range to a group without streams and back, and records the results.
 func TestMove(t *testing.T) {
 	cluster := newOperated(clusterv1.DirectoryGroup, 2, 3, 4)
 	g, o := options(t, cluster, Load, Move)
 	o.Size.Rounds, o.AddRate, o.AskRate = 3, 200, 200
 	runs, steps, _, err := Run(t.Context(), g, o)
-	// Nothing is found there again.
+	// The fake target returns no blocks, so the final check must fail.
 	if err == nil || !strings.Contains(err.Error(), "wrong answer") {
 		t.Errorf("nobody missed what was lost: %v", err)
 	}

@@ -20,7 +20,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// acknowledging is a target that takes blocks and has nobody find any.
+// acknowledging is a target that acknowledges all adds, but returns no blocks.
 type acknowledging struct {
 	metastorev1.UnimplementedIndexServiceServer
 	metastorev1.UnimplementedMetadataQueryServiceServer
@@ -38,7 +38,7 @@ func (acknowledging) QueryMetadataLabels(context.Context, *metastorev1.QueryMeta
 	return &metastorev1.QueryMetadataLabelsResponse{}, nil
 }
 
-// noCluster answers no operator.
+// noCluster is an admin service that implements no method.
 var noCluster = adminv1.UnimplementedAdminServiceServer{}
 
 func options(t *testing.T, cluster adminv1.AdminServiceServer, steps ...string) (*generate.Generator, Options) {
@@ -66,7 +66,7 @@ func options(t *testing.T, cluster adminv1.AdminServiceServer, steps ...string) 
 	}
 }
 
-// TestWrongAnswersAreCounted asks a target that lost everything.
+// TestWrongAnswersAreCounted queries a target that has lost all blocks.
 func TestWrongAnswersAreCounted(t *testing.T) {
 	g, o := options(t, noCluster, Load, Ask, Write)
 	runs, steps, target, err := Run(t.Context(), g, o)
@@ -79,7 +79,7 @@ func TestWrongAnswersAreCounted(t *testing.T) {
 	}
 }
 
-// TestTargetsOfOthersLive refuses to stop what it did not start, and what it does not know.
+// The suite refuses to stop a target that it did not start, and rejects unknown steps.
 func TestTargetsOfOthersLive(t *testing.T) {
 	for _, step := range []string{Restart, Crash, Failover, Replica} {
 		g, o := options(t, noCluster, Load, step)
@@ -93,7 +93,7 @@ func TestTargetsOfOthersLive(t *testing.T) {
 	}
 }
 
-// TestWhatIsThereIsNotLoaded begins with a target that has its blocks.
+// The load step is skipped if the target already has its blocks.
 func TestWhatIsThereIsNotLoaded(t *testing.T) {
 	g, o := options(t, noCluster, Load)
 	o.Added = 50

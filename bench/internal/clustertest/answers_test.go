@@ -19,11 +19,11 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// asking is how long a metastore may take to answer everything.
+// asking is the timeout for a whole series of queries.
 const asking = time.Minute
 
-// allAnswers is what a metastore at rest answers to clients and operators, a line for
-// each thing that it knows. It leaves out what depends on the time of the question.
+// allAnswers dumps the state of an idle metastore through the client and admin APIs, one line per item. It omits values that depend on
+// the current time.
 func allAnswers(t *testing.T, conn *grpc.ClientConn) []string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), asking)
@@ -49,7 +49,7 @@ func tenantsOf(ctx context.Context, t *testing.T, conn *grpc.ClientConn) []strin
 	return slices.Sorted(slices.Values(answer.GetTenantIds()))
 }
 
-// query asks for all that a tenant has up to a time.
+// query returns all of a tenant's blocks up to the given time.
 func query(ctx context.Context, t *testing.T, conn *grpc.ClientConn, tenant string, until int64) []*metastorev1.BlockMeta {
 	t.Helper()
 	answer, err := metastorev1.NewMetadataQueryServiceClient(conn).QueryMetadata(ctx, &metastorev1.QueryMetadataRequest{
@@ -59,8 +59,7 @@ func query(ctx context.Context, t *testing.T, conn *grpc.ClientConn, tenant stri
 	return answer.GetBlocks()
 }
 
-// blocksOf finds a tenant's blocks as query-frontends do, and reads each whole, as
-// compaction-workers do.
+// blocksOf finds a tenant's blocks as a query-frontend does, and then reads their full metadata as a compaction-worker does.
 func blocksOf(ctx context.Context, t *testing.T, conn *grpc.ClientConn, tenant string) []string {
 	t.Helper()
 	type where struct {
@@ -117,7 +116,7 @@ func rangesOf(ctx context.Context, t *testing.T, conn *grpc.ClientConn) []string
 	return lines
 }
 
-// listed bounds lists of operators: there is less in the clusters of tests.
+// listed is the limit for admin list calls. It is more than any test cluster holds.
 const listed = 10_000
 
 func jobsOf(ctx context.Context, t *testing.T, conn *grpc.ClientConn) []string {
@@ -161,8 +160,8 @@ func tombstonesOf(ctx context.Context, t *testing.T, conn *grpc.ClientConn) []st
 	return lines
 }
 
-// dataOf counts the data that tenants have up to a time, by all that queries tell of
-// them but the block they are in: compaction does not change that.
+// dataOf counts the datasets of all tenants up to the given time. Its keys do not include the block, so compaction does not change the
+// result.
 func dataOf(t *testing.T, conn *grpc.ClientConn, until int64) map[string]int {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), asking)
@@ -178,8 +177,7 @@ func dataOf(t *testing.T, conn *grpc.ClientConn, until int64) map[string]int {
 	return found
 }
 
-// labelSets words the sets of labels of a dataset: each is a number of pairs and the
-// references of these.
+// labelSets formats a dataset's label sets. Each set is encoded as a pair count, followed by the string references of the pairs.
 func labelSets(block *metastorev1.BlockMeta, dataset *metastorev1.Dataset) string {
 	var sets []string
 	for rest := dataset.GetLabels(); len(rest) > 0; {
@@ -194,7 +192,7 @@ func labelSets(block *metastorev1.BlockMeta, dataset *metastorev1.Dataset) strin
 	return strings.Join(sets, ",")
 }
 
-// outboxes is the number of transfers that wait.
+// outboxes returns the number of pending transfers.
 func outboxes(t *testing.T, conn *grpc.ClientConn) (waiting uint64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), asking)
@@ -203,14 +201,14 @@ func outboxes(t *testing.T, conn *grpc.ClientConn) (waiting uint64) {
 	must(t, err)
 	for _, group := range answer.GetGroups() {
 		if group.GetError() != "" {
-			waiting++ // it has not said that there are none
+			waiting++ // a group that did not respond may have pending transfers
 		}
 		waiting += group.GetStatus().GetTransfers()
 	}
 	return waiting
 }
 
-// dialed is a connection that ends with the test.
+// dialed returns a connection that is closed when the test ends.
 func dialed(t *testing.T, address string) *grpc.ClientConn {
 	t.Helper()
 	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(100<<20)))

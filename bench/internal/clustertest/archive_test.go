@@ -13,8 +13,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// pack writes folders into one archive, each below its own name. Databases write
-// zeros into files that they are going to use: they cost next to nothing there.
+// pack writes directories into one archive, each under its own name. The zeros in preallocated database files compress to almost
+// nothing.
 func pack(t *testing.T, path string, folders map[string]string) {
 	t.Helper()
 	file, err := os.Create(path)
@@ -50,7 +50,7 @@ func packFile(archive *tar.Writer, path, name string) error {
 	return err
 }
 
-// unpack writes the files of an archive below a folder.
+// unpack extracts an archive into a directory.
 func unpack(t *testing.T, path, folder string) {
 	t.Helper()
 	file, err := os.Open(path)
@@ -73,8 +73,7 @@ func unpack(t *testing.T, path, folder string) {
 	}
 }
 
-// unpackFile leaves holes where there are only zeros: most of a Raft log is, and
-// need not be written.
+// unpackFile writes a sparse file, to avoid writing the zeros that make up most of a Raft log.
 func unpackFile(path string, from io.Reader, size int64) error {
 	file, err := os.Create(path)
 	if err != nil {

@@ -21,7 +21,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
-// What Pyroscope does when a call fails.
+// Pyroscope's retry policy and timeouts.
 const (
 	retriesMax            = 50
 	pauseLeast, pauseMost = 10 * time.Millisecond, 100 * time.Millisecond
@@ -29,8 +29,7 @@ const (
 	queryPatience         = 20 * time.Second
 )
 
-// stretched is a time that clients of an idle machine wait, on this one: whatever
-// happens takes longer where several processes want each processor.
+// stretched scales a timeout by the machine's load, because everything takes longer when processes compete for the CPUs.
 func stretched(d time.Duration) time.Duration {
 	var load float64
 	if content, err := os.ReadFile("/proc/loadavg"); err == nil {
@@ -39,7 +38,7 @@ func stretched(d time.Duration) time.Duration {
 	return time.Duration(float64(d) * max(1, load/float64(runtime.NumCPU())))
 }
 
-// pyroscope calls one of several addresses, as Pyroscope does.
+// pyroscope is a client that retries across several addresses, as Pyroscope does.
 type pyroscope struct {
 	conns []*grpc.ClientConn
 }
@@ -55,7 +54,7 @@ func newPyroscope(t *testing.T, c *Cluster, addresses ...string) *pyroscope {
 	return p
 }
 
-// call repeats a call until it succeeds, is refused for good, or its time is up.
+// call retries a call until it succeeds, fails permanently, or times out.
 func (p *pyroscope) call(ctx context.Context, patience time.Duration, do func(context.Context, *grpc.ClientConn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -97,14 +96,14 @@ func (p *pyroscope) get(ctx context.Context, tenant string, shard uint32, ids []
 	return answer.GetBlocks(), err
 }
 
-// place is where blocks go that some group owns.
+// place is a tenant and a shard, with the group that owns them.
 type place struct {
 	group  uint64
 	tenant string
 	shard  uint32
 }
 
-// places finds one in each data group that owns some of the tenants' keyspace.
+// places returns one place for each data group that owns a part of the tenant keyspace.
 func places(t *testing.T, c *Cluster) []place {
 	t.Helper()
 	state, err := c.State(t.Context())
@@ -124,7 +123,7 @@ func places(t *testing.T, c *Cluster) []place {
 	return list
 }
 
-// writer adds blocks to a place, one after the other, and remembers them.
+// writer adds blocks to one place, one at a time, and records the acknowledged ones.
 type writer struct {
 	place
 	client *pyroscope
@@ -133,7 +132,7 @@ type writer struct {
 	mu     sync.Mutex
 	acked  []string
 	faults []error
-	// When the call began whose success was the last one.
+	// lastBegun is the start time of the last successful call.
 	lastBegun time.Time
 	slowest   time.Duration
 }
@@ -160,14 +159,14 @@ func (w *writer) run(ctx context.Context, pace time.Duration) {
 	}
 }
 
-// block is one that is never compacted, so it is there for ever.
+// block returns a block that is never compacted, so it can always be found by its ID.
 func (w *writer) block(serial int, at time.Time) *metastorev1.BlockMeta {
 	ms := at.UnixMilli()
 	var id ulid.ULID
 	hash := sha256.Sum256([]byte(fmt.Sprintf("%s, %s, %d", w.name, w.tenant, serial)))
 	copy(id[6:], hash[:])
 	if err := id.SetTime(uint64(ms)); err != nil {
-		panic(err) // after the year 10889
+		panic(err) // happens only after the year 10889
 	}
 	return &metastorev1.BlockMeta{
 		FormatVersion: 1, Id: id.String(), Shard: w.shard, MinTime: ms, MaxTime: ms, CompactionLevel: queue.Levels, Size: 100, Tenant: 1,
@@ -176,15 +175,14 @@ func (w *writer) block(serial int, at time.Time) *metastorev1.BlockMeta {
 	}
 }
 
-// begunSince tells whether a call succeeded that began after a moment, and when it
-// began at the latest.
+// begunSince reports whether a call that started after the given time has succeeded.
 func (w *writer) begunSince(moment time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.lastBegun.After(moment)
 }
 
-// wantAll demands that everything that was acknowledged is there.
+// wantAll checks that all acknowledged blocks are stored.
 func (w *writer) wantAll(t *testing.T) {
 	t.Helper()
 	w.mu.Lock()

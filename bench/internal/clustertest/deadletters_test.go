@@ -34,14 +34,14 @@ const (
 	letterPage    = 500
 )
 
-// letter is the n-th segment; it is of this moment.
+// letter returns segment number n, dated close to now.
 func letter(n int, now time.Time) *metastorev1.BlockMeta {
 	ms := now.UnixMilli() + int64(n%1000)
 	var id ulid.ULID
 	hash := sha256.Sum256([]byte(strconv.Itoa(n)))
 	copy(id[6:], hash[:])
 	if err := id.SetTime(uint64(ms)); err != nil {
-		panic(err) // after the year 10889
+		panic(err) // happens only after the year 10889
 	}
 	return &metastorev1.BlockMeta{
 		FormatVersion: 1, Id: id.String(), Shard: uint32(1 + n%letterShards), MinTime: ms, MaxTime: ms, Size: 100, CreatedBy: 1,
@@ -50,8 +50,8 @@ func letter(n int, now time.Time) *metastorev1.BlockMeta {
 	}
 }
 
-// fallBack does what a segment-writer does with what the metastore did not take;
-// without a sync, since a hundred thousand of them must not take an hour.
+// fallBack writes a dead letter, as a segment-writer does when the metastore does not accept a block. It does not sync, so that
+// writing 100,000 letters stays fast.
 func fallBack(t *testing.T, dir string, block *metastorev1.BlockMeta) {
 	t.Helper()
 	id := ulid.MustParse(block.GetId())
@@ -60,10 +60,10 @@ func fallBack(t *testing.T, dir string, block *metastorev1.BlockMeta) {
 	must(t, err, os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name+".new", content, 0o644), os.Rename(name+".new", name))
 }
 
-// lettersLeft counts the files below a folder.
+// lettersLeft counts the files under a directory.
 func lettersLeft(dir string) int {
 	left := 0
-	_ = filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error { // what goes meanwhile does not count
+	_ = filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error { // ignore files that are deleted during the walk
 		if err == nil && !entry.IsDir() {
 			left++
 		}
@@ -90,8 +90,8 @@ func awaitTakenOver(t *testing.T, c *Cluster) {
 	}
 }
 
-// The metastore is away, and writers leave what they have in the object store.
-// Nodes recover it though they are killed on the way: each segment is found, once.
+// Writers leave dead letters in the object store, as during an outage of the metastore. The nodes must recover each segment exactly
+// once, even though they are killed during the recovery.
 func TestDeadLetters(t *testing.T) {
 	dir := t.TempDir()
 	c := startCluster(t, ClusterOptions{Groups: 4, Args: []string{
@@ -99,7 +99,7 @@ func TestDeadLetters(t *testing.T) {
 	}})
 	client := newPyroscope(t, c, c.Nodes[0].Public(), c.Nodes[1].Public(), c.Nodes[2].Public())
 	now := time.Now()
-	// Some were added, but their writers believe that they were not.
+	// Some segments were in fact added, although their writers also left a dead letter.
 	for n := 0; n < *deadLetters; n += max(1, *deadLetters/50) {
 		must(t, client.add(t.Context(), letter(n, now)))
 	}
@@ -125,7 +125,7 @@ func TestDeadLetters(t *testing.T) {
 		if time.Now().After(deadline) {
 			t.Fatalf("%d of %d are left", left, *deadLetters)
 		}
-		// At times when a part of them is recovered.
+		// Kill a node whenever another fraction of the letters has been recovered.
 		if part := *deadLetters * (*letterKills - kills) / (*letterKills + 1); kills < *letterKills && left <= part {
 			node := c.Nodes[rand.IntN(len(c.Nodes))]
 			if leader := leads(t, c, 2); kills%2 == 0 && leader != nil {
@@ -140,7 +140,7 @@ func TestDeadLetters(t *testing.T) {
 	if kept := lettersLeft(filepath.Join(dir, "dlq-rejected")); kept > 0 {
 		t.Errorf("%d were moved aside", kept)
 	}
-	// The last ones may have been recovered while a node was still starting.
+	// The last letters may have been recovered while a node was still starting.
 	ready, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
 	for _, node := range c.Nodes {
@@ -151,7 +151,7 @@ func TestDeadLetters(t *testing.T) {
 	wantNoCrashes(t, c)
 }
 
-// wantLettersOnce asks for each segment by its id, and in queries.
+// wantLettersOnce checks that each segment is found exactly once, both by ID and by query.
 func wantLettersOnce(t *testing.T, client *pyroscope, now time.Time) {
 	t.Helper()
 	byShard := map[uint32][]string{}
@@ -196,8 +196,8 @@ func wantLettersOnce(t *testing.T, client *pyroscope, now time.Time) {
 	}
 }
 
-// wantFewLists looks what an empty queue costs: of a folder, whose directories stay,
-// a list of each shard, and of those that the node looks after.
+// wantFewLists checks the number of list calls for an empty queue. A file system bucket keeps its empty directories, so in each round
+// every node lists the root and all shards, and each shard's owner lists that shard once more.
 func wantFewLists(t *testing.T, c *Cluster) {
 	t.Helper()
 	lists := func() (total float64) {
@@ -215,14 +215,14 @@ func wantFewLists(t *testing.T, c *Cluster) {
 		time.Sleep(20 * time.Millisecond)
 	}
 	cost := lists() - before
-	// One more round may fall into the time, and one may be under way.
+	// Allow two extra rounds, for those that overlap the start and the end of the measurement.
 	if most := round * (time.Since(begun).Seconds() + 2); cost > most {
 		t.Errorf("%v lists in %v, at most %v expected", cost, time.Since(begun), most)
 	}
 	t.Logf("%.1f lists in a second by %d nodes, with an interval of 1s and %d shards", cost/time.Since(begun).Seconds(), len(c.Nodes), letterShards)
 }
 
-// metricOf is a metric without labels of a node.
+// metricOf returns the value of a node's metric that has no labels.
 func metricOf(t *testing.T, n *Node, name string) float64 {
 	t.Helper()
 	response, err := http.Get(strings.TrimSuffix(n.Process.ReadyURL, "/readyz") + "/metrics")

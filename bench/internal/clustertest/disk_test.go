@@ -54,7 +54,7 @@ func TestDiskFull(t *testing.T) {
 	}
 }
 
-// Loss of power: what was synced is there, what was not is not.
+// After a power loss, synced data is present and unsynced data is gone.
 func TestDiskLosesPower(t *testing.T) {
 	slowtest.Skip(t)
 	d := newDisk(t)
@@ -73,14 +73,14 @@ func TestDiskLosesPower(t *testing.T) {
 	must(t, os.WriteFile(filepath.Join(d.Path, "back"), []byte("x"), 0o600))
 }
 
-// A disk that fails refuses everything, and has what it said it had synced.
+// A failed disk rejects all I/O, and keeps all data whose sync had succeeded.
 func TestDiskFails(t *testing.T) {
 	slowtest.Skip(t)
 	d := newDisk(t)
 	for round := range 20 {
 		file, err := os.Create(filepath.Join(d.Path, "synced"))
 		must(t, err)
-		must(t, syscall.Fallocate(int(file.Fd()), fallocKeepSize, 0, 1<<20), file.Sync()) // as write-ahead logs do
+		must(t, syscall.Fallocate(int(file.Fd()), fallocKeepSize, 0, 1<<20), file.Sync()) // preallocate, as write-ahead logs do
 		synced, enough := make(chan int64), make(chan struct{})
 		go func() {
 			var size int64

@@ -17,7 +17,7 @@ var (
 	failoversRTT = flag.Duration("failovers.rtt", 20*time.Millisecond, "its -raft.rtt")
 )
 
-// failoverMax is what nobody may wait for writes.
+// failoverMax is the longest acceptable interruption of writes.
 const failoverMax = 20 * time.Second
 
 func startCluster(t *testing.T, options ClusterOptions) *Cluster {
@@ -49,7 +49,7 @@ func startCluster(t *testing.T, options ClusterOptions) *Cluster {
 	return c
 }
 
-// leads returns the place whose node leads a group, nil if nobody does.
+// leads returns the node that leads a group, or nil if the group has no leader.
 func leads(t *testing.T, c *Cluster, group uint64) *Node {
 	t.Helper()
 	state, err := c.State(t.Context())
@@ -68,8 +68,7 @@ func leads(t *testing.T, c *Cluster, group uint64) *Node {
 	return nil
 }
 
-// Leaders are killed one after the other. Writers wait for others to lead, and
-// lose nothing.
+// Leaders are killed one after another. Writes must continue once a new leader is elected, and no acknowledged write may be lost.
 func TestFailover(t *testing.T) {
 	c := startCluster(t, ClusterOptions{Groups: 3, RTT: *failoversRTT})
 	const writersEach = 3
@@ -142,15 +141,14 @@ func wantNoCrashes(t *testing.T, c *Cluster) {
 	}
 }
 
-// spread describes durations.
+// spread formats the median, the 95th percentile and the maximum of some durations.
 func spread(all []time.Duration) string {
 	slices.Sort(all)
 	at := func(part float64) time.Duration { return all[int(part*float64(len(all)-1))].Round(time.Millisecond) }
 	return fmt.Sprintf("%v (median), %v (95 %%), %v (all)", at(0.5), at(0.95), at(1))
 }
 
-// awaitLeader returns how long after a moment another node says that it leads a
-// group.
+// awaitLeader waits until a node other than but leads the group, and returns the time elapsed from since.
 func awaitLeader(t *testing.T, c *Cluster, but *Node, group uint64, since time.Time) time.Duration {
 	for time.Since(since) < failoverMax {
 		for _, n := range c.Nodes {

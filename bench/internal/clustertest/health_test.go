@@ -15,7 +15,7 @@ import (
 	"github.com/skerrydb/skerry/proto/blockobject"
 )
 
-// awaitSeries waits until the running nodes together have so many lines of metrics that match each pattern.
+// awaitSeries waits until, for each pattern, the running nodes together export the given number of matching series.
 func awaitSeries(t *testing.T, c *Cluster, want map[string]int) {
 	t.Helper()
 	for deadline, tick := time.Now().Add(time.Minute), time.Tick(200*time.Millisecond); ; <-tick {
@@ -41,7 +41,8 @@ func awaitSeries(t *testing.T, c *Cluster, want map[string]int) {
 	}
 }
 
-// What alerts go by follows the cluster. One node tells of the whole, and none once the directory has no leader.
+// The metrics that alerts use follow the cluster's state. Exactly one node exports the cluster-wide metrics, and none does while the
+// directory has no leader.
 func TestHealthMetrics(t *testing.T) {
 	bucket := t.TempDir()
 	damaged := filepath.Join(bucket, blockobject.DeadLetterOf("", 1, 0, ulid.Make()).Name())

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// built builds the command once, into a folder that the test run removes.
+// built builds the skerry binary once, into a directory that is removed after the test run.
 var built func() (string, error)
 
 func TestMain(m *testing.M) {
@@ -22,7 +22,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// soon waits for a condition, as long as it takes on a busy machine.
+// soon waits for a condition, with a timeout that is long enough for a busy machine.
 func soon(t *testing.T, what string, is func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); !is(); time.Sleep(5 * time.Millisecond) {

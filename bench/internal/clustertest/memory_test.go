@@ -24,10 +24,10 @@ func newMemory(t *testing.T, bytes int64) *Memory {
 	return m
 }
 
-// Whoever needs more than the limit is killed: else limits of tests would mean nothing.
+// A process that exceeds the limit must be killed. Otherwise the memory limits in other tests would prove nothing.
 func TestMemoryIsLimited(t *testing.T) {
 	m := newMemory(t, 32<<20)
-	const hog = "cat /dev/zero | tail -c 256m; exit $?" // keeps what it reads, without end
+	const hog = "cat /dev/zero | tail -c 256m; exit $?" // uses 256 MiB and never ends
 	p := &Process{Name: "script", Path: "/bin/sh", Args: []string{"-c", hog}, Memory: m}
 	t.Cleanup(func() { must(t, p.Kill()) })
 	must(t, p.Start())
@@ -37,7 +37,7 @@ func TestMemoryIsLimited(t *testing.T) {
 	}
 }
 
-// A process finds its limit, and tells it.
+// The server detects its cgroup memory limit and reports it.
 func TestServeFindsItsLimit(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds and starts a process")

@@ -18,12 +18,11 @@ import (
 
 var moves = flag.Int("moves", 6, "ranges that move in TestMovesAreInvisible")
 
-// movePatience is how long a client waits for an answer while ranges move: a busy machine is
-// slow, but answers.
+// movePatience is the client timeout while ranges move. It is generous, to allow for a busy machine.
 const movePatience = 30 * time.Second
 
-// Ranges move between groups while clients add, query and compact. They speak Pyroscope's API
-// only, and never repeat a call: none may fail.
+// Ranges move between groups while clients add, query and compact. The clients use only Pyroscope's API, and none of their calls may
+// fail.
 func TestMovesAreInvisible(t *testing.T) {
 	c := startCluster(t, ClusterOptions{Groups: 3, RTT: 50 * time.Millisecond})
 	w, err := workload.New(workload.Options{Routers: []string{c.RouterAddress}, Seed: *seed, Pace: 5 * time.Millisecond, Timeout: movePatience})
@@ -47,11 +46,10 @@ func TestMovesAreInvisible(t *testing.T) {
 	must(t, c.AwaitConverged(t.Context(), time.Minute), c.CheckStores(t.Context()))
 }
 
-// movesEach is how many ranges move after an upgrade: one of each keyspace, at least.
+// movesEach is the number of ranges to move after an upgrade. It is enough to cover both keyspaces.
 const movesEach = 4
 
-// wantNoMove demands that a cluster whose upgrade is not finalized moves no range, and says what
-// to do.
+// wantNoMove checks that a cluster refuses to move ranges before its upgrade is finalized, and that the error names the fix.
 func wantNoMove(t *testing.T, binary, address string) {
 	t.Helper()
 	answer, err := adminv1.NewAdminServiceClient(dialed(t, address)).Status(t.Context(), &adminv1.StatusRequest{})
@@ -63,7 +61,7 @@ func wantNoMove(t *testing.T, binary, address string) {
 	}
 }
 
-// moveRanges moves ranges as operators do, one after the other, each to the next group.
+// moveRanges uses the skerry command to move ranges one at a time, each to the next group.
 func moveRanges(t *testing.T, binary, address string, count int) {
 	t.Helper()
 	admin := adminv1.NewAdminServiceClient(dialed(t, address))
@@ -77,7 +75,7 @@ func moveRanges(t *testing.T, binary, address string, count int) {
 	}
 }
 
-// nextGroup is the data group behind another one, or the first.
+// nextGroup returns the data group after the given one, wrapping around to the first.
 func nextGroup(m *clusterv1.RangeMap, group uint64) uint64 {
 	var groups []uint64
 	for _, g := range m.GetGroups() {
@@ -89,7 +87,7 @@ func nextGroup(m *clusterv1.RangeMap, group uint64) uint64 {
 	return groups[(slices.Index(groups, group)+1)%len(groups)]
 }
 
-// moveRange returns what the command says once the range has moved.
+// moveRange runs skerry ranges move, waits for the move, and returns the command's output.
 func moveRange(t *testing.T, binary, address string, r *clusterv1.Range, to uint64) (string, error) {
 	t.Helper()
 	command := exec.CommandContext(t.Context(), binary, "ranges", "move", fmt.Sprint(r.GetRangeId()), "-to", fmt.Sprint(to), "-wait", "-wait-timeout", "1m", "-addr", address)

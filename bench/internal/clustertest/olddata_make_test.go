@@ -19,13 +19,13 @@ import (
 
 var makeOldData = flag.String("olddata.make", "", "binary that TestMakeOldData makes data directories with")
 
-// How much clients do before the directories are taken.
+// How many blocks and segments the clients add before the data directories are archived.
 const (
 	oldBlocks   = 150
 	oldSegments = 300
 )
 
-// TestMakeOldData makes anew what TestOldData opens.
+// TestMakeOldData regenerates the archives that TestOldData uses.
 func TestMakeOldData(t *testing.T) {
 	if *makeOldData == "" {
 		t.Skip("makes files, with -olddata.make BINARY")
@@ -40,8 +40,7 @@ func TestMakeOldData(t *testing.T) {
 	}
 }
 
-// madeOldData tells whether transfers were on their way in the directories that it
-// made.
+// madeOldData creates one archive, and reports whether its data directories contain pending transfers.
 func madeOldData(t *testing.T, name string, prepare func(*testing.T, string, string) *site) bool {
 	t.Helper()
 	s := prepare(t, *makeOldData, t.TempDir())
@@ -54,7 +53,7 @@ func madeOldData(t *testing.T, name string, prepare func(*testing.T, string, str
 		id, _, _ := strings.Cut(strings.TrimPrefix(r, "range "), ":")
 		s.run(t, "ranges", "split", id, "-wait")
 	}
-	// Nobody compacts these, but for the jobs that follow.
+	// Add these segments without workers, so that only the jobs in leaveJobs compact them.
 	s.add(t, oldSegments, -1)
 	until := time.Now().UnixMilli()
 	leaveJobs(t, conn)
@@ -62,7 +61,7 @@ func madeOldData(t *testing.T, name string, prepare func(*testing.T, string, str
 	archive := filepath.Join(oldData, name+".tar.zst")
 	pack(t, archive, s.folders)
 
-	// What it knows is what it answers on a copy.
+	// Record the expected responses by running the old release on a copy of the archive.
 	s = prepare(t, *makeOldData, t.TempDir())
 	unpackSite(t, s, archive)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -76,7 +75,7 @@ func madeOldData(t *testing.T, name string, prepare func(*testing.T, string, str
 	return moving
 }
 
-// add lets clients write until so many segments and blocks are there.
+// add runs writers until count segments and blocks have been added.
 func (s *site) add(t *testing.T, count, workers int) {
 	t.Helper()
 	w, err := workload.New(workload.Options{Routers: []string{s.address}, Workers: workers, Readers: -1, Pace: 5 * time.Millisecond})
@@ -91,7 +90,7 @@ func (s *site) add(t *testing.T, count, workers int) {
 	<-ended
 }
 
-// leaveJobs takes jobs, ends half of them, and leaves the others.
+// leaveJobs takes compaction jobs, completes half of them, and leaves the others in progress.
 func leaveJobs(t *testing.T, conn *grpc.ClientConn) {
 	t.Helper()
 	compactor := metastorev1.NewCompactionServiceClient(conn)

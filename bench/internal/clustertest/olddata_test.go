@@ -22,24 +22,22 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// oldData holds data directories of the first release, and what it answered with
-// them; see the README there.
+// oldData holds data directories of the first release, and that release's responses for them. See the README there.
 const oldData = "testdata/9f6c8a2"
 
-// site is a metastore with data directories of its own: a server alone, or nodes and
-// a router.
+// site is a metastore with its own data directories: either a single server, or nodes and a router.
 type site struct {
-	// All run the same binary.
+	// All processes run the same binary.
 	processes []*Process
-	// By a name that they have in archives, too.
+	// folders holds the data directories, by their names in the archive.
 	folders map[string]string
-	// Where it serves clients and operators.
+	// address serves the client and admin APIs.
 	address string
-	// resume starts everything on the data that there are, and waits until it serves.
+	// resume starts all processes on their existing data, and waits until they are ready.
 	resume func(context.Context) error
 }
 
-// sites prepares a metastore of each kind below a folder; nothing runs yet.
+// sites holds a constructor for each kind of site. The constructors do not start any process.
 var sites = map[string]func(t *testing.T, binary, dir string) *site{"serve": serveSite, "nodes": nodesSite}
 
 func serveSite(t *testing.T, binary, dir string) *site {
@@ -87,8 +85,7 @@ func nodesSite(t *testing.T, binary, dir string) *site {
 	return s
 }
 
-// start waits until the metastore serves, and until what jobs made has moved to its
-// tenants.
+// start starts the metastore, and waits until all compacted blocks have been transferred to their tenants' groups.
 func (s *site) start(t *testing.T) *grpc.ClientConn {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -104,7 +101,7 @@ func awaitDelivered(t *testing.T, conn *grpc.ClientConn) {
 	soon(t, "transfers to arrive", func() bool { return outboxes(t, conn) == 0 })
 }
 
-// end kills all processes at once.
+// end kills all processes in parallel.
 func (s *site) end(t *testing.T) {
 	t.Helper()
 	var dying sync.WaitGroup
@@ -116,7 +113,7 @@ func (s *site) end(t *testing.T) {
 	must(t, faults...)
 }
 
-// restart kills all processes, and starts them with a binary.
+// restart kills all processes, and starts them with the given binary.
 func (s *site) restart(t *testing.T, binary string) *grpc.ClientConn {
 	t.Helper()
 	s.end(t)
@@ -126,7 +123,7 @@ func (s *site) restart(t *testing.T, binary string) *grpc.ClientConn {
 	return s.start(t)
 }
 
-// run runs the command as operators do, against the metastore.
+// run runs a skerry command against the metastore.
 func (s *site) run(t *testing.T, args ...string) {
 	t.Helper()
 	output, err := exec.CommandContext(t.Context(), s.processes[0].Path, append(args, "-addr", s.address)...).CombinedOutput()
@@ -135,7 +132,7 @@ func (s *site) run(t *testing.T, args ...string) {
 	}
 }
 
-// formats are those of the data directories.
+// formats returns the format versions of the data directories.
 func (s *site) formats(t *testing.T) []int {
 	t.Helper()
 	var formats []int
@@ -149,8 +146,8 @@ func (s *site) formats(t *testing.T) []int {
 	return formats
 }
 
-// What the first release stored opens whole, and goes on: with all answers that this
-// release gave itself, through compaction, a way back, a new format and restarts.
+// The current build must open the data directories of the first release, and return the same responses as that release did. The data
+// must then survive new blocks, compaction, a rollback, upgrade finalize, moves of all ranges and restarts.
 func TestOldData(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds and runs processes")
@@ -197,7 +194,7 @@ func TestOldData(t *testing.T) {
 	}
 }
 
-// A backup of the last release, made while jobs are under way, is restored whole and goes on in the newest data format.
+// A backup that the previous release made during compaction can be restored completely, and then works in the newest data format.
 func TestOldBackup(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds and runs processes")
@@ -228,7 +225,7 @@ func TestOldBackup(t *testing.T) {
 // firstNinthFormat is the lowest format of data directories in data format 9.
 const firstNinthFormat = 35
 
-// restoredSite is a server with the newest backup of a folder. It does not run yet.
+// restoredSite restores the newest backup in a directory into a new server, without starting it.
 func restoredSite(t *testing.T, place string) *site {
 	t.Helper()
 	s := serveSite(t, binary(t), t.TempDir())
@@ -239,7 +236,7 @@ func restoredSite(t *testing.T, place string) *site {
 	return s
 }
 
-// restoredAnswers are those of a server on the newest backup of a folder.
+// restoredAnswers restores the newest backup in a directory, and returns the restored server's responses.
 func restoredAnswers(t *testing.T, place string) []string {
 	t.Helper()
 	s := restoredSite(t, place)
@@ -253,7 +250,8 @@ var (
 	tombstoneLine = regexp.MustCompile(`^group \d+: (tombstone .*?)(?: restored)?( of \d+ blocks since \d+),`)
 )
 
-// lasting keeps of answers what a restore keeps: it makes other groups and ranges, and sources of jobs wait again.
+// lasting reduces the responses to the parts that a restore preserves. A restore creates new groups and ranges, and returns the source
+// blocks of jobs to the queue.
 func lasting(answers []string) (lines []string) {
 	waiting := map[string]int{}
 	for _, line := range answers {
@@ -279,7 +277,7 @@ func lasting(answers []string) (lines []string) {
 // lastOldFormat is the newest format of data directories that the first release opens.
 const lastOldFormat = 13
 
-// unpackSite gives a site the data directories of an archive.
+// unpackSite fills a site's data directories from an archive.
 func unpackSite(t *testing.T, s *site, archive string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -289,7 +287,7 @@ func unpackSite(t *testing.T, s *site, archive string) {
 	}
 }
 
-// useSite adds blocks, compacts, old ones too, and judges what clients see.
+// useSite adds blocks, compacts new and old ones, and checks what the clients observe.
 func useSite(t *testing.T, s *site) {
 	t.Helper()
 	c := startClients(t, []string{s.address})
@@ -300,7 +298,7 @@ func useSite(t *testing.T, s *site) {
 	c.judge(t)
 }
 
-// readAnswers returns a file's answers, and the time up to which there was data.
+// readAnswers reads a file of recorded responses. It also returns the end time of the recorded data.
 func readAnswers(t *testing.T, path string) (until int64, lines []string) {
 	t.Helper()
 	content, err := os.ReadFile(path)
@@ -311,7 +309,7 @@ func readAnswers(t *testing.T, path string) (until int64, lines []string) {
 	return until, strings.Split(rest, "\n")
 }
 
-// shown bounds the differences that a test tells.
+// shown limits the number of differences that a test prints.
 const shown = 10
 
 func wantSame(t *testing.T, want, got []string) {

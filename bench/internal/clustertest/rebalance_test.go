@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// operator runs a command at a cluster, which must end with an exit code and say something. It returns the last
-// group of that expression.
+// operator returns a function that runs a skerry command against the cluster. The function checks the exit code, matches the output
+// against the regular expression says, and returns the last submatch.
 func operator(t *testing.T, binary, address string) func(command string, code int, says string) string {
 	return func(command string, code int, says string) string {
 		t.Helper()
@@ -22,7 +22,7 @@ func operator(t *testing.T, binary, address string) func(command string, code in
 	}
 }
 
-// An operator does what the manual says, and what it warns of.
+// TestRebalance follows the manual's steps for rebalancing, and also makes the mistakes that the manual warns of.
 func TestRebalance(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds and runs processes")
@@ -42,7 +42,7 @@ func TestRebalance(t *testing.T) {
 	skerry("groups create -wait", 0, "new: group 3")
 	soon(t, "the new group to have a leader", func() bool { return skerry("rebalance plan", 0, `(?s)^(?:.*(-plan))?`) != "" })
 
-	// All data is segments, and one node does not call for more groups with streams.
+	// All data is in segments, and a single node needs only one stream group, so ask for two explicitly.
 	old := skerry("rebalance plan -streams.groups 2", 0, `of size from 2.00 to 1\.0(?s:.*)start -plan (\w+)`)
 	skerry("ranges split 1 -wait", 0, "done")
 	skerry("rebalance start -plan "+old, 1, "out of date: ranges were split")
@@ -51,7 +51,7 @@ func TestRebalance(t *testing.T) {
 	skerry("rebalance start -dry-run -plan "+plan, 0, "nothing was changed")
 	skerry("rebalance status", 0, "no rebalance yet")
 
-	// 1.7 MiB take half a minute.
+	// At this rate, copying the 1.7 MiB takes half a minute, so the wait times out.
 	skerry("rebalance start -rate 64KiB -moves 1 -wait -wait-timeout 2s -plan "+plan, 3, "[01] of 2 moves made")
 	skerry("rebalance pause", 0, "done")
 	skerry("groups create -fill", 1, "rebalance 1 has not ended")
@@ -69,5 +69,5 @@ func TestRebalance(t *testing.T) {
 
 	skerry("groups create -count 2 -fill -streams.groups 4 -wait", 0, `done\s+new: group 4\s+new: group 5`)
 	skerry("rebalance plan", 0, `of size 1\.[01](?s:.*)no move would`)
-	skerry("bench query -kind tenant-24h -duration 200ms -callers 1 -data "+loaded, 0, "") // it checks the answers
+	skerry("bench query -kind tenant-24h -duration 200ms -callers 1 -data "+loaded, 0, "") // bench query checks the responses
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// released is the binary of an earlier commit.
+// released returns the path of a binary built from an earlier commit.
 func released(t *testing.T, commit string) string {
 	t.Helper()
 	path, err := BuildRelease(t.Context(), commit)

@@ -16,8 +16,8 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// underLoad lets clients with Pyroscope's patience use the cluster while something
-// is done to it. None of their calls may fail, and nothing may be lost.
+// underLoad calls do while clients with Pyroscope's timeouts and retries use the cluster. No client call may fail, and no data may be
+// lost.
 func underLoad(t *testing.T, c *Cluster, do func(), routers ...string) {
 	t.Helper()
 	var writers []*writer
@@ -56,7 +56,7 @@ func underLoad(t *testing.T, c *Cluster, do func(), routers ...string) {
 		}
 	})
 	do()
-	// What was begun ends.
+	// Stop the clients, and wait for their calls in flight.
 	cancel()
 	running.Wait()
 	for _, err := range queries {
@@ -76,7 +76,7 @@ func underLoad(t *testing.T, c *Cluster, do func(), routers ...string) {
 	wantNoCrashes(t, c)
 }
 
-// again stops a node in order and starts it, with a binary.
+// again stops a node gracefully, and restarts it with the given binary.
 func again(t *testing.T, c *Cluster, n *Node, binary string) {
 	t.Helper()
 	must(t, n.Stop())
@@ -84,7 +84,7 @@ func again(t *testing.T, c *Cluster, n *Node, binary string) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	must(t, n.Start(), n.Process.AwaitReady(ctx))
-	// The next one may go once all are there again.
+	// Wait until the directory sees the node again, so that the next node can be stopped safely.
 	soon(t, "the directory to hear of "+n.Name, func() bool {
 		state, err := c.State(t.Context())
 		if err != nil {
@@ -104,9 +104,9 @@ func TestRollingRestart(t *testing.T) {
 	})
 }
 
-// Nodes of the first release are replaced by today's, one after the other, back again,
-// and forth, while routers of both releases serve. Once the old router is replaced, too,
-// the upgrade is finalized, and there is no way back.
+// Nodes of the first release are upgraded one at a time, rolled back, and upgraded again, while routers of both releases serve
+// clients. After the old router is replaced too, the upgrade is finalized. The old release must then refuse the data directory and
+// explain why.
 func TestRollingUpgrade(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds and runs processes")
@@ -145,7 +145,7 @@ func TestRollingUpgrade(t *testing.T) {
 		must(t, c.Router.Terminate(stopPatience))
 		c.Router.Path = today
 		must(t, c.Router.Start())
-		// Who called lately counts for a while: the last old process has just ended.
+		// -force is needed because the cluster still remembers the old process that has just exited.
 		if output, err := finalize("-force"); err != nil || format() != clusterv1.MaxFormat {
 			t.Errorf("format %d is active after the upgrade, want %d: %v: %s", format(), clusterv1.MaxFormat, err, output)
 		}
@@ -163,7 +163,8 @@ func TestRollingUpgrade(t *testing.T) {
 
 var allReleases = flag.Bool("releases.all", false, "upgrade from each data format: a release takes a minute or two to build")
 
-// The first release and the last one are always tested.
+// This test covers data formats 2 to 6, and needs -releases.all. The first release and format 7 have their own tests, which always
+// run.
 func TestUpgradeOfOtherFormats(t *testing.T) {
 	if !*allReleases {
 		t.Skip("takes -releases.all")
@@ -177,7 +178,7 @@ func TestUpgradeOfOtherFormats(t *testing.T) {
 
 func TestUpgradeOfSeventhFormat(t *testing.T) { upgraded(t, FixedGroups, clusterv1.SeventhFormat) }
 
-// journals counts the nodes whose Raft logs have one.
+// journals counts the nodes whose Raft log has a journal.
 func journals(t *testing.T, c *Cluster) (count int) {
 	t.Helper()
 	for _, n := range c.Nodes {
@@ -188,8 +189,8 @@ func journals(t *testing.T, c *Cluster) (count int) {
 	return count
 }
 
-// upgraded has a cluster of an earlier release upgraded while segments are compacted and their
-// blocks move to tenants. Then ranges move, too. All data must be found once.
+// upgraded upgrades a cluster of an earlier release while segments are compacted and the results are transferred. It then moves
+// ranges. All data must be found exactly once.
 func upgraded(t *testing.T, release string, format uint32) {
 	t.Helper()
 	if testing.Short() {
@@ -206,7 +207,7 @@ func upgraded(t *testing.T, release string, format uint32) {
 	for _, n := range c.Nodes {
 		jobs(5)
 		again(t, c, n, today)
-		if format >= clusterv1.FourthFormat { // between nodes of both releases
+		if format >= clusterv1.FourthFormat { // move a range while nodes of both releases run
 			moveRanges(t, today, c.RouterAddress, 1)
 		}
 	}
@@ -247,7 +248,7 @@ func upgraded(t *testing.T, release string, format uint32) {
 	must(t, c.Nodes[0].Start(), c.Nodes[0].Process.AwaitReady(ctx), c.AwaitConverged(ctx, time.Minute), c.CheckStores(ctx))
 }
 
-// finalize ends an upgrade as operators do, and returns what the command says.
+// finalize runs skerry upgrade finalize, and returns its output.
 func finalize(t *testing.T, binary, address string, more ...string) (string, error) {
 	t.Helper()
 	args := append([]string{"upgrade", "finalize", "-wait", "-addr", address}, more...)
@@ -255,7 +256,7 @@ func finalize(t *testing.T, binary, address string, more ...string) (string, err
 	return string(output), err
 }
 
-// formatOf is the data format that a cluster uses.
+// formatOf returns the cluster's active data format.
 func formatOf(t *testing.T, c *Cluster) uint32 {
 	t.Helper()
 	state, err := c.State(t.Context())
@@ -263,7 +264,7 @@ func formatOf(t *testing.T, c *Cluster) uint32 {
 	return state.GetMap().GetCluster().FormatOrFirst()
 }
 
-// startRouter starts one more router, with a binary of its own.
+// startRouter starts an extra router with the given binary.
 func startRouter(t *testing.T, c *Cluster, binary string) (*Process, string) {
 	t.Helper()
 	prefix, host := addresses()
@@ -276,8 +277,7 @@ func startRouter(t *testing.T, c *Cluster, binary string) (*Process, string) {
 	return router, address
 }
 
-// wantRefused demands that a node ends with a binary that does not know what is
-// stored, and says what to do.
+// wantRefused checks that a node exits when its binary is too old for the stored data, and that the error names the fix.
 func wantRefused(t *testing.T, n *Node, binary string) {
 	t.Helper()
 	must(t, n.Stop())

@@ -10,8 +10,8 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// A cluster that an earlier release created is upgraded, grows from three nodes to six, and shrinks again. Clients add
-// and query all the while, and lose nothing.
+// A cluster that an earlier release created is upgraded, grows from three nodes to six, and shrinks again. The groups and stream
+// replicas must follow the number of nodes. Clients add and query throughout, and no data may be lost.
 func TestScaleOutAndIn(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds and runs processes")
@@ -19,7 +19,7 @@ func TestScaleOutAndIn(t *testing.T) {
 	today := binary(t)
 	c := startCluster(t, ClusterOptions{Binary: released(t, FixedGroups), Spares: 3, Groups: 4})
 	skerry, spares := operator(t, today, c.Nodes[0].Public()), c.Nodes[3:]
-	// A preview leaves out a group that elects a leader at that moment, so it is repeated until it is complete.
+	// The plan omits a group that is electing a leader, so repeat the command until the plan is complete.
 	rebalance := func(preview string) {
 		t.Helper()
 		soon(t, "a plan with "+preview, func() bool { return regexp.MustCompile(preview).MatchString(skerry("rebalance plan", 0, `(?s).*`)) })
@@ -51,13 +51,13 @@ func TestScaleOutAndIn(t *testing.T) {
 			}
 			return false
 		})
-		// The clients load a few shards only. With this setting replicas are spread by their number, and not by that load.
+		// The clients use only a few shards. This setting makes the cluster spread replicas by count instead of by load.
 		skerry("settings set rebalance=off", 0, "")
 		rebalance(`to be created: groups 6, 7, 8, 9\s+groups with streams: from 1 to 2`)
 		wantLayout(t, c, 6, 8, 2)
 
 		for _, n := range spares {
-			// The command says to try again while a group that the one before has changed elects a leader.
+			// Retry, because the command fails while a group that the previous decommission changed is electing a leader.
 			soon(t, "the decommission of "+n.Advertised(), func() bool {
 				output, err := exec.CommandContext(t.Context(), today, "decommission", n.Advertised(), "-addr", c.Nodes[0].Public()).CombinedOutput()
 				if err != nil {
@@ -69,7 +69,7 @@ func TestScaleOutAndIn(t *testing.T) {
 		rebalance(`to be removed: groups 6, 7, 8, 9\s+groups with streams: from 2 to 1`)
 		wantLayout(t, c, 3, 4, 1)
 	})
-	skerry("bench query -kind tenant-24h -duration 200ms -callers 1 -data "+loaded, 0, "") // it checks the responses
+	skerry("bench query -kind tenant-24h -duration 200ms -callers 1 -data "+loaded, 0, "") // bench query checks the responses
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	must(t, c.AwaitConverged(ctx, time.Minute), c.CheckStores(ctx))

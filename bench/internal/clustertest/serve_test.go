@@ -22,7 +22,7 @@ var (
 	seed      = flag.Uint64("losses.seed", 1, "seed of its workload and times")
 )
 
-// binary is the command, built once.
+// binary returns the path of the skerry binary, which is built once.
 func binary(t *testing.T) string {
 	t.Helper()
 	slowtest.Skip(t)
@@ -33,8 +33,7 @@ func binary(t *testing.T) string {
 	return path
 }
 
-// A process that serves alone loses its power again and again, with everything
-// that it did not sync: what it acknowledged is there.
+// A single server repeatedly loses power, and with it all unsynced data. Every acknowledged write must survive.
 func TestServeSurvivesLossOfPower(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds and kills processes")
@@ -77,14 +76,14 @@ func TestServeSurvivesLossOfPower(t *testing.T) {
 	}
 }
 
-// clients use a metastore all the time.
+// clients is a workload that runs in the background.
 type clients struct {
 	*workload.Workload
 	stop    context.CancelFunc
 	running sync.WaitGroup
 }
 
-// startClients has them work at some addresses until they are judged, or the test ends.
+// startClients starts a workload against the addresses. It runs until judge is called or the test ends.
 func startClients(t *testing.T, addresses []string) *clients {
 	t.Helper()
 	w, err := workload.New(workload.Options{Routers: addresses, Seed: *seed, Pace: 5 * time.Millisecond})
@@ -100,8 +99,7 @@ func startClients(t *testing.T, addresses []string) *clients {
 	return c
 }
 
-// judge demands that everything can be added and read now, and that clients saw what
-// was promised.
+// judge checks that adds and queries work now, and checks the recorded history.
 func (c *clients) judge(t *testing.T) {
 	t.Helper()
 	if err := c.Settle(t.Context(), time.Minute); err != nil {
@@ -112,7 +110,7 @@ func (c *clients) judge(t *testing.T) {
 	judge(t, c.Workload)
 }
 
-// judge demands that clients saw what was promised.
+// judge checks the recorded history against the cluster's guarantees.
 func judge(t *testing.T, w *workload.Workload) {
 	t.Helper()
 	data, jobs := w.Data.Check(), w.Jobs.Check()

@@ -10,8 +10,8 @@ import (
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 )
 
-// A pod's address comes back with a node of another cluster, which has the same groups
-// and ranges. Routers and nodes that knew the dead one neither ask nor write to it.
+// A dead node's address is reused by a node of another cluster, which has the same groups and ranges. The routers and nodes of the
+// original cluster must neither read from nor write to that node.
 func TestAnotherClusterAtADeadAddress(t *testing.T) {
 	c := startCluster(t, ClusterOptions{})
 	dead := c.Nodes[2]
@@ -38,7 +38,7 @@ func TestAnotherClusterAtADeadAddress(t *testing.T) {
 						return
 					}
 					w.acked = append(w.acked, block.Id)
-					// Seen at once, whoever is asked.
+					// The block must be visible immediately, through any node.
 					got, err := newPyroscope(t, c, living[serial%len(living)]).get(t.Context(), w.tenant, w.shard, []string{block.Id})
 					if err != nil || len(got) != 1 {
 						t.Errorf("an acknowledged block is not found: %d, %v", len(got), err)

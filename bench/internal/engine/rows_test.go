@@ -22,7 +22,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/rowstore"
 )
 
-// rowCounts are what a command does to rows, by the package that asked for it.
+// rowCounts counts a command's row operations, by the package that made them.
 type rowCounts map[string]*[counted]int
 
 const (
@@ -30,7 +30,7 @@ const (
 	read
 	sought
 	deleted
-	dropped // ranges
+	dropped // range deletions
 	counted
 )
 
@@ -81,11 +81,11 @@ func (c rowCounts) String() string {
 	return text
 }
 
-// countingStore counts the rows of writers and of views.
+// countingStore counts the row operations of writers and views.
 type countingStore struct {
 	rowstore.Store
 	all [counted]int
-	// counts may be nil: finding the caller's package allocates.
+	// counts is nil while allocations are measured, because finding the caller's package allocates.
 	counts rowCounts
 }
 
@@ -169,16 +169,17 @@ func (it *countingIterator) SeekLT(key []byte) bool {
 	return it.Iterator.SeekLT(key)
 }
 
-// jobs runs jobs by hand, on one group that owns everything.
+// jobs drives compaction jobs directly, on one group that owns all ranges.
 type jobs struct {
 	*testing.T
 	*Machine
 	store            *countingStore
 	token            uint64
 	decides, accepts raftlogv1.Kind
-	// pebble applies the same entries, because the counting store is bbolt, which allocates far more. It may be nil.
+	// pebble is an optional second machine that applies the same entries. Allocations are counted there, because the counting store
+	// uses bbolt, which allocates far more.
 	pebble *Machine
-	// allocations counts those of its applies.
+	// allocations counts the heap allocations of the pebble machine.
 	allocations uint64
 }
 
@@ -239,7 +240,7 @@ func overPebble(t *testing.T) *Machine {
 
 type message interface{ MarshalVT() ([]byte, error) }
 
-// apply applies one command, and returns what it did to rows.
+// apply applies one command, and returns its row operations.
 func (j *jobs) apply(kind raftlogv1.Kind, span clusterv1.Keyspace, payload message) rowCounts {
 	j.Helper()
 	encoded, err := payload.MarshalVT()
@@ -286,7 +287,7 @@ func (j *jobs) decide(d *raftlogv1.CompactionDecision) rowCounts {
 	return j.apply(j.decides, clusterv1.Keyspace_KEYSPACE_STREAM, d)
 }
 
-// compact does a job, and returns what it made, and what each step did to rows.
+// compact runs one job. It returns the result blocks, and the row operations of each step.
 func (j *jobs) compact(sources []*metastorev1.BlockMeta) (made []*metastorev1.BlockMeta, steps map[string]rowCounts) {
 	j.Helper()
 	first := sources[0]
@@ -345,7 +346,7 @@ func TestRowsOfJobs(t *testing.T) {
 	}
 }
 
-// blockCost is all work of compaction, divided by the blocks of level 1 that it made. A seek counts as a row read.
+// blockCost is the total work of compaction, divided by the number of level-1 blocks that it produced. A seek counts as a row read.
 type blockCost struct{ read, written, deleted, entries, allocations float64 }
 
 func (c blockCost) String() string {
@@ -368,7 +369,7 @@ func costOfBlocks(t *testing.T, format uint32, tenants int) blockCost {
 	waiting := map[key][]*metastorev1.BlockMeta{}
 	var sum blockCost
 	blocks := 0.0
-	// Adds are one segment ahead, as in a steady stream, whose index shard is never empty.
+	// Keep the adds one segment ahead, so that the index shard is never empty, as in a steady stream.
 	j.apply(raftlogv1.Kind_KIND_ADD_BLOCK, clusterv1.Keyspace_KEYSPACE_STREAM, g.Block(0))
 	for job := range uint64(40) {
 		var segments []*metastorev1.BlockMeta

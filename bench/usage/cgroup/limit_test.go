@@ -19,7 +19,7 @@ func TestFind(t *testing.T) {
 		files  map[string]string
 		want   int64 // 0 for no limit
 		group  string
-		unused int64 // of 300 that are in use
+		unused int64 // the reclaimable part of the 300 bytes in use
 	}{
 		{"nothing to read", nil, 0, "", 0},
 		{"version 2, no limit", map[string]string{

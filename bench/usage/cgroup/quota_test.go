@@ -71,7 +71,7 @@ func TestQuotaErrorsSayWhatToDo(t *testing.T) {
 	}
 }
 
-// The kernel takes the quota, and the process is back where it was afterwards.
+// The kernel accepts the quota, and Close moves the process back to its original group.
 func TestQuotaOfARealProcess(t *testing.T) {
 	child := exec.Command("cat")
 	stdin, err := child.StdinPipe()

@@ -26,10 +26,10 @@ var (
 	keep       = flag.String("drill.dir", "", "folder for logs and Prometheus' series, which stay; empty for one that goes")
 )
 
-// What the overview says.
+// The states that the first panel of the overview dashboard can show.
 const well, degraded, broken = "well", "degraded", "broken"
 
-// Ports at the first node's address.
+// Extra ports on the first node's IP address.
 const (
 	prometheusPort = 21000 + iota
 	extraPublicPort
@@ -65,7 +65,7 @@ func TestAlerts(t *testing.T) {
 			want, struck := strings.Fields(f.fires), time.Now()
 			d.await("the alerts to fire", func() bool {
 				fired := d.fired()
-				others := time.Since(struck) > scaled(longestWait+7*time.Minute) // have had their time
+				others := time.Since(struck) > scaled(longestWait+7*time.Minute) // unexpected alerts have had time to fire
 				return others && !slices.ContainsFunc(want, func(name string) bool { return !slices.Contains(fired, name) })
 			})
 			d.await("the overview to say "+f.verdict, func() bool { return d.verdict() == f.verdict })
@@ -92,7 +92,7 @@ func start(t *testing.T, binary string, f fault) *drill {
 		"-metastore.index.cleanup-interval", scaled(15 * time.Minute).String(), "-metastore.compaction-job-lease-duration", "5s",
 		"-runtime-config.file", d.write("overrides.yaml", "overrides: {}"), "-runtime-config.reload-period", "1s",
 		"-disk.low-bytes", fmt.Sprint(nemesis.LowBytes), "-disk.full-bytes", fmt.Sprint(nemesis.FullBytes),
-	}, strings.Fields(f.args)...), DiskBytes: 512 << 20} // on a disk that others use, too, alerts about space would be about them
+	}, strings.Fields(f.args)...), DiskBytes: 512 << 20} // nodes get their own disks, because a shared disk could trigger disk space alerts
 	var err error
 	if d.Cluster, err = clustertest.NewCluster(options); errors.Is(err, clustertest.ErrNoDisk) {
 		t.Skip(err)
@@ -105,7 +105,7 @@ func start(t *testing.T, binary string, f fault) *drill {
 	return d
 }
 
-// clients replaces those that call the router.
+// clients stops the current workload, and starts a new one against the router.
 func (d *drill) clients(options workload.Options) {
 	d.stopClients()
 	options.Routers, options.Pace, options.ReadPace, options.Timeout = []string{d.RouterAddress}, 200*time.Millisecond, time.Second, 2*time.Second
@@ -115,7 +115,7 @@ func (d *drill) clients(options workload.Options) {
 	d.stopClients = d.background(func(ctx context.Context) { w.Run(ctx); w.Close() })
 }
 
-// background runs something until it is stopped, or the test ends.
+// background runs do in a goroutine, until stop is called or the test ends.
 func (d *drill) background(do func(context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(d.t.Context())
 	var running sync.WaitGroup
@@ -125,7 +125,7 @@ func (d *drill) background(do func(context.Context)) (stop func()) {
 	return stop
 }
 
-// again does something again and again.
+// again calls do repeatedly in the background, at the given interval.
 func (d *drill) again(each time.Duration, do func(round int)) (stop func()) {
 	return d.background(func(ctx context.Context) {
 		for round := 0; ctx.Err() == nil; round++ {
@@ -156,7 +156,7 @@ func (d *drill) must(errs ...error) {
 	}
 }
 
-// write replaces a file at once, and returns its path.
+// write replaces a file atomically, and returns its path.
 func (d *drill) write(name, content string) string {
 	path, scratch := filepath.Join(d.dir, name), filepath.Join(d.dir, "scratch")
 	d.must(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(scratch, []byte(content), 0o600), os.Rename(scratch, path))
@@ -165,7 +165,7 @@ func (d *drill) write(name, content string) string {
 
 func (d *drill) address(port int) string { return fmt.Sprintf("%s:%d", d.Nodes[0].IP, port) }
 
-// run starts a process, which ends with the test.
+// run starts a process, and kills it when the test ends.
 func (d *drill) run(p *clustertest.Process) *clustertest.Process {
 	p.LogPath = filepath.Join(d.dir, p.Name+".log")
 	d.must(p.Start())
@@ -177,7 +177,7 @@ func (d *drill) command(line string) *exec.Cmd {
 	return exec.CommandContext(d.t.Context(), d.binary, append(strings.Fields(line), "-addr", d.RouterAddress)...)
 }
 
-// skerry returns what runs an operator's command.
+// skerry returns a function that runs a skerry command line.
 func (d *drill) skerry(line string) func() {
 	return func() {
 		if output, err := d.command(line).CombinedOutput(); err != nil {

@@ -31,10 +31,11 @@ import (
 
 type fault struct {
 	name, fires, verdict string
-	// Of nodes and clients, from the start.
+	// Extra node flags and workload options, which apply from the start of the drill.
 	args    string
 	clients workload.Options
-	// It returns what the runbook says to do; nil where the alert looks back for an hour.
+	// strike injects the fault, and returns the fix from the runbook. It returns nil if the alert looks back an hour, and so cannot
+	// resolve in time.
 	strike func(*drill) (mend func())
 }
 
@@ -100,13 +101,13 @@ var faults = []fault{
 			for _, node := range nodes {
 				d.Network.Set(faultproxy.Flow{From: router[0], To: node}, faultproxy.Rule{Mode: faultproxy.Drop})
 			}
-			<-time.After(1400 * time.Millisecond) // the fault
+			<-time.After(1400 * time.Millisecond) // the duration of the fault
 			d.Network.Heal()
 		})
 	}},
 	{name: "leaders flap", fires: "LeadersFlapping", verdict: degraded, strike: func(d *drill) func() {
 		return d.again(scaled(10*time.Second), func(round int) {
-			_ = d.command("leaders transfer 2 -force -to " + d.Nodes[round%3].Advertised()).Run() // refused while another is under way
+			_ = d.command("leaders transfer 2 -force -to " + d.Nodes[round%3].Advertised()).Run() // fails while another transfer is in progress
 		})
 	}},
 	{name: "disk full", fires: "DiskFull", verdict: broken, strike: func(d *drill) func() { return d.fill(nemesis.FullBytes / 2) }},
@@ -137,11 +138,12 @@ var faults = []fault{
 	{name: "no workers", fires: "CompactionLate", verdict: degraded, clients: workload.Options{Workers: -1}, strike: func(d *drill) func() {
 		return func() { d.clients(workload.Options{}) }
 	}},
-	// A failed job is overdue for the minute until it is given up, which only a drill makes look long.
+	// CompactionLate fires too: a failed job is overdue for a minute until it is given up, and the drill's speed-up makes that look
+	// long.
 	{name: "workers die", fires: "CompactionFailing CompactionLate", verdict: degraded, args: "-metastore.compaction-max-failures 1", strike: func(d *drill) func() {
 		worker := metastorev1.NewCompactionServiceClient(d.dial(d.RouterAddress))
 		stop := d.again(100*time.Millisecond, func(int) {
-			_, _ = worker.PollCompactionJobs(d.t.Context(), &metastorev1.PollCompactionJobsRequest{JobCapacity: 2}) // and never reports
+			_, _ = worker.PollCompactionJobs(d.t.Context(), &metastorev1.PollCompactionJobsRequest{JobCapacity: 2}) // take jobs, and never report them
 		})
 		d.await("a job to be given up", func() bool { return len(d.query(`increase(skerry_compaction_given_up_jobs_total[1h]) > 0`)) > 0 })
 		stop()
@@ -159,7 +161,7 @@ var faults = []fault{
 		return d.skerry("dlq take-over")
 	}},
 	{name: "dead letters stuck", fires: "BucketFailing DeadLettersWaiting", verdict: broken, strike: func(d *drill) func() {
-		// What is damaged cannot be moved aside.
+		// A file in place of the dlq-rejected directory prevents the corrupt letter from being moved there.
 		obstacle := d.write("bucket/dlq-rejected", "no folder")
 		d.write("bucket/"+blockobject.DeadLetterOf("", 1, 0, ulid.Make()).Name(), "no metadata")
 		return func() {
@@ -196,11 +198,11 @@ var faults = []fault{
 		d.must(held.RecvMsg(&healthv1.HealthCheckResponse{}))
 		return d.again(time.Second, func(int) {
 			if conn, err := net.Dial("tcp", d.address(extraPublicPort)); err == nil {
-				_ = conn.Close() // it was turned away
+				_ = conn.Close() // the node may have closed it already
 			}
 		})
 	}},
-	// In a cluster of its own, so the overview of the other one says nothing.
+	// The certificate belongs to a separate cluster, so the main cluster's overview stays healthy.
 	{name: "certificate ends", fires: "CertificateExpiring CertificateExpired", verdict: well, strike: func(d *drill) func() {
 		file := d.certificate(20*time.Second + scaled(longestWait))
 		d.extra("https", "secured", "serve", "-data-dir", filepath.Join(d.Nodes[0].Disk.Path, "extra"), "-storage.filesystem.dir", d.t.TempDir(),
@@ -220,7 +222,7 @@ func (d *drill) restart(p *clustertest.Process) {
 	d.must(p.Terminate(20*time.Second), p.Start(), p.AwaitReady(d.t.Context()))
 }
 
-// restartWith gives all nodes more flags.
+// restartWith restarts all nodes with extra flags.
 func (d *drill) restartWith(flags string) (undo func()) {
 	more := strings.Fields(flags)
 	for _, n := range d.Nodes {
@@ -251,7 +253,7 @@ func (d *drill) fill(leave int64) (undo func()) {
 	return func() { d.must(d.Nodes[0].Disk.Empty()) }
 }
 
-// extra runs one more process, and has it scraped.
+// extra starts another process, and adds it to Prometheus' targets.
 func (d *drill) extra(scheme, namespace string, args ...string) *clustertest.Process {
 	p := d.run(&clustertest.Process{
 		Name: "extra", Path: d.binary, ReadyURL: scheme + "://" + d.address(extraHTTPPort) + "/readyz",
@@ -268,7 +270,7 @@ func (d *drill) dial(address string) *grpc.ClientConn {
 	return conn
 }
 
-// certificate writes one that is its own authority, with its key. It began a day ago.
+// certificate writes a self-signed certificate and its key. The certificate is valid from a day ago until left from now.
 func (d *drill) certificate(left time.Duration) string {
 	public, private, err := ed25519.GenerateKey(nil)
 	d.must(err)

@@ -20,20 +20,21 @@ import (
 
 const monitoring = "../../../../deploy/monitoring"
 
-// No alert waits longer in a drill.
+// longestWait caps the "for" duration of the alerts in a drill.
 const longestWait = 15 * time.Minute
 
-// scaled is what a time of the rules lasts in the drill.
+// scaled converts a duration in the rules to its length in the drill.
 func scaled(d time.Duration) time.Duration {
 	return (d / time.Duration(*speed)).Truncate(time.Millisecond)
 }
 
-// hurried divides the times of rules: waits, ranges, offsets, and thresholds of hundreds, which are seconds or follow from a range.
+// hurried speeds up the rules. It divides "for" durations, ranges and offsets by -drill.speed. It also divides thresholds in the
+// hundreds, because these are seconds or depend on a range.
 func hurried(rules string) string {
 	times := regexp.MustCompile(`(for: |\[|offset )(\d+[mhd])\b`)
 	rules = times.ReplaceAllStringFunc(rules, func(match string) string {
 		parts := times.FindStringSubmatch(match)
-		d, _ := model.ParseDuration(parts[2]) // the pattern lets nothing else through
+		d, _ := model.ParseDuration(parts[2]) // cannot fail: the pattern matches only valid durations
 		if parts[1] == "for: " {
 			d = min(d, model.Duration(longestWait))
 		}
@@ -46,7 +47,7 @@ func (d *drill) startPrometheus() {
 	rules, err := os.ReadFile(filepath.Join(monitoring, "alerts.yaml"))
 	d.must(err)
 	d.write("alerts.yaml", hurried(string(rules)))
-	// An answer may take as long as the interval, so a busy machine must not be given less than a second.
+	// The interval is also the scrape timeout, so keep it at a second or more for busy machines.
 	interval := model.Duration(max(scaled(30*time.Second), time.Second))
 	config := d.write("prometheus.yaml", fmt.Sprintf(`
 global: {scrape_interval: %s, evaluation_interval: %[1]s}
@@ -64,7 +65,7 @@ scrape_configs:
 	}}).AwaitReady(d.t.Context()))
 }
 
-// watch has a process scraped.
+// watch adds a process to Prometheus' targets.
 func (d *drill) watch(p *clustertest.Process, namespace string) {
 	at, err := url.Parse(p.ReadyURL)
 	d.must(err)
@@ -117,12 +118,12 @@ func (d *drill) panels(pattern string) (all []panel) {
 	return all
 }
 
-// verdict is what the first panel of the overview says.
+// verdict returns the state that the first panel of the overview dashboard shows.
 func (d *drill) verdict() string {
 	return []string{well, degraded, broken}[int(d.query(d.panels("*overview*")[0].Targets[0].Expr)[0].Value)]
 }
 
-// checkPanels runs each query. In a cluster that is well, each panel has data, or says what none means.
+// checkPanels runs the queries of all panels. In a healthy cluster, each panel must have data or define a text for "no data".
 func (d *drill) checkPanels(isWell bool) {
 	for _, p := range d.panels("*") {
 		series := 0

@@ -19,11 +19,11 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const patience = 10 * time.Second
 
-// world is hosts a and b, which call, and c, which listens.
+// world is a test network with the client hosts a and b, and the server host c.
 type world struct {
 	*Network
 	t        *testing.T
-	address  string // of c
+	address  string // the advertised address of c
 	accepted chan *net.TCPConn
 	target   net.Listener
 }
@@ -88,7 +88,7 @@ func (w *world) accept() *net.TCPConn {
 	}
 }
 
-// connected is a connection through the network, both ends.
+// connected opens a connection through the proxy, and returns both ends.
 func (w *world) connected(host string) (caller, callee *net.TCPConn) {
 	w.t.Helper()
 	caller = w.dial(host)
@@ -117,7 +117,7 @@ func (w *world) wantArrives(to *net.TCPConn, text string) {
 	}
 }
 
-// wantHeld waits until so many deliveries wait.
+// wantHeld waits until the flow holds the given number of deliveries.
 func (w *world) wantHeld(flow Flow, held int) {
 	w.t.Helper()
 	w.eventually("held", held, func() int { return w.Stats(flow).Held })
@@ -141,7 +141,7 @@ func (w *world) wantReset(conn *net.TCPConn) {
 	}
 }
 
-// wantRefused demands that a call ends at once, even while it is made.
+// wantRefused checks that a new connection is reset immediately, possibly already during the dial.
 func (w *world) wantRefused(host string) {
 	w.t.Helper()
 	dialer := net.Dialer{Timeout: patience, LocalAddr: &net.TCPAddr{IP: net.ParseIP(hosts[host])}}
@@ -185,7 +185,7 @@ func TestDrop(t *testing.T) {
 	w.Partition([]string{"a"}, []string{"c"})
 	w.send(caller, "request")
 	w.send(callee, "response")
-	fresh := w.dial("a") // succeeds: the kernel answers
+	fresh := w.dial("a") // the dial succeeds, because the proxy's kernel accepts it
 	w.send(fresh, "new")
 	w.wantHeld(Flow{"a", "c"}, 2)
 	w.wantHeld(Flow{"c", "a"}, 1)
@@ -193,7 +193,7 @@ func TestDrop(t *testing.T) {
 	if stats := w.Stats(Flow{"a", "c"}); stats.Bytes != 0 || stats.Links != 2 || len(w.accepted) != 0 {
 		t.Errorf("stats are %+v, %d accepted", stats, len(w.accepted))
 	}
-	// The end of a connection is not seen either.
+	// A close is held back too.
 	fresh.Close()
 	w.Heal()
 	w.wantArrives(callee, "request")
@@ -217,7 +217,7 @@ func TestDropOneWay(t *testing.T) {
 	w.wantArrives(caller, "response")
 }
 
-// Who writes into a dropped flow is stopped: what is held is bounded.
+// A dropped flow buffers only a limited amount of data, and then blocks the writer.
 func TestDropIsBounded(t *testing.T) {
 	w := newWorld(t)
 	caller, callee := w.connected("a")
@@ -277,7 +277,7 @@ func TestTargetDown(t *testing.T) {
 	w.wantRefused("a")
 }
 
-// The end of a process looks as without a network between.
+// When the target resets a connection, the caller sees the reset as it would without the proxy.
 func TestTargetResets(t *testing.T) {
 	w := newWorld(t)
 	caller, callee := w.connected("a")
@@ -298,7 +298,7 @@ func TestDelay(t *testing.T) {
 	if took := time.Since(began); took < delay {
 		t.Errorf("arrived after %v", took)
 	}
-	// A long delay is not waited for once it is lifted.
+	// Removing a long delay delivers the pending data immediately.
 	w.Set(Flow{"a", "c"}, Rule{Delay: time.Hour})
 	w.send(caller, "two")
 	w.Heal()
@@ -314,7 +314,7 @@ func TestRate(t *testing.T) {
 	if took := time.Since(began); took < 150*time.Millisecond {
 		t.Errorf("20 KiB at 100 KiB/s arrived after %v", took)
 	}
-	// A drop in the middle holds the rest.
+	// A Drop rule that is set partway through a write holds the remaining bytes.
 	w.Set(Flow{"a", "c"}, Rule{Rate: 1})
 	w.send(caller, "slow")
 	w.wantArrives(callee, "s")
@@ -324,7 +324,7 @@ func TestRate(t *testing.T) {
 	w.wantArrives(callee, "low")
 }
 
-// Close ends what is held, delayed, or not read by anybody; goleak sees the rest.
+// Close ends connections that are held, delayed or blocked. goleak checks that no goroutine is left.
 func TestClose(t *testing.T) {
 	w := newWorld(t)
 	caller, callee := w.connected("a")

@@ -21,7 +21,7 @@ func rules(v Violations) []string {
 	return names
 }
 
-// Each rule is broken by a history that nearly keeps it.
+// For each rule, the checker must detect a history that only just violates it.
 func TestDataRules(t *testing.T) {
 	add := func(serial uint32, call, end int64) Add { return Add{Datum{1, serial}, 7, call, end} }
 	query := func(call, end int64, found ...uint32) Query {
@@ -115,7 +115,7 @@ func TestJobRules(t *testing.T) {
 	}
 }
 
-// moments hands out times of a small history, all different.
+// moments provides distinct timestamps for a small history.
 type moments struct{ times []int64 }
 
 func drawMoments(t *rapid.T, calls int) *moments {
@@ -132,9 +132,9 @@ func (m *moments) interval() (begin, end int64) {
 	return begin, end
 }
 
-// The linear checker and the general one agree about any history.
+// The linear-time checker and porcupine must agree on random histories.
 func TestDataAgreesWithPorcupine(t *testing.T) {
-	slowtest.Skip(t) // under -short rapid draws too few histories
+	slowtest.Skip(t) // with -short, rapid generates too few histories
 	good, bad := 0, 0
 	rapid.Check(t, func(t *rapid.T) {
 		calls := rapid.IntRange(1, 8).Draw(t, "calls")
@@ -172,7 +172,7 @@ func TestDataAgreesWithPorcupine(t *testing.T) {
 }
 
 func TestJobsAgreeWithPorcupine(t *testing.T) {
-	slowtest.Skip(t) // under -short rapid draws too few histories
+	slowtest.Skip(t) // with -short, rapid generates too few histories
 	good, bad := 0, 0
 	rapid.Check(t, func(t *rapid.T) {
 		grants := rapid.IntRange(1, 4).Draw(t, "grants")
@@ -182,7 +182,7 @@ func TestJobsAgreeWithPorcupine(t *testing.T) {
 			j.Grant(Grant{Job: "j", Token: rapid.Uint64Range(1, 5).Draw(t, "token"), Call: begin, Return: end})
 		}
 		if rapid.Bool().Draw(t, "completed") {
-			// By one who has the job.
+			// Add a completion by a worker that was granted the job.
 			token := rapid.SampledFrom(j.grants.list()).Draw(t, "owner").Token
 			begin, end := when.interval()
 			seen := begin + rapid.Int64Range(0, 100).Draw(t, "seen")
@@ -208,15 +208,14 @@ func TestJobsAgreeWithPorcupine(t *testing.T) {
 	}
 }
 
-// A history of a million events is judged in seconds, and one wrong answer in
-// it is found.
+// The checker handles a million events in seconds, and finds a single wrong response among them.
 func TestLongHistory(t *testing.T) {
 	slowtest.Skip(t)
 	const data, window = 200_000, 64
 	random := rand.New(rand.NewPCG(1, 2))
 	d := &Data{}
 	for i := range int64(data) {
-		// Applied at 100 i + 50, acknowledged later, or never.
+		// Add number i takes effect at the time 100*i + 50. It is acknowledged later, or never.
 		a := Add{Datum{uint32(i % 4), uint32(i / 4)}, 1, 100 * i, 100*i + 50 + random.Int64N(400)}
 		if random.IntN(50) == 0 {
 			a.Return = Unknown

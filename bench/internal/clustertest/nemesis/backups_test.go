@@ -13,11 +13,11 @@ import (
 
 var backups = flag.Bool("nemesis.backups", false, "with -nemesis.rebalance: the cluster makes backups and compares its replicas, every few seconds")
 
-// judgeBackups demands that replicas never differed, and that each backup gives a store without faults.
+// judgeBackups checks that replicas never differed, and that each backup restores to a valid store.
 func judgeBackups(t *testing.T, c *clustertest.Cluster, binary, place string) {
 	comparisons := 0
 	for _, p := range c.Processes() {
-		log, _ := os.ReadFile(p.LogPath) // it may never have run
+		log, _ := os.ReadFile(p.LogPath) // there is no log if the process never ran
 		for line := range strings.Lines(string(log)) {
 			if strings.Contains(line, "replicas differ") {
 				t.Error(line)

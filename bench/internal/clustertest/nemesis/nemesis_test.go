@@ -40,9 +40,9 @@ var (
 
 const (
 	diskBytes = 512 << 20
-	// What a healed cluster may take.
+	// How long a healed cluster may take to serve all calls again, and to converge.
 	settlePatience, convergePatience = 30 * time.Second, 60 * time.Second
-	// How much longer the cluster is struck, if clients saw too little to judge by.
+	// historyPatience is how much longer faults continue if the history is still too small for a meaningful check.
 	historyPatience = 60 * time.Second
 )
 
@@ -121,7 +121,7 @@ func TestNemesis(t *testing.T) {
 	if err := errors.Join(n.Run(ctx), n.Heal(t.Context())); err != nil {
 		t.Error(err)
 	}
-	// All is healed: there are no excuses any more.
+	// All faults are healed, so the cluster must now work fully.
 	if err := w.Settle(t.Context(), settlePatience); err != nil {
 		t.Errorf("after all was healed: %v", err)
 	}
@@ -146,8 +146,8 @@ func TestNemesis(t *testing.T) {
 	}
 }
 
-// awaitHistory returns after the time of the strikes, or later: a busy machine needs longer
-// for a history that tells something.
+// awaitHistory waits for the planned duration of the faults, and then until the history is large enough. A busy machine needs longer
+// for that.
 func awaitHistory(ctx context.Context, w *workload.Workload) {
 	wait := *strikes
 	for deadline := time.Now().Add(*strikes + historyPatience); ; wait = 100 * time.Millisecond {
@@ -162,12 +162,12 @@ func awaitHistory(ctx context.Context, w *workload.Workload) {
 	}
 }
 
-// thin tells whether a history is too short to tell anything.
+// thin reports whether a history is too small for a meaningful check.
 func thin(data history.Report) bool {
 	return data.Acknowledged < 100 || data.Found < 100 || data.Absent < 10
 }
 
-// converge waits for it, while operators go on to take away what was removed.
+// converge waits until the cluster has converged, and keeps cleaning up removed nodes in the meantime.
 func converge(t *testing.T, c *clustertest.Cluster, n *nemesis.Nemesis) error {
 	deadline := time.Now().Add(convergePatience)
 	for {
@@ -223,7 +223,7 @@ func openLog(t *testing.T) io.Writer {
 	return file
 }
 
-// judge demands that clients saw what was promised.
+// judge checks the recorded history against the cluster's guarantees.
 func judge(t *testing.T, w *workload.Workload) {
 	t.Helper()
 	data, jobs := w.Data.Check(), w.Jobs.Check()
@@ -241,8 +241,7 @@ func judge(t *testing.T, w *workload.Workload) {
 	}
 }
 
-// The default of the flag draws most faults; the names are those that the flag
-// takes.
+// An unknown kind of fault is rejected, with an error that lists the valid names.
 func TestUnknownKind(t *testing.T) {
 	if _, err := nemesis.New(nil, 0, nemesis.Options{Kinds: []string{"earthquake"}}); err == nil || !strings.Contains(err.Error(), "kill majority") {
 		t.Errorf("got %v", err)

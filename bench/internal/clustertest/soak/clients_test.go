@@ -25,23 +25,23 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// Kinds of tenants, by how long their data is kept.
+// The two kinds of tenant, which have a long and a short retention period.
 const (
 	lasting = "lasting"
 	brief   = "brief"
 )
 
 const (
-	tenants = 4 // of each kind
-	// Of each tenant, and how many of them are in a segment: so many that the Raft log's
-	// table in memory is full, and written out, several times an hour.
+	tenants = 4 // number of tenants of each kind
+	// The number of services per tenant, and per tenant in one segment. This is enough data to fill and flush the Raft log's memtable
+	// several times an hour.
 	services, servicesEach = 16, 4
-	shards                 = 4 // of each kind of tenants, since a job takes blocks of about one time
-	// One segment of so many is left in the object store for the metastore to find.
+	shards                 = 4 // each kind of tenant has its own shards, because a job needs blocks of similar age
+	// One in deadLetterEach segments is left in the object store as a dead letter.
 	deadLetterEach = 50
 
 	callTimeout = 10 * time.Second
-	// How long a call is repeated. Nothing is broken on purpose, but the machine may be busy.
+	// How long a call is retried. The soak injects no faults, but the machine may be busy.
 	patience = 2 * time.Minute
 )
 
@@ -50,7 +50,7 @@ func tenantOf(kind string, n int) string { return fmt.Sprintf("%s-%d", kind, n) 
 // clients use the public API as Pyroscope's components do, until their context ends.
 type clients struct {
 	conns   []*grpc.ClientConn
-	objects string // folder of the object store
+	objects string // the directory of the object store
 	next    atomic.Uint64
 
 	mu     sync.Mutex
@@ -95,10 +95,10 @@ func (c *clients) run(ctx context.Context, rate float64) {
 			}
 		})
 	}
-	pause := time.Duration(float64(2*time.Second) / rate) // of two writers
+	pause := time.Duration(float64(2*time.Second) / rate) // two writers share the rate
 	each(pause, func(ctx context.Context, n int) error { return c.write(ctx, n, lasting, 1, 0) })
 	each(pause, func(ctx context.Context, n int) error {
-		// Partitions of the last day that have ended. They are past their period when they arrive.
+		// Write to closed partitions of the past day. These segments are already past their retention period on arrival.
 		return c.write(ctx, n, brief, 1+shards, 8*time.Hour+time.Duration(time.Now().Minute()%12)*time.Hour)
 	})
 	each(time.Second, c.read)
@@ -110,7 +110,7 @@ func (c *clients) run(ctx context.Context, rate float64) {
 	running.Wait()
 }
 
-// approveRetention approves all that retention asks.
+// approveRetention approves all deletions that are waiting for approval.
 func (c *clients) approveRetention(ctx context.Context, _ int) error {
 	return c.call(ctx, "approve", func(ctx context.Context, conn *grpc.ClientConn) error {
 		admin := adminv1.NewAdminServiceClient(conn)
@@ -131,7 +131,7 @@ func (c *clients) approveRetention(ctx context.Context, _ int) error {
 	})
 }
 
-// call repeats a call at one address after the other.
+// call retries a call at one address after another.
 func (c *clients) call(ctx context.Context, kind string, do func(context.Context, *grpc.ClientConn) error) error {
 	patient, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -186,7 +186,7 @@ func (c *clients) faults() []string {
 	return c.failed[:len(c.failed):len(c.failed)]
 }
 
-// write adds a segment with data of all tenants of a kind, or leaves it as a dead letter.
+// write adds a segment with data of all tenants of one kind, or leaves it as a dead letter.
 func (c *clients) write(ctx context.Context, n int, kind string, firstShard int, age time.Duration) error {
 	block := segment(n, kind, uint32(firstShard+n%shards), time.Now().Add(-age))
 	if err := c.put(block); err != nil {
@@ -227,7 +227,7 @@ func segment(n int, kind string, shard uint32, at time.Time) *metastorev1.BlockM
 	return block
 }
 
-// put writes a block's object: of its data nobody here wants to know anything.
+// put writes a block's object. Only the footer matters, because nothing reads the profile data.
 func (c *clients) put(block *metastorev1.BlockMeta) error {
 	footer, err := blockobject.Encode(block)
 	if err != nil {
@@ -238,11 +238,11 @@ func (c *clients) put(block *metastorev1.BlockMeta) error {
 
 func (c *clients) store(location blockobject.Location, content []byte) error {
 	name := filepath.Join(c.objects, filepath.FromSlash(location.Name()))
-	// Whoever looks sees all of it or nothing.
+	// Write and rename, so that readers never see a partial object.
 	return errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name+".new", content, 0o644), os.Rename(name+".new", name))
 }
 
-// read asks what people ask who look at the last half hour.
+// read sends the queries of a user who looks at the last half hour.
 func (c *clients) read(ctx context.Context, n int) error {
 	tenant, end := tenantOf(lasting, n%tenants), time.Now()
 	start := end.Add(-30 * time.Minute)
@@ -259,7 +259,7 @@ func (c *clients) read(ctx context.Context, n int) error {
 			_, err := metastorev1.NewTenantServiceClient(conn).GetTenant(ctx, &metastorev1.GetTenantRequest{TenantId: tenant})
 			return err
 		})
-	case 2: // everything
+	case 2: // query all time
 		start, end = time.Unix(0, 0), time.UnixMilli(math.MaxInt32*1000)
 	}
 	return c.call(ctx, "query", func(ctx context.Context, conn *grpc.ClientConn) error {

@@ -22,23 +22,23 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// scrapeTimeout is Prometheus' own.
+// scrapeTimeout is Prometheus' default scrape timeout.
 const scrapeTimeout = 10 * time.Second
 
-// process is one that is sampled.
+// process is a node or a router, with its samples.
 type process struct {
 	*clustertest.Process
-	// nil of a router.
+	// node is nil for a router.
 	node *clustertest.Node
 	log  logLines
-	// In the order of figures, of each sample.
+	// at holds the time of each sample, and values holds its values in the order of figures.
 	at     []time.Duration
 	values [][]float64
 	// Counters of the last scrape.
 	work map[string]float64
 }
 
-// worked are counters that must have moved, of all nodes together: else nothing was soaked.
+// worked lists counters whose sum over all nodes must have increased. Otherwise the soak did not exercise that work.
 var worked = []string{
 	"skerry_retention_removed_blocks_total", "skerry_compaction_reports_total", "pyroscope_metastore_dlq_recovery_attempts_total",
 }
@@ -70,7 +70,7 @@ func newSampler(t *testing.T, c *clustertest.Cluster, dir string) *sampler {
 	return s
 }
 
-// sample looks at each process once. A scrape that fails fails the test, which goes on.
+// sample takes one sample of each process. A failed scrape marks the test as failed, but does not stop it.
 func (s *sampler) sample(t *testing.T, at time.Duration) {
 	t.Helper()
 	for _, p := range s.processes {
@@ -89,7 +89,7 @@ func (s *sampler) sample(t *testing.T, at time.Duration) {
 	}
 }
 
-// look measures a process. Figures that it does not have are 0.
+// look measures a process. Figures that do not apply to the process are 0.
 func (s *sampler) look(ctx context.Context, p *process) (map[string]float64, error) {
 	begun := time.Now()
 	families, size, err := scrape(ctx, strings.TrimSuffix(p.ReadyURL, "/readyz")+"/metrics")
@@ -130,7 +130,7 @@ func (s *sampler) look(ctx context.Context, p *process) (map[string]float64, err
 	return seen, err
 }
 
-// scrape fails unless the answer is whole and means something to Prometheus.
+// scrape fetches a process's metrics. It fails unless the response is complete and valid.
 func scrape(ctx context.Context, url string) (map[string]*dto.MetricFamily, float64, error) {
 	ctx, cancel := context.WithTimeout(ctx, scrapeTimeout)
 	defer cancel()
@@ -162,7 +162,7 @@ func sum(family *dto.MetricFamily) (total float64) {
 	return total
 }
 
-// wantWork demands that there was something to grow.
+// wantWork checks that the cluster did all the kinds of work listed in worked.
 func (s *sampler) wantWork(t *testing.T) {
 	t.Helper()
 	for _, name := range worked {
@@ -176,7 +176,7 @@ func (s *sampler) wantWork(t *testing.T) {
 	}
 }
 
-// logLines counts the lines of a log that grows, by level.
+// logLines counts the lines of a growing log file, by level.
 type logLines struct {
 	path                   string
 	offset                 int64
@@ -201,14 +201,14 @@ func (l *logLines) read() error {
 			l.info++
 		case "warn":
 			l.warnings++
-		default: // errors, and what is no line of the log at all
+		default: // errors, and lines that are not in the log format
 			l.others++
 		}
 	}
 	return nil
 }
 
-// level of a line as -log.format console or json writes it; empty for others.
+// level returns the level of a log line in the console or JSON format, or "" for any other line.
 func level(line string) string {
 	var entry struct {
 		Level string `json:"level"`

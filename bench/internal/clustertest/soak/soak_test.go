@@ -22,7 +22,7 @@ var (
 	binary   = flag.String("soak.binary", "", "command to run; empty builds it")
 )
 
-// samplesLeast is what a line needs to mean anything.
+// samplesLeast is the minimum number of samples for a meaningful trend.
 const samplesLeast = 20
 
 func TestSoak(t *testing.T) {
@@ -47,7 +47,7 @@ func TestSoak(t *testing.T) {
 	s := newSampler(t, c, dir)
 	begun := time.Now()
 	for next := begun; time.Since(begun) < *length; next = next.Add(*interval) {
-		time.Sleep(time.Until(next)) // samples have times, whatever happens meanwhile
+		time.Sleep(time.Until(next)) // sample on a fixed schedule
 		s.sample(t, time.Since(begun))
 	}
 	stop()
@@ -70,7 +70,7 @@ func TestSoak(t *testing.T) {
 	}
 }
 
-// found starts the cluster, with retention that removes what is an hour old of some tenants.
+// found creates the cluster. Its retention removes some tenants' data after an hour.
 func found(t *testing.T, dir, objects string) *clustertest.Cluster {
 	t.Helper()
 	path := *binary

@@ -10,35 +10,34 @@ import (
 	"github.com/skerrydb/skerry/bench/internal/clustertest"
 )
 
-// figure is something of a process that is sampled, and by how much it may grow from the
-// middle of a run to its end.
+// figure is a sampled value of a process, with the growth that is allowed in the second half of a run.
 type figure struct {
 	name   string
-	unit   float64 // in which it is shown
-	metric string  // empty: from elsewhere
-	// Growth that means nothing: a share of the median, and something on top.
+	unit   float64 // the unit for display
+	metric string  // empty if the value does not come from a metric
+	// Growth that counts as noise: a fraction (share) of the median, plus an absolute amount (slack).
 	share, slack float64
-	// What each block more in the index may take, and each minute.
+	// The allowed growth for each additional block in the index, and for each minute.
 	perBlock, perMinute float64
-	// It is shown and not judged.
+	// shown marks a figure that is only displayed, not checked.
 	shown bool
 }
 
 const mib = 1 << 20
 
 var figures = []figure{
-	// The Raft log's tables in memory, of 16 MiB, fill and go several times an hour.
+	// The slack covers the Raft log's 16 MiB memtables, which fill and are flushed several times an hour.
 	{name: "resident", unit: mib, metric: "process_resident_memory_bytes", share: 0.1, slack: 12 * mib, perBlock: 4 << 10},
 	{name: "heap", unit: mib, metric: "go_memstats_heap_inuse_bytes", share: 0.1, slack: 4 * mib, perBlock: 2 << 10},
 	{name: "files", unit: 1, metric: "process_open_fds", share: 0.05, slack: 5},
 	{name: "goroutines", unit: 1, metric: "go_goroutines", share: 0.05, slack: 10},
-	// Who leads the directory tells of each dataset.
+	// The slack covers the per-dataset metrics that the directory's leader exports.
 	{name: "metrics", unit: 1 << 10, share: 0.1, slack: 32 << 10},
 	{name: "scrape", unit: 1e-3, share: 0.5, slack: 0.05},
 	{name: "store", unit: mib, share: 0.1, slack: 4 * mib, perBlock: 4 << 10},
-	// With the Raft log, which keeps some rounds of entries for members that were away.
+	// The disk figure includes the Raft log, which keeps extra entries for replicas that fall behind.
 	{name: "disk", unit: mib, share: 0.1, slack: 24 * mib, perBlock: 4 << 10},
-	// Each sweep that removes something, and each that recovers something, says so.
+	// Each retention sweep that removes blocks logs a line, and so does each sweep that recovers dead letters.
 	{name: "info", unit: 1, slack: 20, perMinute: 15},
 	{name: "warnings", unit: 1, slack: 5, perMinute: 0.2},
 	{name: "errors", unit: 1, slack: 2},
@@ -46,7 +45,7 @@ var figures = []figure{
 	{name: "cpu", unit: 1, metric: "process_cpu_seconds_total", shown: true},
 }
 
-// judge describes the second half of the run, and returns what grew.
+// judge returns a table of the trends in the second half of the run, and the figures that grew too much.
 func (s *sampler) judge() (table string, grown []string) {
 	var text strings.Builder
 	text.WriteString("| process | figure | median | growth | may grow |\n|---|---|---|---|---|\n")
@@ -82,8 +81,8 @@ func (s *sampler) judge() (table string, grown []string) {
 	return text.String(), grown
 }
 
-// growth is by how much a line through the values rises from the first moment to the last:
-// its slope is the median of those between all pairs, so that peaks do not count.
+// growth returns the rise of the trend line from the first sample to the last. The slope is the median of all pairwise slopes, so
+// spikes do not affect it.
 func growth(at []time.Duration, values []float64) float64 {
 	var slopes []float64
 	for i := range at {
@@ -96,7 +95,7 @@ func growth(at []time.Duration, values []float64) float64 {
 	return median(slopes) * (at[len(at)-1] - at[0]).Seconds()
 }
 
-// median of no values is 0.
+// median returns the median of the values, or 0 if there are none.
 func median(values []float64) float64 {
 	if len(values) == 0 {
 		return 0
@@ -105,7 +104,7 @@ func median(values []float64) float64 {
 	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
 }
 
-// What grows is found although it goes up and down, and nothing else is.
+// judge must detect real growth in noisy values, and must not report noise alone.
 func TestJudge(t *testing.T) {
 	column := map[string]int{}
 	for i, f := range figures {

@@ -19,8 +19,8 @@ import (
 
 const workerSlots = 8
 
-// worker is a compaction-worker that merges metadata only, and whose objects hold
-// nothing else. It makes the results of its jobs in one turn and reports them in the next.
+// worker is a compaction-worker that merges only metadata, and writes objects without profile data. It computes its results in one
+// turn, and reports them in the next.
 type worker struct {
 	*clients
 	jobs map[string]*heldJob
@@ -54,7 +54,7 @@ func (w *worker) turn(ctx context.Context) error {
 	for _, job := range answer.GetCompactionJobs() {
 		held := &heldJob{CompactionJob: job, token: tokens[job.GetName()]}
 		if err := w.compact(ctx, held); err != nil {
-			return err // the lease ends, and somebody gets the job again
+			return err // the lease will expire, and the job will be reassigned
 		}
 		w.jobs[job.GetName()] = held
 		for _, tombstone := range job.GetTombstones() {
@@ -66,7 +66,7 @@ func (w *worker) turn(ctx context.Context) error {
 	return nil
 }
 
-// compact makes the result of a job. Sources that are gone, by retention, are left out.
+// compact computes the result of a job. It skips sources that retention has removed.
 func (w *worker) compact(ctx context.Context, job *heldJob) error {
 	list := &metastorev1.BlockList{Tenant: job.GetTenant(), Shard: job.GetShard(), Blocks: job.GetSourceBlocks()}
 	var answer *metastorev1.GetBlockMetadataResponse
@@ -95,7 +95,7 @@ func (w *worker) compact(ctx context.Context, job *heldJob) error {
 	return nil
 }
 
-// bury deletes what a tombstone names.
+// bury deletes the objects that a tombstone names.
 func (w *worker) bury(tombstone *metastorev1.Tombstones) error {
 	var faults []error
 	if blocks := tombstone.GetBlocks(); blocks != nil {

@@ -16,33 +16,33 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// bug is what a fake gets wrong now and then.
+// bug is a kind of misbehaviour that the fake shows occasionally.
 type bug string
 
 const (
 	none     bug = ""
-	lose     bug = "lose" // acknowledges, forgets
+	lose     bug = "lose" // acknowledges a block without storing it
 	delay    bug = "delay"
 	vanish   bug = "vanish"
-	twice    bug = "twice"    // keeps what was compacted
-	revive   bug = "revive"   // adds again what was compacted
-	stale    bug = "stale"    // takes results of lost jobs
-	sameJob  bug = "same job" // gives a job again that is done
+	twice    bug = "twice"    // keeps the source blocks after compaction
+	revive   bug = "revive"   // accepts a repeated add of a block that was already compacted
+	stale    bug = "stale"    // accepts a result from a worker that has lost the job
+	sameJob  bug = "same job" // assigns a completed job again
 	oldToken bug = "old token"
-	stray    bug = "stray" // answers with another tenant's data
+	stray    bug = "stray" // returns another tenant's data
 	refuse   bug = "refuse"
 )
 
 const fakeJobBlocks = 6
 
-// fake is a metastore in memory, with one bug at most.
+// fake is an in-memory metastore with at most one bug.
 type fake struct {
 	metastorev1.UnimplementedMetadataQueryServiceServer
 
 	bug    bug
 	mu     sync.Mutex
 	blocks []*metastorev1.BlockMeta
-	gone   map[string]bool // compacted
+	gone   map[string]bool // IDs of blocks that compaction has replaced
 	acked  map[string]bool
 	jobs   []*fakeJob
 	token  uint64
@@ -52,7 +52,7 @@ type fake struct {
 type fakeJob struct {
 	job   *metastorev1.CompactionJob
 	token uint64
-	idle  int // polls since somebody had it
+	idle  int // polls since the job's owner last reported
 	done  bool
 }
 
@@ -74,7 +74,7 @@ func startFake(t *testing.T, b bug) string {
 	return listener.Addr().String()
 }
 
-// now tells whether it is time for a bug.
+// now reports whether the bug b should occur in this call.
 func (f *fake) now(b bug) bool {
 	f.calls++
 	return f.bug == b && f.calls%7 == 0
@@ -89,7 +89,7 @@ func (f *fake) AddBlock(_ context.Context, request *metastorev1.AddBlockRequest)
 	case f.now(refuse):
 		return nil, status.Error(codes.Internal, "bug")
 	case f.calls%13 == 0:
-		// Done or not, nobody knows.
+		// The failed add takes effect half of the time, so the client cannot know its outcome.
 		if f.calls%2 == 0 {
 			f.add(block)
 		}
@@ -201,7 +201,7 @@ func (f *fake) complete(job *fakeJob, update *metastorev1.CompactionJobStatusUpd
 	}
 }
 
-// plan makes jobs of segments of a shard.
+// plan groups the segments of each shard into jobs.
 func (f *fake) plan() {
 	byShard := map[uint32][]string{}
 	taken := map[string]bool{}

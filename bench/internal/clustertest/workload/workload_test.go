@@ -18,7 +18,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// run lets a workload work on a fake until enough happened.
+// run runs a workload against a fake until enough returns true.
 func run(t *testing.T, b bug, enough func(*Workload) bool) *Workload {
 	t.Helper()
 	w, err := New(Options{Routers: []string{startFake(t, b)}, Pace: time.Millisecond, Seed: 1})
@@ -61,7 +61,7 @@ func TestCorrectServer(t *testing.T) {
 	}
 }
 
-// Each bug is seen by the rule that is about it.
+// Each bug must be detected by the corresponding rule.
 func TestBugs(t *testing.T) {
 	for b, want := range map[bug]string{
 		lose: history.RuleLost, delay: history.RuleLost, vanish: history.RuleLost, twice: history.RuleTwice, revive: history.RuleTwice,
@@ -96,7 +96,7 @@ func TestSettleFails(t *testing.T) {
 	}
 }
 
-// What clients add is what producers could add.
+// The workload's blocks must pass the server's validation.
 func TestBlocksAreValid(t *testing.T) {
 	w, err := New(Options{Routers: []string{"127.0.0.1:1"}})
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 )
 
-// TestBenchStepsAreHeardOf lets a step be silent, which is said, and then tell by itself how far it is.
+// While a step reports no progress, its elapsed time is printed. Once it reports progress, that is printed instead.
 func TestBenchStepsAreHeardOf(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var said strings.Builder
