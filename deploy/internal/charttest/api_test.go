@@ -19,18 +19,18 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// apiServer plays Kubernetes for the setup job. A pod is ready if its process says so.
+// apiServer is a fake Kubernetes API server for the setup job. A pod is ready if its process passes the readiness probe.
 type apiServer struct {
-	// env tells a job where the server is.
+	// env holds the environment variables that point a job at this server.
 	env []string
-	// deleted gets the number of each pod that is deleted. The test starts its successor.
+	// deleted receives the ordinal of each deleted pod. The test then starts the pod's replacement.
 	deleted chan int
 
 	mu       sync.Mutex
 	outdated []int
 }
 
-// serveAPI starts a server at which some pods are of an earlier revision, and do not run.
+// serveAPI starts a fake API server. It reports the outdated pods as not running, and as being of an earlier revision.
 func (m machine) serveAPI(ctx context.Context, t *testing.T, probe *corev1.Probe, outdated ...int) *apiServer {
 	a := &apiServer{deleted: make(chan int, 100), outdated: outdated}
 	routes := http.NewServeMux()

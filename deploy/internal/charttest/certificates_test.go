@@ -16,8 +16,7 @@ import (
 	"time"
 )
 
-// secrets writes the files of the secrets for TLS and roles, as an operator would
-// make them, and returns how a client trusts the servers.
+// secrets writes the files of the TLS and auth secrets, and returns a client TLS configuration that trusts the servers.
 func secrets(t *testing.T, dir string, hosts []string) *tls.Config {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

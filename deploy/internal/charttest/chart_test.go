@@ -57,7 +57,7 @@ persistence: {size: 1Gi, storageClassName: fast}
 `,
 }
 
-// pods returns the templates of pods by the name of what makes them.
+// pods returns the release's pod templates, by the name of the object that contains them.
 func (r release) pods() map[string]corev1.PodTemplateSpec {
 	pods := map[string]corev1.PodTemplateSpec{}
 	for _, o := range all[*appsv1.StatefulSet](r) {
@@ -72,7 +72,7 @@ func (r release) pods() map[string]corev1.PodTemplateSpec {
 	return pods
 }
 
-// selected returns the pods that a selector fits; there must be one.
+// selected returns the pods that match a selector, and fails the test if there are none.
 func (r release) selected(t *testing.T, who string, selector *metav1.LabelSelector) []corev1.PodTemplateSpec {
 	t.Helper()
 	fits, err := metav1.LabelSelectorAsSelector(selector)
@@ -100,7 +100,7 @@ func portOf(pod corev1.PodTemplateSpec, name string) int32 {
 	return 0
 }
 
-// What names another thing, names one that is there.
+// Every reference from one object to another must resolve.
 func TestReferences(t *testing.T) {
 	for name, values := range cases {
 		t.Run(name, func(t *testing.T) {
@@ -114,7 +114,7 @@ func TestReferences(t *testing.T) {
 				services[o.Name] = o
 				for _, pod := range r.selected(t, "service "+o.Name, &metav1.LabelSelector{MatchLabels: o.Spec.Selector}) {
 					for _, port := range o.Spec.Ports {
-						// Pyroscope finds pods by the number of the port.
+						// Pyroscope connects to pods with the service's port number, so both numbers must be equal.
 						if portOf(pod, port.TargetPort.StrVal) != port.Port {
 							t.Errorf("service %s: no port %s with number %d in pod %v", o.Name, port.TargetPort.StrVal, port.Port, pod.Labels)
 						}
@@ -158,7 +158,7 @@ func TestReferences(t *testing.T) {
 	}
 }
 
-// Each server is scraped once.
+// checkMonitor checks that each server is scraped exactly once.
 func (r release) checkMonitor(t *testing.T) {
 	t.Helper()
 	for _, monitor := range all[*monitoringv1.ServiceMonitor](r) {
@@ -210,7 +210,7 @@ func checkVolumes(t *testing.T, owner string, pod corev1.PodTemplateSpec, there 
 				t.Errorf("%s: no volume %s", owner, mount.Name)
 			}
 		}
-		// Files that flags name are in a volume.
+		// Every absolute path in a flag must be in a mounted volume.
 		for _, arg := range container.Args {
 			_, file, _ := strings.Cut(arg, "=")
 			if strings.HasPrefix(file, "/") && !slices.ContainsFunc(container.VolumeMounts, func(m corev1.VolumeMount) bool { return strings.HasPrefix(file, m.MountPath+"/") }) {
@@ -220,8 +220,7 @@ func checkVolumes(t *testing.T, owner string, pod corev1.PodTemplateSpec, there 
 	}
 }
 
-// checkPorts compares the ports that a server is told to open with those that
-// Kubernetes is told of.
+// checkPorts compares the ports in a server's flags with the container's declared ports.
 func checkPorts(t *testing.T, owner string, pod corev1.PodTemplateSpec) {
 	t.Helper()
 	container := pod.Spec.Containers[0]
@@ -260,7 +259,7 @@ func TestPodLabels(t *testing.T) {
 	}
 }
 
-// Mistakes are found before anything is installed.
+// Invalid values must be rejected before anything is installed.
 func TestWrongValues(t *testing.T) {
 	for values, want := range map[string]string{
 		"replica: 3":                                  "replica",
@@ -278,7 +277,7 @@ func TestWrongValues(t *testing.T) {
 	}
 }
 
-// Pyroscope's chart is not part of this project: helm pull grafana/pyroscope --untar
+// This test needs Pyroscope's chart, which is not in this repository. Get it with: helm pull grafana/pyroscope --untar
 func TestPyroscope(t *testing.T) {
 	dir := os.Getenv("PYROSCOPE_CHART")
 	if dir == "" {

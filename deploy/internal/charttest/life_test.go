@@ -22,7 +22,7 @@ import (
 
 const domain = "skerry-internal." + namespace + ".svc.cluster.local"
 
-// binary builds the command from this checkout.
+// binary builds the skerry binary from this checkout.
 func binary(t *testing.T) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "skerry")
@@ -34,7 +34,7 @@ func binary(t *testing.T) string {
 	return file
 }
 
-// machine runs containers as processes, each pod under an address of its own.
+// machine runs containers as local processes, and gives each pod its own IP address.
 type machine struct {
 	binary, dir string
 	pods        int
@@ -43,14 +43,13 @@ type machine struct {
 
 func (m machine) host(pod int) string { return m.hosts() + strconv.Itoa(pod) }
 
-// hosts is what the addresses of all pods begin with.
+// hosts returns the common prefix of all pods' IP addresses.
 func (m machine) hosts() string { return fmt.Sprintf("127.62.%d.1", os.Getpid()%256) }
 
-// marker is the file that lives as long as a pod.
+// marker returns the path of the pod's -rejoin-unless file, which exists only for the life of the pod.
 func (m machine) marker(pod int) string { return filepath.Join(m.dir, fmt.Sprint("served-", pod)) }
 
-// command is what a container of a pod runs, with names, volumes and variables
-// put in as Kubernetes would.
+// command returns a container's command, with host names, volumes and variables substituted as Kubernetes would.
 func (m machine) command(ctx context.Context, t *testing.T, r release, pod int, container corev1.Container) *exec.Cmd {
 	t.Helper()
 	for _, o := range all[*corev1.ConfigMap](r) {
@@ -90,7 +89,7 @@ func (m machine) command(ctx context.Context, t *testing.T, r release, pod int, 
 	return cmd
 }
 
-// The servers accept the settings that they are given.
+// The servers must accept the settings that the chart renders.
 func TestSettings(t *testing.T) {
 	m := machine{binary: binary(t), pods: 3}
 	for name, values := range cases {
@@ -111,8 +110,10 @@ func TestSettings(t *testing.T) {
 	}
 }
 
-// A release with TLS and roles is installed after a wrong start, shrinks from 5 nodes to 3, and grows again over a volume
-// that was kept. Each job may run again. The end-to-end test in ../e2e does this and more on a real Kubernetes.
+// A release with TLS and roles is installed after a failed first attempt, shrinks from 5 nodes to 3, and grows again onto a retained
+// volume. Each job must be safe to run again. The test in ../e2e does this and more on a real Kubernetes.
+//
+// This test covers two invariants in helm/DESIGN.md: "Broken pods first" and "Whole or nothing".
 func TestLife(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
@@ -161,11 +162,11 @@ func TestLife(t *testing.T) {
 	m.startJob(ctx, t, smaller, "decommission")(true)
 	ended(3)
 	ended(4)
-	// Its container is started again, and must not join.
+	// The removed node's container restarts in the same pod, and must not rejoin the cluster.
 	start(3)
 	ended(3)
 
-	// A new pod does.
+	// In a new pod, the node must join again.
 	err := os.Remove(m.marker(3))
 	if err != nil {
 		t.Fatal(err)
@@ -200,7 +201,7 @@ func (m machine) start(t *testing.T, pod int, node *exec.Cmd) *exec.Cmd {
 	return node
 }
 
-// startJob starts a job of a release. The function that it returns waits for the end, checks whether the job has succeeded,
+// startJob starts one of the release's jobs. The returned function waits for the job, checks that it succeeded or failed as expected,
 // and returns its log.
 func (m machine) startJob(ctx context.Context, t *testing.T, r release, name string, env ...string) func(succeeds bool) string {
 	t.Helper()
@@ -253,7 +254,7 @@ func (m machine) awaitOutput(ctx context.Context, t *testing.T, container corev1
 	}
 }
 
-// await asks the first pods until each answers a probe with a status.
+// await probes the first pods until each returns the wanted HTTP status.
 func (m machine) await(ctx context.Context, t *testing.T, pods int, probe *corev1.Probe, want int) {
 	t.Helper()
 	for pod := range pods {

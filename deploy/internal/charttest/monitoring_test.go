@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Alerts ask for the job that the release's processes are scraped as, and for no other release's.
+// The alerts must select exactly the Prometheus job of this release.
 func TestAlerts(t *testing.T) {
 	r := skerry(t, `
 nameOverride: index

@@ -1,6 +1,5 @@
-// Package charttest renders the Helm chart and starts what it renders. It is a
-// module of its own, so that nothing of Helm and Kubernetes is among the
-// requirements of the product.
+// Package charttest renders the Helm chart, and runs the rendered pods as local processes. It is a separate module, so that Skerry
+// itself does not depend on Helm and Kubernetes.
 package charttest
 
 import (
@@ -35,21 +34,20 @@ const (
 	namespace = "monitoring"
 )
 
-// present answers a template's lookup with the one object that there is.
+// present serves the templates' lookup calls. The only object that it can return is the stateful set.
 type present struct{ set *appsv1.StatefulSet }
 
 func (p present) GetClientFor(string, string) (dynamic.NamespaceableResourceInterface, bool, error) {
 	var objects []runtime.Object
 	if p.set != nil {
 		set := p.set.DeepCopy()
-		set.Namespace = namespace // Helm adds it to what a chart leaves without one
+		set.Namespace = namespace // Helm sets the namespace on objects that have none
 		objects = append(objects, set)
 	}
 	return fake.NewSimpleDynamicClient(scheme.Scheme, objects...).Resource(appsv1.SchemeGroupVersion.WithResource("statefulsets")), true, nil
 }
 
-// render returns a chart's files as Helm would send them, without what is empty.
-// Values are YAML. If there is a release already it is upgraded.
+// render returns the chart's non-empty files as Helm would render them. values is YAML. If before is set, it renders an upgrade.
 func render(dir, release, values string, before *appsv1.StatefulSet) (map[string]string, error) {
 	chart, err := loader.Load(dir)
 	if err != nil {
@@ -72,8 +70,7 @@ func render(dir, release, values string, before *appsv1.StatefulSet) (map[string
 	return files, err
 }
 
-// decode reads all objects of rendered files. A field that Kubernetes does not
-// know is an error.
+// decode parses all objects in the rendered files. It fails the test on a field that Kubernetes does not know.
 func decode(t *testing.T, files map[string]string) []runtime.Object {
 	t.Helper()
 	known := runtime.NewScheme()
@@ -119,7 +116,7 @@ func skerry(t *testing.T, values string, before *appsv1.StatefulSet) release {
 	return release{decode(t, files)}
 }
 
-// release is what a chart makes.
+// release holds the objects that a chart renders.
 type release struct{ objects []runtime.Object }
 
 // all returns the objects of one type.

@@ -35,7 +35,7 @@ jobs: {podAnnotations: {mesh: "off"}}
 routers: {enabled: true, nodeSelector: {}, tolerations: [{key: spot}], extraArgs: [-log.level=warn], extraContainers: [{name: proxy, image: proxy}]}
 `
 
-// job returns the job with a label.
+// job returns the job whose skerry/job label has the given value.
 func (r release) job(t *testing.T, name string) *batchv1.Job {
 	t.Helper()
 	for _, job := range all[*batchv1.Job](r) {

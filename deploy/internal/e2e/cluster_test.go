@@ -27,7 +27,7 @@ const (
 	stepTimeout = 6 * time.Minute
 )
 
-// namespace is where one test works.
+// namespace is the Kubernetes namespace of one test.
 type namespace struct {
 	*testing.T
 	name, kubeconfig, image, values string
@@ -85,7 +85,7 @@ extraVolumeMounts: [{name: scratch, mountPath: /scratch}]
 extraArgs: [-audit.file=/scratch/audit.log]
 `
 
-// fixtures takes the images of rclone and Skerry. The client's own server only keeps its pod running.
+// fixtures is a format string that takes the images of rclone and Skerry. The client pod runs a server only to stay alive.
 const fixtures = `
 apiVersion: v1
 kind: Pod
@@ -159,7 +159,7 @@ func (n *namespace) try(input, program string, args ...string) (string, error) {
 	if program == "helm" {
 		program = cmp.Or(os.Getenv("SKERRY_E2E_HELM"), program)
 	}
-	// The test's own context has ended when it cleans up.
+	// Do not use the test's context, because it is already canceled during cleanup.
 	ctx, cancel := context.WithTimeout(context.Background(), 2*stepTimeout)
 	defer cancel()
 	command := exec.CommandContext(ctx, program, append([]string{"--kubeconfig", n.kubeconfig, "--namespace", n.name}, args...)...)
@@ -207,8 +207,8 @@ func (n *namespace) upgrade(flags ...string) {
 	n.awaitSetup()
 }
 
-// awaitSetup waits until all setup jobs have succeeded. It looks at the jobs, because the failed pod of a job that Helm has
-// deleted stays for a moment.
+// awaitSetup waits until all setup jobs have succeeded. It checks jobs instead of pods, because a failed pod lingers briefly after
+// Helm has deleted its job.
 func (n *namespace) awaitSetup() {
 	n.Helper()
 	n.await("the setup job", func() bool {
@@ -236,7 +236,7 @@ func (n *namespace) await(what string, done func() bool) {
 	}
 }
 
-// awaitLog waits for a text in the log of a pod, or of the pods of a label.
+// awaitLog waits for a text in the log of a pod, or of the pods that match a label selector.
 func (n *namespace) awaitLog(text string, of ...string) {
 	n.Helper()
 	n.await(fmt.Sprintf("%q in the log of %s", text, of), func() bool {
@@ -251,7 +251,7 @@ func (n *namespace) skerry(args ...string) string {
 	return n.kubectl(append([]string{"exec", "skerry-1", "--", "skerry"}, args...)...)
 }
 
-// awaitWhole waits until the cluster has exactly so many nodes, and doctor finds nothing wrong with nodes and groups.
+// awaitWhole waits until the cluster has exactly the given number of nodes, and skerry doctor finds no problem with nodes or groups.
 func (n *namespace) awaitWhole(nodes int) {
 	n.Helper()
 	n.kubectl("rollout", "status", "statefulset/skerry", "--timeout="+stepTimeout.String())
@@ -272,7 +272,7 @@ func (n *namespace) awaitWhole(nodes int) {
 	})
 }
 
-// describe logs what helps to understand a failure.
+// describe logs diagnostics for a failed test.
 func (n *namespace) describe() {
 	for _, args := range [][]string{
 		{"get", "pods,jobs,pvc,pdb", "-o", "wide"},

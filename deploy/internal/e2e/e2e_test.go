@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// A release goes through a life of mistakes, machine upgrades and changes of size. No add fails, and each block is found once.
+// A release goes through bad upgrades, machine replacements and scaling. No add may fail, and each block must be found exactly once.
 func TestHelm(t *testing.T) {
 	n := newNamespace(t)
 	n.must(n.tryUpgrade("--set", "image.tag=no-such-tag"))
@@ -37,12 +37,12 @@ func TestHelm(t *testing.T) {
 		n.must(n.tryUpgrade("--set", "config.no-such-setting=1"))
 		n.awaitLog("serves on until that is safe", "skerry-2")
 		l.awaitRun()
-		// With --wait, Helm 4 would give up at once because of the pod that crashes.
+		// Do not use --wait, because Helm 4 would fail immediately on the crashing pod.
 		n.must(n.tryUpgrade("--set", "podAnnotations.revision=mended"))
 		n.awaitSetup()
 		n.awaitWhole(3)
 	})
-	// The annotation stays, so that the pods need not restart.
+	// Keep the annotation, so that the pods do not restart.
 	replicas := func(count int) []string {
 		return []string{"--set", fmt.Sprint("podAnnotations.revision=mended,replicas=", count)}
 	}
@@ -125,7 +125,7 @@ func TestHelm(t *testing.T) {
 	})
 }
 
-// The output of helm template is applied as it is, whatever has changed.
+// TestTemplate applies the output of helm template with kubectl, without Helm's hooks and release state.
 func TestTemplate(t *testing.T) {
 	n := newNamespace(t)
 	sync := func(nodes int, flags ...string) {
@@ -146,7 +146,7 @@ func TestTemplate(t *testing.T) {
 		sync(3, changed...)
 	})
 	l.step("3 to 5", func() { sync(5, changed...) })
-	// The pods are told to stop while the job starts to remove their nodes.
+	// The pods get their stop signal while the job is only starting to remove their nodes.
 	l.step("5 to 3", func() { sync(3, changed...) })
 	l.check()
 }
@@ -156,8 +156,8 @@ func (n *namespace) pods(field string) string {
 	return n.kubectl("get", "pods", "-l", "app.kubernetes.io/component=node", "-o", "jsonpath={.items[*]."+field+"}")
 }
 
-// loseVolume does what an upgrade of a machine with a local disk does: it evicts a pod as soon as the disruption budget
-// allows it, and the pod comes back with an empty volume.
+// loseVolume simulates the replacement of a machine with a local disk. It evicts a pod as soon as the disruption budget allows, and
+// the pod comes back with an empty volume.
 func (n *namespace) loseVolume(pod string) {
 	n.Helper()
 	// Kubernetes keeps the claim until the pod has gone.

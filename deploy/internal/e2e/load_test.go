@@ -8,14 +8,14 @@ import (
 	"time"
 )
 
-// load adds blocks through the service, in one run of skerry bench write after the other.
+// load adds blocks through the Kubernetes service, by running skerry bench write in a loop.
 type load struct {
 	*namespace
 	ended   atomic.Bool
 	running sync.WaitGroup
 
 	mu sync.Mutex
-	// runs is the number of the last run, whose result file says which blocks there are.
+	// runs is the number of the latest run, whose result file records which blocks are stored.
 	runs, added int
 	faults      []error
 }
@@ -74,7 +74,7 @@ func (l *load) step(name string, work func()) {
 	l.faults = nil
 }
 
-// awaitRun waits for a whole run that starts after the call.
+// awaitRun waits until a run that started after this call has finished.
 func (l *load) awaitRun() {
 	runs := func() int {
 		l.mu.Lock()
@@ -90,8 +90,8 @@ func (l *load) stop() {
 	l.running.Wait()
 }
 
-// check compacts all blocks, and compares the bytes of each tenant and service with what was added. A block that is
-// missing or doubled changes them.
+// check compacts all blocks, and compares the bytes of each tenant and service with the data that was added. A missing or duplicated
+// block would change these totals.
 func (l *load) check(flags ...string) {
 	l.Helper()
 	l.step("check", func() {

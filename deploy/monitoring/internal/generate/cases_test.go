@@ -1,10 +1,10 @@
 package main
 
-// ruleCase says how a cluster differs from a healthy one. A line has instances, a metric, and values in promtool's
-// notation, one a minute; "…" goes on to the end. Nodes are a, b and c, and r is a router.
+// ruleCase describes how a cluster differs from a healthy one. Each line of series has instances, a metric, and one value per minute
+// in promtool's notation. "…" continues to the end of the case. The instances a, b and c are nodes, and r is a router.
 type ruleCase struct {
 	name, fires, series string
-	// 0 for 40.
+	// minutes is the length of the case. 0 means 40.
 	minutes int
 }
 
@@ -45,7 +45,7 @@ r skerry_server_call_duration_seconds_bucket{call="AddBlock",le="2"} 0+600…
 r skerry_server_call_duration_seconds_bucket{call="AddBlock",le="+Inf"} 0+600…
 `
 
-// What the others see without node b.
+// withoutB holds the metrics of the other nodes while node b is down.
 const withoutB = `
 a skerry_cluster_node_alive{node_id="B"} 1 0+0…
 a skerry_cluster_findings{code="node-silent",severity="warning"} _ 1+0…

@@ -29,7 +29,7 @@ func TestFilesAreCurrent(t *testing.T) {
 	}
 }
 
-// Each query is PromQL, and looks at no other job.
+// Each query must be valid PromQL, and must select only Skerry's job.
 func TestQueries(t *testing.T) {
 	var queries []string
 	for _, r := range must(rules()) {
@@ -63,7 +63,7 @@ func TestQueries(t *testing.T) {
 	}
 }
 
-// Each alert has a runbook with all its parts, and each finding of skerry doctor is in the runbook of an alert.
+// Each alert must have a complete runbook, and each finding of skerry doctor must appear in some alert's runbook.
 func TestRunbooks(t *testing.T) {
 	sections := map[string]string{}
 	for _, section := range strings.Split(page("runbooks.md"), "\n### ")[1:] {

@@ -16,7 +16,7 @@ import (
 	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
-// Each alert has a case.
+// Each alert must fire in at least one test case.
 func TestCases(t *testing.T) {
 	for _, r := range must(rules()) {
 		if !slices.ContainsFunc(cases, func(c ruleCase) bool { return slices.Contains(strings.Fields(c.fires), r.Alert) }) {
@@ -25,8 +25,8 @@ func TestCases(t *testing.T) {
 	}
 }
 
-// promtool evaluates the rules as they are shipped. In each case the alerts named fire, and no others at any time. Cases
-// are clusters side by side, so none may raise or hide an alert of another.
+// promtool evaluates the shipped rules. In each case the named alerts must fire, and no others. The cases run as separate clusters in
+// one Prometheus, which also checks that one cluster cannot trigger or suppress another's alerts.
 func TestRules(t *testing.T) {
 	slowtest.Skip(t)
 	if _, err := exec.LookPath("promtool"); err != nil {
@@ -58,7 +58,8 @@ func TestRules(t *testing.T) {
 	}
 }
 
-// series translates the lines of a case. Later lines replace earlier ones, and the metric * stands for all so far.
+// series converts the lines of a case to promtool's input. Later lines replace earlier ones, and the metric * stands for all metrics
+// so far.
 func series(namespace, lines string, minutes int) (input []object) {
 	type key struct{ instance, metric string }
 	all := map[key]string{}
