@@ -1,4 +1,4 @@
-# Three Skerry nodes in three zones, and a Pyroscope that uses them. To start, and to ask how they are:
+# Three Skerry nodes in three zones, and a Pyroscope that uses them. To start them and check their health:
 #
 #   docker compose -f deploy/compose/compose.yaml up -d
 #   docker compose -f deploy/compose/compose.yaml exec node-1 skerry doctor
@@ -35,14 +35,14 @@ services:
     environment: {ZONE: zone-3}
     volumes: ["./skerry.yaml:/etc/skerry.yaml:ro", "node-3:/data", "bucket:/bucket"]
 
-  # Makes the nodes a cluster. Later starts find that there is one, and change nothing.
+  # Creates the cluster from the nodes. It changes nothing if the cluster already exists.
   init:
     image: skerry
     command: [init, "-nodes=node-1:9097,node-2:9097,node-3:9097", -groups=4, -timeout=1m]
     restart: on-failure
     depends_on: [node-1, node-2, node-3]
 
-  # All of Pyroscope but its metastore.
+  # All Pyroscope components except the metastore.
   pyroscope:
     image: grafana/pyroscope:2.2.1
     command:
@@ -51,7 +51,7 @@ services:
       - -metastore.address=node-1:9095,node-2:9095,node-3:9095
       - -storage.backend=filesystem
       - -storage.filesystem.dir=/bucket
-    user: "65534:65534" # as Skerry: both write to the bucket
+    user: "65534:65534" # the same user as Skerry, because both write to the bucket
     working_dir: /tmp
     tmpfs: [/tmp]
     volumes: ["bucket:/bucket"]
@@ -88,5 +88,5 @@ volumes:
   node-1:
   node-2:
   node-3:
-  # In place of S3, which all of them could use as well.
+  # A shared volume that stands in for S3. All services could use S3 instead.
   bucket:

@@ -1,16 +1,16 @@
-# An image of the skerry command, and nothing else: no shell, no libraries.
+# An image that contains only the skerry binary, without a shell or libraries.
 #
 #   docker build -f deploy/docker/Dockerfile -t skerry .
 #   docker run -p 9095:9095 -p 9096:9096 -v skerry:/data skerry
 #
-# Build from a git checkout: `skerry version` tells its commit. The same commit gives the same binary.
+# Build from a git checkout, so that `skerry version` reports the commit. The same commit gives the same binary.
 
 FROM golang:1.26-bookworm AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
-# Linked statically, but with cgo: block caches come from the C allocator, outside of Go's heap.
+# The binary is static but uses cgo, so that block caches are allocated outside of Go's heap.
 RUN CGO_ENABLED=1 go build -trimpath -buildvcs=true -tags netgo,osusergo \
       -ldflags '-s -w -buildid= -linkmode external -extldflags "-static -Wl,--build-id=none"' -o /out/skerry ./cmd/skerry \
  && mkdir /out/data \
@@ -21,7 +21,7 @@ COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /out/passwd /etc/passwd
 COPY --from=build /out/skerry /usr/bin/skerry
 COPY --from=build --chown=65534:65534 /out/data /data
-# For a folder that serves as bucket: a new volume takes its owner from here.
+# A mount point for a file system bucket. A new volume inherits its owner from this directory.
 COPY --from=build --chown=65534:65534 /out/data /bucket
 USER 65534:65534
 WORKDIR /data
@@ -29,5 +29,5 @@ VOLUME /data
 EXPOSE 9095 9096 9097 9099
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/usr/bin/skerry"]
-# A server of one node that the host reaches. For a cluster give other arguments: node, router, init.
+# The default is a single server that the host can reach. For a cluster, pass other arguments: node, router or init.
 CMD ["serve", "-data-dir=/data", "-grpc.address=:9095", "-http.address=:9096"]

@@ -1,5 +1,5 @@
-# For Pyroscope's own Helm chart: its components use Skerry, and its metastore does not run.
-# Both releases are in one namespace, and Skerry's is named skerry.
+# Values for Pyroscope's Helm chart: its components use Skerry, and its own metastore is turned off.
+# This assumes that both releases are in one namespace, and that Skerry's release is named skerry.
 architecture:
   microservices:
     enabled: true

@@ -5,7 +5,7 @@ version: ${VERSION}
 maintainer: The Skerry authors
 description: |
   Scale-out metastore for Pyroscope.
-  It knows all blocks of profiles in object storage, so that queries find them.
+  It indexes the blocks of profiles in object storage, so that queries can find them.
 homepage: https://github.com/skerrydb/skerry
 license: Apache-2.0
 section: database

@@ -1,11 +1,11 @@
-# Settings of this node. All of them: skerry node -help
+# Settings of this node. For the full list, run: skerry node -help
 data-dir: /var/lib/skerry
 
-# Where clients reach it, Pyroscope's components and the skerry command.
+# The addresses for clients, which are Pyroscope's components and the skerry command.
 grpc.address: 127.0.0.1:9095
 http.address: 127.0.0.1:9096
 
-# For a cluster, on each machine: its own name, and the names of all.
+# For a cluster, set this machine's addresses, and list all nodes under join.
 # node.address: node-1:9097
 # raft.address: node-1:9099
 # join: node-1:9097,node-2:9097,node-3:9097

@@ -4,5 +4,5 @@ description: A metastore for Pyroscope v2 that grows by adding nodes and keeps w
 type: application
 version: 0.1.0
 appVersion: 0.1.0
-# For unhealthyPodEvictionPolicy.
+# unhealthyPodEvictionPolicy needs Kubernetes 1.27.
 kubeVersion: ">=1.27.0-0"

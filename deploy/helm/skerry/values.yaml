@@ -1,4 +1,4 @@
-# The number of nodes. An upgrade to fewer first moves the replicas off the nodes that go.
+# The number of nodes. When you lower it, the upgrade first moves all replicas off the nodes that are removed.
 replicas: 3
 image:
   repository: skerry
@@ -6,71 +6,71 @@ image:
   digest: ""             # sha256:..., in place of the tag
   pullPolicy: IfNotPresent
 imagePullSecrets: []
-nameOverride: ""         # name of all objects, instead of the release's
+nameOverride: ""         # the name of all objects; the default is derived from the release name
 
-# Settings of the nodes by their names in `skerry node -help`, such as storage: {backend: s3, ...}. They may hold ${NAME}.
-# Pyroscope's sections storage, metastore and limits are taken as they are.
+# Node settings, named as in `skerry node -help`, such as storage: {backend: s3, ...}. Values may contain ${NAME}.
+# Pyroscope's storage, metastore and limits sections can be copied here unchanged.
 config: {}
 # Name of a secret whose keys replace ${NAME} in config and routers.config.
 configSecret: ""
-# Limits of single tenants, TENANT: {retention_period: 31d}. Nodes follow changes without a restart.
+# Per-tenant limits, such as TENANT: {retention_period: 31d}. Nodes pick up changes without a restart.
 overrides: {}
 
-# A private CA of the bucket, from a secret or a config map. The usual authorities stay trusted.
+# A private CA for the bucket's endpoint, from a secret or a config map. The system's CAs stay trusted.
 bucketCA: {secretName: "", configMapName: "", key: ca.crt}
 
-# How the cluster is created. The numbers count only then.
+# Settings for creating the cluster. Changing the numbers later has no effect.
 init:
-  enabled: true          # false: the nodes wait for skerry init, as a restore needs
-  groups: 4              # groups of data at first; skerry rebalance start adds more for more nodes
-  streamsGroups: 0       # how many of them take new segments; 0: one stream replica for each node
+  enabled: true          # false: the nodes wait for skerry init, which is needed for a restore
+  groups: 4              # initial number of data groups; skerry rebalance start adds more as nodes are added
+  streamsGroups: 0       # how many groups receive new segments; 0: enough for one stream replica per node
 
 # Moves replicas off nodes before an upgrade removes them.
 decommission:
   enabled: true
-  timeout: 1h            # for all nodes that go
+  timeout: 1h            # total time for all nodes that are removed
 
 # Runs skerry rebalance start after the number of nodes has changed.
 rebalance:
   enabled: true
 
-# The pods of the jobs and of helm test. They also take nodeSelector, tolerations and priorityClassName in place of the nodes'.
+# The pods of the jobs and of helm test. You can also set nodeSelector, tolerations and priorityClassName here; the default is the nodes'.
 jobs:
-  timeout: 6h            # for the pods to become ready, and again for the rebalance
+  timeout: 6h            # how long to wait for the pods to become ready, and separately for the rebalance
   serviceAccountName: "" # an existing account for the setup job; empty: the chart creates one with the role that README.md describes
   resources:
     requests: {cpu: 10m, memory: 64Mi}
     limits: {memory: 128Mi}
-  podAnnotations: {}     # turn a mesh's sidecar off here
+  podAnnotations: {}     # use this to turn off a service mesh's sidecar
   podLabels: {}
   affinity: {}
 
 persistence:
-  size: 20Gi             # the manual has the steps to change it
+  size: 20Gi             # to change it later, follow the steps in the manual
   storageClassName: ""   # empty: the default of the Kubernetes cluster
-  annotations: {}        # of the claims; cannot be changed later
-  # whenScaled: Delete also deletes the volumes of nodes that were not decommissioned, as after kubectl scale.
+  annotations: {}        # for the volume claims; cannot be changed later
+  # Caution: whenScaled: Delete also deletes the volumes of nodes that were not decommissioned, for example after kubectl scale.
   retention: {whenDeleted: Retain, whenScaled: Retain}
 
 tls:
   secretName: ""         # a secret with tls.crt, tls.key and ca.crt turns TLS on, for all ports
   requireClientCert: false
 auth:
-  secretName: ""         # a secret with auth.yaml, which says who may do what; needs TLS
+  secretName: ""         # a secret with auth.yaml, which defines access rights; requires TLS
 
 resources:
   requests: {cpu: 500m, memory: 2Gi}
   limits: {memory: 2Gi}
-oneNodePerHost: true     # false: only where possible
+oneNodePerHost: true     # false: prefer separate hosts, but do not require them
 nodeSelector: {}
 tolerations: []
-affinity: {}             # added to the rule of oneNodePerHost
-topologySpreadConstraints: []   # empty: over zones, where possible
+affinity: {}             # merged with the anti-affinity rule of oneNodePerHost
+topologySpreadConstraints: []   # empty: spread over zones where possible
 priorityClassName: ""
-podAnnotations: {}       # of nodes and routers
-podLabels: {}            # of nodes; Azure's workload identity needs azure.workload.identity/use: "true"
+podAnnotations: {}       # for nodes and routers
+podLabels: {}            # for nodes; Azure workload identity needs azure.workload.identity/use: "true"
 
-# Of all pods and containers. On OpenShift set runAsUser, runAsGroup and fsGroup to null.
+# These apply to all pods and containers. On OpenShift set runAsUser, runAsGroup and fsGroup to null.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65534
@@ -83,7 +83,7 @@ securityContext:
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
 
-serviceAccountName: ""   # of nodes and routers, for access to the bucket by role
+serviceAccountName: ""   # the account of nodes and routers, for role-based access to the bucket
 serviceAccount:
   create: false          # true: the chart creates that account, by default with the release's name
   annotations: {}        # such as eks.amazonaws.com/role-arn
@@ -97,23 +97,23 @@ extraContainers: []
 extraInitContainers: []
 
 service:
-  annotations: {}        # of the service for clients
-  internalAnnotations: {}   # of the headless one
+  annotations: {}        # for the client service
+  internalAnnotations: {}   # for the headless service
 disruptionBudget:
   enabled: true          # with fewer than three nodes it allows no eviction
 clusterDomain: cluster.local
 startupSeconds: 1800     # how long a node may take to open its data
 shutdown:
-  delaySeconds: 5        # a pod that serves clients goes on for this long, until Kubernetes sends it no new connections
-  quorumWaitSeconds: 86400   # a node goes on for up to this long while stopping would take the quorum from a group
-terminationGracePeriodSeconds: 30   # after these two; more than the setting shutdown.timeout
+  delaySeconds: 5        # a pod that serves clients keeps running this long, so that Kubernetes can stop sending it connections
+  quorumWaitSeconds: 86400   # a node delays its shutdown for up to this long if stopping would cost a group its quorum
+terminationGracePeriodSeconds: 30   # added to the two shutdown times above; must exceed the setting shutdown.timeout
 
-# Routers in pods of their own. Without them each node runs one.
-# They also take nodeSelector, tolerations and priorityClassName in place of the nodes'.
+# Runs routers in separate pods. Otherwise each node runs a built-in router.
+# You can also set nodeSelector, tolerations and priorityClassName here; the default is the nodes'.
 routers:
   enabled: false
   replicas: 2
-  config: {}             # settings by their names in `skerry router -help`
+  config: {}             # router settings, named as in `skerry router -help`
   resources:
     requests: {cpu: 250m, memory: 1Gi}
     limits: {memory: 1Gi}
@@ -137,22 +137,22 @@ routers:
 serviceMonitor:
   enabled: false
   labels: {}
-  endpoint: {}           # more fields of the endpoint, such as interval or authorization
+  endpoint: {}           # extra endpoint fields, such as interval or authorization
 
-# Alerts, for the Prometheus operator. They expect the labels that serviceMonitor gives.
+# Alerts for the Prometheus operator. They rely on the labels that serviceMonitor adds.
 prometheusRule:
   enabled: false
-  labels: {}             # of the object, by which Prometheus selects it
-  alertLabels: {}        # more labels of each alert, for routing
+  labels: {}             # labels by which Prometheus selects the PrometheusRule
+  alertLabels: {}        # extra labels on each alert, for routing
   disabled: []           # names of alerts to leave out
 
-# Dashboards, in a config map for Grafana's sidecar. One release's are enough for all clusters.
+# Dashboards, in a config map for Grafana's sidecar. They cover all clusters, so enable them in only one release.
 dashboards:
   enabled: false
   labels: {grafana_dashboard: "1"}
   annotations: {}
 
-# Only Skerry's own pods reach the ports between nodes.
+# Allows only Skerry's own pods to reach the internal ports of the nodes.
 networkPolicy:
   enabled: false
-  clients: []            # who reaches the client port, as a list of NetworkPolicyPeer; empty: everybody
+  clients: []            # the NetworkPolicyPeers that may reach the client port; empty: no restriction

@@ -18,7 +18,7 @@ app.kubernetes.io/managed-by: {{ $.Release.Service }}
 helm.sh/chart: {{ $.Chart.Name }}-{{ $.Chart.Version }}
 {{- end }}
 
-{{/* The domain in which each node's pod has its name. */}}
+{{/* The DNS domain of the nodes' pods. */}}
 {{- define "skerry.domain" -}}
 {{ include "skerry.name" . }}-internal.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
@@ -28,7 +28,7 @@ helm.sh/chart: {{ $.Chart.Name }}-{{ $.Chart.Version }}
 {{ .Values.serviceAccountName | default (.Values.serviceAccount.create | ternary (include "skerry.name" .) "") }}
 {{- end }}
 
-{{/* What all pods have in common. Call with (list $ VALUES): where these do not say how to schedule, the nodes' values hold. */}}
+{{/* Fields that all pods share. Call with (list $ VALUES). Scheduling fields that VALUES lacks are taken from the nodes' values. */}}
 {{- define "skerry.pod" -}}
 {{- $ := index . 0 }}
 {{- $own := index . 1 -}}
@@ -43,7 +43,7 @@ imagePullSecrets: {{ toJson . }}
 {{- end }}
 {{- end }}
 
-{{/* The account of a pod that does not call Kubernetes. */}}
+{{/* The service account of a pod that does not call the Kubernetes API. */}}
 {{- define "skerry.noToken" -}}
 automountServiceAccountToken: false
 {{- with include "skerry.serviceAccount" . }}
@@ -100,13 +100,13 @@ spec:
     volumeMounts:
     - {name: tls, mountPath: /etc/skerry/tls, readOnly: true}
   volumes:
-  # Argo CD runs hooks before its first sync has made the secret.
+  # The secret is optional for the hook, because Argo CD runs hooks before its first sync has created the secret.
   - name: tls
     secret: {secretName: {{ . }}, defaultMode: 0440, optional: {{ $waits | not }}}
     {{- end }}
 {{- end }}
 
-{{/* The commands repeat what may pass by themselves, so a job gets another pod only if its pod was evicted. */}}
+{{/* The commands retry transient errors themselves, so a job gets a new pod only after an eviction. */}}
 {{- define "skerry.jobPolicy" -}}
 backoffLimit: 0
 podFailurePolicy:
@@ -119,12 +119,12 @@ podFailurePolicy:
 {{ list (print "-statefulset=" (include "skerry.name" .)) (printf "-hosts=%s-#.%s" (include "skerry.name" .) (include "skerry.domain" .)) (print "-replicas=" .Values.replicas) | toJson }}
 {{- end }}
 
-{{/* Jobs cannot be changed, so their names end with this. It differs whenever anything about the release does. */}}
+{{/* Jobs are immutable, so their names end with this hash, which changes whenever the release does. */}}
 {{- define "skerry.suffix" -}}
 {{ print (toJson .Values) .Chart.Version .Chart.AppVersion .Release.Revision | sha256sum | trunc 8 }}
 {{- end }}
 
-{{/* Flags of servers. */}}
+{{/* Flags that nodes and routers share. */}}
 {{- define "skerry.serverArgs" -}}
 - -join={{ include "skerry.domain" . }}:9097
 - -http.address=:9096
@@ -137,13 +137,13 @@ podFailurePolicy:
 {{- end }}
 {{- if .Values.auth.secretName }}
 {{- if not .Values.tls.secretName }}
-{{- fail "auth.secretName needs tls.secretName: without TLS tokens would be readable on the way" }}
+{{- fail "auth.secretName needs tls.secretName: without TLS, tokens would be sent in clear text" }}
 {{- end }}
 - -auth.file=/etc/skerry/auth/auth.yaml
 {{- end }}
 {{- end }}
 
-{{/* How the skerry command finds the cluster and shows who it is. Call with (list $ HOST). */}}
+{{/* The address and the credentials for skerry commands. Call with (list $ HOST). */}}
 {{- define "skerry.clientEnv" -}}
 {{- $ := index . 0 -}}
 - name: SKERRY_ADDR
@@ -164,7 +164,7 @@ podFailurePolicy:
 {{- end }}
 {{- end }}
 
-{{/* Readable for the group, which is fsGroup. */}}
+{{/* The files are group-readable, so that the pod can read them through fsGroup. */}}
 {{- define "skerry.secretVolumes" -}}
 {{- if .Values.tls.secretName }}
 - name: tls
@@ -194,7 +194,7 @@ startupProbe:
 livenessProbe:
   httpGet: {path: /healthz, port: http, scheme: {{ $scheme }}}
   timeoutSeconds: 5
-  # A process that hangs does not get the time that a node may wait for a safe stop.
+  # A hung process is killed after the normal grace period, without the long wait for a quorum.
   terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
 readinessProbe:
   httpGet: {path: /readyz, port: http, scheme: {{ $scheme }}}

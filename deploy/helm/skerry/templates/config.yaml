@@ -1,5 +1,5 @@
 {{- if (.Values.config.runtime_config | default dict).file }}
-{{- fail "config.runtime_config.file is not in these pods: remove it, and give its tenants to the value overrides" }}
+{{- fail "config.runtime_config.file does not exist in these pods: remove it, and put the per-tenant limits in the value overrides" }}
 {{- end -}}
 apiVersion: v1
 kind: ConfigMap

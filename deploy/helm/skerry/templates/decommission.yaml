@@ -6,13 +6,13 @@ that: helm template sees no stateful set, and a rollback uses hooks that were re
 {{- $name := include "skerry.name" . }}
 {{- $present := dig "spec" "replicas" 0 (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) | int }}
 {{- if and (ge $present 3) (lt (int .Values.replicas) 3) }}
-{{- fail (printf "replicas: %d nodes cannot become %v, because then none may fail; keep 3 or more, or see \"Fewer than three nodes\" in docs/kubernetes.md" $present .Values.replicas) }}
+{{- fail (printf "replicas: %d nodes cannot become %v, because the cluster could then not tolerate any node failure; keep 3 or more, or see \"Fewer than three nodes\" in docs/kubernetes.md" $present .Values.replicas) }}
 {{- end }}
 {{- $args := concat (list "kubernetes" "shrink") (include "skerry.releaseArgs" . | fromJsonArray) (list (print "-wait-timeout=" .Values.decommission.timeout)) -}}
 apiVersion: batch/v1
 kind: Job
 metadata:
-  {{- /* Helm deletes the last job of this name first. kubectl apply does not, so it needs a new name. */}}
+  {{- /* Helm deletes the previous job of this name first. kubectl apply does not, so there the job needs a new name. */}}
   name: {{ $name }}-decommission{{ if not $present }}-{{ include "skerry.suffix" . }}{{ end }}
   labels: {{- include "skerry.labels" (list . "job") | nindent 4 }}
   annotations:

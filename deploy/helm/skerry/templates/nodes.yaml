@@ -11,9 +11,9 @@ metadata:
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ include "skerry.name" . }}-internal
-  # One node of three is never ready alone. Started one after the other, the pods would wait for ever after a power loss.
+  # One node of three never becomes ready alone. If the pods started in order, they would wait forever after a power loss.
   podManagementPolicy: Parallel
-  # Clients find their way back before the next node restarts.
+  # Give clients time to reconnect before the next node restarts.
   minReadySeconds: 10
   persistentVolumeClaimRetentionPolicy: {{ toJson .Values.persistence.retention }}
   selector:
@@ -61,7 +61,7 @@ spec:
       initContainers: {{ toJson . }}
       {{- end }}
       containers:
-      - name: metastore # as Pyroscope's dashboards expect
+      - name: metastore # the container name that Pyroscope's dashboards expect
         {{- include "skerry.container" . | nindent 8 }}
         args:
         - node
@@ -72,12 +72,12 @@ spec:
         - -raft.advertise-address=$(POD_NAME).{{ include "skerry.domain" . }}:9099
         - -grpc.address={{ if not .Values.routers.enabled }}:9095{{ end }}
         - -zone=$(ZONE)
-        # Others would wait up to 30 s for DNS to learn the address of a new pod.
+        # Without this, other nodes would wait up to 30 s for DNS to return a new pod's address.
         - -node.advertise-ip=$(POD_IP)
-        # A new pod whose volume is of a removed node joins as a new node. The pod in which the node was removed does not.
+        # A removed node's volume joins as a new node, but only in a new pod. A container restart in the old pod does not rejoin.
         - -rejoin-unless=/run/skerry/served
         - -shutdown.delay={{ $delay }}s
-        # A rolling update does not ask the disruption budget, and does not notice that a pod with a lower number is down.
+        # This is needed because a rolling update ignores the disruption budget, and does not notice that a lower-numbered pod is down.
         - -shutdown.wait-for-quorum={{ int .Values.shutdown.quorumWaitSeconds }}s
         - -runtime-config.file=/etc/skerry/overrides/overrides.yaml
         {{- include "skerry.serverArgs" . | nindent 8 }}
@@ -87,7 +87,7 @@ spec:
           valueFrom: {fieldRef: {fieldPath: status.podIP}}
         - name: POD_NAME
           valueFrom: {fieldRef: {fieldPath: metadata.name}}
-        # Kubernetes copies this label from the machine to the pod from release 1.35 on. Without it the zone is empty.
+        # Kubernetes 1.35 and later copy this label from the machine to the pod. Without the label, the zone is empty.
         - name: ZONE
           valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
         {{- include "skerry.clientEnv" (list . (printf "$(POD_NAME).%s" (include "skerry.domain" .))) | nindent 8 }}
@@ -158,7 +158,7 @@ metadata:
   name: {{ include "skerry.name" . }}
   labels: {{- include "skerry.labels" (list . "node") | nindent 4 }}
 spec:
-  # Fewer than three nodes have none to spare.
+  # With fewer than three nodes, any eviction would break the quorum.
   maxUnavailable: {{ ge (int .Values.replicas) 3 | ternary 1 0 }}
   # A pod that is not ready may hold the last copy of data, so it can be evicted only while all others are ready.
   unhealthyPodEvictionPolicy: IfHealthyBudget

@@ -56,7 +56,7 @@ spec:
       {{- end }}
       {{- end }}
       containers:
-      - name: metastore # as Pyroscope's dashboards expect
+      - name: metastore # the container name that Pyroscope's dashboards expect
         {{- include "skerry.container" . | nindent 8 }}
         args:
         - router

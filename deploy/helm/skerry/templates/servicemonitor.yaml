@@ -1,13 +1,13 @@
 {{- if .Values.serviceMonitor.enabled }}
 {{- $endpoint := dict "port" "http" }}
 {{- if .Values.tls.secretName }}
-{{- /* Prometheus reaches pods by their addresses, and certificates hold names. */}}
+{{- /* Set the TLS server name, because Prometheus connects to pod IPs while certificates contain DNS names. */}}
 {{- $server := printf "%s.%s.svc.%s" (include "skerry.name" .) .Release.Namespace .Values.clusterDomain }}
 {{- $ca := dict "secret" (dict "name" .Values.tls.secretName "key" "ca.crt") }}
 {{- $endpoint = dict "port" "http" "scheme" "https" "tlsConfig" (dict "ca" $ca "serverName" $server) }}
 {{- end }}
 {{- $endpoint = merge (deepCopy .Values.serviceMonitor.endpoint) $endpoint }}
-{{- /* Nodes and routers have a service each, but are one job to alerts and dashboards. */}}
+{{- /* Nodes and routers have separate services, but alerts and dashboards expect one job label for both. */}}
 {{- $job := dict "action" "replace" "targetLabel" "job" "replacement" (include "skerry.name" .) }}
 {{- $_ := set $endpoint "relabelings" (prepend ($endpoint.relabelings | default list) $job) }}
 apiVersion: monitoring.coreos.com/v1

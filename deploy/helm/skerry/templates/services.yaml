@@ -1,4 +1,4 @@
-# Gives each node's pod a name.
+# The headless service, which gives each node's pod a DNS name.
 apiVersion: v1
 kind: Service
 metadata:
@@ -17,18 +17,18 @@ spec:
   - {name: node, port: 9097, targetPort: node}
   - {name: raft, port: 9099, targetPort: raft}
 ---
-# For clients: pods that run a router and are ready.
+# The client service, which selects the ready pods that run a router.
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "skerry.name" . }}
-  # Prometheus finds the nodes by the service above, and routers by this one.
+  # Prometheus discovers nodes through the headless service, and routers through this one.
   labels: {{- include "skerry.labels" (list . (.Values.routers.enabled | ternary "router" "clients")) | nindent 4 }}
   {{- with .Values.service.annotations }}
   annotations: {{ toJson . }}
   {{- end }}
 spec:
-  # By a label of its own, so that nodes serve on until routers take over, and the other way round.
+  # Select by a dedicated label, so that the nodes keep serving until separate routers take over, and vice versa.
   selector:
     app.kubernetes.io/name: skerry
     app.kubernetes.io/instance: {{ .Release.Name }}

@@ -1,5 +1,5 @@
 {{- /*
-This is an ordinary job and no hook, because with --wait hooks run only after all pods are ready, and that may need this job.
+This is a regular job, not a hook. With --wait, hooks run only after all pods are ready, and the pods may need this job to become ready.
 */}}
 {{- $name := include "skerry.name" . }}
 {{- $account := .Values.jobs.serviceAccountName | default (print $name "-setup") }}

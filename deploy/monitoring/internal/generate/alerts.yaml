@@ -1,20 +1,20 @@
 # Each alert has a section in docs/runbooks.md, and a case in cases_test.go.
 #
-# Each metric gets the selector of Skerry's job, and $scope becomes the labels that tell clusters apart.
-# Ranges are 5m or longer, so that one scrape a minute is enough. "unless" leaves a fault to the alert on its cause.
+# The generator adds the selector for Skerry's job to each metric, and replaces $scope with the labels that identify a cluster.
+# Ranges are 5m or longer, so that one scrape a minute is enough. "unless" suppresses an alert while another alert covers its cause.
 
-# Data cannot be written or found, or soon will not be.
+# Writes or queries are failing, or soon will.
 critical:
 - alert: SkerryDown
-  # Routers alone serve nothing. A cluster that leaves service discovery is missed for an hour, the last one for ever.
+  # Only nodes count, not routers. If a cluster disappears from service discovery, this fires for an hour, or indefinitely if no cluster is left.
   expr: |
     (group by ($scope) (last_over_time(up[1h])) unless on ($scope) skerry_node_map_version)
     or absent_over_time(up[1h])
   for: 5m
-  summary: Prometheus reaches no node of the cluster.
+  summary: Prometheus cannot scrape any node of the cluster.
 
 - alert: SkerryGroupUnavailable
-  # The directory's leader knows best. Without one, each group's own leader must speak up.
+  # Prefer the report of the directory's leader. If there is none, use the groups' own leader metrics.
   expr: |
     max by ($scope, group) (skerry_cluster_group_led) == 0
     or
@@ -23,8 +23,8 @@ critical:
   summary: Group {{ $labels.group }} has no leader.
 
 - alert: SkerryCallsFailing
-  # Any add that fails leaves a block out. Other calls do not count if they are wrong, canceled or beyond a limit.
-  # Calls without the right role never reach the router: they count if no other call of their kind gets through.
+  # Every failed add counts, because it leaves a block out of the index. Other calls do not count if they are invalid, canceled or over a limit.
+  # Denied calls never reach the router. They count only if no other call of the same kind gets through.
   expr: |
     (
       (
@@ -40,10 +40,10 @@ critical:
     )
     unless on ($scope) ALERTS{alertname=~"SkerryDown|SkerryGroupUnavailable", alertstate="firing"}
   for: 7m
-  summary: '{{ $value | humanizePercentage }} of the calls of {{ $labels.call }} fail.'
+  summary: '{{ $value | humanizePercentage }} of {{ $labels.call }} calls are failing.'
 
 - alert: SkerryNoBlocksArrive
-  # A cluster that got less than a block a minute is not in use.
+  # A cluster that received less than one block a minute is considered unused.
   expr: |
     sum by ($scope) (increase(skerry_server_calls_total{call="AddBlock"}[6h])) > 360
     and on ($scope) skerry_node_map_version
@@ -54,22 +54,22 @@ critical:
 - alert: SkerryDeadLettersWaiting
   expr: max by ($scope) (skerry_dlq_oldest_entry_age_seconds) > 300
   for: 10m
-  summary: Blocks have waited in the bucket for {{ $value | humanizeDuration }}, and queries miss them.
+  summary: Dead letters have been waiting in the bucket for {{ $value | humanizeDuration }}. Queries do not find these blocks.
 
 - alert: SkerryDiskFull
   expr: skerry_disk_level > 0
   for: 2m
-  summary: The disk of {{ $process }} has too little space, and the node takes no blocks.
+  summary: The disk of {{ $process }} is almost full, so the node rejects new blocks.
 
 - alert: SkerryCertificateExpired
   expr: (skerry_tls_certificate_expiry_seconds > 0) < time() or (skerry_tls_ca_expiry_seconds > 0) < time()
   for: 1m
-  summary: A certificate of {{ $process }} has ended, so new connections fail.
+  summary: A TLS certificate of {{ $process }} has expired, so new connections fail.
 
 - alert: SkerryReplicasDiffer
   expr: max by ($scope) (skerry_cluster_findings{code="replicas-differ", severity="critical"})
   for: 2m
-  summary: Replicas of a group hold different data, and the cluster does not mend that by itself.
+  summary: Replicas of a group hold different data, and the cluster cannot repair this automatically.
 
 - alert: SkerryReplicaStopped
   expr: max by ($scope, group, entry, block) (skerry_group_replica_stopped)
@@ -78,24 +78,24 @@ critical:
     A replica of group {{ $labels.group }} has stopped
     {{ if $labels.entry }}at entry {{ $labels.entry }}{{ else }}on damaged data{{ end }}{{ if $labels.block }}, which adds block {{ $labels.block }}{{ end }}.
 
-# Somebody should look within a working day.
+# These alerts need attention within a working day.
 warning:
 - alert: SkerryProcessDown
   expr: up == 0 and on ($scope) skerry_node_map_version
   for: 5m
-  summary: '{{ $process }} does not answer Prometheus.'
+  summary: Prometheus cannot scrape {{ $process }}.
 
 - alert: SkerryNodeSilent
   expr: |
     max by ($scope, node_id, address) (skerry_cluster_node_alive) == 0
     unless on ($scope, node_id) (last_over_time(skerry_node_info[1d]) and on ($scope, instance) up == 0)
   for: 5m
-  summary: The cluster does not hear from node {{ $labels.node_id }} at {{ $labels.address }}.
+  summary: The cluster receives no heartbeats from node {{ $labels.node_id }} at {{ $labels.address }}.
 
 - alert: SkerryHealthUnknown
   expr: max by ($scope) (skerry_node_reporting) == 1 unless on ($scope) (skerry_cluster_node_alive or up == 0)
   for: 30m
-  summary: Prometheus has no metrics of the directory's leader, so several alerts are blind.
+  summary: Prometheus has no metrics from the directory's leader, so several alerts cannot fire.
 
 - alert: SkerryProcessNotReady
   expr: |
@@ -104,7 +104,7 @@ warning:
     unless on ($scope, instance) (skerry_node_info and on ($scope, node_id) skerry_cluster_node_alive == 0)
     unless on ($scope) ALERTS{alertname=~"SkerryDown|SkerryGroupUnavailable", alertstate="firing"}
   for: 15m
-  summary: '{{ $process }} runs, but is not ready.'
+  summary: '{{ $process }} is running, but is not ready.'
 
 - alert: SkerryProcessRestarting
   expr: resets(skerry_uptime_seconds[30m]) > 3
@@ -121,7 +121,7 @@ warning:
     and on ($scope, instance) skerry_ready == 1
     and on ($scope) min by ($scope) (skerry_cluster_node_alive) == 1
   for: 10m
-  summary: '{{ $process }} does not reach all nodes, though they live.'
+  summary: '{{ $process }} cannot reach some nodes, although they are alive.'
 
 - alert: SkerryReplicasAtRisk
   expr: |
@@ -134,10 +134,10 @@ warning:
       )
     )
   for: 15m
-  summary: 'Groups survive fewer failures than they should: {{ $labels.code }}.'
+  summary: 'Some groups have reduced fault tolerance: {{ $labels.code }}.'
 
 - alert: SkerryLeadersFlapping
-  # A rolling restart moves a group's leader twice for each of its replicas, at most.
+  # A rolling restart changes a group's leader at most twice per replica.
   expr: max by ($scope) (sum by ($scope, group) (increase(skerry_group_leaderships_total[15m]))) > 15
   for: 5m
   summary: A group changed its leader {{ $value | printf "%.0f" }} times in 15 minutes.
@@ -147,7 +147,7 @@ warning:
     histogram_quantile(0.99, sum by ($scope, le) (rate(skerry_server_call_duration_seconds_bucket{call="AddBlock"}[5m]))) > 1
     unless on ($scope) ALERTS{alertname=~"SkerryDown|SkerryGroupUnavailable|SkerryCallsFailing", alertstate="firing", call=~"AddBlock|"}
   for: 15m
-  summary: One add in a hundred takes {{ $value | humanizeDuration }} or more; segment-writers wait 2 s.
+  summary: The p99 latency of AddBlock is {{ $value | humanizeDuration }}. Segment-writers time out after 2 s.
 
 - alert: SkerryRefusingCalls
   expr: |
@@ -159,7 +159,7 @@ warning:
     or label_replace(sum by ($scope) (rate(skerry_connections_turned_away_total[5m])) > 0, "limit", "connections", "", "")
     or label_replace(sum by ($scope) (rate(skerry_access_denied_total[5m])) > 0, "limit", "access", "", "")
   for: 15m
-  summary: Calls are refused again and again, at the limit on {{ $labels.limit }}.
+  summary: Calls are being rejected repeatedly because of the limit on {{ $labels.limit }}.
 
 - alert: SkerryDiskFillingUp
   expr: |
@@ -175,43 +175,43 @@ warning:
     or avg_over_time(skerry_kv_stalled[5m]) > 0.5
     or rate(skerry_kv_background_failures_total[15m]) > 0
   for: 10m
-  summary: Writes to the disk of {{ $process }} are slow, or fail.
+  summary: Disk writes on {{ $process }} are slow or failing.
 
 - alert: SkerryMemoryHigh
-  # The container's own figure counts cached files, which the kernel takes back.
+  # Use resident memory, because the container's memory usage includes page cache that the kernel can reclaim.
   expr: process_resident_memory_bytes / skerry_memory_limit_bytes > 0.9
   for: 15m
   summary: '{{ $process }} uses {{ $value | humanizePercentage }} of its memory limit.'
 
 - alert: SkerryIndexCacheTooSmall
-  # A start, or a backlog of many days, loads each index shard once: that ends within minutes.
+  # A restart, or a backlog of many days, also loads each index shard once, but that ends within minutes.
   expr: rate(skerry_index_stream_loads_total[5m]) > 1
   for: 30m
-  summary: '{{ $process }} reads the label sets of its streams from the disk {{ $value | printf "%.0f" }} times a second.'
+  summary: '{{ $process }} reloads the label sets of its streams from disk {{ $value | printf "%.0f" }} times a second. Its index cache is too small.'
 
 - alert: SkerryClockWrong
   expr: skerry_clock_trusted == 0 and skerry_node_reporting == 1
   for: 10m
-  summary: The clock of {{ $process }} does not agree with a majority.
+  summary: The clock of {{ $process }} disagrees with the majority of the nodes.
 
 - alert: SkerryCertificateExpiring
   expr: |
     skerry_tls_renewal_due_timestamp_seconds < time()
     unless on ($scope, instance) ALERTS{alertname="SkerryCertificateExpired"}
   for: 10m
-  summary: A certificate of {{ $process }} should have been renewed.
+  summary: A TLS certificate of {{ $process }} expires soon, and is overdue for renewal.
 
 - alert: SkerryCompactionLate
   expr: max by ($scope) (skerry_compaction_overdue_seconds > 300 or skerry_compaction_paused == 1)
   for: 15m
-  summary: 'Blocks are not compacted: no worker takes them, or compaction is paused.'
+  summary: 'Compaction is behind: no worker is taking jobs, or compaction is paused.'
 
 - alert: SkerryCompactionFailing
   expr: |
     sum by ($scope) (increase(skerry_compaction_given_up_jobs_total[1h])) > 0
     or sum by ($scope) (increase(pyroscope_metastore_compaction_scheduler_queue_evicted_jobs_total[1h])) > 0
   for: 5m
-  summary: Compaction jobs were given up after several failures.
+  summary: Compaction jobs were abandoned after repeated failures.
 
 - alert: SkerryTransfersLate
   expr: |
@@ -227,7 +227,7 @@ warning:
       or increase(skerry_retention_sweeps_total{outcome="failed"}[1h]) > 2 and on ($scope, instance) skerry_clock_trusted == 1
     )
   for: 15m
-  summary: Data does not expire as it is set to.
+  summary: Retention is not deleting expired data as configured.
 
 - alert: SkerryBucketFailing
   expr: |
@@ -236,22 +236,22 @@ warning:
       or skerry_cluster_findings{code="placement-rules-old"}
     )
   for: 15m
-  summary: Operations on the bucket fail.
+  summary: Requests to the object store are failing.
 
 - alert: SkerryDeadLettersRejected
   expr: max by ($scope) (skerry_dlq_rejected_entries) > 0
   for: 5m
-  summary: 'Dead letters that can never be added: {{ $value }}.'
+  summary: '{{ $value }} dead letters were rejected, and can never be added to the index.'
 
 - alert: SkerryDeadLettersLeft
   expr: max by ($scope) (skerry_dlq_left_entry_age_seconds) > 300
   for: 10m
-  summary: Dead letters are left to another metastore, which does not take them.
+  summary: Dead letters are being left for another metastore, which is not recovering them.
 
 - alert: SkerryBucketNotOwned
   expr: max by ($scope, reason) (skerry_bucket_held) == 1
   for: 15m
-  summary: 'The bucket''s owner record holds back deletions and dead letters: {{ $labels.reason }}.'
+  summary: 'Deletions and dead letter recovery are blocked by the bucket''s owner record: {{ $labels.reason }}.'
 
 - alert: SkerrySettingWrong
   expr: |
@@ -266,17 +266,17 @@ warning:
 - alert: SkerryBackupOld
   expr: max by ($scope, code) (skerry_cluster_findings{code=~"backup-old|backup-failed|backup-folder"})
   for: 30m
-  summary: 'Scheduled backups do not succeed: {{ $labels.code }}.'
+  summary: 'Scheduled backups are not succeeding: {{ $labels.code }}.'
 
 - alert: SkerryRestoreUnfinished
   expr: max by ($scope, code) (skerry_cluster_findings{code=~"restore-unfinished|rebuild-needed"})
   for: 30m
-  summary: 'A restore needs an operator: {{ $labels.code }}.'
+  summary: 'A restore is unfinished and needs operator action: {{ $labels.code }}.'
 
 - alert: SkerryReplicaDiffered
   expr: max by ($scope) (skerry_cluster_findings{code=~"replicas-differ|replica-replaced", severity="warning"})
   for: 5m
-  summary: A replica held other data than the majority of its group.
+  summary: A replica's data differed from the majority of its group.
 
 - alert: SkerryChangeStuck
   expr: |
@@ -284,7 +284,7 @@ warning:
       skerry_cluster_findings{code=~"operation-stuck|rebalance-stuck|drain-forgotten|node-leaving|groups-too-few|old-router"}
     )
   for: 15m
-  summary: 'A change of the cluster needs an operator: {{ $labels.code }}.'
+  summary: 'A cluster change is stuck and needs operator action: {{ $labels.code }}.'
 
 - alert: SkerryInternalErrors
   expr: |
@@ -296,7 +296,7 @@ warning:
       or increase(promhttp_metric_handler_errors_total{cause="gathering"}[30m]) > 0
     )
   for: 1m
-  summary: '{{ $process }} met a bug, and went on.'
+  summary: '{{ $process }} hit an internal error, such as a recovered panic, and kept running.'
 
 # Nothing is broken.
 info:
@@ -306,4 +306,4 @@ info:
     or max by ($scope, code) (max_over_time(skerry_cluster_findings{code="never-begins"}[5m]))
     or label_replace(count by ($scope) (count by ($scope, version, revision) (skerry_build_info)) > 1, "code", "mixed-versions", "", "")
   for: 12h
-  summary: 'skerry doctor has had advice for half a day: {{ $labels.code }}.'
+  summary: 'skerry doctor has reported a recommendation for 12 hours: {{ $labels.code }}.'

@@ -1,19 +1,19 @@
-# Panels of a row share its width. Each metric gets the selector of the dashboard's variables.
+# The panels of a row share its width equally. The generator adds the dashboard's variables as a selector to each metric.
 #
-#   show     legends and queries; $i is Grafana's range for rates, and p99(HISTOGRAM; LABELS) a quantile
-#   kind     timeseries unless it is stat or table
-#   colors   of a stat: a color, then values and the colors from there on
-#   words    of a stat: what is shown in place of values
-#   empty    what is shown without data
+#   show     pairs of a legend and a query; $i is Grafana's rate interval, and p99(HISTOGRAM; LABELS) is a quantile
+#   kind     stat or table; the default is a time series
+#   colors   for a stat: the base color, followed by pairs of a threshold and a color
+#   words    for a stat: texts to show instead of values
+#   empty    the text to show when there is no data
 
 - uid: skerry-overview
   title: Skerry / Overview
   rows:
-  - title: Is it well?
+  - title: Health
     panels:
     - title: Cluster
       kind: stat
-      about: Broken if a group has no leader, most adds fail, or a critical alert fires. Degraded if a process is down or not ready, or something warns. Run skerry doctor.
+      about: Broken if a group has no leader, most adds fail, or a critical alert fires. Degraded if a process is down or not ready, or if there is a warning. Run skerry doctor for details.
       show:
       - - ''
         - |
@@ -22,73 +22,73 @@
           or group(up == 0 or skerry_ready == 0 or absent(skerry_cluster_node_alive) or skerry_cluster_findings{severity!="info"}
             or ALERTS{alertstate="firing", severity="warning"})
           or vector(0)
-      words: {0: Well, 1: Degraded, 2: Broken}
+      words: {0: Healthy, 1: Degraded, 2: Broken}
       colors: [green, 1, orange, 2, red]
-    - title: Silent nodes
+    - title: Unreachable nodes
       kind: stat
-      about: Nodes that the directory's leader does not hear from. skerry nodes names them.
+      about: Nodes from which the directory's leader receives no heartbeats. skerry nodes lists them.
       show: [['', 'sum(1 - max by (node_id) (skerry_cluster_node_alive))']]
       colors: [green, 1, orange]
-    - title: Nodes that may fail
+    - title: Node failures tolerated
       kind: stat
-      about: Voters that the weakest group can lose. At 0, restart no node.
+      about: How many more voters the weakest group can lose without losing its quorum. Do not restart a node while this is 0.
       show: [['', 'clamp_min(min(skerry_cluster_group_spare_voters), 0)']]
       colors: [orange, 1, green]
-    - title: Adds that fail
+    - title: AddBlock error rate
       kind: stat
-      about: Segment-writers leave these blocks as dead letters.
+      about: The fraction of AddBlock calls that fail. Segment-writers store these blocks as dead letters.
       unit: percentunit
       empty: no adds
       show: [['', '(sum(rate(skerry_server_calls_total{call="AddBlock", code!="OK"}[5m])) or vector(0)) / (sum(rate(skerry_server_calls_total{call="AddBlock"}[5m])) > 0)']]
       colors: [green, 0.001, orange, 0.05, red]
-    - title: Add, p99
+    - title: AddBlock latency, p99
       kind: stat
-      about: Segment-writers wait 2 s.
+      about: Segment-writers time out after 2 s.
       unit: s
       empty: no adds
       show: [['', 'histogram_quantile(0.99, sum by (le) (rate(skerry_server_call_duration_seconds_bucket{call="AddBlock"}[5m]))) >= 0']]
       colors: [green, 1, orange, 2, red]
     - title: Compaction overdue
       kind: stat
-      about: How long work has been due without a worker.
+      about: How long due compaction work has been waiting for a worker.
       unit: s
       show: [['', 'max(skerry_compaction_overdue_seconds)']]
       colors: [green, 300, orange]
     - title: Dead letters
       kind: stat
-      about: Blocks in the bucket that queries do not find, without those that are left to another metastore. See skerry dlq list.
+      about: Blocks that are in the bucket but not in the index, so queries miss them. Excludes those left for another metastore. See skerry dlq list.
       show: [['', 'sum(skerry_dlq_pending_entries) + sum(skerry_dlq_rejected_entries)']]
       colors: [green, 1, orange]
     - title: Fullest disk
       kind: stat
-      about: A node refuses blocks shortly before its disk is full.
+      about: A node rejects new blocks shortly before its disk is full.
       unit: percentunit
       show: [['', 'max(1 - skerry_disk_free_bytes / skerry_disk_total_bytes)']]
       colors: [green, 0.8, orange, 0.95, red]
   - panels:
-    - title: Alerts that fire
+    - title: Firing alerts
       kind: table
-      about: Each has a section in the runbooks.
+      about: Each alert has a section in the runbooks.
       empty: none
       show: [[Count, 'count by (alertname, severity) (ALERTS{alertstate="firing"})']]
     - title: Findings of the directory's leader
       kind: table
-      about: skerry doctor tells their subjects, and what to do.
+      about: Run skerry doctor to see what each finding affects, and how to fix it.
       empty: none
       show: [[Count, 'max by (code, severity) (skerry_cluster_findings)']]
     - title: Processes
       kind: table
-      about: 1 is ready. A process without a node id is a router, or does not answer.
+      about: 1 means ready. A process without a node ID is a router, or cannot be scraped.
       empty: none
       show: [[Ready, 'sort(max by (instance, pod, node_id) (skerry_ready * on (instance) group_left (node_id) topk by (instance) (1, skerry_node_info) or on (instance) skerry_ready or on (instance) up == 0))']]
-  - title: What Pyroscope sees
+  - title: Calls from Pyroscope
     panels:
     - title: Calls
-      about: AddBlock comes from segment-writers, queries from query-frontends, the others mostly from compaction-workers.
+      about: AddBlock comes from segment-writers, and queries come from query-frontends. Most other calls come from compaction-workers.
       unit: reqps
       show: [['{{call}}', 'sum by (call) (rate(skerry_server_calls_total[$i]))']]
-    - title: Calls that fail
-      about: InvalidArgument is the caller's mistake. Pyroscope repeats all others.
+    - title: Failed calls
+      about: InvalidArgument is a client error. Pyroscope retries calls that fail with any other code.
       unit: reqps
       empty: none
       show: [['{{call}} {{code}}', 'sum by (call, code) (rate(skerry_server_calls_total{code!="OK"}[$i])) > 0']]
@@ -99,24 +99,24 @@
   - title: Groups
     panels:
     - title: Groups led, by node
-      about: A node at 0 is drained, has just started, or has a bad disk or clock.
+      about: A node that leads no group is drained, has just started, or has a disk or clock problem.
       show: [['{{instance}}', 'sum by (instance) (skerry_group_leader)']]
-    - title: Writes of the busiest groups
-      about: Groups that take streams have nearly all.
+    - title: Write rate of the busiest groups
+      about: The groups that receive segments get nearly all writes.
       unit: Bps
       show: [['group {{group}}', 'topk(10, max by (group) (rate(skerry_group_applied_bytes_total[$i])))']]
     - title: Blocks of the largest groups
-      about: Growth without end means that compaction or retention is behind.
+      about: Continuous growth means that compaction or retention is falling behind.
       show: [['group {{group}}', 'topk(10, max by (group) (skerry_cluster_group_blocks{group!="1"}))']]
   - panels:
-    - title: Skew of groups
-      about: The most that a group has, divided by the mean. See skerry rebalance plan.
+    - title: Group skew
+      about: The value of the most loaded group, divided by the mean of all groups. See skerry rebalance plan.
       show: [['{{of}}', 'max by (of) (skerry_rebalance_skew_ratio) > 0']]
-    - title: Moves of ranges
-      about: See skerry rebalance status.
+    - title: Range moves
+      about: Recommended and pending moves. See skerry rebalance status.
       show: [[advised, 'max(skerry_rebalance_advised_moves)'], [pending, 'max(skerry_rebalance_pending_moves)']]
     - title: Data copied
-      about: Ranges that move between groups, and replicas that are sent to nodes.
+      about: Data copied for range moves between groups, and for snapshots sent to replicas.
       unit: Bps
       show: [[ranges, 'sum(rate(skerry_moves_copied_bytes_total[$i]))'], [replicas, 'sum(rate(skerry_raft_transport_sent_bytes_total{kind="snapshot"}[$i]))']]
 
@@ -128,65 +128,65 @@
     panels:
     - title: Leader
       kind: stat
-      about: Without a leader the group serves nothing. Group 1 is the directory, which holds no blocks.
+      about: A group without a leader cannot serve requests. Group 1 is the directory, which holds no blocks.
       show: [['', 'max(skerry_cluster_group_led{group="$group"}) or max(skerry_group_leader{group="$group"})']]
       words: {0: None, 1: Elected}
       colors: [red, 1, green]
-    - title: Voters that may fail
+    - title: Voter failures tolerated
       kind: stat
-      about: Below 0 the group has lost its majority.
+      about: A value below 0 means that the group has lost its quorum.
       show: [['', 'min(skerry_cluster_group_spare_voters{group="$group"})']]
       colors: [red, 0, orange, 1, green]
-    - title: Changes of leader, 15 minutes
+    - title: Leader changes in 15 minutes
       kind: stat
-      about: Restarts explain a few.
+      about: A few changes are normal during restarts.
       show: [['', 'round(sum(increase(skerry_group_leaderships_total{group="$group"}[15m])))']]
       colors: [green, 16, orange]
     - title: Blocks
       kind: stat
-      about: In the group's index.
+      about: The number of blocks in the group's index.
       show: [['', 'max(skerry_cluster_group_blocks{group="$group"})']]
       colors: [blue]
   - title: Replicas
     panels:
-    - title: Who leads
-      about: 1 for the leader.
+    - title: Leader by node
+      about: The value is 1 on the leader, and 0 on the other replicas.
       show: [['{{instance}}', 'skerry_group_leader{group="$group"}']]
     - title: Entries behind the leader
-      about: Reports are up to a second apart, so a second's entries are normal. Steady growth is not.
+      about: Nodes report up to a second apart, so a lag of one second's entries is normal. A steadily growing lag is not.
       show: [['{{address}}', 'max by (address) (skerry_cluster_replica_behind_entries{group="$group"})']]
-    - title: Applied
+    - title: Apply rate
       about: All replicas should apply at the same rate.
       unit: Bps
       show: [['{{instance}}', 'rate(skerry_group_applied_bytes_total{group="$group"}[$i])']]
   - title: Writes
     panels:
     - title: Commands and entries
-      about: Under load many commands share an entry. Commands are refused when the queue is full.
+      about: Under load, many commands are batched into one Raft entry. Commands are rejected when the queue is full.
       unit: ops
       show:
       - [commands, 'sum(rate(skerry_group_entry_commands_sum{group="$group"}[$i]))']
       - [entries, 'sum(rate(skerry_group_entry_commands_count{group="$group"}[$i]))']
       - [refused, 'sum(rate(skerry_group_refused_commands_total{group="$group"}[$i]))']
-    - title: From proposal to applied
-      about: High with quick disks means a slow network, or busy processors.
+    - title: Commit latency
+      about: The time from proposing an entry to applying it. If it is high although the disks are fast, the network is slow or the CPUs are busy.
       unit: s
       show: [[p50, 'p50(skerry_group_commit_duration_seconds_bucket{group="$group"})'], [p99, 'p99(skerry_group_commit_duration_seconds_bucket{group="$group"})']]
-    - title: Commands that wait
-      about: Hundreds mean that adds come faster than the group writes them.
+    - title: Queued commands
+      about: Hundreds of queued commands mean that adds arrive faster than the group can write them.
       show: [['{{instance}}', 'skerry_group_waiting_commands{group="$group"}']]
   - title: Reads and background work
     panels:
     - title: Reads
-      about: Any replica answers.
+      about: Any replica can serve reads.
       unit: reqps
       show: [['{{instance}}', 'rate(skerry_group_reads_total{group="$group"}[$i])']]
-    - title: Time of a read, p99
-      about: Without waiting.
+    - title: Read duration, p99
+      about: Excludes the time that a read waits before it runs.
       unit: s
       show: [['{{instance}}', 'p99(skerry_group_query_duration_seconds_bucket{group="$group"}; instance)']]
-    - title: Work that is late
-      about: Both should stay at seconds.
+    - title: Delay of background work
+      about: How long compaction and transfers are overdue. Both should stay within a few seconds.
       unit: s
       show: [[compaction, 'max(skerry_compaction_overdue_seconds{group="$group"})'], [transfers, 'max(skerry_transfers_oldest_seconds{group="$group"})']]
 
@@ -195,63 +195,63 @@
   rows:
   - title: Compaction
     panels:
-    - title: Polls of workers
+    - title: Worker polls
       kind: stat
-      about: At 0 no compaction-worker reaches the cluster.
+      about: A rate of 0 means that no compaction-worker reaches the cluster.
       unit: reqps
       show: [['', 'sum(rate(skerry_server_calls_total{call="PollCompactionJobs", code="OK"}[5m])) or vector(0)']]
       colors: [orange, 0.001, green]
     - title: Groups paused
       kind: stat
-      about: See skerry compaction resume.
+      about: The number of groups in which compaction is paused. See skerry compaction resume.
       show: [['', 'sum(skerry_compaction_paused)']]
       colors: [green, 1, orange]
-    - title: Jobs given up, 1 hour
+    - title: Jobs abandoned in 1 hour
       kind: stat
-      about: Their blocks are tried again in smaller jobs. The workers' logs say why they failed.
+      about: The blocks of an abandoned job are retried in smaller jobs. The workers' logs show why the job failed.
       show: [['', 'round(sum(increase(skerry_compaction_given_up_jobs_total[1h])))']]
       colors: [green, 1, orange]
-    - title: Retention asks
+    - title: Deletions awaiting approval
       kind: stat
-      about: Index shards that wait for approval. See skerry retention plan.
+      about: Index shards that retention will delete only after an operator approves. See skerry retention plan.
       show: [['', 'sum(skerry_retention_index_shards_awaiting_approval)']]
       colors: [green, 1, orange]
   - panels:
-    - title: Blocks that wait
-      about: Steady growth means too few workers.
+    - title: Queued blocks
+      about: Steady growth means that there are too few workers.
       show: [['level {{level}}', 'sum by (level) (pyroscope_metastore_compaction_global_queue_blocks_current)']]
     - title: Overdue
-      about: How long work has been due without a worker, in the ten worst groups.
+      about: How long due compaction work has been waiting for a worker, in the ten worst groups.
       unit: s
       show: [['group {{group}}', 'topk(10, max by (group) (skerry_compaction_overdue_seconds))']]
     - title: Jobs
-      about: A job is reassigned when its worker falls silent.
+      about: A job is reassigned when its worker stops reporting.
       show: [['{{status}}', 'sum by (status) (pyroscope_metastore_compaction_scheduler_queue_jobs)']]
   - panels:
-    - title: Jobs that end
-      about: Failures are leases that ended, and results that were refused.
+    - title: Finished jobs
+      about: A job counts as failed if its lease expired or its result was rejected.
       unit: ops
       show:
       - ['level {{level}}', 'sum by (level) (rate(pyroscope_metastore_compaction_scheduler_queue_completed_jobs_total[$i]))']
       - [failed, 'sum(rate(skerry_compaction_failed_jobs_total[$i]))']
-    - title: Transfers that wait
+    - title: Pending transfers
       about: Compacted blocks on their way to their tenants' groups. See skerry transfers.
       show: [['group {{group}}', 'topk(10, max by (group) (skerry_transfers_waiting))']]
-    - title: Time of a transfer
+    - title: Transfer latency
       about: From the end of the job until the tenant's group has the block.
       unit: s
-      show: [[p99, 'p99(skerry_transfers_age_seconds_bucket)'], [oldest that waits, 'max(skerry_transfers_oldest_seconds)']]
+      show: [[p99, 'p99(skerry_transfers_age_seconds_bucket)'], [oldest pending, 'max(skerry_transfers_oldest_seconds)']]
   - title: Deletion
     panels:
     - title: Tombstones
       about: Lists of objects that workers have yet to delete. With steady growth the bucket grows, too.
       show: [['{{state}}', 'sum by (state) (skerry_tombstones)']]
-    - title: Removed by retention, in a day
-      about: Bytes of objects. It stays at 0 until data is older than its period.
+    - title: Removed by retention in 1 day
+      about: The total size of the removed objects. It stays at 0 until some data is older than its retention period.
       unit: bytes
       show: [[removed, 'sum(increase(skerry_retention_removed_object_bytes_total[1d]))']]
-    - title: Sweeps of retention, in an hour
-      about: Each group has four by default.
+    - title: Retention sweeps in 1 hour
+      about: By default, each group runs four sweeps an hour.
       empty: none
       show: [['{{outcome}}', 'sum by (outcome) (increase(skerry_retention_sweeps_total[1h]))']]
   - title: Bucket
@@ -259,13 +259,13 @@
     - title: Dead letters
       about: See skerry dlq list.
       show: [[waiting, 'sum(skerry_dlq_pending_entries)'], [rejected, 'sum(skerry_dlq_rejected_entries)']]
-    - title: Dead letters tried
-      about: Each is a block that a segment-writer could not add in time.
+    - title: Dead letter recovery attempts
+      about: A dead letter is a block that a segment-writer could not add in time.
       unit: ops
       empty: none
       show: [['{{status}}', 'sum by (status) (rate(pyroscope_metastore_dlq_recovery_attempts_total[$i])) > 0']]
-    - title: Operations on the bucket
-      about: The nodes' logs say why operations fail.
+    - title: Bucket operations
+      about: The nodes' logs show why operations fail.
       unit: ops
       show: [[all, 'sum(rate(skerry_objects_operations_total[$i]))'], [failed, 'sum(rate(skerry_objects_operation_failures_total[$i]))']]
 
@@ -275,7 +275,7 @@
   - title: Queries
     panels:
     - title: Queries
-      about: InvalidArgument also stands for queries that take too long, or have too large an answer.
+      about: InvalidArgument also covers queries that run too long, or whose response is too large.
       unit: reqps
       show: [['{{call}} {{code}}', 'sum by (call, code) (rate(skerry_server_calls_total{call=~"Query.*"}[$i]))']]
     - title: Latency
@@ -284,32 +284,32 @@
       show:
       - ['{{call}} p50', 'p50(skerry_server_call_duration_seconds_bucket{call=~"Query.*"}; call)']
       - ['{{call}} p99', 'p99(skerry_server_call_duration_seconds_bucket{call=~"Query.*"}; call)']
-    - title: Blocks for each query
-      about: Both rise when compaction is behind.
+    - title: Blocks per query
+      about: The blocks examined and returned per query. Both rise when compaction falls behind.
       show:
       - [tested, 'sum(rate(skerry_router_query_blocks_tested_total[$i])) / sum(rate(skerry_router_query_groups_count[$i]))']
       - [returned, 'sum(rate(skerry_router_query_blocks_returned_total[$i])) / sum(rate(skerry_router_query_groups_count[$i]))']
   - title: Tenants
     panels:
-    - title: Processors that tenants' queries keep busy
-      about: Each node names its three busiest of the last minute.
+    - title: Query CPU by tenant
+      about: CPU cores used. Each node reports its three busiest tenants of the last minute.
       empty: none
       show: [['{{tenant}} {{kind}}', 'topk(10, sum by (tenant, kind) (skerry_node_busiest_reads_processors))']]
-    - title: Shards that tenants' datasets are spread over
-      about: The ten tenants with the most. See skerry placement show.
+    - title: Shards by tenant
+      about: The ten tenants whose datasets are spread over the most shards. See skerry placement show.
       empty: no placement rules
       show: [['{{tenant}}', 'topk(10, sum by (tenant) (pyroscope_adaptive_placement_dataset_shard_limit))']]
   - title: Limits
     panels:
     - title: Reads in progress
-      about: Above -limits.max-reads, queries wait.
+      about: Once -limits.max-reads is reached, further queries wait.
       show: [['{{instance}}', 'skerry_node_reads_in_progress']]
-    - title: Memory of answers
-      about: Near -limits.max-answers-bytes, large queries wait.
+    - title: Response memory
+      about: Large queries wait when this approaches -limits.max-answers-bytes.
       unit: bytes
       show: [['{{instance}}', 'skerry_answers_bytes']]
-    - title: Refusals
-      about: By the limit that was reached.
+    - title: Rejected queries
+      about: Rejections, by the limit that was reached.
       unit: reqps
       show:
       - [requests, 'sum(rate(skerry_server_refused_requests_total{kind="read"}[$i]))']
@@ -317,17 +317,17 @@
       - ['reads: {{limit}}', 'sum by (limit) (rate(skerry_node_refused_reads_total[$i]))']
   - title: Routers
     panels:
-    - title: Calls to nodes that fail
-      about: Routers repeat them elsewhere, which takes time.
+    - title: Failed calls to nodes
+      about: Routers retry these calls on another node, which adds latency.
       unit: reqps
       empty: none
       show: [['{{outcome}}', 'sum by (outcome) (rate(skerry_router_attempts_total{outcome!="ok"}[$i]))']]
-    - title: Answers, by zone of the node
-      about: A router with -zone reads in its own zone.
+    - title: Response bytes by node zone
+      about: A router that has -zone set prefers nodes in its own zone for reads.
       unit: Bps
       show: [['zone {{node_zone}}', 'sum by (node_zone) (rate(skerry_router_answer_bytes_total[$i]))']]
-    - title: Labels read from the disk
-      about: If it stays high, raise -store.index-cache-bytes.
+    - title: Labels read from disk
+      about: If this stays high, raise -store.index-cache-bytes.
       unit: Bps
       show: [['{{instance}}', 'sum by (instance) (rate(skerry_group_query_bytes_loaded_total[$i]))']]
 
@@ -337,69 +337,69 @@
   - title: Disks
     panels:
     - title: Disk in use
-      about: Of the whole file system.
+      about: The usage of the whole file system that holds the data directory.
       unit: percentunit
       show: [['{{instance}}', 'max by (instance) (1 - skerry_disk_free_bytes / skerry_disk_total_bytes)']]
     - title: Index and Raft log
-      about: The log is bounded. The index grows until retention removes as much as comes.
+      about: The size of the Raft log is bounded. The index grows until retention removes data as fast as it arrives.
       unit: bytes
       show: [['{{instance}} index', 'skerry_kv_disk_usage_bytes'], ['{{instance}} log', 'skerry_raft_log_disk_usage_bytes']]
-    - title: Sync of the Raft log, p99
-      about: Each add waits for one. More than 10 ms is slow.
+    - title: Raft log sync latency, p99
+      about: Each add waits for a sync. More than 10 ms is slow.
       unit: s
       show: [['{{instance}}', 'p99(skerry_raft_log_sync_duration_seconds_bucket; instance)']]
   - title: Store
     panels:
     - title: Compaction debt
-      about: Of the store, not of blocks. With steady growth the disk does not keep up.
+      about: Pending compaction in the storage engine, not compaction of blocks. Steady growth means that the disk cannot keep up.
       unit: bytes
       show: [['{{instance}}', 'skerry_kv_compaction_debt_bytes']]
-    - title: Time that writes stall
-      about: Adds wait meanwhile.
+    - title: Write stalls
+      about: The fraction of time in which the store stalls writes. Adds wait during a stall.
       unit: percentunit
       show: [['{{instance}}', 'rate(skerry_kv_write_stall_seconds_total[$i])']]
     - title: Cache misses
-      about: If they stay high, raise -store.cache-bytes.
+      about: If misses stay high, raise -store.cache-bytes.
       unit: ops
       show: [['{{instance}}', 'rate(skerry_kv_cache_misses_total[$i])']]
   - title: Backups and comparisons
     panels:
     - title: Age of the last backup
-      about: It should stay below twice backup-every. Empty without a backup.
+      about: This should stay below twice the setting backup-every. The panel is empty if there is no backup.
       unit: s
       show: [['backup', 'max(skerry_cluster_backup_age_seconds)']]
     - title: Age of the oldest comparison of replicas
-      about: It should stay near compare-every. A group waits until it has all its replicas.
+      about: This should stay near the setting compare-every. A group is compared only while it has all its replicas.
       unit: s
       show: [['comparison', 'max(skerry_cluster_group_comparison_age_seconds)']]
-    - title: Processors for reading whole replicas
-      about: Backups and digests rest while clients wait longer than usual.
+    - title: CPU for backups and comparisons
+      about: Backups and replica comparisons pause while client latency is higher than usual.
       show: [['{{instance}} {{kind}}', 'rate(skerry_node_scan_seconds_total[$i])']]
   - title: Memory
     panels:
     - title: Resident memory
-      about: Go's heap, the store's cache and its memtables.
+      about: Includes the Go heap, the store's cache and its memtables.
       unit: bytes
       show: [['{{instance}}', 'process_resident_memory_bytes']]
-    - title: Share of the limit
-      about: At the container's limit the process is killed.
+    - title: Memory used, relative to the limit
+      about: The process is killed when it reaches the container's limit.
       unit: percentunit
       empty: no limit
       show: [['{{instance}}', 'process_resident_memory_bytes / skerry_memory_limit_bytes']]
-    - title: Parts, the most of any process
-      about: Caches fill up to their settings, and stay there.
+    - title: Memory by component, maximum over processes
+      about: Caches grow to their configured size, and stay there.
       unit: bytes
       show: [[heap, 'max(go_memstats_heap_inuse_bytes)'], [cache, 'max(skerry_kv_cache_bytes)'], [memtables, 'max(skerry_kv_memtable_bytes)'], [answers, 'max(skerry_answers_bytes)']]
   - title: Processes
     panels:
-    - title: Processors
-      about: Compare with what the machine or the container has.
+    - title: CPU usage
+      about: CPU cores used. Compare this with the cores of the machine or the container.
       show: [['{{instance}}', 'rate(process_cpu_seconds_total[$i])']]
-    - title: Connections of the fullest port
-      about: At the limit idle connections are closed, and then new ones.
+    - title: Connections, relative to the limit
+      about: Shows the port that is closest to its limit. At the limit, idle connections are closed first, and then new ones are rejected.
       unit: percentunit
       show: [['{{instance}}', 'max by (instance) (skerry_connections_open / skerry_connections_max)']]
-    - title: Clock, off the majority
-      about: Beyond 10 s the node deletes nothing.
+    - title: Clock offset from the majority
+      about: A node whose clock is off by more than 10 s deletes nothing.
       unit: s
       show: [['{{instance}}', 'abs(skerry_clock_ahead_seconds)']]
