@@ -1,8 +1,8 @@
 // Package generate generates synthetic blocks. Block i depends only on the settings and on i. So ten million blocks need no memory,
 // every machine generates the same blocks, and expected responses can be calculated instead of stored.
 //
-//	0 … Blocks-1           spread evenly over Span, up to End: what is there before
-//	Blocks, Blocks+1, …    one each millisecond from End on: what is written now
+//	0 … Blocks-1           the initial blocks, spread evenly over Days, up to End
+//	Blocks, Blocks+1, …    fresh writes, one per millisecond from End on
 //
 // The package does no I/O and does not depend on the server.
 //

@@ -1,7 +1,7 @@
 // Package clustertest runs clusters of real processes on one machine. Tests kill and pause the processes, partition the network and
 // fill the disks, and then check what the clients observed.
 //
-//	workload ──► history: what was promised, what was seen
+//	workload ──► history: checks the recorded calls
 //	   │
 //	   ▼           nemesis: kill, stop, partition, fill, freeze …
 //	routers           │            │            │

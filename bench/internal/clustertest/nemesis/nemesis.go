@@ -1,9 +1,9 @@
 // Package nemesis injects faults into a cluster under load: failures of machines, networks, disks and clocks, and actions of
 // operators. A seed determines their order.
 //
-//	deck of all kinds ─► strike ─► hold ─► undo ─► pause ─► next
-//	                       └─ at times something of another class meanwhile,
-//	                          and a range that moves to another group
+//	deck of all kinds ─► inject ─► hold ─► undo ─► pause ─► next
+//	                       └─ sometimes together with a fault of another class,
+//	                          or with a range move
 //
 // The faults leave a majority of each group's disks intact, or else the cluster is recovered from the bucket. So no acknowledged write
 // may be lost, and the cluster must work again once all faults are undone.

@@ -1,12 +1,12 @@
 // Package soak runs a cluster of real processes for hours, and checks it for resource leaks.
 //
-//	writers ─► segments of now: kept for ever, compacted
-//	        ─► segments of 8 to 19 hours ago: past their period, the next sweep removes them
+//	writers ─► current segments: compacted, never expired
+//	        ─► segments of 8 to 19 hours ago: past retention, so the next sweep removes them
 //	        ─► dead letters
 //	workers ─► compact, write objects, delete what tombstones name
 //	readers ─► queries, labels, tenants
 //	                │
-//	  each 15 s, of each process: /metrics, log, disk, blocks ─► a line through the second half
+//	  every 15 s, for each process: /metrics, log, disk, blocks ─► trend of the run's second half
 //
 // The amount of stored data stays about constant, so memory, open files, goroutines and disk usage must stay constant too. The package
 // contains only tests:
