@@ -19,8 +19,7 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "rewrite golden files")
 
-// The client API as descriptors: every name, number, type and method. A change
-// of the golden file is a break with Pyroscope.
+// The golden file pins every name, number, type and method of the client API. Changing it breaks compatibility with Pyroscope.
 func TestClientAPIIsPinned(t *testing.T) {
 	var listing strings.Builder
 	for _, file := range []protoreflect.FileDescriptor{

@@ -16,7 +16,7 @@ import (
 	"github.com/skerrydb/skerry/router/internal/backoff"
 )
 
-// change replaces the true map, as the directory and the groups do together.
+// change edits the true map, as if the directory and the groups had all applied the change.
 func (c *fakeCluster) change(t testing.TB, edit func(*clusterv1.RangeMap)) {
 	t.Helper()
 	c.mu.Lock()
@@ -91,7 +91,7 @@ func TestNodeIsReplaced(t *testing.T) {
 	})
 }
 
-// Ranges split and merge while queries run: each answer has every block once.
+// Ranges split and merge while queries run, and each response still has every block exactly once.
 func TestSplitAndMergeDuringQueries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 2, 1, 3)

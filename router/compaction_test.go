@@ -25,8 +25,7 @@ func pollJobs(ctx context.Context, r *Router, capacity uint32, updates ...*metas
 	return r.compaction.PollCompactionJobs(ctx, &metastorev1.PollCompactionJobsRequest{JobCapacity: capacity, StatusUpdates: updates})
 }
 
-// mustPoll also demands what every answer promises: an assignment for each job,
-// none twice.
+// mustPoll polls, and checks that each job in the response has an assignment and appears only once.
 func mustPoll(t testing.TB, r *Router, capacity uint32, updates ...*metastorev1.CompactionJobStatusUpdate) *metastorev1.PollCompactionJobsResponse {
 	t.Helper()
 	answer, err := pollJobs(t.Context(), r, capacity, updates...)
@@ -130,7 +129,7 @@ func TestResultForADeadGroupFailsThePoll(t *testing.T) {
 		if waited := time.Since(start); waited > 4*time.Second {
 			t.Errorf("the worker was answered after %v", waited)
 		}
-		// The healthy group renewed the lease, and nothing was assigned in vain.
+		// The healthy group got its report, and no jobs were offered for the failed poll.
 		if len(c.calls(fanout.ReportCall.Name)) < 2 || len(c.calls(fanout.OfferCall.Name)) > 0 {
 			t.Errorf("%d reports, %d offers", len(c.calls(fanout.ReportCall.Name)), len(c.calls(fanout.OfferCall.Name)))
 		}
@@ -138,7 +137,7 @@ func TestResultForADeadGroupFailsThePoll(t *testing.T) {
 		if !renewed {
 			t.Error("the healthy group did not get its report")
 		}
-		// The repeat is taken.
+		// The retried poll succeeds.
 		c.setBefore(nil)
 		mustPoll(t, r, 0, updates[0], succeeded(updates[1]))
 	})
@@ -185,7 +184,7 @@ func TestJobsOfADeadGroupAreKept(t *testing.T) {
 	})
 }
 
-// A group that fails at once does not end the report to a slower one.
+// A group that fails at once does not cancel the report to a slower group.
 func TestReportsStandForThemselves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 4, 1, 1)
@@ -210,7 +209,7 @@ func TestReportsStandForThemselves(t *testing.T) {
 	})
 }
 
-// A group with nothing due gets no offers, and one that counts work but gives none is not asked again by every poll.
+// A group with no due work gets no offers. A group that reports work but assigns none is not called by every poll.
 func TestIdleGroupsAreNotAskedAgainAtOnce(t *testing.T) {
 	for name, test := range map[string]struct {
 		work   fakeWork
@@ -268,7 +267,7 @@ func TestStrangeNames(t *testing.T) {
 	c := newFakeCluster(t, 4, 1, 1)
 	r := c.start(t, Options{})
 	var updates []*metastorev1.CompactionJobStatusUpdate
-	// Tenants that look like parts of names, and worse.
+	// Tenant names that look like parts of job names, or need escaping.
 	tenants := []string{"a-S1-L0", "-T", "a/../b", "%", "%41", ".", "naïve", "a\x00b", "-L-S-T", strings.Repeat("x", 150)}
 	for i, tenant := range tenants {
 		_, update := c.running(tenant, uint32(i))
@@ -331,7 +330,7 @@ func TestLowestLevelFirstAcrossGroups(t *testing.T) {
 		c := newFakeCluster(t, 4, 1, 1)
 		r := c.start(t, Options{})
 		start := time.Now().UnixNano()
-		// Blocks that nobody made jobs of yet, the highest level the oldest.
+		// Queue blocks at three levels. The highest level has the oldest blocks.
 		c.queue(2, 2, 8, start-int64(9*time.Hour))
 		c.queue(3, 1, 8, start-int64(time.Hour))
 		c.queue(4, 0, 5, start-int64(2*time.Minute))
@@ -401,7 +400,7 @@ func TestFreedSlotsAreOffered(t *testing.T) {
 		c := newFakeCluster(t, 4, 1, 1)
 		r := c.start(t, Options{})
 		group, update := c.running("acme", 1)
-		update.Token++ // somebody else's
+		update.Token++ // the job now belongs to another worker
 		c.queue(group, 0, 5, 1)
 		answer := mustPoll(t, r, 0, update)
 		if len(answer.CompactionJobs) != 1 {
@@ -410,7 +409,7 @@ func TestFreedSlotsAreOffered(t *testing.T) {
 	})
 }
 
-// No group with work waits for ever, however urgent the work of others is.
+// No group with due work starves, however urgent the work of other groups is.
 func TestNoGroupStarves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const groups, capacity = 40, 4
@@ -421,7 +420,7 @@ func TestNoGroupStarves(t *testing.T) {
 		}
 		served := map[uint64]int{}
 		polls := 0
-		// Patience, then at least one slot of four for who waits longest.
+		// After the planner's waiting limit, at least one of four slots goes to the group that has waited longest.
 		bound := 30 + 2*groups
 		for ; polls < bound && len(served) < groups-1; polls++ {
 			c.queue(2, 0, capacity, 1) // more than workers can do
@@ -444,7 +443,7 @@ func TestNoGroupStarves(t *testing.T) {
 	})
 }
 
-// A group that says nothing is found, in few polls of the only worker.
+// Work in one of many idle groups is found within a few polls of a single worker.
 func TestQuietGroupsAreFound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const groups = 200
@@ -480,7 +479,7 @@ func TestConcurrentPollsSpread(t *testing.T) {
 		for group := uint64(2); group < groups+2; group++ {
 			c.queue(group, 0, 2*slots, 1)
 		}
-		mustPoll(t, r, 1) // knows the groups
+		mustPoll(t, r, 1) // the first poll loads the hints of all groups
 		c.setBefore(func(entry) error {
 			time.Sleep(10 * time.Millisecond)
 			return nil
@@ -515,8 +514,7 @@ func TestConcurrentPollsSpread(t *testing.T) {
 	})
 }
 
-// Real time and real parallelism, for the race detector: no job is handed out
-// twice, and all are.
+// This test uses real time and parallelism, for the race detector. Every job must be assigned exactly once.
 func TestConcurrentWorkers(t *testing.T) {
 	const groups, workers, jobs = 6, 8, 60
 	c := newFakeCluster(t, groups, 2, 3)
@@ -559,7 +557,7 @@ func TestConcurrentWorkers(t *testing.T) {
 	}
 }
 
-// Groups whose work cannot be had do not keep slots from others.
+// Groups that report work but assign none do not keep slots from other groups.
 func TestIdleWorkDoesNotBlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const groups = 30
@@ -582,7 +580,7 @@ func TestIdleWorkDoesNotBlock(t *testing.T) {
 	})
 }
 
-// An offer is repeated only if the first surely did nothing.
+// An offer is retried only if the first attempt certainly had no effect.
 func TestOffersAreNotRepeated(t *testing.T) {
 	for reason, want := range map[clusterv1.RouteError_Reason]int{
 		clusterv1.RouteError_REASON_NOT_READY: 3, clusterv1.RouteError_REASON_AMBIGUOUS: 1, clusterv1.RouteError_REASON_OVERLOADED: 1,
@@ -607,7 +605,7 @@ func TestOffersAreNotRepeated(t *testing.T) {
 	}
 }
 
-// Groups that hang cost a poll a bounded time, and the next ones less.
+// Hanging groups delay a poll for a bounded time, and later polls for less.
 func TestHangingGroups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 4, 1, 1)
@@ -639,7 +637,7 @@ func TestPollEndsWithItsCaller(t *testing.T) {
 		cancel()
 		_, err := pollJobs(ctx, r, 1, succeeded(update))
 		wantCode(t, err, codes.Canceled)
-		// A deadline before the budget leaves time for the answer.
+		// If the caller's deadline is shorter than the budget, the poll still responds before that deadline.
 		ctx, cancel = context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err = pollJobs(ctx, r, 1, succeeded(update))
@@ -650,8 +648,7 @@ func TestPollEndsWithItsCaller(t *testing.T) {
 	})
 }
 
-// Nodes of an older release do not know polls: workers must not believe that
-// their results were taken.
+// Nodes of an older release do not implement polls. The poll must fail, so that workers do not discard their results.
 func TestNodesWithoutCompaction(t *testing.T) {
 	c := newFakeCluster(t, 2, 1, 1)
 	r := c.start(t, Options{})
@@ -664,8 +661,7 @@ func TestNodesWithoutCompaction(t *testing.T) {
 	mustPoll(t, r, 0)
 }
 
-// What choosing groups for 8 slots costs a router, with work in every group that
-// none gives away, and without.
+// BenchmarkPoll measures the cost of choosing groups for 8 slots, both with no work and with work that no group assigns.
 func BenchmarkPoll(b *testing.B) {
 	for _, groups := range []int{4, 64, 1024} {
 		for _, work := range []bool{true, false} {

@@ -22,7 +22,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// answerEncodings notes how answers are compressed.
+// answerEncodings records the compression of each response.
 type answerEncodings struct {
 	mu   sync.Mutex
 	seen []string
@@ -42,7 +42,7 @@ func (a *answerEncodings) HandleRPC(_ context.Context, event stats.RPCStats) {
 	}
 }
 
-// Clients may compress in each way that Pyroscope's can be set to, and are answered like that.
+// The router accepts every compression that Pyroscope's clients offer, and responds with the same one.
 func TestCompressedCalls(t *testing.T) {
 	for _, name := range []string{"", "gzip", "snappy"} {
 		c := newFakeCluster(t, 1, 1, 1)
@@ -65,7 +65,7 @@ func TestCompressedCalls(t *testing.T) {
 	}
 }
 
-// A message that is small only as long as it is compressed is refused before it is unpacked.
+// A compression bomb is refused before it is fully decompressed.
 func TestCompressedBombs(t *testing.T) {
 	slowtest.Skip(t)
 	const limit = 8 << 20
@@ -81,10 +81,10 @@ func TestCompressedBombs(t *testing.T) {
 		compressor string
 		options    []grpc.ServerOption
 		limit      uint64
-		copies     int // of 16 MiB
+		copies     int // number of 16 MiB pieces
 	}{
 		{"gzip", public, limit, 256},
-		{"snappy", public, limit, 8}, // it makes nothing smaller than a twentieth
+		{"snappy", public, limit, 8}, // snappy compresses to a twentieth at best
 		{"gzip", nodes, 2 * MaxMessageBytes, 256},
 		{"snappy", nodes, 2 * MaxMessageBytes, 128},
 	} {
@@ -124,7 +124,7 @@ func compressed(t *testing.T, compressor string, content []byte) []byte {
 	return to.Bytes()
 }
 
-// sendCompressed adds a block whose encoding is compressed already, which gRPC's clients cannot.
+// sendCompressed sends an already compressed AddBlock request, which gRPC's client cannot do.
 func sendCompressed(t *testing.T, address, compressor string, message []byte) codes.Code {
 	t.Helper()
 	header := binary.BigEndian.AppendUint32([]byte{1}, uint32(len(message)))
@@ -146,7 +146,7 @@ func sendCompressed(t *testing.T, address, compressor string, message []byte) co
 		t.Fatal(err)
 	}
 	sent := response.Trailer.Get("Grpc-Status")
-	if sent == "" { // an answer without content has no trailer
+	if sent == "" { // a response without a body has its status in the headers
 		sent = response.Header.Get("Grpc-Status")
 	}
 	code, err := strconv.Atoi(sent)

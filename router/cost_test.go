@@ -19,7 +19,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// explanation returns what the trailer says, nil if there is none.
+// explanation decodes the query explanation from a trailer, or returns nil if there is none.
 func explanation(t testing.TB, trailer metadata.MD) *adminv1.QueryExplanation {
 	t.Helper()
 	values := trailer.Get(ExplainTrailer)
@@ -49,7 +49,7 @@ func TestExplainAddsUpTheGroups(t *testing.T) {
 	client := metastorev1.NewMetadataQueryServiceClient(conn)
 	var trailer metadata.MD
 	asked := metadata.AppendToOutgoingContext(t.Context(), ExplainHeader, "1")
-	// Every tenant's span is in one of the groups: all four are asked.
+	// These tenants are spread over all four groups.
 	tenants := []string{"a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n"}
 	request := &metastorev1.QueryMetadataLabelsRequest{TenantId: tenants, Query: "{}", Labels: []string{"x"}}
 	if _, err := client.QueryMetadataLabels(asked, request, grpc.Trailer(&trailer)); err != nil {
@@ -68,11 +68,11 @@ func TestExplainAddsUpTheGroups(t *testing.T) {
 	if counted := counter(t, registry, "skerry_router_query_blocks_tested_total", "call", "QueryMetadataLabels"); counted != 140 {
 		t.Errorf("counted %v tested blocks", counted)
 	}
-	// Who does not ask gets no trailer.
+	// A query without the explain header gets no trailer.
 	if _, err := client.QueryMetadataLabels(t.Context(), request, grpc.Trailer(&trailer)); err != nil || explanation(t, trailer) != nil {
 		t.Errorf("%v, trailer %v", err, trailer)
 	}
-	// A query that fails is explained as well: here, moved and then broken.
+	// A failed query is explained too. This one is rerouted and then fails.
 	c.move(t, clusterv1.Keyspace_KEYSPACE_STREAM, 0, 3)
 	c.setBefore(func(e entry) error {
 		if e.call == "QueryBlocks" && e.group == 3 {

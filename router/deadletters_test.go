@@ -56,11 +56,10 @@ func (c *fakeCluster) nodesAsked(call string) []string {
 	return nodes
 }
 
-// Nodes without an object store, and those that hang, are passed over; what another
-// one says counts.
+// A dead-letter call skips nodes that have no object store or hang, and returns the result of the first other node.
 func TestDeadLettersOfSomeNode(t *testing.T) {
 	for name, c := range map[string]struct {
-		first error // nil hangs
+		first error // the first node's error; nil makes it hang
 		code  codes.Code
 		asked []string
 	}{
@@ -125,7 +124,7 @@ func TestDeadLettersOfNobody(t *testing.T) {
 	})
 }
 
-// All nodes sweep, once everything is moved back; in a dry run none does.
+// After all entries are moved back, every node is asked to sweep. In a dry run none is.
 func TestRetriesAreToldToAllNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newFakeCluster(t, 2, 1, 3)

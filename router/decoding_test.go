@@ -28,7 +28,7 @@ const (
 	undecodableTotal = "skerry_router_undecodable_requests_total"
 )
 
-// invoke sends a request whose encoding is what the caller says.
+// invoke sends the given bytes as a request.
 func invoke(ctx context.Context, conn *grpc.ClientConn, route string, encoded []byte, options ...grpc.CallOption) error {
 	request := &metastorev1.AddBlockRequest{}
 	request.ProtoReflect().SetUnknown(encoded)
@@ -39,7 +39,7 @@ func record(number protowire.Number, content []byte) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(nil, number, protowire.BytesType), content)
 }
 
-// Every public call says what is wrong, in a code that clients do not repeat.
+// Every public RPC rejects a malformed request with INVALID_ARGUMENT, which clients do not retry.
 func TestGarbageIsInvalidArgument(t *testing.T) {
 	c := newFakeCluster(t, 1, 1, 1)
 	registry := prometheus.NewRegistry()
@@ -66,7 +66,7 @@ func TestGarbageIsInvalidArgument(t *testing.T) {
 	if calls := c.calls("AddBlock"); len(calls) != 0 {
 		t.Errorf("a group was asked: %v", calls)
 	}
-	// The connection is still good, and good requests are not counted.
+	// The connection still works, and valid requests are not counted as undecodable.
 	if _, err := metastorev1.NewIndexServiceClient(conn).AddBlock(t.Context(), &metastorev1.AddBlockRequest{Block: newBlock("a", 1, 1)}); err != nil {
 		t.Error(err)
 	}
@@ -75,12 +75,12 @@ func TestGarbageIsInvalidArgument(t *testing.T) {
 	}
 }
 
-// The group gets a block as the client encoded it. What else is in a request is left out.
+// The group gets a block in the client's own encoding, without any other fields of the request.
 func TestBlocksArePassedOnAsTheyCome(t *testing.T) {
 	c := newFakeCluster(t, 1, 1, 1)
 	conn := public(t, c.start(t, Options{}), Options{}, nil)
 	usual := encode(newBlock("a", 1, 1))
-	// Not as our encoder would write it: the level is there, and 0.
+	// Our encoder would omit the level, because it is 0. This encoding includes it.
 	odd := protowire.AppendVarint(protowire.AppendTag(encode(newBlock("a", 1, 2)), 5, protowire.VarintType), 0)
 	for name, test := range map[string]struct{ sent, want []byte }{
 		"usual":         {record(1, usual), usual},
@@ -103,7 +103,7 @@ func TestBlocksArePassedOnAsTheyCome(t *testing.T) {
 	}
 }
 
-// checking is a node in this process that takes blocks which were checked.
+// checking is an in-process node that implements AddCheckedBlock.
 type checking struct {
 	*fakeNode
 	blocks chan *metastorev1.BlockMeta
@@ -114,7 +114,7 @@ func (n checking) AddCheckedBlock(ctx context.Context, in *nodev1.AddBlockReques
 	return n.fakeNode.AddBlock(ctx, in)
 }
 
-// A node in the same process gets the block that was checked, others do not.
+// A node in the same process gets the already validated block. Remote nodes get only its encoding.
 func TestNodeInThisProcessNeedNotCheckAgain(t *testing.T) {
 	c := newFakeCluster(t, 1, 1, 1)
 	n := checking{&fakeNode{cluster: c, id: "n1"}, make(chan *metastorev1.BlockMeta, 1)}
@@ -158,7 +158,7 @@ func TestCostlyRequestIsRefusedUndecoded(t *testing.T) {
 	}
 }
 
-// What is not the codec's keeps the code that gRPC gave it.
+// Receive errors that do not come from the codec keep gRPC's usual code.
 func TestOtherErrorsOfReceivingStay(t *testing.T) {
 	slowtest.Skip(t)
 	c := newFakeCluster(t, 1, 1, 1)
@@ -171,7 +171,7 @@ func TestOtherErrorsOfReceivingStay(t *testing.T) {
 	conn := public(t, r, Options{}, nil)
 	tooLong := record(1, make([]byte, MaxMessageBytes))
 	wantCode(t, invoke(t.Context(), conn, addBlockRoute, tooLong), codes.ResourceExhausted)
-	// The same if only the decompressed message is too long.
+	// The code is the same if only the decompressed message is too long.
 	wantCode(t, invoke(t.Context(), conn, addBlockRoute, tooLong, grpc.UseCompressor(gzip.Name)), codes.ResourceExhausted)
 
 	// A client that leaves before it has sent its request.
@@ -182,7 +182,7 @@ func TestOtherErrorsOfReceivingStay(t *testing.T) {
 	}
 	cancel()
 	wantCode(t, stream.RecvMsg(&metastorev1.AddBlockResponse{}), codes.Canceled)
-	// One that ends without a request.
+	// A client that closes its stream without sending a request.
 	if stream, err = conn.NewStream(t.Context(), &grpc.StreamDesc{ClientStreams: true}, addBlockRoute); err != nil {
 		t.Fatal(err)
 	}
@@ -195,7 +195,7 @@ func TestOtherErrorsOfReceivingStay(t *testing.T) {
 	}
 }
 
-// Generated descriptions are shared by all servers of the process.
+// Registration must not modify the generated service descriptions, which all servers in the process share.
 func TestRegistrationCopiesDescriptions(t *testing.T) {
 	plain, wrapped := grpc.NewServer(), grpc.NewServer()
 	defer plain.Stop()
@@ -204,7 +204,7 @@ func TestRegistrationCopiesDescriptions(t *testing.T) {
 	r := c.start(t, Options{})
 	r.RegisterPublic(wrapped)
 	metastorev1.RegisterIndexServiceServer(plain, &indexService{router: r})
-	// A handler that was wrapped would hand over something else than a request.
+	// The original handler decodes into a request. A wrapped handler would pass something else.
 	handler := metastorev1.IndexService_ServiceDesc.Methods[0].Handler
 	_, err := handler(&indexService{router: r}, t.Context(), func(v any) error {
 		if _, ok := v.(proto.Message); !ok {

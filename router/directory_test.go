@@ -17,7 +17,7 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// The directory of the fake cluster: n2 leads, others name it.
+// Operate fakes the directory: n2 is the leader, and the other nodes refer to it.
 func (n *fakeNode) Operate(ctx context.Context, in *nodev1.OperateRequest) (*nodev1.OperateResponse, error) {
 	if err := n.check(ctx, fanout.OperateCall.Name, 1, in); err != nil {
 		return nil, err
@@ -47,7 +47,7 @@ func TestOperationsGoToTheDirectorysLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 2, 1, 5)
 		r := c.start(t, Options{})
-		// Answers get lost: the repeat carries the same id.
+		// Responses get lost, and each retry must carry the same request id.
 		c.setBefore(failing(fanout.OperateCall.Name, 3, status.Error(codes.Unavailable, "connection reset")))
 		for range 10 {
 			outcome, err := operate(t.Context(), r, &nodev1.OperateRequest{Actor: "me"})
@@ -93,7 +93,7 @@ func TestOperationsAreChecked(t *testing.T) {
 	if calls := c.calls(fanout.OperateCall.Name); !bytes.Equal(calls[len(calls)-1].request.(*nodev1.OperateRequest).GetRequestId(), mine) {
 		t.Error("the caller's request id was not kept")
 	}
-	// Refusals come through.
+	// A refusal keeps its code and text.
 	c.setBefore(failing(fanout.OperateCall.Name, 100, status.Error(codes.FailedPrecondition, "group 3 would lose its quorum")))
 	_, err := operate(t.Context(), r, &nodev1.OperateRequest{})
 	if s := wantCode(t, err, codes.FailedPrecondition); !strings.Contains(s.Message(), "quorum") {
@@ -101,7 +101,7 @@ func TestOperationsAreChecked(t *testing.T) {
 	}
 }
 
-// Who was removed is listed, and not waited for: its machine may be switched off.
+// A removed node is listed but not called, because its machine may be switched off.
 func TestStatusDoesNotAskRemovedNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 2, 1, 3)
@@ -119,7 +119,7 @@ func TestStatusDoesNotAskRemovedNodes(t *testing.T) {
 	})
 }
 
-// A disk without space is the one finding where it is why nobody leads.
+// If full disks are why groups have no leader, disk-full is the only finding.
 func TestStateWithoutDirectoryNamesFullDisks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 2, 1, 1)
@@ -149,8 +149,7 @@ func TestStateWithoutDirectoryNamesFullDisks(t *testing.T) {
 	})
 }
 
-// The cluster is described without the directory's leader, too: by those nodes
-// that answer, while one hangs.
+// Without the directory's leader, the cluster state is built from the nodes that respond, even if one node hangs.
 func TestStateWithoutDirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 2, 1, 3)
@@ -198,14 +197,14 @@ func TestStateWithoutDirectory(t *testing.T) {
 		if alive != 2 || answer.GetState().GetMap() == nil {
 			t.Errorf("%d nodes alive, want two and the map", alive)
 		}
-		// An operation is not answered, and says so in time.
+		// An operation fails with UNAVAILABLE within its timeout.
 		start = time.Now()
 		_, err = operate(t.Context(), r, &nodev1.OperateRequest{})
 		wantCode(t, err, codes.Unavailable)
 		if took := time.Since(start); took > 10*time.Second {
 			t.Errorf("took %v", took)
 		}
-		// The status goes on working.
+		// Status still works.
 		status, err := r.admin.Status(t.Context(), &adminv1.StatusRequest{})
 		if err != nil || status.GetNodes()[2].GetError() == "" || status.GetNodes()[0].GetError() != "" {
 			t.Errorf("got %v, %v", status, err)
@@ -213,7 +212,7 @@ func TestStateWithoutDirectory(t *testing.T) {
 	})
 }
 
-// Groups without a leader for one reason are one finding, which names who is to be started.
+// Groups that lack a leader for the same reason share one finding, which names the nodes to start.
 func TestLeaderlessGroupsTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3, 1, 3)

@@ -53,7 +53,7 @@ func TestAPollTakesItsJobsFromOneGroup(t *testing.T) {
 	})
 }
 
-// Workers that poll often cause no more probes than the life of hints allows, and new work is found within that time.
+// Frequent polls cause no extra probes, and new work is found within the lifetime of a hint.
 func TestProbesDoNotGrowWithPolls(t *testing.T) {
 	for groups, life := range map[int]time.Duration{4: time.Second, 12: 3 * time.Second, 32: 5 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
@@ -77,7 +77,7 @@ func TestProbesDoNotGrowWithPolls(t *testing.T) {
 	}
 }
 
-// During an upgrade, groups that do not count due work are served, and those with blocks that are not due hold up nobody.
+// During an upgrade, groups that do not report due work still get offers, and groups with nothing due do not delay the others.
 func TestGroupsOfEarlierReleasesAreServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 5, 1, 1)

@@ -16,27 +16,26 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// fakeWork is what a group of the fake cluster compacts. Each key that is
-// queued becomes one job.
+// fakeWork is the compaction state of a fake group. Each queued key becomes one job.
 type fakeWork struct {
 	keys  []fakeKey
 	jobs  []*fakeJob
 	token uint64
-	// Nothing is assigned or created, though it waits.
+	// paused stops the group from creating or assigning jobs.
 	paused bool
-	// Gives one job more than it may.
+	// generous makes the group assign one job more than it was offered.
 	generous bool
-	// Fills no slots in a call with reports, as earlier releases.
+	// apart makes the group fill no slots in a call with reports, like earlier releases.
 	apart bool
-	// Neither counts due work nor assigns jobs in the call that creates them, as earlier releases.
+	// legacy makes the group act like earlier releases: it reports no due work, and assigns no job in the call that creates it.
 	legacy bool
-	// Counts due work, but hands out nothing.
+	// stuck makes the group report due work but assign none.
 	stuck bool
-	// Decisions that changed something, each of which costs a group a Raft entry.
+	// entries counts the decisions that changed something. Each would cost a real group a Raft entry.
 	entries int
 }
 
-// fakeKey is what waits to become a job.
+// fakeKey is a batch of queued blocks that will become a job.
 type fakeKey struct {
 	level  uint32
 	tenant string
@@ -47,14 +46,14 @@ type fakeKey struct {
 type fakeJob struct {
 	name  string
 	level uint32
-	// When its blocks were queued.
+	// oldest is when the job's blocks were queued.
 	oldest int64
-	// 0 if no worker has it.
+	// token is 0 while the job is unassigned.
 	token uint64
 	done  bool
 }
 
-// work returns a group's. The lock is held.
+// work returns a group's compaction state. The caller holds the lock.
 func (c *fakeCluster) work(group uint64) *fakeWork {
 	if c.works == nil {
 		c.works = map[uint64]*fakeWork{}
@@ -65,7 +64,7 @@ func (c *fakeCluster) work(group uint64) *fakeWork {
 	return c.works[group]
 }
 
-// queue makes keys of a level wait in a group; their points need not lie there.
+// queue adds queued keys of a level to a group. The group need not own their points.
 func (c *fakeCluster) queue(group uint64, level uint32, keys int, oldest int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -76,7 +75,7 @@ func (c *fakeCluster) queue(group uint64, level uint32, keys int, oldest int64) 
 	}
 }
 
-// running makes a job that a worker has, in the group that owns its point.
+// running creates an assigned job in the group that owns its point.
 func (c *fakeCluster) running(tenant string, shard uint32) (group uint64, update *metastorev1.CompactionJobStatusUpdate) {
 	keyspace, point := clusterv1.BlockPoint(tenant, shard)
 	c.mu.Lock()
@@ -99,10 +98,10 @@ func succeeded(update *metastorev1.CompactionJobStatusUpdate) *metastorev1.Compa
 	}
 }
 
-// What groups take in one call.
+// These are the limits of a real group on the reports in one call.
 const fakeReportsMax, fakeReportBytesMax = 16 << 10, 64 << 20
 
-// PollCompaction refuses reports about jobs whose points the group does not own, and too many.
+// PollCompaction refuses oversized calls, and reports about jobs whose points the group does not own.
 func (n *fakeNode) PollCompaction(ctx context.Context, in *nodev1.PollCompactionRequest) (*nodev1.PollCompactionResponse, error) {
 	if updates, size := len(in.GetPoll().GetStatusUpdates()), in.SizeVT(); updates > fakeReportsMax || size > fakeReportBytesMax {
 		return nil, status.Errorf(codes.InvalidArgument, "%d reports with %d bytes in a poll", updates, size)
@@ -184,7 +183,7 @@ func (w *fakeWork) report(update *metastorev1.CompactionJobStatusUpdate, out *no
 	}
 }
 
-// fill assigns the jobs that wait, lowest level first, then creates others.
+// fill assigns waiting jobs, lowest level first, and then creates new ones.
 func (w *fakeWork) fill(slots int, out *nodev1.PollCompactionResponse) (created int) {
 	give := slots
 	if w.generous {
@@ -238,7 +237,7 @@ func (w *fakeWork) due() *nodev1.DueWork {
 
 func (w *fakeWork) backlog() []*nodev1.LevelBacklog {
 	var levels []*nodev1.LevelBacklog
-	// The highest first: the order is not promised.
+	// List the highest level first, because the router must not rely on the order.
 	for level := uint32(3); level > 0; level-- {
 		l := &nodev1.LevelBacklog{Level: level - 1}
 		for _, job := range w.jobs {
@@ -277,7 +276,7 @@ func (c *fakeCluster) assigned(group uint64, level uint32) (jobs int) {
 	return jobs
 }
 
-// hang makes the polls of groups end only with their context.
+// hang makes polls of the groups block until their context ends.
 func (c *fakeCluster) hang(groups ...uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -314,7 +313,7 @@ func (n *fakeNode) PlanRetention(ctx context.Context, in *nodev1.PlanRetentionRe
 	return &nodev1.PlanRetentionResponse{Stopped: "seen all"}, nil
 }
 
-// ControlCompaction pauses groups; of jobs it only checks the owner.
+// ControlCompaction pauses and resumes groups. For job actions it only checks that the group owns the job.
 func (n *fakeNode) ControlCompaction(ctx context.Context, in *nodev1.ControlCompactionRequest) (*nodev1.ControlCompactionResponse, error) {
 	var refs []*clusterv1.RangeRef
 	if tenant, shard, _, err := metastorev1.ParseJobName(in.GetJob()); err == nil {

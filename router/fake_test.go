@@ -23,38 +23,38 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fakeCluster is a cluster without Raft: it holds the true map and the blocks,
-// and its nodes check every reference against the truth, as groups do.
+// fakeCluster is a cluster without Raft. It holds the true map and the blocks, and its nodes check every range reference against that
+// map, as real groups do.
 type fakeCluster struct {
-	// What each node says of its replicas; nil if all say the same.
+	// statusOf returns the replica status of one node. It is nil if all nodes report the same.
 	statusOf func(node string) []*nodev1.GroupReplica
 
 	mu        sync.Mutex
 	truth     *clusterv1.Map
-	published *clusterv1.RangeMap // what RangeMap answers; the truth if nil
+	published *clusterv1.RangeMap // the map that RangeMap returns; nil for the true map
 	blocks    map[string]*metastorev1.BlockMeta
-	order     []string // keys of blocks, in the order of answers
+	order     []string // block keys, in response order
 	tenants   map[uint64][]string
 	stats     map[uint64]*metastorev1.TenantStats
 	labels    map[uint64][]*typesv1.Labels
 	costs     map[uint64]*nodev1.QueryCost
-	status    []*nodev1.GroupReplica // what GroupStatus answers, if set
+	status    []*nodev1.GroupReplica // the response to GroupStatus, if set
 	disk      *nodev1.DiskReport
 	works     map[uint64]*fakeWork // by group
-	tombstone string               // job of the only tombstone
-	serial    int                  // of work
-	// Called before a group answers a poll; an error is the answer.
+	tombstone string               // the job that the only tombstone is attached to
+	serial    int                  // counter for unique compaction work
+	// beforePoll runs before a group handles a poll. If it returns an error, the poll fails with it.
 	beforePoll func(ctx context.Context, group uint64) error
 	noHints    bool
-	// Nodes whose map can be watched, and what is behind of it.
+	// watchable holds the map streams of the nodes that support WatchMap.
 	watchable map[string]*fakeWatch
 	log       []entry
-	// Called before every call, without the lock; an error is the answer.
+	// before runs before every call, without the lock. If it returns an error, the call fails with it.
 	before func(e entry) error
 	// Called after reads, without the lock.
 	after     func(e entry)
 	transfers fakeTransfers
-	// What nodes say that it is; nothing by default, as the first release does.
+	// clocks holds the time that each node reports. By default nodes report none, like the first release.
 	clocks map[string]*nodev1.WallClock
 }
 
@@ -187,7 +187,7 @@ type fakeNode struct {
 	id      string
 }
 
-// read is check, and then a read of the state in which the references held.
+// read checks the range references, and then reads the state in which they were valid.
 func (n *fakeNode) read(ctx context.Context, call string, group uint64, request any, refs []*clusterv1.RangeRef, read func(*fakeCluster)) error {
 	if err := n.check(ctx, call, group, request, refs...); err != nil {
 		return err
@@ -206,8 +206,7 @@ func (n *fakeNode) read(ctx context.Context, call string, group uint64, request 
 	return err
 }
 
-// check is the group's own view: every span must lie in ranges of the group, at
-// the epoch that the request names.
+// check verifies, as a real group does, that the group owns every span at the epoch in the request.
 func (n *fakeNode) check(ctx context.Context, call string, group uint64, request any, refs ...*clusterv1.RangeRef) error {
 	c := n.cluster
 	e := entry{ctx, n.id, call, group, refs, request}
@@ -225,7 +224,7 @@ func (n *fakeNode) check(ctx context.Context, call string, group uint64, request
 	return c.route(group, refs)
 }
 
-// route refuses references to what the group does not own. The lock must be held.
+// route refuses references to ranges that the group does not own. The caller holds the lock.
 func (c *fakeCluster) route(group uint64, refs []*clusterv1.RangeRef) error {
 	reason := clusterv1.RouteError_REASON_UNSPECIFIED
 	var hints []*clusterv1.Range
@@ -317,7 +316,7 @@ func (n *fakeNode) QueryBlocks(ctx context.Context, in *nodev1.QueryRequest) (*n
 	return out, err
 }
 
-// refer tells whether spans hold the point of a tenant's shard, or of a stream.
+// refer reports whether the spans contain the point of a tenant's shard or of a stream.
 func refer(refs []*clusterv1.RangeRef, tenant string, shard uint32) bool {
 	keyspace, point := clusterv1.BlockPoint(tenant, shard)
 	return slices.ContainsFunc(refs, func(ref *clusterv1.RangeRef) bool {
@@ -411,7 +410,7 @@ func newBlock(tenant string, shard uint32, n int) *metastorev1.BlockMeta {
 	return block
 }
 
-// passed decodes an answer as a client would: blocks travel as unknown fields.
+// passed encodes and decodes a response as a client would, because the router attaches blocks as unknown fields.
 func passed[M proto.Message](t testing.TB, message M) M {
 	t.Helper()
 	encoded, err := proto.Marshal(message)
@@ -425,7 +424,7 @@ func passed[M proto.Message](t testing.TB, message M) M {
 	return decoded
 }
 
-// wantCode also demands what every public error promises: no details.
+// wantCode checks an error's code, and that it has no details, which public errors never have.
 func wantCode(t testing.TB, err error, want codes.Code) *status.Status {
 	t.Helper()
 	s, ok := status.FromError(err)

@@ -14,9 +14,8 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// fakeTransfers is what the groups of a fake cluster know of transfers. Its rows
-// lie at the points of the streams and of the tenants' shards, as in groups, and
-// so move with the ranges.
+// fakeTransfers is the transfer state of a fake cluster. As in real groups, its rows belong to the points of streams and tenants, so
+// they move with the ranges.
 type fakeTransfers struct {
 	numbers  map[uint32]uint64 // the last transfer of each stream
 	issued   map[fakePair]*nodev1.IssuedWatermark
@@ -24,7 +23,7 @@ type fakeTransfers struct {
 	outbox   map[string]fakeWaiting // by blockKey
 }
 
-// fakePair is what transfers are numbered for: a stream and a tenant.
+// fakePair is a stream and a tenant. Transfers are numbered separately for each pair.
 type fakePair struct {
 	stream uint32
 	tenant string
@@ -62,8 +61,7 @@ func (n *fakeNode) TransferStatus(ctx context.Context, in *nodev1.TransferStatus
 	return answer, nil
 }
 
-// issue is the completion of a stream's job: its segments go, and blocks of
-// tenants, all of the stream's shard, wait in the outbox. It returns the number.
+// issue completes a stream's job: it replaces the segments by tenant blocks in the outbox, and returns the transfer's number.
 func (c *fakeCluster) issue(stream uint32, segments []*metastorev1.BlockMeta, blocks ...*metastorev1.BlockMeta) uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -87,8 +85,7 @@ func (c *fakeCluster) issue(stream uint32, segments []*metastorev1.BlockMeta, bl
 	return x
 }
 
-// oldest returns the number of the pair's first transfer that is not accepted, or
-// 0, and its blocks.
+// oldest returns the number and blocks of the pair's first unaccepted transfer, or 0 if there is none.
 func (c *fakeCluster) oldest(pair fakePair) (x uint64, blocks []*metastorev1.BlockMeta) {
 	for _, waiting := range c.transfers.outbox {
 		if at := waiting.transfer; waiting.pair == pair && at > c.transfers.accepted[pair].GetAccepted() {
@@ -103,7 +100,7 @@ func (c *fakeCluster) oldest(pair fakePair) (x uint64, blocks []*metastorev1.Blo
 	return x, blocks
 }
 
-// accept takes over the pair's oldest transfer.
+// accept makes the tenant's group accept the pair's oldest transfer.
 func (c *fakeCluster) accept(pair fakePair) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -118,7 +115,7 @@ func (c *fakeCluster) accept(pair fakePair) {
 	c.transfers.accepted[pair] = &nodev1.AcceptedWatermark{Incarnation: 1, Accepted: x}
 }
 
-// finish forgets in the stream what the tenant has accepted.
+// finish removes the accepted transfers from the stream's outbox.
 func (c *fakeCluster) finish(pair fakePair) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -134,7 +131,7 @@ func (c *fakeCluster) finish(pair fakePair) {
 	c.transfers.issued[pair] = row
 }
 
-// deliver is accept and finish.
+// deliver accepts and finishes the pair's oldest transfer.
 func (c *fakeCluster) deliver(pair fakePair) {
 	c.accept(pair)
 	c.finish(pair)

@@ -12,16 +12,16 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// fakeWatch is the map of one node, which may be late or hang.
+// fakeWatch serves the map stream of one node, which may lag or hang.
 type fakeWatch struct {
 	mu      sync.Mutex
 	current *clusterv1.RangeMap
 	changed chan struct{} // closed at the next change
-	hangs   chan struct{} // closed when the node goes on; nil if it does not hang
-	deaf    bool          // streams say nothing
+	hangs   chan struct{} // closed when the node resumes; nil if it is not hanging
+	deaf    bool          // streams send no updates
 	watches int           // streams that were opened
 	ended   int
-	from    []uint64 // versions they were opened with
+	from    []uint64 // the map version that each stream was opened with
 }
 
 // watch makes nodes' maps watchable.
@@ -55,7 +55,7 @@ func (n *fakeNode) watchOf() *fakeWatch {
 	return n.cluster.watchable[n.id]
 }
 
-// live waits while the node hangs.
+// live blocks while the node is hanging.
 func (w *fakeWatch) live(ctx context.Context) error {
 	w.mu.Lock()
 	hangs := w.hangs

@@ -87,7 +87,7 @@ func TestStaleMapLearnsFromHintsAtOnce(t *testing.T) {
 		owner := c.truth.Lookup(keyspace, point).GetGroupId()
 		target := owner%4 + 2
 		c.move(t, keyspace, point, target)
-		synctest.Wait() // for the first unforced read of the map
+		synctest.Wait() // wait for the first periodic read of the map
 		refreshes := len(c.calls("RangeMap"))
 		start := time.Now()
 		if err := addBlock(t.Context(), r, block); err != nil {
@@ -103,7 +103,7 @@ func TestStaleMapLearnsFromHintsAtOnce(t *testing.T) {
 		if got := len(c.calls("RangeMap")); got != refreshes {
 			t.Errorf("the hint was enough, but the map was read %d times", got-refreshes)
 		}
-		// Learnt for good: also after a refresh from the old directory.
+		// The correction is kept, even after a refresh from the outdated directory.
 		if err := r.Maps().Refresh(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -117,7 +117,7 @@ func TestStaleMapWithoutHintsRefreshes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 4, 1, 1)
 		r := c.start(t, Options{})
-		synctest.Wait() // else the reads of its start may bring the next map
+		synctest.Wait() // otherwise the router's initial reads could fetch the next map
 		keyspace, point := clusterv1.BlockPoint("acme", 1)
 		target := c.truth.Lookup(keyspace, point).GetGroupId()%4 + 2
 		c.move(t, keyspace, point, target)
@@ -132,8 +132,7 @@ func TestStaleMapWithoutHintsRefreshes(t *testing.T) {
 	})
 }
 
-// A directory that does not know yet what the groups know: the router goes on
-// asking, but not faster and faster.
+// While the directory lags behind the groups, the router keeps retrying with backoff.
 func TestSameAnswerTwiceBacksOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 4, 1, 1)
@@ -153,7 +152,7 @@ func TestSameAnswerTwiceBacksOff(t *testing.T) {
 	})
 }
 
-// Two groups that point at each other with ever higher epochs.
+// Two groups that keep referring to each other with ever higher epochs make the router back off.
 func TestContradictingGroupsBackOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 2, 1, 1)
@@ -179,14 +178,14 @@ func TestEpochAheadKeepsTheMapAndWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 4, 1, 3)
 		r := c.start(t, Options{})
-		synctest.Wait() // for the first unforced read of the map
+		synctest.Wait() // wait for the first periodic read of the map
 		before, refreshes := r.Maps().Map(), len(c.calls("RangeMap"))
 		c.setBefore(failing("AddBlock", 4, routeFault(codes.Unavailable, clusterv1.RouteError_REASON_EPOCH_AHEAD)))
 		start := time.Now()
 		if err := addBlock(t.Context(), r, newBlock("acme", 1, 1)); err != nil {
 			t.Fatal(err)
 		}
-		// 2+4+8+16 ms, each at least half of that.
+		// The backoff is 2+4+8+16 ms, and jitter may halve each delay.
 		if waited := time.Since(start); waited < 15*time.Millisecond || waited > 30*time.Millisecond {
 			t.Errorf("waited %v, want 15..30ms", waited)
 		}
@@ -205,12 +204,12 @@ func TestEpochAheadKeepsTheMapAndWaits(t *testing.T) {
 	})
 }
 
-// Behind the fence of a range that moves, an add waits. It goes on as soon as the map tells where.
+// An add to a fenced range waits, and continues as soon as the map shows the new owner.
 func TestFencedAddsFollowTheMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 2, 1, 1)
 		r := c.start(t, Options{})
-		synctest.Wait() // else the reads of its start may bring the next map
+		synctest.Wait() // otherwise the router's initial reads could fetch the next map
 		synctest.Wait()
 		block := newBlock("acme", 1, 1)
 		keyspace, point := clusterv1.BlockPoint("acme", 1)
@@ -275,7 +274,7 @@ func TestNotReadyAsksTheNextReplica(t *testing.T) {
 	}
 }
 
-// A group whose replicas all moved to other nodes: no answer, no hint.
+// If all replicas of a group have moved to other nodes, the router gets no hint and must refresh the map.
 func TestMovedReplicasAreFoundInTheMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 1, 1, 2)
@@ -417,7 +416,7 @@ func TestBudgetsEndWithUnavailable(t *testing.T) {
 	}
 }
 
-// named are the nodes of a cluster that say who they are.
+// named wraps a fake cluster so that the test can see which node got a call.
 type named struct{ *fakeCluster }
 
 type namedNode struct {
@@ -430,7 +429,7 @@ func (n named) NodeClient(node *clusterv1.Node) (nodev1.NodeServiceClient, error
 	return namedNode{client, node.GetNodeId()}, err
 }
 
-// A node that never answers, but heeds its context as gRPC does.
+// The node never responds, but its calls end with their context, as in gRPC.
 func TestHangingNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 1, 1, 2)
@@ -448,7 +447,7 @@ func TestHangingNode(t *testing.T) {
 		}
 		err = r.fanout.Run(t.Context(), fanout.AddBlockCall, time.Second, []fanout.Span{fanout.PointSpan("acme", 1)}, hang)
 		wantCode(t, err, codes.Unavailable)
-		// The node's clock ended first.
+		// The node notices the deadline before the router does.
 		early := func(ctx context.Context, e nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
 			note(e)
 			return nil, status.Error(codes.DeadlineExceeded, "too late")
@@ -459,13 +458,13 @@ func TestHangingNode(t *testing.T) {
 		defer cancel()
 		err = r.fanout.Run(ctx, fanout.AddBlockCall, time.Second, []fanout.Span{fanout.PointSpan("acme", 1)}, early)
 		wantCode(t, err, codes.DeadlineExceeded)
-		synctest.Wait() // for signs of life from both nodes
-		// The caller would have waited longer.
+		synctest.Wait() // wait for the health probes of both nodes
+		// The caller's deadline is later than the router's timeout.
 		ctx, cancel = context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		err = r.fanout.Run(ctx, fanout.AddBlockCall, time.Second, []fanout.Span{fanout.PointSpan("acme", 1)}, early)
 		wantCode(t, err, codes.Unavailable)
-		// Each attempt, of the next request too, begins with the other replica.
+		// Attempts alternate between the two replicas, even across requests.
 		for i := range asked[1:] {
 			if asked[i] == asked[i+1] {
 				t.Errorf("asked %v, want each time the other replica", asked)
@@ -533,7 +532,7 @@ func TestOneGroupFailsTheQuery(t *testing.T) {
 	})
 }
 
-// A hopeless error ends the others' waits.
+// A non-retryable error from one group cancels the retries of the others.
 func TestFirstErrorEndsTheRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 4, 4, 1)
@@ -556,8 +555,7 @@ func TestFirstErrorEndsTheRest(t *testing.T) {
 	})
 }
 
-// Ranges move at random while queries run, the directory lags behind: each
-// block is found exactly once, in order.
+// Ranges move at random during queries while the directory lags. Each block must be found exactly once, in order.
 func TestQueriesUnderMoves(t *testing.T) {
 	for seed := range uint64(40) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -581,7 +579,7 @@ func TestQueriesUnderMoves(t *testing.T) {
 				slices.Sort(want)
 				var moves atomic.Int32
 				c.setBefore(func(e entry) error {
-					// One goroutine at a time: random is not shared safely.
+					// Hold the lock, because random is not safe for concurrent use.
 					c.mu.Lock()
 					roll, keyspace, point, group := random.IntN(4), clusterv1.Keyspace(1+random.IntN(2)), random.Uint64(), 2+random.Uint64N(6)
 					c.mu.Unlock()

@@ -64,8 +64,8 @@ func tenantIn(m *clusterv1.Map, group uint64) string {
 	}
 }
 
-// A node that stops costs the writes in flight a fraction of their time, and later
-// ones nothing, whichever group they go to. It gets calls again when it goes on.
+// A hanging node delays the writes in flight by a fraction of their timeout, and later writes to any group not at all. It gets calls
+// again once it recovers.
 func TestHungNodeCostsWritesLittle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 8, 1, 3)
@@ -104,7 +104,7 @@ func TestHungNodeCostsWritesLittle(t *testing.T) {
 	})
 }
 
-// Nobody waits for a node that was given up: an alert would, for ever.
+// A lost or removed node no longer counts as suspect, or an alert would fire forever.
 func TestLostNodesAreForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 1, 1, 3)
@@ -141,7 +141,7 @@ func TestLostNodesAreForgotten(t *testing.T) {
 	})
 }
 
-// A leader that stops: writes find the next one within their budget.
+// If the leader hangs, writes find the new leader within their timeout.
 func TestHungLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 1, 1, 3)
@@ -158,7 +158,7 @@ func TestHungLeader(t *testing.T) {
 			}
 			synctest.Wait()
 		}
-		// For a second nobody leads; followers go on naming the old one.
+		// For a second there is no leader, and followers still name the old one.
 		start := time.Now()
 		c.setBefore(func(e entry) error {
 			if e.node == "n3" {
@@ -191,8 +191,7 @@ func TestHungLeader(t *testing.T) {
 	})
 }
 
-// A group that takes half a second for each write is busy, and does not hang. Once the router has seen that, it sends
-// each write once.
+// A group that takes half a second for each write is busy, not hanging. Once the router has measured that, it sends each write only once.
 func TestBusyGroupGetsWritesOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 1, 1, 3)
@@ -218,7 +217,7 @@ func TestBusyGroupGetsWritesOnce(t *testing.T) {
 	})
 }
 
-// What only leaders answer goes to the leader that a follower names, at once.
+// A leader-only call goes straight to the leader that a follower names.
 func TestLeaderHints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 1, 1, 5)
@@ -253,7 +252,7 @@ func leaderFault(leader string) error {
 	return s.Err()
 }
 
-// Replicas that name each other do not make the router spin.
+// Replicas that name each other as leader do not cause a busy loop.
 func TestHintLoopsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 1, 1, 3)
@@ -276,8 +275,7 @@ func TestHintLoopsAreBounded(t *testing.T) {
 	})
 }
 
-// A group without a quorum hangs on every node, and its nodes go on serving the
-// others.
+// A group without a quorum hangs on every node, but the router keeps using those nodes for other groups.
 func TestHungGroupDoesNotShunItsNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 2, 1, 3)
@@ -321,7 +319,7 @@ func TestHungGroupDoesNotShunItsNodes(t *testing.T) {
 	})
 }
 
-// A read that a slow replica holds up is answered by another one, once.
+// A read that is stuck on a slow replica is hedged, and only one response is used.
 func TestHungNodeCostsReadsLittle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 4, 1, 3)
@@ -352,7 +350,7 @@ func TestHungNodeCostsReadsLittle(t *testing.T) {
 	})
 }
 
-// Both replicas answer at the same moment: the answer is taken once.
+// If both replicas respond at the same moment, only one response is used.
 func TestHedgedAnswersCountOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 1, 1, 2)
@@ -374,11 +372,11 @@ func TestHedgedAnswersCountOnce(t *testing.T) {
 		if calls.Load() != 2 {
 			t.Errorf("%d calls, want a hedge", calls.Load())
 		}
-		time.Sleep(time.Second) // the fake does not heed its context
+		time.Sleep(time.Second) // the fake node ignores cancellation
 	})
 }
 
-// Everything is slow: second calls are few, however many first ones there are.
+// If all calls are slow, only a few of them are hedged.
 func TestHedgesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 1, 1, 3)

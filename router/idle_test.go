@@ -13,8 +13,8 @@ import (
 	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
-// Clients keep one connection for hours and often say nothing for long. Closing it under them
-// costs no call, also if one begins at that very moment.
+// Clients keep one connection for hours, and are often idle. Closing an idle connection must not fail a call, even one that starts at
+// that moment.
 func TestIdleConnectionsCloseUnnoticed(t *testing.T) {
 	slowtest.Skip(t)
 	const idle = 4 * time.Millisecond
@@ -38,7 +38,7 @@ func TestIdleConnectionsCloseUnnoticed(t *testing.T) {
 					t.Errorf("call %d: %v", call, err)
 					return
 				}
-				// Around the moment at which the server closes.
+				// Time the next call close to the moment at which the server closes the connection.
 				await(t, conn, idle+time.Duration((call*8+n)%9-4)*idle/8)
 			}
 			if !await(t, conn, time.Minute) {
@@ -49,7 +49,7 @@ func TestIdleConnectionsCloseUnnoticed(t *testing.T) {
 	clients.Wait()
 }
 
-// await tells whether a connection closes within a time.
+// await reports whether a connection closes within the limit.
 func await(t *testing.T, conn *grpc.ClientConn, limit time.Duration) bool {
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()

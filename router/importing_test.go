@@ -19,7 +19,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// ImportTombstones answers with the shard of each, so that a mix-up shows.
+// ImportTombstones returns each tombstone's shard as its outcome, so that a wrong order is detected.
 func (n *fakeNode) ImportTombstones(ctx context.Context, in *nodev1.ImportTombstonesRequest) (*nodev1.ImportTombstonesResponse, error) {
 	out := &nodev1.ImportTombstonesResponse{}
 	if err := n.check(ctx, "ImportTombstones", in.GetGroupId(), in, in.GetRange()); err != nil {
@@ -35,8 +35,7 @@ func importedBlock(n int) *metastorev1.BlockMeta {
 	return &metastorev1.BlockMeta{Id: fmt.Sprintf("01JGJFGR480000000000%06d", n), Shard: uint32(n), StringTable: []string{"", "acme"}, Tenant: int32(n % 2)}
 }
 
-// Blocks go to the owners of their points, in parallel; those that are not valid are
-// named and stop no other.
+// Blocks go to their groups in parallel. Invalid blocks are reported and do not stop the others.
 func TestImportBlocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 4, 1, 3)
@@ -79,7 +78,7 @@ func keyOf(block *metastorev1.BlockMeta) string {
 	return fmt.Sprintf("%s\x00%08x\x00%s", block.TenantName(), block.GetShard(), block.GetId())
 }
 
-// A group that cannot be asked fails the request, so that it is repeated.
+// An unreachable group fails the whole request, so that the client retries it.
 func TestImportBlocksFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 4, 1, 3)
@@ -115,7 +114,7 @@ func TestImportBounds(t *testing.T) {
 		if _, err := s.ImportTombstones(t.Context(), &adminv1.ImportTombstonesRequest{Tombstones: []*metastorev1.Tombstones{bad}}); status.Code(err) != codes.InvalidArgument {
 			t.Error(err)
 		}
-		// More imports at a time than there are places.
+		// Start more concurrent imports than the limit allows.
 		release := make(chan struct{})
 		c.setBefore(func(entry) error { <-release; return nil })
 		one := &adminv1.ImportBlocksRequest{Blocks: [][]byte{encode(importedBlock(1))}}
@@ -142,7 +141,7 @@ func TestImportBounds(t *testing.T) {
 	})
 }
 
-// Outcomes come in the order of the tombstones, whoever gave them.
+// Outcomes are in the order of the tombstones, even if they come from different groups.
 func TestImportTombstonesInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 4, 1, 3)

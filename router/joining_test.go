@@ -19,7 +19,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// seedNode is a node that only introduces itself. Without a map it waits for a cluster.
+// seedNode is a fake node that only identifies itself and its cluster. Without a map it has no cluster yet.
 type seedNode struct {
 	nodev1.UnimplementedNodeServiceServer
 	m atomic.Pointer[clusterv1.RangeMap]
@@ -71,7 +71,7 @@ func TestRouterChoosesItsClusterAsNodesDo(t *testing.T) {
 		}
 		expect := func(r *Router, want string) {
 			t.Helper()
-			time.Sleep(10 * time.Second) // of the test's own clock
+			time.Sleep(10 * time.Second) // in synctest's fake time
 			got := ""
 			if m := r.Maps().Map(); m != nil {
 				got = m.Proto().GetCluster().GetClusterId()
@@ -100,8 +100,8 @@ func TestRouterChoosesItsClusterAsNodesDo(t *testing.T) {
 	})
 }
 
-// A TCP balancer gives the first connection to a node without a cluster, and later ones to the cluster. Nodes search with the
-// same pool.
+// A TCP balancer sends the first connection to a node without a cluster, and later ones to the cluster. This also covers nodes, which
+// find their cluster with the same pool.
 func TestSeedBehindABalancer(t *testing.T) {
 	backend, later := nodeServer(t, &seedNode{}), nodeServer(t, seedOf(t, "live"))
 	balancer, err := net.Listen("tcp", "127.0.0.1:0")

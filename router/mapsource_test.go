@@ -88,7 +88,7 @@ func TestNotReadyUntilTheFirstMap(t *testing.T) {
 		if r.Ready() {
 			t.Error("ready without a map")
 		}
-		// Comes up while a request waits; nothing else wakes the router.
+		// The node comes up while a request is waiting, so only that request's retries can load the map.
 		time.AfterFunc(time.Second, func() { down.Store(false) })
 		if err := addBlock(t.Context(), r, newBlock("a", 1, 1)); err != nil {
 			t.Error(err)
@@ -112,7 +112,7 @@ func TestPollsWithoutTraffic(t *testing.T) {
 	})
 }
 
-// All seeds are gone: the nodes of the map still answer.
+// If all seeds are gone, the router reads the map from the nodes listed in it.
 func TestRefreshFallsBackToTheMapsNodes(t *testing.T) {
 	c := newFakeCluster(t, 1, 1, 2)
 	seeds := c.seeds()
@@ -233,7 +233,7 @@ func TestOptionsReportEveryFault(t *testing.T) {
 	}
 }
 
-// Nodes that wait for a cluster are waited for only as long as another one may know better.
+// If nodes have no cluster yet, a request waits only while an unresponsive seed might still have one.
 func TestNoClusterYet(t *testing.T) {
 	for name, c := range map[string]struct {
 		silent string

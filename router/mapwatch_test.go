@@ -36,7 +36,7 @@ func watchedEach(t *testing.T, c *fakeCluster, registry *prometheus.Registry, in
 	return r
 }
 
-// homeOf is a cluster of which one node is in the router's process.
+// homeOf is a fake cluster with one node in the router's process.
 type homeOf struct {
 	*fakeCluster
 	id string
@@ -46,7 +46,7 @@ func (h homeOf) Own() (string, nodev1.NodeServiceClient) {
 	return h.id, Direct(&fakeNode{cluster: h.fakeCluster, id: h.id})
 }
 
-// moved is the map with the tenant range at point 0 in another group.
+// moved returns a copy of the map in which the tenant range at point 0 belongs to another group.
 func moved(source *clusterv1.RangeMap, group uint64) *clusterv1.RangeMap {
 	m := proto.Clone(source).(*clusterv1.RangeMap)
 	m.Cluster.MapVersion++
@@ -61,7 +61,7 @@ func moved(source *clusterv1.RangeMap, group uint64) *clusterv1.RangeMap {
 
 func ownerOfZero(r *Router) uint64 { return r.Maps().Map().Lookup(tenantSpace, 0).GetGroupId() }
 
-// Changes arrive at once, one by one, and nobody has to ask for them.
+// The watch delivers each change at once, without polling.
 func TestWatchBringsChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 4, 1, 3)
@@ -89,7 +89,7 @@ func TestWatchBringsChanges(t *testing.T) {
 	})
 }
 
-// What a group said of itself stays, until the directory knows more.
+// A group's correction is kept until the directory has a higher epoch.
 func TestWatchDoesNotDisplaceHints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 4, 1, 1)
@@ -104,7 +104,7 @@ func TestWatchDoesNotDisplaceHints(t *testing.T) {
 		if got := ownerOfZero(r); got != 5 || r.Maps().Map().Version() != 2 {
 			t.Errorf("group %d owns point 0 at version %d, want the hint and the new version", got, r.Maps().Map().Version())
 		}
-		// Changes go on from the directory's map, not from what was learnt.
+		// Deltas apply to the directory's map, not to the corrected one.
 		for range 9 {
 			m = moved(m, 4)
 		}
@@ -164,7 +164,7 @@ func TestWatchGoesToAnotherNode(t *testing.T) {
 						t.Errorf("%d streams on %s, %d ended: they pile up", w.watches, id, w.ended)
 					}
 				}
-				// The new node is told what is known already.
+				// The new watch starts from the version that the router already has.
 				for _, id := range []string{"n2", "n3"} {
 					for _, from := range c.watchable[id].from {
 						if from == 0 {
@@ -177,8 +177,7 @@ func TestWatchGoesToAnotherNode(t *testing.T) {
 	}
 }
 
-// A node whose map stands still is left once another one is known to have a
-// newer map.
+// The router stops watching a node whose map is stuck, once it sees a newer map elsewhere.
 func TestLateNodeIsNotWatchedForLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 4, 1, 2)
@@ -198,7 +197,7 @@ func TestLateNodeIsNotWatchedForLong(t *testing.T) {
 	})
 }
 
-// No node can be watched: the poll goes on alone.
+// If no node can be watched, polling keeps the map up to date.
 func TestWithoutWatchThePollGoesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 1, 1, 1)
@@ -222,7 +221,7 @@ func TestOtherClustersMapIsRefused(t *testing.T) {
 		if got := r.Maps().Map().Proto().GetCluster().GetClusterId(); got != "test" {
 			t.Errorf("the map of cluster %q is in use", got)
 		}
-		// One that knows its cluster takes no other at the start, either.
+		// A router with a configured cluster id also refuses another cluster's map at startup.
 		r, err := New(Options{ClusterID: "mine"}, c, c.seeds, nil, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -263,7 +262,7 @@ func TestRouterOfAReplacedCluster(t *testing.T) {
 	})
 }
 
-// Streams over connections, real time: delivered, and ended with the router.
+// A watch over real connections delivers changes, and ends when the router closes.
 func TestWatchOverConnections(t *testing.T) {
 	c := newFakeCluster(t, 4, 1, 1)
 	c.watch("n1")

@@ -14,13 +14,12 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// DeleteTenant notes the deletion.
+// DeleteTenant records the call.
 func (n *fakeNode) DeleteTenant(ctx context.Context, in *nodev1.DeleteTenantRequest) (*nodev1.DeleteTenantResponse, error) {
 	return &nodev1.DeleteTenantResponse{}, n.check(ctx, "DeleteTenant", in.GetGroupId(), in, in.GetRanges()...)
 }
 
-// A deletion's moment is told by a node whose clock is trusted, whatever the router's
-// says, and is the same in all groups.
+// The time of a deletion comes from a node with a trusted clock, not from the router, and is the same in all groups.
 func TestDeletionsGoByATrustedClock(t *testing.T) {
 	right := time.Date(2026, 11, 2, 3, 4, 5, 0, time.UTC)
 	wrong, trusted := &nodev1.WallClock{Fault: "an hour ahead"}, &nodev1.WallClock{Now: right.UnixNano()}
@@ -28,14 +27,14 @@ func TestDeletionsGoByATrustedClock(t *testing.T) {
 		name   string
 		clocks map[string]*nodev1.WallClock
 		silent string
-		want   time.Time // zero: refused
+		want   time.Time // zero if the deletion must be refused
 	}{
 		{"one is right", map[string]*nodev1.WallClock{"n1": wrong, "n2": trusted, "n3": wrong}, "", right},
 		{"one is away", map[string]*nodev1.WallClock{"n2": trusted, "n3": wrong}, "n1", right},
 		{"beside the first release", map[string]*nodev1.WallClock{"n3": trusted}, "", right},
 		{"none is right", map[string]*nodev1.WallClock{"n1": wrong, "n2": wrong}, "", time.Time{}},
 		{"all are away", nil, "n", time.Time{}},
-		{"the first release", nil, "", time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)}, // the router's own, in the bubble
+		{"the first release", nil, "", time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)}, // the router's own clock, which is synctest's start time
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

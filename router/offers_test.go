@@ -14,8 +14,8 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// busyGroups is a cluster in which jobs wait in two groups, whose blocks came at two moments, and a router that knows
-// it. A worker has a job of each.
+// busyGroups returns a cluster with jobs waiting in two groups for the given times, and a router with hints for both. It also returns
+// a progress report for one job of each group.
 func busyGroups(t *testing.T, oldest ...time.Duration) (*fakeCluster, *Router, [2]uint64, [2]*metastorev1.CompactionJobStatusUpdate) {
 	c := newFakeCluster(t, 4, 1, 3)
 	r := c.start(t, Options{})
@@ -30,7 +30,7 @@ func busyGroups(t *testing.T, oldest ...time.Duration) (*fakeCluster, *Router, [
 	return c, r, groups, updates
 }
 
-// withOffers counts the calls with reports that also had slots, and those that had none.
+// withOffers counts the report calls that included an offer, and those that did not.
 func withOffers(c *fakeCluster) (with, without int) {
 	for _, e := range c.calls(fanout.ReportCall.Name) {
 		if e.request.(*nodev1.PollCompactionRequest).GetAlsoFill() {
@@ -50,7 +50,7 @@ func TestReportsOfOneGroupTakeTheOfferAlong(t *testing.T) {
 		_, lost := c.running("tenant", 1)
 		lost.Token++
 		answer := mustPoll(t, r, 3, updates[0], succeeded(done), lost)
-		// Three slots and the one that was freed; a lease is renewed.
+		// The worker gets four jobs (three slots plus the freed one), and one renewed lease.
 		if len(answer.CompactionJobs) != 4 || len(answer.Assignments) != 5 || answer.Assignments[0].Name != updates[0].Name {
 			t.Errorf("answer: %v", answer)
 		}
@@ -75,7 +75,7 @@ func TestMuchOlderWorkGoesBeforeTheGroupThatIsCalled(t *testing.T) {
 	})
 }
 
-// Either group could fail the poll after the other gave jobs.
+// Reports for two groups carry no offer, because one group could fail the poll after the other has assigned jobs.
 func TestReportsOfTwoGroupsTakeNoOfferAlong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, r, _, updates := busyGroups(t, time.Hour, time.Hour)
@@ -86,7 +86,7 @@ func TestReportsOfTwoGroupsTakeNoOfferAlong(t *testing.T) {
 	})
 }
 
-// A poll that fails must not have taken jobs, nor keep others from them.
+// A failed poll must not have taken jobs, nor block other polls from taking them.
 func TestFailedPollsTakeNoJobs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, r, groups, updates := busyGroups(t, time.Hour, time.Hour+time.Minute)
@@ -121,7 +121,7 @@ func TestReportsAreRepeatedWithoutTheOffer(t *testing.T) {
 		if with, without := withOffers(c); with != 1 || without != 1 || len(answer.CompactionJobs) != 3 {
 			t.Errorf("%d reports with an offer, %d without, %d jobs", with, without, len(answer.CompactionJobs))
 		}
-		// A group that is slow would lose jobs poll after poll.
+		// The next poll keeps reports and offer apart, or a slow group would lose jobs in every poll.
 		mustPoll(t, r, 3, updates[0])
 		if with, _ := withOffers(c); with != 1 {
 			t.Errorf("%d reports with an offer", with)
@@ -157,7 +157,7 @@ func TestHurriedPollsSendNoOfferWithReports(t *testing.T) {
 	})
 }
 
-// Slots that one group can always fill do not keep a router from looking at the others.
+// Even if one group can always fill all slots, the router still discovers work in other groups.
 func TestBusyWorkersFindOtherGroups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, r, groups, updates := busyGroups(t, time.Hour, time.Hour+time.Minute)

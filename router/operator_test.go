@@ -83,8 +83,7 @@ func TestOperatorNamesGroups(t *testing.T) {
 	}
 }
 
-// What waits is told by the group of the stream, and for which group it is by the
-// map.
+// The stream's group reports the waiting transfers, and the router adds their destinations from its map.
 func TestTransferStatus(t *testing.T) {
 	c := newFakeCluster(t, 4, 1, 3)
 	s := c.start(t, Options{}).admin
@@ -158,7 +157,7 @@ func TestControl(t *testing.T) {
 	}
 	c.setBefore(nil)
 
-	// A job's group is found by the name, wherever its range went.
+	// A job's group is found from the job's name, even after its range has moved.
 	group, update := c.running("acme", 1)
 	keyspace, point := clusterv1.BlockPoint("acme", 1)
 	c.move(t, keyspace, point, group%4+2)

@@ -21,8 +21,7 @@ func askFor(tenant string, t *testing.T, r *Router) error {
 	return err
 }
 
-// Clients repeat each refusal up to 50 times within 20 s. An overload is neither
-// reflected as more load, nor does it cost them these 20 s.
+// Clients retry each refusal up to 50 times within 20 s. These retries must be refused quickly, and must not add load on the nodes.
 func TestOverloadedReadsAreRefusedSoon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 1, 1, 3)
@@ -38,23 +37,23 @@ func TestOverloadedReadsAreRefusedSoon(t *testing.T) {
 			}
 			time.Sleep(30 * time.Millisecond)
 		}
-		// One tries each tenth of a second, at three replicas.
+		// One retry is let through every 100 ms, and it tries three replicas.
 		if calls := time.Duration(len(c.calls("QueryBlocks"))); calls > 3*(time.Since(start)/overloadTries+1) {
 			t.Errorf("50 repeats in %s became %d calls to overloaded nodes", time.Since(start), calls)
 		}
 		c.setBefore(nil)
 		time.Sleep(overloadTries)
-		for range 2 { // one may try, and finds room
+		for range 2 { // a retry is let through and succeeds
 			if err := askFor("a", t, r); err != nil {
 				t.Errorf("after the overload: %v", err)
 			}
 		}
-		// Nor is who asks something else refused.
+		// A different query is not refused.
 		c.setBefore(nil)
 		if err := askFor("b", t, r); err != nil {
 			t.Errorf("another tenant: %v", err)
 		}
-		// One replica with room is enough.
+		// A query succeeds if one replica is not overloaded.
 		c.setBefore(failing("QueryBlocks", 2, full))
 		if err := askFor("a", t, r); err != nil {
 			t.Errorf("two of three replicas are overloaded: %v", err)
@@ -62,7 +61,7 @@ func TestOverloadedReadsAreRefusedSoon(t *testing.T) {
 	})
 }
 
-// An answer makes room for one who was refused, not for all.
+// A successful retry lets one more refused query through, not all of them.
 func TestAnAnswerLetsOneIn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := newOverloads()
@@ -93,7 +92,7 @@ func TestRememberedOverloadsAreBounded(t *testing.T) {
 	})
 }
 
-// The router counts what came from other nodes, and what it makes of it.
+// The router reserves memory for responses from other nodes, and for the merged response.
 func TestAnswersOfARouterTakeMemory(t *testing.T) {
 	c := newFakeCluster(t, 1, 1, 1)
 	r := c.start(t, Options{})
@@ -111,11 +110,11 @@ func TestAnswersOfARouterTakeMemory(t *testing.T) {
 		used, _, _ = memory.Used()
 		return answer, err
 	})
-	// Small answers are free, and so is the beginning of large ones.
+	// The first 128 KiB of a response are not counted.
 	if err != nil || used < 150_000 {
 		t.Errorf("an answer of 300 KB took %d bytes, %v", used, err)
 	}
-	// What another node sent takes memory of its own.
+	// A response from a remote node reserves additional memory.
 	_, err = memory.Unary(t.Context(), nil, nil, func(ctx context.Context, _ any) (any, error) {
 		if err := merge.TakeIn(ctx, nil, 2<<20); err != nil {
 			t.Error(err)

@@ -23,8 +23,7 @@ func (n *fakeNode) DescribePlacement(ctx context.Context, in *nodev1.DescribePla
 	return &nodev1.DescribePlacementResponse{NodeId: n.id, Bucket: in.GetTenant()}, nil
 }
 
-// The directory's leader answers, with what it was asked for; its refusals are
-// passed on.
+// DescribePlacement goes to the directory's leader, and the leader's refusals are passed on.
 func TestPlacementIsDescribed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 2, 1, 5)

@@ -43,8 +43,7 @@ func newPool(t testing.TB, options PoolOptions) *Pool {
 	return p
 }
 
-// A router finds the nodes at the addresses of its own map, which it reads from
-// an address; the node of its own process it calls directly.
+// A router reads the map from a seed, and reaches nodes at the addresses in it. It calls the node in its own process directly.
 func TestPoolServesARouter(t *testing.T) {
 	c := newFakeCluster(t, 2, 1, 3)
 	source := proto.Clone(c.truth.Proto()).(*clusterv1.RangeMap)
@@ -126,7 +125,7 @@ func TestPoolSpeaksTLS(t *testing.T) {
 	}
 }
 
-// A node's panic costs the call, not the process.
+// A panic in a node's handler fails the call, but does not end the process.
 func TestNodeServerSurvivesPanics(t *testing.T) {
 	address := nodeServer(t, &whoCalls{})
 	client, err := newPool(t, PoolOptions{}).Client(address)
@@ -138,8 +137,7 @@ func TestNodeServerSurvivesPanics(t *testing.T) {
 	}
 }
 
-// A node that restarts at the same address is found again at once, a second after
-// it is up at the latest.
+// The pool reconnects within a second after a node restarts at the same address.
 func TestPoolReconnects(t *testing.T) {
 	options, err := NodeServerOptions(nil, nil, nil)
 	if err != nil {

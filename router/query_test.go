@@ -55,7 +55,7 @@ func TestQueryAsksTenantsAndAllStreams(t *testing.T) {
 				hasStreams = true
 			}
 		}
-		// Segments hold data of any tenant; other groups need only their own.
+		// Groups with streams get all tenants, because segments are shared. Other groups get only the tenants that they own.
 		want := held
 		if hasStreams {
 			want = tenants
@@ -165,7 +165,7 @@ func TestLabelsAreMerged(t *testing.T) {
 	}
 }
 
-// The limit counts what goes on the wire: exactly the limit passes.
+// The limit applies to the encoded size, and a response of exactly that size passes.
 func TestOversizeAnswers(t *testing.T) {
 	c := newFakeCluster(t, 4, 2, 1)
 	var total int

@@ -17,7 +17,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// RemoveBlocks answers with what it was asked for.
+// RemoveBlocks echoes the requested blocks.
 func (n *fakeNode) RemoveBlocks(ctx context.Context, in *nodev1.RemoveBlocksRequest) (*nodev1.RemoveBlocksResponse, error) {
 	if err := n.check(ctx, "RemoveBlocks", in.GetGroupId(), in, in.GetRange()); err != nil {
 		return nil, err
@@ -25,8 +25,7 @@ func (n *fakeNode) RemoveBlocks(ctx context.Context, in *nodev1.RemoveBlocksRequ
 	return &nodev1.RemoveBlocksResponse{Outcome: &raftlogv1.RemovalOutcome{Removed: in.GetBlocks().GetBlocks()}}, nil
 }
 
-// Removals go to the owner of the blocks' point, once the cluster's format knows of
-// them: a map that is late does not refuse what holds already.
+// Removals go to the group that owns the blocks, once the data format supports them. A stale map must not cause a refusal.
 func TestRemoveBlocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 4, 1, 3)
@@ -57,7 +56,7 @@ func TestRemoveBlocks(t *testing.T) {
 	})
 }
 
-// activate raises the data format; routers that do not ask keep their map.
+// activate raises the data format. Routers do not see the change until they refresh their map.
 func (c *fakeCluster) activate(t *testing.T, format uint32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

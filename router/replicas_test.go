@@ -44,7 +44,7 @@ func TestReadsSpreadOverReplicas(t *testing.T) {
 	})
 }
 
-// A replica on which calls pile up gets less.
+// A replica with many calls in flight gets fewer new ones.
 func TestReadsAvoidTheBusyReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 1, 1, 2)
@@ -71,7 +71,7 @@ func TestReadsAvoidTheBusyReplica(t *testing.T) {
 	})
 }
 
-// A dead replica costs one quick attempt now and then, not each request one.
+// A dead replica gets only an occasional attempt, not one from every request.
 func TestDeadReplicaIsLeftAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 1, 1, 3)
@@ -114,9 +114,9 @@ func TestWritesGoToTheLeader(t *testing.T) {
 			if err := addBlock(t.Context(), r, newBlock("acme", 1, n)); err != nil {
 				t.Fatal(err)
 			}
-			synctest.Wait() // the look-up of the leader, if any
+			synctest.Wait() // wait for any background lookup of the leader
 		}
-		write(0) // anywhere: the leader is not known yet
+		write(0) // goes to any replica, because the leader is not known yet
 		for i := range 20 {
 			write(i)
 		}

@@ -18,8 +18,7 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// manyReports are twice as many reports as jobs, all of one tenant's shard: each job is reported
-// once more after all others.
+// manyReports returns two reports for each job, all for one tenant's shard. The second reports follow all the first ones.
 func manyReports(jobs int, status metastorev1.CompactionJobStatus) []*metastorev1.CompactionJobStatusUpdate {
 	var updates []*metastorev1.CompactionJobStatusUpdate
 	for token := uint64(1); token <= 2; token++ {
@@ -32,8 +31,7 @@ func manyReports(jobs int, status metastorev1.CompactionJobStatus) []*metastorev
 	return updates
 }
 
-// reported returns the jobs of each call that a group took, and demands that each has all its
-// reports, in their order, and comes once.
+// reported returns the number of jobs in each accepted call. It checks that each job is in only one call, with all its reports in order.
 func reported(t testing.TB, c *fakeCluster, took func(entry) bool) (calls []int) {
 	t.Helper()
 	seen := map[string]bool{}
@@ -65,7 +63,7 @@ func sum(counts []int) (total int) {
 	return total
 }
 
-// A poll may have more reports for one group than that takes in one call.
+// A poll with more reports than a group accepts in one call is split into several calls.
 func TestMoreReportsThanAGroupTakesAtOnce(t *testing.T) {
 	const jobs = 25_000
 	c := newFakeCluster(t, 4, 1, 1)
@@ -80,7 +78,7 @@ func TestMoreReportsThanAGroupTakesAtOnce(t *testing.T) {
 	}
 }
 
-// Few results may be large.
+// A poll with a few very large results is also split.
 func TestMoreBytesThanAGroupTakesAtOnce(t *testing.T) {
 	const jobs = 20
 	c := newFakeCluster(t, 1, 1, 1)
@@ -96,7 +94,7 @@ func TestMoreBytesThanAGroupTakesAtOnce(t *testing.T) {
 	}
 }
 
-// What a slow group takes in time counts. The rest is as if the group did not answer.
+// The reports that a slow group accepts in time stay accepted. The rest are treated as if the group had not responded.
 func TestReportsThatDoNotFitIntoTheBudget(t *testing.T) {
 	for _, success := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -106,7 +104,7 @@ func TestReportsThatDoNotFitIntoTheBudget(t *testing.T) {
 			c.mu.Lock()
 			c.beforePoll = func(ctx context.Context, _ uint64) error {
 				time.Sleep(400 * time.Millisecond)
-				return ctx.Err() // no call is cut off
+				return ctx.Err() // no call should be cancelled
 			}
 			c.mu.Unlock()
 			state := metastorev1.CompactionJobStatus_COMPACTION_STATUS_IN_PROGRESS
@@ -128,7 +126,7 @@ func TestReportsThatDoNotFitIntoTheBudget(t *testing.T) {
 				}
 				return
 			}
-			// The group knows none of them, and says so by leaving them out.
+			// The group omits the accepted jobs, which it does not know. The router keeps only the others.
 			if err != nil || len(answer.Assignments) != jobs-taken {
 				t.Errorf("%d jobs are kept, %d were taken: %v", len(answer.GetAssignments()), taken, err)
 			}
@@ -136,7 +134,7 @@ func TestReportsThatDoNotFitIntoTheBudget(t *testing.T) {
 	}
 }
 
-// A range that moves between two calls takes only the reports with it that are not taken yet.
+// If a range moves between two calls, only the remaining reports go to the new group.
 func TestRangeMovesBetweenReports(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const jobs = 2000

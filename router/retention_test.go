@@ -16,7 +16,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// ApproveRetention answers with what it was asked for.
+// ApproveRetention echoes the requested approval.
 func (n *fakeNode) ApproveRetention(ctx context.Context, in *nodev1.ApproveRetentionRequest) (*nodev1.ApproveRetentionResponse, error) {
 	if err := n.check(ctx, "ApproveRetention", in.GetGroupId(), in); err != nil {
 		return nil, err
@@ -24,7 +24,7 @@ func (n *fakeNode) ApproveRetention(ctx context.Context, in *nodev1.ApproveReten
 	return &nodev1.ApproveRetentionResponse{Approved: []*nodev1.RetentionQuestion{{GroupId: in.GetGroupId(), Period: in.GetApproval().GetPeriod()}}}, nil
 }
 
-// An approval goes to all groups that own ranges, once the cluster's format knows of it.
+// An approval goes to all groups that own ranges, once the data format supports approvals.
 func TestApproveRetention(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 4, 1, 3)
@@ -53,7 +53,7 @@ func TestApproveRetention(t *testing.T) {
 	})
 }
 
-// UndoRetention answers with what it was asked for.
+// UndoRetention echoes the request.
 func (n *fakeNode) UndoRetention(ctx context.Context, in *nodev1.UndoRetentionRequest) (*nodev1.UndoRetentionResponse, error) {
 	if err := n.check(ctx, "UndoRetention", in.GetGroupId(), in); err != nil {
 		return nil, err

@@ -13,8 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// One of several nodes of a name is reached at its own address, and shows a
-// certificate for the name.
+// A node behind a shared name is dialled at its own IP address, and its certificate is verified against the name.
 func TestPlacesHaveTheirNamesCertificate(t *testing.T) {
 	certified := httptest.NewTLSServer(nil) // for example.com
 	defer certified.Close()

@@ -57,8 +57,7 @@ func dial(t testing.TB, address string, options ...grpc.DialOption) *grpc.Client
 	return conn
 }
 
-// public serves a router over gRPC and returns a connection of an ordinary
-// protobuf client, without our codec.
+// public serves a router over gRPC, and returns a client connection that uses the standard protobuf codec.
 func public(t testing.TB, r *Router, options Options, registerer prometheus.Registerer) *grpc.ClientConn {
 	t.Helper()
 	return dial(t, servePublic(t, r, options, registerer), grpc.WithDefaultCallOptions(
@@ -85,7 +84,7 @@ func TestBlocksPassThroughToAnOrdinaryClient(t *testing.T) {
 	var want []*metastorev1.BlockMeta
 	for i := range 30 {
 		block := newBlock([]string{"", "a", "b"}[i%3], uint32(i%5), i)
-		// More than one byte of length, and a field that nobody knows yet.
+		// Make the block long enough for a multi-byte length, and add an unknown field.
 		block.Datasets = []*metastorev1.Dataset{{Name: 0, TableOfContents: make([]uint64, 200), Labels: []int32{0}}}
 		block.ProtoReflect().SetUnknown(protowire.AppendVarint(protowire.AppendTag(nil, 500, protowire.VarintType), 7))
 		want = append(want, block)
@@ -262,7 +261,7 @@ func TestCancellationReachesTheNode(t *testing.T) {
 	}
 }
 
-// connected finds nodes behind real connections.
+// connected implements Nodes with real gRPC connections.
 type connected map[string]nodev1.NodeServiceClient
 
 func (n connected) NodeClient(node *clusterv1.Node) (nodev1.NodeServiceClient, error) {
@@ -272,7 +271,7 @@ func (n connected) NodeClient(node *clusterv1.Node) (nodev1.NodeServiceClient, e
 	return nil, errors.New("unknown node " + node.GetNodeId())
 }
 
-// The same corrections arrive over connections: details survive the wire.
+// Rerouting also works over real connections, so error details survive encoding.
 func TestNodesBehindConnections(t *testing.T) {
 	c := newFakeCluster(t, 4, 2, 3)
 	nodes := connected{}
@@ -431,14 +430,14 @@ func TestTooManyRequestsAreRefusedAtOnce(t *testing.T) {
 	if len(entered) != 0 {
 		t.Error("more than 2 run at a time")
 	}
-	// Writes and health checks have places of their own.
+	// Writes and health checks do not count towards the limit of reads.
 	if _, err := metastorev1.NewIndexServiceClient(conn).AddBlock(t.Context(), &metastorev1.AddBlockRequest{Block: newBlock("a", 1, 1)}); err != nil {
 		t.Errorf("a write is held up by reads: %v", err)
 	}
 	if _, err := healthv1.NewHealthClient(conn).Check(t.Context(), &healthv1.HealthCheckRequest{}); err != nil {
 		t.Errorf("a health check is held up: %v", err)
 	}
-	// Who waits can leave.
+	// Release the blocked requests, so that the queued ones finish.
 	close(release)
 	all.Wait()
 	for range 5 {
@@ -536,13 +535,13 @@ func counter(t testing.TB, registry *prometheus.Registry, name, label, value str
 	return 0
 }
 
-// Connections that reach their age are closed behind their requests.
+// A connection that reaches its maximum age is closed only after its requests finish.
 func TestConnectionAgeIsGraceful(t *testing.T) {
 	c := newFakeCluster(t, 1, 1, 1)
 	options := Options{MaxConnectionAge: 50 * time.Millisecond, MaxConnectionAgeGrace: time.Second}
 	conn := public(t, c.start(t, options), options, nil)
 	index := metastorev1.NewIndexServiceClient(conn)
-	// Connections end of age all the time; no request may notice.
+	// Connections keep reaching their maximum age, and no request may fail.
 	for end := time.Now().Add(300 * time.Millisecond); time.Now().Before(end); {
 		if _, err := index.AddBlock(t.Context(), &metastorev1.AddBlockRequest{Block: newBlock("a", 1, 1)}); err != nil {
 			t.Fatal(err)

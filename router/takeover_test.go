@@ -18,8 +18,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Nodes are told which blocks come from clients: these make the cluster take over its
-// bucket. What is imported or restored does not.
+// Nodes learn which blocks come from clients, because only those make the cluster take over its bucket. Imports and restores do not.
 func TestNodesKnowClients(t *testing.T) {
 	cluster := newFakeCluster(t, 2, 1, 1)
 	r := cluster.start(t, Options{})
@@ -46,8 +45,8 @@ func TestNodesKnowClients(t *testing.T) {
 	}
 }
 
-// Before the cluster has taken over its bucket nothing is moved back into the queue: another
-// metastore would delete it. Once it has, an old map is no hindrance.
+// Before the takeover, no dead letter is moved back into the queue, because the other metastore would delete it. After the takeover, a
+// stale map must not cause a refusal.
 func TestRetriesWaitForTheBucket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newFakeCluster(t, 2, 1, 1)

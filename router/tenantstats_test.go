@@ -12,7 +12,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// However many tenants are asked for, each group is asked once; and the answer is GetTenant's.
+// Each group is called once, however many tenants are requested, and the results match GetTenant.
 func TestListTenantStats(t *testing.T) {
 	c := newFakeCluster(t, 8, 1, 1)
 	c.stats = map[uint64]*metastorev1.TenantStats{2: {DataIngested: true, OldestProfileTime: 7, NewestProfileTime: 9}}
@@ -25,7 +25,7 @@ func TestListTenantStats(t *testing.T) {
 	for i := range maxTenantStats - 3 {
 		request.TenantIds = append(request.TenantIds, fmt.Sprint("tenant-", i))
 	}
-	request.TenantIds = append(request.TenantIds, "z") // again
+	request.TenantIds = append(request.TenantIds, "z") // a duplicate
 	answer, err := s.ListTenantStats(t.Context(), request)
 	if err != nil || len(answer.GetStats()) != maxTenantStats {
 		t.Fatalf("%d answers, %v", len(answer.GetStats()), err)
@@ -53,7 +53,7 @@ func TestListTenantStats(t *testing.T) {
 	}
 }
 
-// Who asks about many tenants can ask about each while nodes are upgraded.
+// With older nodes the call returns UNIMPLEMENTED, so that the client can fall back to GetTenant.
 func TestListTenantStatsOfOlderNodes(t *testing.T) {
 	c := newFakeCluster(t, 4, 1, 2)
 	s := newTenantStatsService(c.start(t, Options{}))

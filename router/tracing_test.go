@@ -37,7 +37,7 @@ func TestSpansOfAQuery(t *testing.T) {
 	if _, err := metastorev1.NewMetadataQueryServiceClient(conn).QueryMetadata(ctx, &metastorev1.QueryMetadataRequest{TenantId: []string{"a"}, Query: "{}"}); err != nil {
 		t.Fatal(err)
 	}
-	// The server's span ends a moment after the client has the answer.
+	// The server's span ends shortly after the client gets the response.
 	conn.Close()
 	var spans []sdktrace.ReadOnlySpan
 	awaitSpans(t, recorder, 3)
@@ -76,7 +76,7 @@ func awaitSpans(t testing.TB, recorder *tracetest.SpanRecorder, n int) {
 	}
 }
 
-// Without tracing nothing is allocated for it.
+// With tracing off, recording a query's cost allocates nothing.
 func TestUntracedQueriesCostNothing(t *testing.T) {
 	cost := &nodev1.QueryCost{Shards: 1}
 	if n := testing.AllocsPerRun(100, func() { traceCost(t.Context(), cost) }); n != 0 {

@@ -17,14 +17,13 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// datum is what a segment holds of a tenant.
+// datum is one tenant's data in one segment.
 type datum struct {
 	segment int
 	tenant  string
 }
 
-// turmoil is a cluster in which everything happens between any two reads. Its
-// methods are called with its lock.
+// turmoil is a cluster that makes random changes between any two reads. Callers of its methods hold its lock.
 type turmoil struct {
 	*fakeCluster
 	random  *rand.Rand
@@ -43,7 +42,7 @@ func newTurmoil(t testing.TB, seed uint64) *turmoil {
 		streams: []uint32{1, 2, 3}, tenants: []string{"a", "b"},
 		covers: map[string][]datum{}, stored: map[datum]bool{}, retired: map[datum]bool{},
 	}
-	// Groups with one shard of a tenant, or with streams and tenants.
+	// Split some ranges, so that groups own single shards of a tenant, or both streams and tenants.
 	for range 4 {
 		u.split(t)
 	}
@@ -57,7 +56,7 @@ func (u *turmoil) pair() fakePair {
 	return fakePair{u.streams[u.pick(len(u.streams))], u.tenants[u.pick(len(u.tenants))]}
 }
 
-// split cuts a range that matters and gives its parts to random groups.
+// split splits a range that holds test data, and gives its parts to random groups.
 func (u *turmoil) split(t testing.TB) {
 	pair := u.pair()
 	keyspace, point := clusterv1.BlockPoint(pair.tenant, pair.stream)
@@ -110,7 +109,7 @@ func (u *turmoil) of(tenant string, stream uint32) (blocks []*metastorev1.BlockM
 func (u *turmoil) step(t testing.TB) {
 	pair := u.pair()
 	switch u.pick(9) {
-	case 0, 1: // a segment
+	case 0, 1: // add a segment
 		var data []datum
 		for _, tenant := range u.tenants {
 			data = append(data, datum{u.serial, tenant})
@@ -119,7 +118,7 @@ func (u *turmoil) step(t testing.TB) {
 		for _, d := range data {
 			u.stored[d] = true
 		}
-	case 2, 3: // a job of segments
+	case 2, 3: // compact segments into a transfer
 		if segments := u.of("", pair.stream); len(segments) > 0 {
 			segments = segments[:1+u.pick(len(segments))]
 			var outputs []*metastorev1.BlockMeta
@@ -155,7 +154,7 @@ func (u *turmoil) step(t testing.TB) {
 			u.order = slices.Sorted(maps.Keys(u.blocks))
 			u.mu.Unlock()
 		}
-	case 7: // and retired
+	case 7: // retention removes a tenant's block
 		if blocks := u.of(pair.tenant, pair.stream); len(blocks) > 0 && u.pick(3) == 0 {
 			u.mu.Lock()
 			u.remove(blocks[0])
@@ -171,8 +170,7 @@ func (u *turmoil) step(t testing.TB) {
 	}
 }
 
-// Every query finds each datum once, whatever happens between its reads: ranges of
-// streams, tenants and parts of them split and move, too.
+// Every query finds each datum exactly once, whatever transfers, splits and moves happen between its reads.
 func TestQueriesFindAllDataOnce(t *testing.T) {
 	slowtest.Skip(t)
 	again, spent := 0.0, 0
@@ -200,7 +198,7 @@ func TestQueriesFindAllDataOnce(t *testing.T) {
 			asked := u.tenants[:1+u.random.IntN(2)]
 			answer, err := (&queryService{router: r}).QueryMetadata(t.Context(), &metastorev1.QueryMetadataRequest{TenantId: asked, Query: "{}"})
 			if status.Code(err) == codes.Unavailable {
-				spent++ // transfers between all its reads: rare, but possible
+				spent++ // transfers overtook every read, which is rare but allowed
 				continue
 			}
 			if err != nil {

@@ -23,8 +23,7 @@ import (
 
 const streamSpace = clusterv1.Keyspace_KEYSPACE_STREAM
 
-// transferCluster has streams in groups 2 and 3, and a tenant of which the shard 1
-// lies in neither, and its stream in group 2.
+// transferCluster returns a cluster with streams in groups 2 and 3, and a pair whose stream is in group 2 and whose tenant is in neither.
 func transferCluster(t testing.TB) (*fakeCluster, fakePair) {
 	t.Helper()
 	c := newFakeCluster(t, 6, 2, 1)
@@ -40,8 +39,7 @@ func transferCluster(t testing.TB) (*fakeCluster, fakePair) {
 	}
 }
 
-// inOrder makes calls of a kind end one after the other, in the order of the groups,
-// and lets something happen after each.
+// inOrder makes the calls of one kind finish in the given order of groups, and runs between after each.
 func (c *fakeCluster) inOrder(call string, groups []uint64, between func(i int)) {
 	turns := make([]chan struct{}, len(groups)+1)
 	for i := range turns {
@@ -54,7 +52,7 @@ func (c *fakeCluster) inOrder(call string, groups []uint64, between func(i int))
 		mu.Lock()
 		defer mu.Unlock()
 		if next[group] {
-			return -1 // once more
+			return -1 // a repeated call is not ordered
 		}
 		return slices.Index(groups, group)
 	}
@@ -79,7 +77,7 @@ func (c *fakeCluster) groupOf(p fakePair) uint64 {
 	return c.truth.Lookup(tenantSpace, clusterv1.TenantPoint(p.tenant, p.stream)).GetGroupId()
 }
 
-// asked are the calls of a kind, by group.
+// asked counts the calls of one kind by group.
 func (c *fakeCluster) asked(call string) map[uint64]int {
 	asked := map[uint64]int{}
 	for _, e := range c.calls(call) {
@@ -113,9 +111,7 @@ func (c *fakeCluster) startMeasured(t testing.TB, options Options) (*Router, *pr
 	return r, registry
 }
 
-// As long as no transfer happens between two reads each group is asked once,
-// whatever waits, is accepted or finished. What is accepted is hidden, and the rest
-// is in order.
+// If no transfer advances during a query, each group is called once. Accepted transfers are hidden, and the remaining blocks are sorted.
 func TestTransfersUsuallyTakeNoExtraRound(t *testing.T) {
 	c, pair := transferCluster(t)
 	r, registry := c.startMeasured(t, Options{})
@@ -125,9 +121,9 @@ func TestTransfersUsuallyTakeNoExtraRound(t *testing.T) {
 		c.issue(pair.stream, nil, one(n), newBlock(other.tenant, pair.stream, n))
 	}
 	c.accept(pair)
-	c.finish(pair) // 1
-	c.accept(pair) // 2
-	// Compacted since: the id does not tell any more.
+	c.finish(pair) // transfer 1 is finished
+	c.accept(pair) // transfer 2 is only accepted
+	// The block has since been compacted, so it cannot be deduplicated by id.
 	c.mu.Lock()
 	c.remove(one(2))
 	c.mu.Unlock()
@@ -147,8 +143,7 @@ func TestTransfersUsuallyTakeNoExtraRound(t *testing.T) {
 	}
 }
 
-// The tenant was read before it accepted, the stream after it had forgotten: only
-// the tenant's point is read again.
+// The tenant is read before it accepts a transfer, and the stream after it has dropped it. Only the tenant's point is reread.
 func TestTenantBehindIsReadAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, pair := transferCluster(t)
@@ -205,13 +200,13 @@ func TestStreamBehindIsReadAgain(t *testing.T) {
 	})
 }
 
-// Groups that contradict each other for good do not keep a router busy.
+// If two groups contradict each other permanently, the query fails after a few rounds.
 func TestTransfersThatNeverFit(t *testing.T) {
 	c, pair := transferCluster(t)
 	r, registry := c.startMeasured(t, Options{})
 	c.issue(pair.stream, nil, newBlock(pair.tenant, pair.stream, 1))
 	c.deliver(pair)
-	delete(c.transfers.accepted, pair) // an old backup, say
+	delete(c.transfers.accepted, pair) // as if the group had been restored from an old backup
 	_, err := query(t.Context(), r, pair.tenant)
 	wantCode(t, err, codes.Unavailable)
 	if asked := c.asked("QueryBlocks"); asked[2] != 1 || asked[c.groupOf(pair)] != 1+5 {
@@ -227,14 +222,13 @@ func TestTransfersThatNeverFit(t *testing.T) {
 	wantCode(t, err, codes.Unavailable)
 	_, err = (&queryService{router: r}).QueryMetadataLabels(t.Context(), &metastorev1.QueryMetadataLabelsRequest{TenantId: []string{pair.tenant}, Query: "{}", Labels: []string{"l"}})
 	wantCode(t, err, codes.Unavailable)
-	// Others are not concerned.
+	// Queries of other tenants are not affected.
 	if _, err := query(t.Context(), r, "somebody-else"); err != nil {
 		t.Error(err)
 	}
 }
 
-// A stream that begins anew is not taken for one that is behind, nor are its
-// transfers for old ones.
+// A stream with a new incarnation is not mistaken for one that is behind, and its transfers are not mistaken for old ones.
 func TestTransfersOfANewIncarnation(t *testing.T) {
 	c, pair := transferCluster(t)
 	r := c.start(t, Options{})
@@ -254,14 +248,13 @@ func TestTransfersOfANewIncarnation(t *testing.T) {
 	if ids, err = query(t.Context(), r, pair.tenant); err != nil || len(ids) != 0 {
 		t.Errorf("accepted: got %v (%v)", ids, err)
 	}
-	// A block in a transfer that was never made.
+	// A block in a transfer that was never issued is an internal error.
 	c.transfers.outbox[blockKey(block)] = fakeWaiting{pair, 4, block}
 	_, err = query(t.Context(), r, pair.tenant)
 	wantCode(t, err, codes.Internal)
 }
 
-// Labels and bounds are sets: what is read too often does not matter, what is not
-// read does.
+// Labels and time ranges tolerate duplicates, so the router rereads only if data may have been missed.
 func TestLabelsAndBoundsReadTheTenantAgain(t *testing.T) {
 	for _, call := range []string{"QueryLabels", "TenantStats", "ListTenantStats"} {
 		for name, test := range map[string]struct {
@@ -315,7 +308,7 @@ func TestLabelsAndBoundsReadTheTenantAgain(t *testing.T) {
 	}
 }
 
-// A tenant's data may all leave the streams while tenants are listed.
+// A tenant is listed even if all its data leaves the streams during GetTenants.
 func TestGetTenantsReadsStreamsFirst(t *testing.T) {
 	c, pair := transferCluster(t)
 	r := c.start(t, Options{})
@@ -398,7 +391,7 @@ func TestGetBlocksLooksIntoTheOutbox(t *testing.T) {
 	if got := last[len(last)-1].request.(*nodev1.GetBlocksRequest).GetIds(); !slices.Equal(got, []string{blockID(9), blockID(7)}) {
 		t.Errorf("asked for %v", got)
 	}
-	// It leaves the outbox when it was not found yet where it goes.
+	// The block leaves the outbox just after the first read of the tenant's group has missed it.
 	once := false
 	c.after = func(e entry) {
 		if e.call == "GetBlocks" && e.group == home && !once {
@@ -418,7 +411,7 @@ func strictly(ctx context.Context) context.Context {
 	return metadata.NewIncomingContext(ctx, metadata.Pairs(StrictHeader, "1"))
 }
 
-// Segments come to one stream, and then to another one, between the reads of both.
+// Segments are added to two streams in turn between the reads of those streams. A strict query must still see a snapshot.
 func TestStrictQueriesAreSnapshots(t *testing.T) {
 	for _, strict := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -453,7 +446,7 @@ func TestStrictQueriesAreSnapshots(t *testing.T) {
 	}
 }
 
-// What an earlier collect found is not part of a later one.
+// Each complete read of a strict query discards the results of the previous one.
 func TestStrictQueriesStartAfresh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, pair := transferCluster(t)
@@ -483,7 +476,7 @@ func TestStrictQueriesStartAfresh(t *testing.T) {
 	})
 }
 
-// What one group answers at once is a snapshot; what changes all the time never is.
+// A strict query reads a single group only once, and gives up on data that keeps changing.
 func TestStrictQueriesReadNoMoreThanNeeded(t *testing.T) {
 	alone := newFakeCluster(t, 1, 1, 1)
 	if _, err := query(strictly(t.Context()), alone.start(t, Options{}), "a"); err != nil || len(alone.calls("QueryBlocks")) != 1 {

@@ -21,13 +21,13 @@ import (
 type zoned struct {
 	*fakeCluster
 	router *Router
-	// Of n2; under the cluster's lock.
+	// lag is how far n2 is behind. The cluster's lock guards it.
 	lag time.Duration
 }
 
 func newZoned(t *testing.T, zone string) *zoned { return newZonedOf(t, zone, 3) }
 
-// newZonedOf has more nodes in its map, which have no replicas.
+// newZonedOf is like newZoned, with extra nodes that have no replicas.
 func newZonedOf(t *testing.T, zone string, nodes int) *zoned {
 	c := &zoned{fakeCluster: newFakeCluster(t, 1, 1, 3)}
 	for i := 4; i <= nodes; i++ {
@@ -56,7 +56,7 @@ func (c *zoned) read(t *testing.T) int {
 		if err := readOf(t, c.router, 1); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(10 * time.Millisecond) // of the bubble's time
+		time.Sleep(10 * time.Millisecond) // in synctest's fake time
 	}
 	return asked(c.calls("GetBlocks")[before:])["n2"]
 }
@@ -84,7 +84,7 @@ func TestReadsStayInTheirZone(t *testing.T) {
 	}
 }
 
-// A router asks about as many nodes a second for their progress, however many there are.
+// A router polls the progress of about the same number of nodes each second, whatever the cluster size.
 func TestProgressIsAskedLessOftenInLargeClusters(t *testing.T) {
 	calls := map[int]int{}
 	for _, nodes := range []int{3, 9} {
@@ -112,7 +112,7 @@ func TestReadsLeaveAReplicaThatIsBehind(t *testing.T) {
 			c.mu.Lock()
 			c.lag = step.lag
 			c.mu.Unlock()
-			c.read(t) // it finds out
+			c.read(t) // lets the router notice the change
 			if got := c.read(t); got != step.want {
 				t.Errorf("%s behind, it got %d reads, want %d", step.lag, got, step.want)
 			}

@@ -52,7 +52,7 @@ func TestLastGoodAddressesAreKept(t *testing.T) {
 				t.Fatalf("got %s after %s, want %s after %s", got, time.Since(start), want, wait)
 			}
 		}
-		// The first lookup outlives its callers, and serves the next one.
+		// The first lookup continues after its callers time out, and the next caller gets its result.
 		expect("lookup a.test: no response", 2*time.Second)
 		expect("lookup a.test: no response", 2*time.Second)
 		server.responses <- []string{"::ffff:10.0.0.1"}
@@ -63,7 +63,7 @@ func TestLastGoodAddressesAreKept(t *testing.T) {
 		expect("[10.0.0.1] <nil>", freshWait)
 		expect("[10.0.0.1] <nil>", 0)
 
-		// A failure keeps the addresses.
+		// After a failed lookup, the last good addresses are still returned.
 		server.responses <- nil
 		synctest.Wait()
 		server.responses <- nil
@@ -72,7 +72,7 @@ func TestLastGoodAddressesAreKept(t *testing.T) {
 			t.Errorf("problem %q", problem)
 		}
 
-		// A nameserver that works is followed at once.
+		// A successful lookup replaces the cached addresses at once.
 		server.responses <- []string{"10.0.0.2"}
 		expect("[10.0.0.2] <nil>", 0)
 		if problems := r.Problems(); len(problems) > 0 {

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// The nameserver goes on answering with the old address, where packets vanish. An attempt that hangs there ends as soon as
-// the node announces its new address, and the connection is closed when it announces a third one.
+// The nameserver keeps returning the old address, which drops packets. A dial that hangs there ends as soon as the node announces its
+// new address. The connection is closed when the node announces a third address.
 func TestExpectedAddressBeatsStaleNameserver(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

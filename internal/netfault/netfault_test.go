@@ -18,7 +18,7 @@ import (
 	"github.com/skerrydb/skerry/internal/netfault"
 )
 
-// TestPlainOfGRPC lets gRPC itself fail: its words may change with its releases.
+// TestPlainOfGRPC uses real gRPC errors, because their texts may change between gRPC releases.
 func TestPlainOfGRPC(t *testing.T) {
 	ended, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

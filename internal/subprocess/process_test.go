@@ -49,7 +49,7 @@ func soon(t *testing.T, what string, is func() bool) {
 	}
 }
 
-// state is the letter that the kernel has for what a process does.
+// state returns the process's state letter, as ps shows it.
 func (p *Process) state(t *testing.T) string {
 	t.Helper()
 	output, err := exec.Command("ps", "-o", "state=", "-p", strconv.Itoa(p.command.Process.Pid)).Output()
@@ -150,8 +150,7 @@ func TestCrashes(t *testing.T) {
 	}
 }
 
-// Processes end with the test, whatever becomes of it; not with the thread that
-// happened to start them.
+// Child processes die with their parent process, however it ends, but not with the thread that started them.
 func TestProcessesDieWithTheirParent(t *testing.T) {
 	if dir := os.Getenv("SUBPROCESS_PARENT"); dir != "" {
 		p := &Process{Name: "child", Path: "/bin/sh", Args: []string{"-c", "echo $$ > " + dir + "/pid; sleep 100"}, LogPath: dir + "/log"}

@@ -66,7 +66,7 @@ func TestReadRefuses(t *testing.T) {
 	}
 }
 
-// A stream without a mark may be anything.
+// A stream without a byte-order mark is passed through unchanged, even if it is binary.
 func TestReaderPassesOn(t *testing.T) {
 	for _, content := range []string{"", "\x00", "\x00\x00\x01\xff\xfe", "\xef\xbb", strings.Repeat("\x00\xff", 10_000)} {
 		got, err := io.ReadAll(NewReader(strings.NewReader(content)))

@@ -21,7 +21,7 @@ import (
 
 const dataBytes = 128
 
-// What a segment-writer of Pyroscope wrote after 128 bytes of data.
+// written is a footer that Pyroscope's segment-writer wrote after 128 bytes of data.
 const written = `
 0801121a30314a474a46475234383057
 33474531523730573347453152372003
@@ -76,7 +76,7 @@ func TestFooterIsPyroscopes(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			given := clone(test.block)
-			given.Size = 12345 // is not written
+			given.Size = 12345 // the size is not written to the footer
 			got, err := blockobject.Encode(given)
 			if err != nil || !bytes.Equal(got, test.footer) {
 				t.Errorf("encoded %x, %v, want %x", got, err, test.footer)
@@ -119,13 +119,13 @@ func TestDamagedFootersAreRefused(t *testing.T) {
 
 func FuzzDecode(f *testing.F) {
 	f.Add([]byte("x"))
-	f.Add([]byte("0\x00")) // a zero in full
+	f.Add([]byte("0\x00")) // an explicitly encoded zero
 	f.Add([]byte{8, 1, 0, 0, 0, 2, 0, 0, 0, 0})
 	if footer, err := blockobject.Encode(segment); err == nil {
 		f.Add(footer)
 	}
 	f.Fuzz(func(t *testing.T, raw []byte) {
-		// Anything with the right trailer, and anything without.
+		// Decode the input both as it is and with a valid trailer.
 		if _, err := blockobject.Decode(raw); err != nil && !errors.Is(err, blockobject.ErrFooter) {
 			t.Error(err)
 		}
@@ -139,7 +139,7 @@ func FuzzDecode(f *testing.F) {
 			return
 		}
 		if block.Size = 0; proto.Size(block) == 0 {
-			return // no metadata at all is no footer
+			return // empty metadata does not make a valid footer
 		}
 		again, err := blockobject.Encode(block)
 		if err != nil {
@@ -151,7 +151,7 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// memory is a bucket of one object that notes what is read of it.
+// memory is a bucket with one object, which records its reads.
 type memory struct {
 	content []byte
 	reads   []string

@@ -9,7 +9,7 @@ import (
 	"github.com/skerrydb/skerry/proto/selector"
 )
 
-// Servers count a query by this estimate, so it must not be far below what compiling allocates.
+// Servers reserve memory by this estimate, so it must not be far below what compiling allocates.
 func TestCompiledBytes(t *testing.T) {
 	for _, expression := range []string{strings.Repeat(".{1000}", 20), strings.Repeat("(a|bc){200}", 20), strings.Repeat(`\\pL`, 100)} {
 		text := `{a=~"` + expression + `"}`
@@ -38,7 +38,7 @@ func TestParse(t *testing.T) {
 	for _, text := range []string{
 		``, ` `, `{a=b}`, `{a.b="c"}`, `{a=~"("}`, `{a="b"}[5m]`, `{a="b" or c="d"}`, `{,}`, `{`, `{a="b"} offset 5m`, "{a=\"\xff\"}",
 		`{a="` + strings.Repeat("x", selector.MaxBytes) + `"}`,
-		// Large when compiled.
+		// These selectors would take too much memory when compiled.
 		`{` + strings.Repeat(`a=~"(`+strings.Repeat("a", 3300)+`){1000}",`, 18) + `}`,
 		`{a!~"` + strings.Repeat("a{1000}", 9000) + `"}`, `{a=~'` + strings.Repeat("a{1000}", 9000) + `'}`,
 		"{\"b\"=~`" + strings.Repeat(`\pL`, 20_000) + "`}", `{a=~"(?i)` + strings.Repeat(`[^\\P{Greek}]`, 4000) + `"}`,

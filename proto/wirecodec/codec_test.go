@@ -12,8 +12,7 @@ import (
 	"github.com/skerrydb/skerry/proto/wirecodec"
 )
 
-// Messages with and without fast paths cross the codec, also when they arrive
-// in pieces, and keep nothing of the buffer they were decoded from.
+// Messages with and without vtprotobuf methods survive a round trip, even in several buffers, and keep no reference to those buffers.
 func TestRoundTrip(t *testing.T) {
 	for _, message := range []proto.Message{
 		&metastorev1.BlockMeta{Id: "01J8E68YM0Z2RRKCY9SYGX3054", StringTable: []string{"", strings.Repeat("x", 5000)}, Size: 7},

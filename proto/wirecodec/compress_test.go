@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/encoding"
 )
 
-// Pyroscope's clients use golang/snappy.
+// Our snappy codec must be compatible with golang/snappy, which Pyroscope's clients use.
 func TestSnappyIsThatOfOthers(t *testing.T) {
 	compressor := encoding.GetCompressor("snappy")
 	var all sync.WaitGroup
@@ -55,7 +55,7 @@ func TestSnappyIsThatOfOthers(t *testing.T) {
 	all.Wait()
 }
 
-// unpack does what gRPC does.
+// unpack decompresses a message in the same way as gRPC.
 func unpack(compressor encoding.Compressor, compressed []byte) ([]byte, error) {
 	r, err := compressor.Decompress(bytes.NewReader(compressed))
 	if err != nil {

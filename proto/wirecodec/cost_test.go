@@ -54,7 +54,7 @@ func realBlocks(t testing.TB, file string) (blocks [][]byte) {
 	return blocks
 }
 
-// The largest messages that servers accept, full of real blocks.
+// Messages of the maximum size are accepted if they are full of real blocks.
 func TestOrdinaryMessagesPass(t *testing.T) {
 	slowtest.Skip(t)
 	for _, file := range []string{"L0.pb", "L2.pb"} {
@@ -83,14 +83,14 @@ func TestOrdinaryMessagesPass(t *testing.T) {
 			t.Errorf("%s, decoded: %v", file, err)
 		}
 	}
-	// Undecoded content costs what it weighs.
+	// A long string costs only its own length.
 	long := record(1, record(11, bytes.Repeat([]byte("x"), 100*mib)))
 	if err := unmarshal(long, &metastorev1.AddBlockRequest{}); err != nil {
 		t.Errorf("a long string: %v", err)
 	}
 }
 
-// Small on the wire, large in memory: refused before anything is allocated.
+// Messages that are small on the wire but huge in memory are refused before they are decoded.
 func TestCostlyMessagesAreRefused(t *testing.T) {
 	slowtest.Skip(t)
 	for name, test := range map[string]struct {
@@ -122,8 +122,7 @@ func TestCostlyMessagesAreRefused(t *testing.T) {
 	}
 }
 
-// The estimate is what a decoded message takes: never much less, and no more
-// than growing slices explain.
+// The estimate is close to the real size of a decoded message. It may be higher only by the spare capacity of slices.
 func TestEstimateIsTheCost(t *testing.T) {
 	slowtest.Skip(t)
 	inBlock := func(b []byte) []byte { return record(1, b) }
@@ -164,8 +163,7 @@ func TestEstimateIsTheCost(t *testing.T) {
 	}
 }
 
-// heap returns the bytes in use, without pooled buffers, which two collections
-// drop.
+// heap returns the bytes in use. It runs two collections first, to empty the buffer pools.
 func heap() int64 {
 	runtime.GC()
 	runtime.GC()
@@ -203,7 +201,7 @@ func TestDeepMessagesAreRefused(t *testing.T) {
 	}
 }
 
-// Packed elements of fixed size, maps, boxes of a oneof.
+// The estimate covers packed fixed-size elements, maps and oneof wrappers.
 func TestCostOfOtherKinds(t *testing.T) {
 	value := record(3, []byte("text"))
 	entry := func(i byte) []byte { return append(record(1, []byte{'k', i}), record(2, value)...) }

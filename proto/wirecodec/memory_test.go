@@ -23,13 +23,13 @@ func TestAnswersWaitForMemory(t *testing.T) {
 		}
 		first, second, third := m.Share(), m.Share(), m.Share()
 		must(take(first, 900))
-		must(take(second, 700)) // goes beyond
+		must(take(second, 700)) // exceeds the shared limit
 		must(take(second, 700))
 		begun := time.Now()
 		if err := take(third, 500); !errors.Is(err, ErrNoMemory) || time.Since(begun) != beginningAge {
 			t.Errorf("a third one: %v after %s", err, time.Since(begun))
 		}
-		must(take(third, 128)) // what is small never waits
+		must(take(third, 128)) // a small response never waits
 		if third.TryTake(500 << 10) {
 			t.Error("there was room for a third one")
 		}
@@ -54,7 +54,7 @@ func TestAnswersWaitForMemory(t *testing.T) {
 	})
 }
 
-// A call that gets a little now and then is refused as soon as one that gets nothing.
+// A call's waits add up, so a call that occasionally gets a little memory is refused as soon as one that gets none.
 func TestWaitsAddUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMemory(2500 << 10)
@@ -82,12 +82,12 @@ func TestWaitsAddUp(t *testing.T) {
 	})
 }
 
-// Short waits do not end a call, however long it has worked.
+// Only waiting counts towards a call's timeout, not the time that it spends working.
 func TestWorkIsNoWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMemory(2500 << 10)
 		m.gc = func() {}
-		m.Share().TryTake(2 << 20) // goes beyond
+		m.Share().TryTake(2 << 20) // exceeds the shared limit
 		s := m.Share()
 		s.TryTake(freeShare)
 		for i := range 5 {
@@ -104,10 +104,10 @@ func TestWorkIsNoWaiting(t *testing.T) {
 	})
 }
 
-// Large answers begin only if those before leave room for one like them, and if there is, they do.
+// A large response is admitted exactly if the earlier ones leave room for another of their size.
 func TestLargeAnswersBeginIfTheyMayFit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := NewMemory(1000 << 20) // 300 MiB for large ones
+		m := NewMemory(1000 << 20) // 300 MiB for large responses
 		m.gc = func() {}
 		atOnce := func(size int64) int {
 			var begun []*Share
@@ -138,7 +138,7 @@ func TestLargeAnswersBeginIfTheyMayFit(t *testing.T) {
 	})
 }
 
-// While a huge answer is built only ordinary ones grow, unless it stands still.
+// While a huge response grows, only ordinary responses are admitted. If it stalls, large ones are admitted too.
 func TestStalledAnswersHoldUpNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMemory(512 << 20)
@@ -154,7 +154,7 @@ func TestStalledAnswersHoldUpNobody(t *testing.T) {
 	})
 }
 
-// What is complete is not taken for the beginning of a huge answer.
+// TakeComplete needs only free memory, and is not treated as the start of a huge response.
 func TestCompleteAnswersNeedOnlyRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMemory(512 << 20)
@@ -166,7 +166,7 @@ func TestCompleteAnswersNeedOnlyRoom(t *testing.T) {
 	})
 }
 
-// A call that is old already waits for a slow collection of garbage all the same.
+// Even a call that has used up its normal waiting time waits for a slow garbage collection.
 func TestCollectionsAreWaitedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMemory(10 << 20)
@@ -180,10 +180,10 @@ func TestCollectionsAreWaitedFor(t *testing.T) {
 	})
 }
 
-// Of a burst of ordinary answers those begin that can all end. Small ones pass the others.
+// In a burst of ordinary responses, only as many are admitted as can finish. Small responses skip the queue.
 func TestBurstsBeginAsFarAsTheyFit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := NewMemory(500 << 20) // 200 MiB for all
+		m := NewMemory(500 << 20) // a shared limit of 200 MiB
 		m.gc = func() {}
 		var begun []*Share
 		for s := m.Share(); s.TryTake(2 * freeShare); s = m.Share() {
@@ -200,7 +200,7 @@ func TestBurstsBeginAsFarAsTheyFit(t *testing.T) {
 	})
 }
 
-// Work counts against the second of a call that has little yet, and not against that of a large one.
+// A call with a small response is refused within a second of its start. A call with a large one may wait a full second.
 func TestWhenRefusalsCome(t *testing.T) {
 	for _, c := range []struct {
 		bytes         int64
@@ -213,7 +213,7 @@ func TestWhenRefusalsCome(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			m := NewMemory(10 << 20)
-			m.Share().TryTake(20 << 20) // goes beyond
+			m.Share().TryTake(20 << 20) // exceeds the shared limit
 			s, begun := m.Share(), time.Now()
 			time.Sleep(c.work)
 			if err := s.Take(t.Context(), c.bytes); !errors.Is(err, ErrNoMemory) || time.Since(begun) != c.refused {
@@ -223,8 +223,7 @@ func TestWhenRefusalsCome(t *testing.T) {
 	}
 }
 
-// An answer that was built and waits to be sent lets another one go beyond the bound, if
-// there is room for it.
+// Once a complete response fits within the shared limit, another call may exceed that limit.
 func TestBuiltAnswersMakeWay(t *testing.T) {
 	m := NewMemory(2500 << 10)
 	other, large, next := m.Share(), m.Share(), m.Share()
@@ -238,7 +237,7 @@ func TestBuiltAnswersMakeWay(t *testing.T) {
 		t.Error("the built one still stands in the way")
 	}
 	other = m.Share()
-	if err := other.Take(t.Context(), 800<<10); err != nil { // once the first one's garbage is gone
+	if err := other.Take(t.Context(), 800<<10); err != nil { // succeeds once the first response's garbage is collected
 		t.Fatal(err)
 	}
 	if other.keep(100 << 10); other.held != 100<<10 || m.used != 372<<10 {
@@ -249,8 +248,7 @@ func TestBuiltAnswersMakeWay(t *testing.T) {
 	}
 }
 
-// While compressed answers that wait for their clients take all that there is, none goes beyond
-// the bound.
+// No call may exceed the shared limit while unsent compressed responses fill it.
 func TestCompressedAnswersStandInTheWay(t *testing.T) {
 	m := NewMemory(2500 << 10)
 	pool := m.Pool()
@@ -270,12 +268,12 @@ func TestCompressedAnswersStandInTheWay(t *testing.T) {
 	if used, _, _ := m.Used(); used != 0 {
 		t.Errorf("%d bytes are left", used)
 	}
-	if err := m.Share().Take(t.Context(), 5000<<10); err != nil { // once the garbage is gone
+	if err := m.Share().Take(t.Context(), 5000<<10); err != nil { // succeeds once the garbage is collected
 		t.Error(err)
 	}
 }
 
-// Clients that take their large answers slowly leave room for ordinary ones.
+// Clients that read large responses slowly leave room for ordinary responses.
 func TestLargeAnswersLeaveRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMemory(512 << 20)
@@ -297,14 +295,14 @@ func TestLargeAnswersLeaveRoom(t *testing.T) {
 	})
 }
 
-// Whatever calls take, some always end, the bound holds, and in the end all is given back.
+// Under random load, some calls always finish, the limit holds, and all memory is released in the end.
 func TestMemoryIsNeitherLostNorExceeded(t *testing.T) {
 	const bytes, largest = 64 << 20, 20 << 20
 	for seed := range uint64(20) {
 		synctest.Test(t, func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 2))
 			m := NewMemory(bytes)
-			m.gc = func() {} // there are no answers to collect
+			m.gc = func() {} // the test allocates no real responses
 			var calls sync.WaitGroup
 			var mu sync.Mutex
 			ended := 0

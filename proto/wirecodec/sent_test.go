@@ -19,14 +19,14 @@ import (
 
 const answerBytes = 8 << 20
 
-// answerContent cannot be compressed.
+// answerContent is random, so that it cannot be compressed.
 var answerContent = func() string {
 	content := make([]byte, answerBytes)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(content)
 	return string(content)
 }()
 
-// answering takes memory for an answer of 8 MB, as bytes or as blocks.
+// answering is a query service that reserves memory for an 8 MB response, sent as raw bytes or as blocks.
 type answering struct {
 	metastorev1.UnimplementedMetadataQueryServiceServer
 }
@@ -47,7 +47,7 @@ func (answering) QueryMetadata(ctx context.Context, request *metastorev1.QueryMe
 	return response, nil
 }
 
-// pausedConn reads when it may.
+// pausedConn is a connection whose reads wait for permission from the test.
 type pausedConn struct {
 	net.Conn
 	may chan struct{}
@@ -58,7 +58,7 @@ func (c pausedConn) Read(b []byte) (int, error) {
 	return c.Conn.Read(b[:min(len(b), 4096)])
 }
 
-// sends tells when gRPC is done with a call: the answer waits for the client to take it.
+// sends signals when gRPC has finished a call, so that its response only waits for the client to read it.
 type sends chan struct{}
 
 func (sends) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context   { return ctx }
@@ -124,7 +124,7 @@ func TestMemoryIsHeldUntilTheAnswerWasSent(t *testing.T) {
 				}
 				ended <- err
 			}()
-			for used() == 0 { // lets the connection begin, then no more
+			for used() == 0 { // allow reads until the response is built, and then stop
 				select {
 				case may <- struct{}{}:
 				case <-time.After(time.Millisecond):

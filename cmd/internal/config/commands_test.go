@@ -11,8 +11,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
-// Each command has defaults that are valid, prints them, reads them again, and
-// says the same.
+// Each command's defaults are valid, and survive a round trip through -print-config.
 func TestEveryCommandsConfig(t *testing.T) {
 	for command, needs := range map[Command][]string{
 		CommandServe: nil, CommandNode: nil, CommandRouter: {"-join", "a:1, b:2"},
@@ -41,7 +40,7 @@ func TestEveryCommandsConfig(t *testing.T) {
 	}
 }
 
-// A command has no settings that would mean nothing to it.
+// A command rejects the flags that only other commands use.
 func TestCommandsDiffer(t *testing.T) {
 	for flag, only := range map[string][]Command{
 		"-groups=3":             {CommandServe},

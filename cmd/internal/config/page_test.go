@@ -14,10 +14,10 @@ var update = flag.Bool("update", false, "write the rows of docs/settings.md inst
 
 const pagePath = "../../../docs/settings.md"
 
-// Rows of settings on the page begin with the flag. Where they stand is up to the page.
+// pageRow matches a setting's row in the settings page, wherever on the page it is.
 var pageRow = regexp.MustCompile("^\\| `-([a-z0-9.-]+)` \\|")
 
-// pageRows are the rows of all settings by name, in the order of the tables.
+// pageRows returns the expected row of each setting by name, and the names in table order.
 func pageRows() (names []string, rows map[string]string) {
 	type told struct {
 		commands             []string
@@ -57,7 +57,7 @@ func quoted(value string) string {
 	return "`" + value + "`"
 }
 
-// byCommand is what all commands say, or else what each of them says.
+// byCommand returns the common text if all commands have the same, and otherwise lists each command's text.
 func byCommand(commands, texts []string) string {
 	if len(slices.Compact(slices.Clone(texts))) == 1 {
 		return texts[0]
@@ -78,7 +78,7 @@ func byCommand(commands, texts []string) string {
 	return strings.Join(each, "<br>")
 }
 
-// corrected returns a page with its rows as they must be, and what only people can mend.
+// corrected returns the page with up-to-date rows, and the problems that must be fixed by hand.
 func corrected(page string, names []string, rows map[string]string) (string, []string) {
 	var faults []string
 	seen := map[string]bool{}
@@ -107,7 +107,7 @@ func corrected(page string, names []string, rows map[string]string) (string, []s
 	return strings.Join(lines, "\n"), faults
 }
 
-// The page of all settings says what the tables say.
+// The settings page matches the tables of settings in the code.
 func TestSettingsPage(t *testing.T) {
 	content, err := os.ReadFile(pagePath)
 	if err != nil {

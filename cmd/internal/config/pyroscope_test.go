@@ -123,7 +123,7 @@ func TestWhatCannotBeHonoured(t *testing.T) {
 	}
 }
 
-// A backup for another bucket must not land in that of the endpoint.
+// A COS endpoint names one bucket. A backup for a different bucket must be refused, not written there.
 func TestEndpointOfCOSNamesOneBucket(t *testing.T) {
 	file := writeFile(t, "storage: {backend: cos, cos: {endpoint: 'https://a-b-125.localhost', secret_id: i, secret_key: k}}")
 	for bucket, fits := range map[string]bool{"": true, "a-b": true, "a-b-125": true, "a": false, "other": false} {

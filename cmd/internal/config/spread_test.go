@@ -10,8 +10,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/spread"
 )
 
-// Pyroscope's names and defaults; rules are written where somebody
-// may read them.
+// Adaptive placement has Pyroscope's flag names and defaults, and is on by default only if an object store is configured.
 func TestSpread(t *testing.T) {
 	parse := func(args ...string) (Server, error) {
 		return Parse(CommandNode, args, environment(), io.Discard)

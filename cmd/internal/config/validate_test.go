@@ -90,7 +90,7 @@ func TestValidateReportsEveryFault(t *testing.T) {
 	}
 }
 
-// Tokens are not taken in the clear from other machines.
+// Settings that would accept tokens from other machines without TLS are rejected.
 func TestTokensNeedTLS(t *testing.T) {
 	const text = "would send tokens over the network in the clear"
 	for name, test := range map[string]struct {
@@ -189,7 +189,7 @@ func TestShortRetentionIsDoubted(t *testing.T) {
 	}
 }
 
-// The defaults are the planner's, and what is set reaches it.
+// The compaction and retention defaults equal the planner's, and changed settings reach the planner.
 func TestPlannersSettings(t *testing.T) {
 	if diff := cmp.Diff(schedule.Defaults(), Default(CommandServe).Compaction.Schedule()); diff != "" {
 		t.Error(diff)

@@ -16,7 +16,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// The settings of clients' connections and messages are those of the public port.
+// The limits on client connections and message sizes take effect on the public port.
 func TestWhatClientsAreGranted(t *testing.T) {
 	settings := testSettings(t, config.CommandServe)
 	settings.ConnectionAgeMax = 300 * time.Millisecond

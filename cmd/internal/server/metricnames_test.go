@@ -32,7 +32,7 @@ type description struct {
 	help   string
 }
 
-// described returns the metrics of a process with all features and of a mirror: all of them by name, and those that have series.
+// described starts a process with all features and a mirror. It returns all their metrics by name, and the families that have series.
 func described(t *testing.T) (map[string]description, []*dto.MetricFamily) {
 	t.Helper()
 	settings := testSettings(t, config.CommandServe)
@@ -45,13 +45,13 @@ func described(t *testing.T) (map[string]description, []*dto.MetricFamily) {
 			t.Fatal(err)
 		}
 	}
-	// Nobody serves it: its metrics are there all the same.
+	// The S3 endpoint does not exist, but its metrics are still registered.
 	settings.Backend, settings.ObjectsAttempts = config.BackendS3, 1
 	settings.S3 = config.S3{Endpoint: freeAddress(t), Bucket: "b", Region: "r", Insecure: true, Lookup: "path-style", AccessKeyID: "id", SecretAccessKey: "secret"}
 	s := startProcess(t, settings)
 	eventually(t, "the process to be ready", func() bool { return s.ready() == nil })
 
-	// Only a process whose memory is limited has these.
+	// The memory limit metrics exist only in a process with a memory limit.
 	t.Setenv("GOMEMLIMIT", "off")
 	limited := newServer(settings, zap.NewNop())
 	defer limited.endStreams()
@@ -77,8 +77,7 @@ func described(t *testing.T) (map[string]description, []*dto.MetricFamily) {
 	return metrics, families
 }
 
-// unknownMetrics are the names of a text that are none of metrics. One that ends with an
-// underscore stands for all that begin with it.
+// unknownMetrics returns the metric names in a text that do not exist. A name that ends in an underscore is treated as a prefix.
 func unknownMetrics(text string, names map[string]bool) (unknown []string) {
 	for _, name := range metricName.FindAllString(text, -1) {
 		known := names[name] || names[seriesSuffix.ReplaceAllString(name, "")]
@@ -101,10 +100,10 @@ func TestMetricConventions(t *testing.T) {
 	if err != nil || len(problems) > 0 {
 		t.Errorf("%v, %v", problems, err)
 	}
-	// Words of the code, and parts of the cluster.
+	// These labels have few values: constants in the code, or parts of the cluster.
 	few := strings.Fields(`address call cause code command direction directory group kind level limit method node_id node_zone object of
 		operation outcome phase port reason result route severity side state status status_code step what ws`)
-	// Their collectors have a bound, which docs/metrics.md states.
+	// These metrics limit their own number of series, as docs/metrics.md states.
 	bounded := regexp.MustCompile(`^(skerry_node_busiest_reads_processors|skerry_group_replica_stopped|pyroscope_adaptive_placement_dataset_shard_.*)$`)
 	for name, metric := range metrics {
 		for _, label := range metric.labels {
@@ -115,17 +114,17 @@ func TestMetricConventions(t *testing.T) {
 	}
 }
 
-// Pages, panels and alerts name metrics that exist.
+// Every metric that the docs, dashboards and alerts mention exists.
 func TestNamedMetricsExist(t *testing.T) {
 	metrics, families := described(t)
 	names := map[string]bool{}
 	for name := range metrics {
 		names[name] = true
 	}
-	for _, family := range families { // the Raft library's are not described
+	for _, family := range families { // the Raft library's metrics have no descriptors
 		names[family.GetName()] = true
 	}
-	// Limits of tenants have such names, too.
+	// Per-tenant limits have names that look like metrics, so exclude them.
 	limits, err := os.ReadFile("../../../shardgroup/overrides/limits.txt")
 	if err != nil {
 		t.Fatal(err)

@@ -16,7 +16,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
 )
 
-// faultyCollector fails when it is asked.
+// faultyCollector is a collector that fails during a scrape.
 type faultyCollector struct {
 	desc    *prometheus.Desc
 	collect func(chan<- prometheus.Metric)
@@ -25,7 +25,7 @@ type faultyCollector struct {
 func (c faultyCollector) Describe(descs chan<- *prometheus.Desc)   { descs <- c.desc }
 func (c faultyCollector) Collect(metrics chan<- prometheus.Metric) { c.collect(metrics) }
 
-// Collectors that fail cost their own series, are counted, and logged once.
+// A failing collector loses only its own series. The failure is counted, and logged once.
 func TestFaultyCollectors(t *testing.T) {
 	core, logged := observer.New(zap.WarnLevel)
 	s := newServer(config.Default(config.CommandServe), zap.New(core))
@@ -54,7 +54,7 @@ func TestFaultyCollectors(t *testing.T) {
 		for _, m := range families["promhttp_metric_handler_errors_total"].GetMetric() {
 			failed += m.GetCounter().GetValue()
 		}
-		// The count is gathered while the scrape fails.
+		// The counter is read during the failing scrape, so it includes only earlier scrapes.
 		if failed != float64(scrape) {
 			t.Errorf("%v failed scrapes are counted at scrape %d", failed, scrape)
 		}
@@ -64,7 +64,7 @@ func TestFaultyCollectors(t *testing.T) {
 	}
 }
 
-// Methods that callers make up get no series.
+// Denied calls are counted, but unknown method names create no series.
 func TestDeniedCallsAreCounted(t *testing.T) {
 	registry, audited := prometheus.NewRegistry(), 0
 	denied := counted(func(access.Denial) { audited++ }, registry)

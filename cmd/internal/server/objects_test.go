@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/config"
 )
 
-// Nothing waits for S3: it is logged and counted that it cannot be reached.
+// An unreachable S3 is logged and counted, and does not delay the start.
 func TestUnreachableS3IsSaidAndWaitedForByNobody(t *testing.T) {
 	closed, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

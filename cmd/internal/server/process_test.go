@@ -94,8 +94,7 @@ func getTest(t *testing.T, client *http.Client, url string) (int, string) {
 	return response.StatusCode, string(body)
 }
 
-// A router is unready, and says why, until a node answers; then it serves what
-// the node has, over the node's port.
+// A router is unready, and reports why, until a node responds. It then serves the node's data through the node's port.
 func TestRouterOfAnotherProcess(t *testing.T) {
 	nodeAddress := freeAddress(t)
 	settings := testSettings(t, config.CommandRouter)
@@ -129,12 +128,12 @@ func TestRouterOfAnotherProcess(t *testing.T) {
 	}
 }
 
-// The admin API is where operators are, and nowhere else. Commands find each service from each port.
+// The admin API is served only on the intended ports, and CLI commands reach every service from every port.
 func TestWhereTheAdminAPIIs(t *testing.T) {
 	const admin, public, node = "skerry.admin.v1.AdminService", "metastore.v1.IndexService", "skerry.node.v1.NodeService"
 	for name, test := range map[string]struct {
 		change func(*config.Server)
-		want   map[string]string // API to the services asked about
+		want   map[string]string // the services that each port should serve
 	}{
 		"on loopback": {func(*config.Server) {}, map[string]string{
 			"the public API": public + " " + admin, "the node API": node + " " + admin}},
@@ -147,7 +146,7 @@ func TestWhereTheAdminAPIIs(t *testing.T) {
 			if err := os.WriteFile(s.AccessFile, []byte("anonymous: [read, write]\n"), 0o600); err != nil {
 				t.Fatal(err)
 			}
-		}, map[string]string{"the public API": public + " " + admin, "the node API": admin}}, // nobody has the role node
+		}, map[string]string{"the public API": public + " " + admin, "the node API": admin}}, // no caller has the role node
 	} {
 		t.Run(name, func(t *testing.T) {
 			settings := testSettings(t, config.CommandServe)
@@ -186,7 +185,7 @@ func TestWhereTheAdminAPIIs(t *testing.T) {
 	}
 }
 
-// With TLS and an access file every port knows its callers.
+// With TLS and an access file, every port authenticates its callers.
 func TestSecuredPorts(t *testing.T) {
 	ca := certstest.NewCA(t)
 	files := func(units ...string) certstest.Files {
@@ -263,7 +262,7 @@ type brokenNode struct {
 	ready  error
 	closed bool
 	drains int
-	// mayStop ends AwaitStop, and waits is closed when that has begun.
+	// Closing mayStop makes AwaitStop return. waits is closed when AwaitStop has been called.
 	mayStop, waits chan struct{}
 }
 
@@ -318,7 +317,7 @@ func startBroken(t *testing.T, node *brokenNode) *server {
 	return s
 }
 
-// A fault of the node ends the process without waiting for anything.
+// A fatal error in the node ends the process without a graceful shutdown.
 func TestFaultEndsTheProcess(t *testing.T) {
 	node := &brokenNode{failed: make(chan error, 1)}
 	s := startBroken(t, node)
@@ -337,7 +336,7 @@ func TestFaultEndsTheProcess(t *testing.T) {
 	}
 }
 
-// A node that its cluster has removed is done, and stops in order.
+// A node that was removed from its cluster shuts down gracefully.
 func TestRemovedNodeEndsWell(t *testing.T) {
 	node := &brokenNode{failed: make(chan error, 1)}
 	s := startBroken(t, node)
@@ -355,8 +354,7 @@ func TestRemovedNodeEndsWell(t *testing.T) {
 	}
 }
 
-// A node without a cluster answers others, and says what it waits for; leaders
-// leave before it ends.
+// A node without a cluster responds to calls and reports what it is waiting for. It drains its leaders before it stops.
 func TestNodeThatWaits(t *testing.T) {
 	node := &brokenNode{ready: errors.New("waiting for skerry init")}
 	s := startBroken(t, node)
@@ -371,7 +369,7 @@ func TestNodeThatWaits(t *testing.T) {
 	if answer, err := healthv1.NewHealthClient(conn).Check(t.Context(), &healthv1.HealthCheckRequest{}); err != nil || answer.GetStatus() != healthv1.HealthCheckResponse_NOT_SERVING {
 		t.Errorf("health is %v, %v", answer, err)
 	}
-	// A watch that its client never ends does not hold up the stop.
+	// A health watch that the client keeps open does not block the shutdown.
 	watch, err := healthv1.NewHealthClient(conn).Watch(t.Context(), &healthv1.HealthCheckRequest{})
 	if err == nil {
 		_, err = watch.Recv()
@@ -416,7 +414,7 @@ type clockFaulty struct{ clusterNode }
 
 func (clockFaulty) ClockFault() error { return errors.New("the clock is wrong") }
 
-// A wrong clock takes no process out of service: /readyz says it behind "ready".
+// A wrong clock does not make the process unready. /readyz reports it after "ready".
 func TestReadyzTellsOfTheClock(t *testing.T) {
 	s := startProcess(t, testSettings(t, config.CommandServe))
 	eventually(t, "a process that is ready", func() bool { return s.ready() == nil })

@@ -20,7 +20,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// callOf makes a call of a service that needs no cluster, or only its map. It returns nil if the service has got it.
+// callOf makes a call to a service that needs at most the range map. It returns nil if the call reached the service.
 func callOf(t *testing.T, conn *grpc.ClientConn, service string) (err error) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -47,7 +47,7 @@ func dialAsCommand(t *testing.T, listener net.Listener) *grpc.ClientConn {
 	return conn
 }
 
-// The router refers to a node, and the node to its port for operators.
+// The router refers an admin call to a node, and the node refers it to its admin port.
 func TestCommandsFindOperatorsThroughARouter(t *testing.T) {
 	admin, node := adminv1.AdminService_ServiceDesc.ServiceName, nodev1.NodeService_ServiceDesc.ServiceName
 	ofNode, ofRouter := testSettings(t, config.CommandServe), testSettings(t, config.CommandRouter)
@@ -66,7 +66,7 @@ func TestCommandsFindOperatorsThroughARouter(t *testing.T) {
 	if err := callOf(t, dialTest(t, dialable(router.ports.public.Addr()), insecure.NewCredentials()), admin); status.Code(err) != codes.Unimplemented {
 		t.Errorf("the router itself serves operators: %v", err)
 	}
-	// Which node is meant is for the command to decide.
+	// A node API call is not followed automatically, because the command must choose the node.
 	if referral, _ := signpost.In(status.Convert(callOf(t, conn, node))); !referral.ToNodes || strings.Join(referral.Addresses, ",") != ofNode.NodeAddress {
 		t.Errorf("a call of the node API is referred to %+v", referral)
 	}

@@ -28,8 +28,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// An operation is of who is known to want it, whatever the client says; who is not
-// known is believed. A certificate tells who calls even where nothing is decided by it.
+// An operation's actor is the authenticated caller, whatever name the client sends. The client's name is used only for anonymous
+// callers. A certificate identifies the caller even without an access file.
 func TestActorOfOperations(t *testing.T) {
 	ca := certstest.NewCA(t)
 	leaf := certstest.Leaf{CommonName: "alice", OrganizationalUnits: []string{"skerry:operate"}}
@@ -162,7 +162,7 @@ func TestCommandLineIsServedWithoutSecrets(t *testing.T) {
 	}
 }
 
-// The log names each port that strangers may use. Tokens do not secure Raft.
+// The log names each port that needs no authentication. Tokens do not secure the Raft port.
 func TestOpenPortsAreTold(t *testing.T) {
 	core, logs := observer.New(zap.WarnLevel)
 	settings := testSettings(t, config.CommandNode)

@@ -90,9 +90,8 @@ func benchBlock(n uint64) *metastorev1.BlockMeta {
 	return block
 }
 
-// BenchmarkAddBlock measures acknowledged adds through gRPC, router, Raft (with
-// fsync) and store, with a fixed number of callers, and the commands that one
-// Raft entry carried.
+// BenchmarkAddBlock measures acknowledged adds through gRPC, router, Raft (with fsync) and store, with a fixed number of callers. It
+// also reports the commands per Raft entry.
 func BenchmarkAddBlock(b *testing.B) {
 	for _, groups := range []int{1, 4} {
 		for _, callers := range []int{1, 16, 64, 256} {

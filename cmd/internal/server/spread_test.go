@@ -15,8 +15,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// A process that was told where the objects are makes rules of what comes
-// through its public API, and shows them; one that keeps them to itself says so.
+// A process with an object store computes placement rules from the blocks that clients add. A process without one reports that it does not.
 func TestProcessSpreadsDatasets(t *testing.T) {
 	describe := func(s *server) (*nodev1.DescribePlacementResponse, error) {
 		admin := adminv1.NewAdminServiceClient(dialTest(t, s.ports.node.Addr().String(), insecure.NewCredentials()))

@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/config"
 )
 
-// A process that is told to stop serves on for its delay, and then until the node may stop or its time is over.
+// After SIGTERM a process keeps serving for the shutdown delay, and then until the node can stop safely or the wait times out.
 func TestStopIsPutOff(t *testing.T) {
 	for safeAfter, want := range map[time.Duration]time.Duration{time.Minute: time.Minute, 2 * time.Hour: time.Hour} {
 		synctest.Test(t, func(t *testing.T) {

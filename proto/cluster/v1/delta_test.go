@@ -11,7 +11,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// drawMap draws a map in the order that maps have; it need not be valid.
+// drawMap generates a random map with sorted records. The map need not be valid.
 func drawMap(t *rapid.T) *clusterv1.RangeMap {
 	m := &clusterv1.RangeMap{Cluster: &clusterv1.Cluster{ClusterId: "c"}}
 	ids := func(name string) []uint64 {
@@ -29,7 +29,7 @@ func drawMap(t *rapid.T) *clusterv1.RangeMap {
 		m.Groups = append(m.Groups, group)
 	}
 	for _, id := range ids("ranges") {
-		// Points are unique, so there is one order.
+		// Make the points unique, so that the sort order is unambiguous.
 		lo := id<<8 | small.Draw(t, "lo")
 		m.Ranges = append(m.Ranges, &clusterv1.Range{RangeId: id, Keyspace: clusterv1.Keyspace(1 + small.Draw(t, "keyspace")%2), Lo: lo, Epoch: small.Draw(t, "epoch")})
 	}
@@ -65,7 +65,7 @@ func TestApplyUndoesDiff(t *testing.T) {
 		if !proto.Equal(old, before) || !proto.Equal(new, target) {
 			t.Error("a map was changed")
 		}
-		for _, node := range delta.GetNodes() { // no more than what differs
+		for _, node := range delta.GetNodes() { // the delta must contain only changed records
 			for _, was := range old.GetNodes() {
 				if proto.Equal(was, node) {
 					t.Errorf("the delta repeats %v", node)

@@ -9,14 +9,14 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// The hash itself, by a vector that another implementation made.
+// The hash function matches a test vector from another implementation.
 func TestHashIsXXH64WithSeedZero(t *testing.T) {
 	if got := xxhash.Sum64String("01JGJFGR480000000000000000"); got != 0x8002ef2e40f85368 {
 		t.Errorf("got %#x", got)
 	}
 }
 
-// Points are for ever: these values may never change.
+// Stored data depends on these points, so they must never change.
 func TestPointsArePinned(t *testing.T) {
 	for _, test := range []struct {
 		tenant string

@@ -12,7 +12,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// DecodeBlock is UnmarshalVT: the same block, or the same error.
+// DecodeBlock returns the same block or the same error as UnmarshalVT.
 func FuzzDecodeBlock(f *testing.F) {
 	for _, encoded := range realBlocks(f) {
 		f.Add(encoded)
@@ -36,11 +36,11 @@ func FuzzDecodeBlock(f *testing.F) {
 	add(text(11), text(11, 'x'), text(11, 0xff))
 	add(text(10), text(10, text(8, 1, 2, 3)...), text(10, text(8)...), text(10, text(5, 0x80, 1, 5)...))
 	add(text(10, append(text(8, 1), text(8, 2)...)...))                           // a list in two pieces
-	add(text(10, append(text(8, 1, 0x80), number(1, 1)...)...))                   // whose last number goes on behind it
+	add(text(10, append(text(8, 1, 0x80), number(1, 1)...)...))                   // a packed list whose last varint is truncated
 	add(text(10, append(number(8, 1), number(5, 2)...)...))                       // not packed
 	add(text(10, append(number(7, 1), text(13, 2)...)...))                        // unknown
 	add(number(20, 1), text(12, 1), number(11, 1), number(10, 1))                 // unknown, wrong types
-	add([]byte{0x08, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f}) // all bits, and more
+	add([]byte{0x08, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f}) // a varint with more than 64 bits
 	add([]byte{0x08, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01})
 	add(text(10, text(8, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01)...))
 	add([]byte{0x88, 0x00, 0x05}, []byte{0x0b}, []byte{0x0c}, []byte{0x00, 0x00})
@@ -61,14 +61,14 @@ func FuzzDecodeBlock(f *testing.F) {
 	})
 }
 
-// A block that is as it is written takes few allocations.
+// Decoding a normally encoded block takes few allocations.
 func TestDecodeBlockAllocations(t *testing.T) {
 	encoded := realBlocks(t)[0]
 	block, err := metastorev1.DecodeBlock(encoded)
 	if err != nil {
 		t.Fatal(err)
 	}
-	texts := 1 + len(block.GetStringTable()) // each on its own, so that it may be kept
+	texts := 1 + len(block.GetStringTable()) // one allocation for each string, so that callers may keep it
 	var decoder metastorev1.BlockDecoder
 	for name, test := range map[string]struct {
 		decode func([]byte) (*metastorev1.BlockMeta, error)
@@ -84,7 +84,7 @@ func TestDecodeBlockAllocations(t *testing.T) {
 	}
 }
 
-// realBlocks returns the first few of each level.
+// realBlocks returns the first few recorded blocks of each level.
 func realBlocks(t testing.TB) (blocks [][]byte) {
 	t.Helper()
 	for _, name := range []string{"L0.pb", "L1.pb", "L2.pb"} {

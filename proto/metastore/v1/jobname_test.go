@@ -47,7 +47,7 @@ func FuzzParseJobName(f *testing.F) {
 		if strings.ContainsAny(made, "/\\\x00 ") {
 			t.Errorf("%q is no name of a directory", made)
 		}
-		// Whatever else is given: no panic.
+		// Arbitrary input must not cause a panic.
 		_, _, _, _ = ParseJobName(name)
 	})
 }

@@ -11,7 +11,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// checkSealing demands that sealing changes neither a block nor the verdict on it, and reports whether the block was sealed.
+// checkSealing checks that sealing changes neither a block nor its validation result, and reports whether the block was sealed.
 func checkSealing(t *testing.T, encoded []byte) bool {
 	t.Helper()
 	want := &metastorev1.BlockMeta{}

@@ -6,7 +6,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// A figure that is added to the message must be added up and shown.
+// Every field of QueryCost must be listed in CostItems and summed by Add.
 func TestCostItemsAreAllFigures(t *testing.T) {
 	fields := (&QueryCost{}).ProtoReflect().Descriptor().Fields()
 	if fields.Len() != len(CostItems()) {

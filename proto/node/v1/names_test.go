@@ -16,13 +16,13 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// someNode answers under a name, or without one, as the first release does.
+// someNode is a fake node that responds with its names, or without any like the first release.
 type someNode struct {
 	nodev1.UnimplementedNodeServiceServer
 	is nodev1.Names
-	// What it says if it is asked; nil: it cannot be.
+	// hello is the node's response to Hello. If it is nil, Hello fails.
 	hello *nodev1.HelloResponse
-	// What calls named, in order.
+	// called records the names that each call carried.
 	called *[]nodev1.Names
 }
 
@@ -45,7 +45,7 @@ func (n someNode) Hello(context.Context, *nodev1.HelloRequest) (*nodev1.HelloRes
 	return n.hello, nil
 }
 
-// AddBlock refuses with what a router would act upon.
+// AddBlock fails with an error that a router would act on.
 func (n someNode) AddBlock(ctx context.Context, _ *nodev1.AddBlockRequest) (*nodev1.AddBlockResponse, error) {
 	if err := n.answer(ctx); err != nil {
 		return nil, err
@@ -80,7 +80,7 @@ func dial(t *testing.T, node someNode) *grpc.ClientConn {
 	return channel
 }
 
-// Nothing that another node says counts, whether it is an answer, a refusal or a stream.
+// A named client rejects everything from the wrong node: responses, errors and streams.
 func TestOnlyWhoIsMeantAnswers(t *testing.T) {
 	meant := nodev1.Names{ClusterID: "ours", NodeID: "a"}
 	says := func(cluster, node string) *nodev1.HelloResponse {
@@ -97,7 +97,7 @@ func TestOnlyWhoIsMeantAnswers(t *testing.T) {
 		"another cluster":          {nodev1.Names{ClusterID: "theirs", NodeID: "a"}, nil, false, true},
 		"a node without a cluster": {nodev1.Names{NodeID: "c"}, nil, false, true},
 		"the first release":        {nodev1.Names{}, nil, false, false},
-		// Where names are usual:
+		// Cases in which the client requires names:
 		"who is meant, without names":    {nodev1.Names{}, says("ours", "a"), true, false},
 		"another node, without names":    {nodev1.Names{}, says("ours", "b"), true, true},
 		"another cluster, without names": {nodev1.Names{}, says("theirs", "a"), true, true},
@@ -136,7 +136,7 @@ func TestOnlyWhoIsMeantAnswers(t *testing.T) {
 	}
 }
 
-// What gRPC or a guard says before a node is reached has no names, and is told as it is.
+// An error from gRPC or an interceptor has no names, and is returned unchanged.
 func TestOutcomesWithoutANode(t *testing.T) {
 	channel, err := grpc.NewClient("passthrough:///nowhere", grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return nil, net.ErrClosed }))

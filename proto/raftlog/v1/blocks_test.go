@@ -26,7 +26,7 @@ type message interface {
 	UnmarshalVT([]byte) error
 }
 
-// fuzzDecoding demands the message of UnmarshalVT, or its error: replicas of earlier releases use that.
+// fuzzDecoding checks that decode gives the same message or error as UnmarshalVT, which replicas of earlier releases use.
 func fuzzDecoding[M message](f *testing.F, usual M, decode func([]byte, *metastorev1.BlockDecoder) (M, error)) {
 	whole, err := usual.MarshalVT()
 	if err != nil {
@@ -41,7 +41,7 @@ func fuzzDecoding[M message](f *testing.F, usual M, decode func([]byte, *metasto
 		want := usual.ProtoReflect().New().Interface().(M)
 		wantErr := want.UnmarshalVT(encoded)
 		decoder := &metastorev1.BlockDecoder{}
-		defer decoder.Release() // the next blocks come into used memory
+		defer decoder.Release() // so that later inputs are decoded into reused memory
 		got, err := decode(encoded, decoder)
 		if fmt.Sprint(err) != fmt.Sprint(wantErr) || err == nil && !proto.Equal(got, want) {
 			t.Fatalf("%v, %v; want %v, %v", got, err, want, wantErr)
@@ -86,7 +86,7 @@ func FuzzDecodeUnpacked(f *testing.F) {
 		})
 }
 
-// Whoever gets a transfer cannot tell whether its sender had decoded the blocks.
+// A transfer looks the same to its receiver whether or not the sender decoded its blocks.
 func TestEncodedBlocksTravelAsOthers(t *testing.T) {
 	plain, passed := &raftlogv1.OutgoingTransfer{Blocks: someBlocks()}, &raftlogv1.OutgoingTransfer{}
 	for _, block := range plain.Blocks {

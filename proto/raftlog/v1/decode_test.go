@@ -10,7 +10,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// DecodeEntry is UnmarshalVT: the same entry, or the same error.
+// DecodeEntry returns the same entry or the same error as UnmarshalVT.
 func FuzzDecodeEntry(f *testing.F) {
 	entry := &raftlogv1.Entry{ProposedAt: 1 << 60, LeaderEpoch: 3, Commands: []*raftlogv1.Command{
 		{Kind: raftlogv1.Kind_KIND_ADD_BLOCK, RequestId: make([]byte, 16), Range: &clusterv1.RangeRef{Lo: 1, Epoch: 2}, Payload: []byte("payload")},

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// An outlier is told from what is usual: the estimate follows the calls.
+// The hedge delay follows the measured latency, so that only outliers are hedged.
 func TestHedgeDelayFollowsTheCalls(t *testing.T) {
 	h := newHedges()
 	for i := range 5000 {

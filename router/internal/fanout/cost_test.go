@@ -23,7 +23,7 @@ func TestExplanationIsBounded(t *testing.T) {
 	}
 }
 
-// Without tracing nothing is allocated for it.
+// With tracing off, the spans of node calls allocate nothing.
 func TestNoTracingCostsNothing(t *testing.T) {
 	var none tracing
 	if n := testing.AllocsPerRun(100, func() {

@@ -8,7 +8,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Replicas that come and go are not asked: they may be far behind, or gone.
+// Learners and leaving replicas get no calls, because they may be far behind or gone.
 func TestOnlyVotersAreAsked(t *testing.T) {
 	group := &clusterv1.Group{GroupId: 2, Replicas: []*clusterv1.Replica{
 		{ReplicaId: 1, NodeId: "voter", Role: clusterv1.ReplicaRole_REPLICA_ROLE_VOTER},
@@ -32,7 +32,7 @@ func TestLeaderThatLeftIsNotAsked(t *testing.T) {
 		group.Replicas = append(group.Replicas, &clusterv1.Replica{NodeId: node, Role: clusterv1.ReplicaRole_REPLICA_ROLE_VOTER})
 	}
 	r := newReplicas(nil, nil, nil, "", nil)
-	// With these marks the router starts no look-up of the leader.
+	// Mark the lookups as in flight, so that the router starts none.
 	r.host("a").asked, r.host("b").asked, r.host("c").asked = true, true, true
 	for leader, stays := range map[string]bool{"b": true, "gone": false} {
 		r.leads(2, leader)
@@ -42,7 +42,7 @@ func TestLeaderThatLeftIsNotAsked(t *testing.T) {
 	}
 }
 
-// Nodes are asked at times of their own.
+// A replica that stops applying entries is detected, whatever the offset between the status calls to different nodes.
 func TestFrozenReplicasAreBehind(t *testing.T) {
 	for later := time.Duration(0); later < progressAge; later += progressAge / 10 {
 		r := newReplicas(nil, nil, nil, "zone", nil)

@@ -13,7 +13,7 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// Merging shows what was read last at each point, without what was accepted.
+// The merged result has the latest read of each point, without the outbox blocks of accepted transfers.
 func TestVisibleBlocksAgainstASimpleList(t *testing.T) {
 	tenants := []string{"a", "ab", "b"}
 	rapid.Check(t, func(t *rapid.T) {

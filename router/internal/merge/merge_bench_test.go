@@ -7,8 +7,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// What the router does with the answers of groups to a question for many blocks: it
-// merges them, and writes the client's answer. One operation is one block.
+// BenchmarkMerge measures merging the groups' responses to a large query and encoding the result. One operation is one block.
 func BenchmarkMerge(b *testing.B) {
 	for _, groups := range []int{1, 4, 16} {
 		b.Run(fmt.Sprintf("groups=%d", groups), func(b *testing.B) {

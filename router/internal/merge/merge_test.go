@@ -52,5 +52,5 @@ func TestMergeLabelsOrder(t *testing.T) {
 	}
 }
 
-// numbered is a block's id.
+// numbered returns the block id with the given number.
 func numbered(n int) string { return fmt.Sprintf("01J8E68YM0Z2RRKCY9%08d", n) }

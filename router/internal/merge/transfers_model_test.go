@@ -12,7 +12,7 @@ import (
 	"github.com/skerrydb/skerry/router/internal/nodeclient"
 )
 
-// Three need two gigabytes and a minute; two take less than a second.
+// The model takes less than a second with two segments, but a minute and 2 GB with three.
 var modelSegments = flag.Int("transfers.segments", 2, "segments of the model of transfers, at most 3")
 
 const modelMax = 3
@@ -28,10 +28,10 @@ const (
 	notThere = iota
 	level1
 	level2
-	retired // by retention
+	retired // removed by retention
 )
 
-// modelSource is what a stream's group knows.
+// modelSource is the state of a stream's group.
 type modelSource struct {
 	segments [modelMax]uint8
 	// The transfer that a segment went into.
@@ -39,33 +39,33 @@ type modelSource struct {
 	issued, finished uint8
 }
 
-// modelTenant is what a tenant's group knows: of each transfer, what became of it.
+// modelTenant is the state of a tenant's group, with the status of each transfer's block.
 type modelTenant struct {
 	blocks   [modelMax + 1]uint8
 	accepted uint8
 }
 
-// modelState is a stream, a tenant and a reader, who has read either side or not.
+// modelState is the state of a stream, a tenant, and a query that may have read either of them.
 type modelState struct {
 	source modelSource
 	tenant modelTenant
-	// Transfers of which the stream's group knows that they are accepted.
+	// told is the last transfer that the stream's group knows to be accepted.
 	told  uint8
 	moved bool
-	order [modelMax]uint8 // in which segments came
+	order [modelMax]uint8 // the order in which segments were added
 	added uint8
 
 	reading, done          bool
-	must, mustNot          uint8 // segments, as bits
+	must, mustNot          uint8 // bit sets of the segments that the result must and must not contain
 	readSource, readTenant bool
 	seenSource             modelSource
 	seenTenant             modelTenant
 }
 
-// model is what is left out of the protocol, or of the router.
+// model configures the model, including which rules of the protocol or the router are switched off.
 type model struct {
 	segments                                       int
-	labels                                         bool // ask for a set, not for blocks
+	labels                                         bool // query labels instead of blocks
 	noLower, noUpper, noHiding                     bool
 	anyOrder, loseWatermark, acceptTwice, noMerges bool
 }
@@ -75,7 +75,7 @@ type modelStep struct {
 	label string
 }
 
-// steps are all that may happen next.
+// steps returns all possible next steps from a state.
 func (m model) steps(s modelState) (steps []modelStep) {
 	if s.done {
 		return nil
@@ -139,7 +139,7 @@ func (m model) steps(s modelState) (steps []modelStep) {
 	return steps
 }
 
-// transferSteps may come again and again: senders repeat.
+// transferSteps adds the steps of one transfer. They can occur repeatedly, because senders retry.
 func (m model) transferSteps(s modelState, x uint8, add func(string, func(*modelState))) {
 	there := s.tenant.blocks[x] != notThere
 	add(fmt.Sprintf("transfer %d is accepted", x), func(n *modelState) {
@@ -207,7 +207,7 @@ func (m model) readerSteps(s modelState, add func(string, func(*modelState))) {
 	}
 }
 
-// all tells whether all segments of a set are in a state.
+// all reports whether all segments of a set are in the given state.
 func (s modelState) all(set int, state uint8) bool {
 	for i, is := range s.source.segments {
 		if set&(1<<i) != 0 && is != state {
@@ -217,7 +217,7 @@ func (s modelState) all(set int, state uint8) bool {
 	return true
 }
 
-// retired are the segments that retention took.
+// retired returns the segments that retention has removed.
 func (s modelState) retired(m model) (set uint8) {
 	for i, x := range s.source.transfers[:m.segments] {
 		if x != 0 && s.tenant.blocks[x] == retired {
@@ -229,7 +229,7 @@ func (s modelState) retired(m model) (set uint8) {
 
 const modelStream, modelName = 7, "tenant"
 
-// segmentsOf are the segments of a transfer, which never change.
+// segmentsOf returns the segments of a transfer as a bit set.
 func (s modelState) segmentsOf(x int) (set uint8) {
 	for i, at := range s.source.transfers {
 		if x != 0 && int(at) == x {
@@ -239,8 +239,7 @@ func (s modelState) segmentsOf(x int) (set uint8) {
 	return set
 }
 
-// collect is what the router has of what was read. A block's content is the set of
-// segments in it.
+// collect builds the router's view from the reads so far. Each block's content is the set of its segments.
 func (m model) collect(s modelState) Collected {
 	marks := &nodev1.Watermarks{}
 	var source, tenant []*nodev1.EncodedBlock
@@ -304,7 +303,7 @@ func (m model) collect(s modelState) Collected {
 	return found
 }
 
-// check tells what is wrong with the answer of a query that ended.
+// check returns what is wrong with the result of a finished query, or "".
 func (m model) check(s modelState) string {
 	if !s.done {
 		return ""
@@ -339,8 +338,7 @@ func (m model) check(s modelState) string {
 			return fmt.Sprintf("duplicate: segment %d, %d times", i, counts[i])
 		case counts[i] == 0 && s.must&bit != 0 && retired&bit == 0:
 			return fmt.Sprintf("missing: segment %d", i)
-		// A stream's labels are those of its outbox, too, until it hears what the
-		// tenant's group has accepted: retention may have been there already.
+		// A label query may return removed data, because the stream reports its outbox's labels until it learns of the acceptance.
 		case counts[i] > 0 && s.mustNot&bit != 0 && !m.labels:
 			return fmt.Sprintf("back again: segment %d", i)
 		}
@@ -353,8 +351,7 @@ func (m model) check(s modelState) string {
 	return ""
 }
 
-// explore visits all states and returns how many there are, how many queries
-// ended, and the first fault with the way to it.
+// explore visits all states. It returns the number of states and of finished queries, and the first violation with the steps that lead to it.
 func (m model) explore() (states, ended int, fault string) {
 	type visit struct {
 		state  modelState
@@ -386,9 +383,8 @@ func (m model) explore() (states, ended int, fault string) {
 	return len(visits), ended, ""
 }
 
-// In every interleaving of a query with all that happens to a stream and a tenant,
-// each segment is found once: in order, none that was there is missing, and none
-// that was gone comes back.
+// In every interleaving of a query with changes to a stream and a tenant, each segment is found exactly once and in order. No existing
+// segment is missed, and no deleted one reappears.
 func TestEveryInterleavingOfTransfersAndReads(t *testing.T) {
 	for name, m := range map[string]model{"blocks": {}, "labels": {labels: true}} {
 		t.Run(name, func(t *testing.T) {
@@ -405,7 +401,7 @@ func TestEveryInterleavingOfTransfersAndReads(t *testing.T) {
 	}
 }
 
-// Nothing of it is superfluous.
+// Every rule is necessary: switching off any one of them makes the model find a violation.
 func TestTransfersNeedEveryRule(t *testing.T) {
 	for name, test := range map[string]struct {
 		model model

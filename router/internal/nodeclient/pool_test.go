@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// A name leads to all of its addresses, each time anew; what cannot be looked up stays
-// as it is, and holds up nobody else for long.
+// Every call resolves a name to all its addresses. A name that cannot be resolved is returned unchanged, and does not delay the others
+// for long.
 func TestResolve(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		names := map[string][]string{
@@ -93,7 +93,7 @@ func TestPoolIsBounded(t *testing.T) {
 		if err := ask("c:1"); err != nil || pool.connections["a:1"] == nil || pool.connections["b:1"] != nil {
 			t.Errorf("%v: want the idle one's place, not the one's with a call", err)
 		}
-		// Nodes that left the map, unless they are talked to.
+		// Retain closes connections to nodes that have left the map, unless they are in use.
 		time.Sleep(unusedTime)
 		pool.Retain(func(string) bool { return false })
 		if pool.Len() != 1 || pool.connections["a:1"] == nil {

@@ -9,8 +9,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// The slots of unknown results are free in the worker's own count; a name
-// given twice has one slot.
+// Malformed job names free their slots, once for each name. A SUCCESS frees none, because the worker has already counted it.
 func TestSlotsOfStrangeNames(t *testing.T) {
 	s := New(nil, Options{}, zap.NewNop())
 	names := []string{"", "x", "-T-S-L", "1-Tacme-S1", "1-Tacme-S1-L", "1-Tacme-S99999999999-L0", "1-T%zz-S1-L0", "1-T%4-S1-L0", "1-T%61-S1-L0", "\xff-Tacme-S1-L0", strings.Repeat("x", 1<<16)}
@@ -33,8 +32,7 @@ func TestSlotsOfStrangeNames(t *testing.T) {
 	}
 }
 
-// A job whose lease ended during the poll is given again, perhaps by the group that has its
-// range since. The worker gets it once, with the token that counts.
+// A job whose lease expires during the poll may be assigned again, perhaps by another group. The worker gets it once, with the newest token.
 func TestJobGivenTwice(t *testing.T) {
 	p := newPoll(New(nil, Options{}, zap.NewNop()), nil)
 	for _, token := range []uint64{7, 9, 8} {

@@ -66,8 +66,7 @@ func TestLearnIgnoresNonsense(t *testing.T) {
 	}
 }
 
-// At every point the higher epoch wins, whatever the borders; the result is a
-// valid map, which NewMap checks.
+// At every point the higher epoch wins, wherever the range boundaries are, and the result is a valid map.
 func TestLearnIsThePointwiseMaximum(t *testing.T) {
 	border := rapid.OneOf(rapid.Uint64(), rapid.Map(rapid.Uint64Range(0, 16), func(n uint64) uint64 { return n << 60 }))
 	hint := rapid.Custom(func(t *rapid.T) *clusterv1.Range {
@@ -147,7 +146,7 @@ func TestSucceedRefusesAnotherCluster(t *testing.T) {
 	}
 }
 
-// layout is the map of a cluster of one node.
+// layout returns the map of a single-node cluster.
 func layout(t testing.TB, groups, streams int) *clusterv1.Map {
 	t.Helper()
 	source, err := clusterv1.NewRangeMap(clusterv1.InitialLayout{

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Alerts must tell limits from failures, and a rebuild from segment-writers.
+// The metric labels distinguish overload from failures, and a rebuild from segment-writers, because alerts depend on that.
 func TestLabelsOfCalls(t *testing.T) {
 	const add, query = "/metastore.v1.IndexService/AddBlock", "/metastore.v1.MetadataQueryService/QueryMetadata"
 	m := newCallMetrics()

@@ -64,7 +64,7 @@ func TestWaitingRequestCanBeCancelled(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	// Again and again: who leaves gives the place in the queue back.
+	// Repeat, to show that a cancelled request frees its place in the queue.
 	for range 3 {
 		if err := l.enter(ctx, "a"); status.Code(err) != codes.Canceled {
 			t.Errorf("a request that was cancelled while it waited: %v", err)

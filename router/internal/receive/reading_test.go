@@ -78,7 +78,7 @@ func servePort(t *testing.T, budget *Budget, port Port) testPort {
 	return testPort{t, listener.Addr().String(), client}
 }
 
-// call sends the bytes of a stream as they are, which gRPC's clients cannot.
+// call sends raw bytes as a gRPC stream, which gRPC's client cannot do.
 func (p testPort) call(ctx context.Context, route, compression string, body io.Reader) *status.Status {
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+p.address+route, body)
 	if err != nil {
@@ -101,7 +101,7 @@ func (p testPort) send(route, compression string, message []byte) *status.Status
 	return p.call(p.t.Context(), route, compression, io.MultiReader(bytes.NewReader(prefix(compression, len(message))), bytes.NewReader(message)))
 }
 
-// stall announces a request and sends nothing of it, until the context ends.
+// stall sends a request's length prefix, and then nothing more until the context ends.
 func (p testPort) stall(ctx context.Context, route string, length int) *status.Status {
 	rest, w := io.Pipe()
 	defer context.AfterFunc(ctx, func() { w.CloseWithError(ctx.Err()) })()
@@ -119,7 +119,7 @@ func record(number protowire.Number, content []byte) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(nil, number, protowire.BytesType), content)
 }
 
-// filler is a valid request of any type, with a field that no type has.
+// filler returns a request of the given size that is valid for any type, because it has only an unknown field.
 func filler(size int) []byte { return record(999, make([]byte, size)) }
 
 func pack(t *testing.T, compression string, content []byte) []byte {
@@ -166,7 +166,7 @@ func TestLargeRequestsAreRefusedEarly(t *testing.T) {
 	const budgetBytes = 16 * mib
 	budget := NewBudget(budgetBytes, zap.NewNop())
 	p := servePort(t, budget, Port{})
-	// Both formats may be joined. The end of gzip then states the size of the last part only.
+	// Both formats allow concatenated streams. The gzip trailer then gives only the size of the last one.
 	gzipped, snappy := bytes.Repeat(pack(t, "gzip", filler(mib)), 95), bytes.Repeat(pack(t, "snappy", filler(mib)), 40)
 	datasets := bytes.Repeat(record(10, nil), mib/4)
 	for name, c := range map[string]struct {
@@ -196,7 +196,7 @@ func TestLargeRequestsAreRefusedEarly(t *testing.T) {
 		}
 		waitForUse(t, budget, 0, 0)
 	}
-	// These requests are refused by their prefix: the rest never comes.
+	// These requests send only their length prefix, and must be refused on that alone.
 	want(t, "the RPC's limit", p.stall(t.Context(), addRoute, 95*mib), codes.InvalidArgument, "at most 4194304")
 	want(t, "the limit of a stream", p.stall(t.Context(), healthv1.Health_Watch_FullMethodName, 5*mib), codes.InvalidArgument, "at most 4194304")
 	want(t, "the port's limit", p.stall(t.Context(), addRoute, 101*mib), codes.ResourceExhausted, "at most 104857600")

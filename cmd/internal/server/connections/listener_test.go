@@ -21,7 +21,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/server/connections"
 )
 
-// patience is far more than anything here takes.
+// patience is a timeout far longer than any step of these tests.
 const patience = time.Minute
 
 func bound(t *testing.T, options connections.Options) (*connections.Listener, *prometheus.Registry) {
@@ -39,7 +39,7 @@ func bound(t *testing.T, options connections.Options) (*connections.Listener, *p
 	return connections.Bound(inner, options, zap.NewNop(), metrics), registry
 }
 
-// value is that of the only series of a metric.
+// value returns the value of a metric that has a single series.
 func value(t *testing.T, registry *prometheus.Registry, name string) float64 {
 	t.Helper()
 	families, err := registry.Gather()
@@ -55,7 +55,7 @@ func value(t *testing.T, registry *prometheus.Registry, name string) float64 {
 	return 0
 }
 
-// dial opens a connection that never says a word.
+// dial opens a connection that never sends anything.
 func dial(t *testing.T, address net.Addr) net.Conn {
 	t.Helper()
 	c, err := net.Dial("tcp", address.String())
@@ -79,8 +79,7 @@ func closed(t *testing.T, c net.Conn) {
 	}
 }
 
-// A gRPC connection with a call is kept, and one without gives way, with TLS, too, which
-// wraps what the listener returned.
+// A gRPC connection with a call is kept, and an idle one is evicted. That also works with TLS, which wraps the listener's connections.
 func TestIdleGiveWay(t *testing.T) {
 	example := httptest.NewTLSServer(http.NotFoundHandler())
 	defer example.Close()
@@ -119,7 +118,7 @@ func TestIdleGiveWay(t *testing.T) {
 			if _, err := watch.Recv(); err != nil {
 				t.Fatal(err)
 			}
-			for range 3 { // each takes the place of the one before, never the watcher's
+			for range 3 { // each new connection evicts the previous one, never the watcher's
 				silent := dial(t, listener.Addr())
 				if _, err := client().Check(ctx, &healthv1.HealthCheckRequest{}); err != nil {
 					t.Fatal(err)
@@ -133,7 +132,7 @@ func TestIdleGiveWay(t *testing.T) {
 			if _, err := other.Recv(); err != nil {
 				t.Fatal(err)
 			}
-			closed(t, dial(t, listener.Addr())) // both are in use
+			closed(t, dial(t, listener.Addr())) // both connections are busy
 			if n := value(t, registry, "skerry_connections_turned_away_total"); n != 1 {
 				t.Errorf("%v connections were turned away, want 1", n)
 			}
@@ -151,8 +150,7 @@ func TestIdleGiveWay(t *testing.T) {
 	}
 }
 
-// A port full of connections that never ask anything still answers probes; a request under
-// way is not cut off.
+// A port that is full of idle connections still serves probes, and does not cut off a request in progress.
 func TestHTTPStaysReachable(t *testing.T) {
 	listener, _ := bound(t, connections.Options{Port: "test", Max: 3, IdleLeast: time.Nanosecond})
 	begun, end := make(chan struct{}), make(chan struct{})
@@ -187,7 +185,7 @@ func TestHTTPStaysReachable(t *testing.T) {
 	}
 }
 
-// Whoever has just come is not idle yet.
+// A newly opened connection is not evicted.
 func TestYoungOnesStay(t *testing.T) {
 	listener, registry := bound(t, connections.Options{Port: "test", Max: 1, IdleLeast: time.Hour})
 	server := &http.Server{ConnState: listener.ConnState, Handler: http.NotFoundHandler()}

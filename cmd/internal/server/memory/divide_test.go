@@ -8,8 +8,7 @@ import (
 
 const mib = 1 << 20
 
-// Whatever the limit, parts add up to no more than it, or the plan says what is lacking; what was
-// set stays; more memory never makes a part smaller.
+// For any limit, the parts fit into it or the plan reports the excess. Explicit sizes are kept, and more memory never makes a part smaller.
 func TestDivide(t *testing.T) {
 	for name, set := range map[string]memory.Sizes{
 		"automatic": {}, "a small cache": {StoreCache: 16 * mib}, "a large cache": {StoreCache: 1024 * mib},

@@ -57,7 +57,7 @@ func refersTo(referral Referral) func(*port) {
 	}
 }
 
-// listen starts a port. Without an identity it is that of an older release.
+// listen starts a port. With an empty identity it behaves like an older release.
 func listen(t *testing.T, is Identity, register func(*port), options ...grpc.ServerOption) *port {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -82,7 +82,7 @@ func listen(t *testing.T, is Identity, register func(*port), options ...grpc.Ser
 
 var plain = grpc.WithTransportCredentials(insecure.NewCredentials())
 
-// caller returns a function that asks for the address of the port that serves operators.
+// caller returns a function that makes an admin call, and returns the address of the port that served it.
 func caller(t *testing.T, f *follower) func() (string, error) {
 	conn, err := f.dial()
 	if err != nil {

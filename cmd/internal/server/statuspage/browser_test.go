@@ -92,7 +92,7 @@ func (b *browser) missing(texts []string) (missing []string) {
 	return missing
 }
 
-// flaws lists what no page may have.
+// flaws is a script that lists the defects of a page, such as injected elements or horizontal overflow.
 const flaws = `[
 	document.querySelector("script, iframe, main img, [onerror], [style]") && "an element or attribute that a name has injected",
 	document.documentElement.scrollWidth > innerWidth && "content that is wider than the window",

@@ -51,7 +51,7 @@ func start(t testing.TB, command config.Command, more ...string) *process {
 		args = append(args, "-node.address", addresses[2], "-raft.address", addresses[3], "-data-dir", t.TempDir())
 	}
 	settings := must(config.ParseWithOrigins(command, append(args, more...), func(string) (string, bool) { return "", false }, io.Discard))
-	// A stop that takes too long would end the test's process.
+	// A shutdown timeout would exit the whole test process, so make it long.
 	settings.ShutdownTimeout = time.Minute
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
@@ -102,7 +102,7 @@ func (p *process) until(what string, look func() (seen string, done bool)) {
 	}
 }
 
-// await waits until a page has some HTML.
+// await waits until a page contains the given HTML.
 func (p *process) await(path, html string) {
 	p.Helper()
 	p.until(path+" has "+html, func() (string, bool) {
@@ -111,7 +111,7 @@ func (p *process) await(path, html string) {
 	})
 }
 
-// block returns one of 1 MiB with ten minutes of a service. For level 0 it is a segment.
+// block returns a 1 MiB block with ten minutes of data from one service. At level 0 it is a segment.
 func block(tenant string, level uint32, age time.Duration) *metastorev1.BlockMeta {
 	at := time.Now().Add(-age)
 	from, to := at.Add(-10*time.Minute).UnixMilli(), at.UnixMilli()
