@@ -20,8 +20,7 @@ func numbered(n int) *metastorev1.BlockMeta {
 	return block
 }
 
-// An add into one hot shard, each in a transaction of its own, by what the
-// shard holds: blocks, and strings in its table.
+// BenchmarkAdd measures adds to one hot shard, one per transaction, for different numbers of blocks and strings in the shard.
 func BenchmarkAdd(b *testing.B) {
 	for _, size := range []struct{ blocks, strings int }{{0, 0}, {10_000, 50}, {10_000, 10_000}} {
 		b.Run(fmt.Sprintf("blocks=%d/strings=%d", size.blocks, size.strings), func(b *testing.B) {
@@ -49,8 +48,8 @@ func BenchmarkAdd(b *testing.B) {
 	}
 }
 
-// A shard that comes and goes leaves the same behind, whether both are in one transaction or not:
-// replicas apply entries in batches of their own.
+// Creating and dropping a shard must leave the same rows in one transaction as in two, because replicas batch Raft entries
+// differently.
 func TestShardsOfOneTransaction(t *testing.T) {
 	block := segment()
 	id, err := metastorev1.ParseID(block.Id)

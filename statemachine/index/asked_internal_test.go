@@ -5,8 +5,7 @@ import (
 	"testing"
 )
 
-// Thousands of tenants may have a shard each: a query of them all must not look for each
-// tenant in each shard.
+// A query may name thousands of tenants that each have their own shard. It must not look up every tenant in every shard.
 func TestFewStringsAreLookedUpAmongManyTenants(t *testing.T) {
 	d := newDictionary(1)
 	for _, text := range []string{"b", "label", "a"} {
@@ -18,7 +17,7 @@ func TestFewStringsAreLookedUpAmongManyTenants(t *testing.T) {
 			t.Errorf("%q are %v", names, got)
 		}
 	}
-	// What leads from a string to its tenant is used, and not the list of tenants.
+	// The lookup must use the map of tenants, and not iterate over the list.
 	asked := newAskedTenants([]string{"a", "b", "c", "d", "e", "f"})
 	delete(asked.known, "b")
 	if got := shard.numbers(asked).numbers; !slices.Equal(got, []int32{3}) {

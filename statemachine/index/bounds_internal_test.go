@@ -13,7 +13,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
-// Segments of many tenants are read once for them all.
+// EachTenantBounds reads a shared segment shard only once for all tenants.
 func TestSegmentsAreReadOnceForManyTenants(t *testing.T) {
 	db, cache := kvtest.DB(t, 1), NewCache(1<<20).Group()
 	block := &metastorev1.BlockMeta{Shard: 1, MinTime: 1, MaxTime: 2, StringTable: []string{""}}

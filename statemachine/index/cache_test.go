@@ -16,9 +16,8 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
-// Each way in which what a cache holds could be of another state than what a
-// reader or the writer sees. The labels of block n are n's; whoever mixes states
-// finds other labels, or none.
+// These tests cover each way in which the cache could hold a different state than a reader or the writer sees. Block n has
+// labels derived from n, so mixing up states gives wrong or missing labels.
 
 func labelled(n int) *metastorev1.BlockMeta {
 	block := numbered(n)
@@ -40,8 +39,7 @@ func addLabelled(t testing.TB, s *store, entry uint64, numbers ...int) {
 	})
 }
 
-// see fails unless a reader of the transaction sees just these blocks, with
-// their own labels.
+// see fails unless the transaction sees exactly the given blocks, each with its own labels.
 func see(t testing.TB, s *store, tx *kv.Tx, numbers ...int) {
 	t.Helper()
 	answer, err := index.NewReader(tx, s.cache).Blocks(t.Context(), index.Query{
@@ -89,7 +87,7 @@ func TestReadersOfOlderStates(t *testing.T) {
 	see(t, s, view(t, s), 1, 2, 3) // fills the cache with the newer state
 	see(t, s, old, 1, 2)
 
-	// The shard is emptied, and its numbers begin anew with other meanings.
+	// Empty the shard, so that its numbering restarts and the same numbers mean different strings.
 	s.change(t, func(w *index.Writer) error {
 		for n := 1; n <= 3; n++ {
 			if _, _, err := removeFrom(w, labelled(n), 3); err != nil {
@@ -102,7 +100,7 @@ func TestReadersOfOlderStates(t *testing.T) {
 	see(t, s, view(t, s), 9)
 	see(t, s, old, 1, 2)
 
-	// It is dropped, and comes back.
+	// Drop the shard and create it again.
 	key := keyOf(labelled(9))
 	s.change(t, func(w *index.Writer) error {
 		if _, _, err := w.Drop(key); err != nil {
@@ -115,8 +113,7 @@ func TestReadersOfOlderStates(t *testing.T) {
 	see(t, s, view(t, s), 12)
 }
 
-// Where searches begin is kept, too: blocks that went, nodes that were made and blocks
-// that came since are seen by those of the state alone.
+// The frontier is cached too. Each reader must see only the removals, nodes and blocks of its own snapshot.
 func TestFrontiersOfOlderStates(t *testing.T) {
 	numbers := func(from, to int) (all []int) {
 		for n := from; n < to; n++ {
@@ -135,7 +132,7 @@ func TestFrontiersOfOlderStates(t *testing.T) {
 	ten := view(t, s)
 	remove(s, 2, 4)
 	nine := view(t, s)
-	see(t, s, nine, append(numbers(0, 4), numbers(5, 10)...)...) // first of all
+	see(t, s, nine, append(numbers(0, 4), numbers(5, 10)...)...) // this reader goes first, so it fills the cached frontier
 	see(t, s, ten, numbers(0, 10)...)
 	see(t, s, nine, append(numbers(0, 4), numbers(5, 10)...)...)
 
@@ -159,7 +156,7 @@ func TestFrontiersOfOlderStates(t *testing.T) {
 	see(t, s, view(t, s), more...)
 }
 
-// A search reads the blocks that it finds, and nothing else once the shard is known.
+// Once a shard is cached, a search reads only the blocks that it finds.
 func TestFrontierSparesReads(t *testing.T) {
 	s := newStore(t, 1<<20)
 	var all []int
@@ -185,7 +182,7 @@ func TestFrontierSparesReads(t *testing.T) {
 	}
 }
 
-// A transaction that fails after it interned strings leaves nothing behind.
+// A transaction that fails after interning strings must leave none of them in the cache.
 func TestAbortedTransaction(t *testing.T) {
 	s := newStore(t, 1<<20)
 	addLabelled(t, s, 1, 1)
@@ -207,8 +204,8 @@ func TestAbortedTransaction(t *testing.T) {
 	check(t, s)
 }
 
-// A follower gets a newer state from elsewhere, and clears its cache, while readers
-// of the old one run on: what it answers, and what it writes on top, is right.
+// A follower installs a snapshot and clears its cache while readers of the old state are still running. Its query results and
+// its later writes must be correct.
 func TestSnapshotUnderWarmCache(t *testing.T) {
 	leader, follower := newStore(t, 1<<20), newStore(t, 1<<20)
 	for _, s := range []*store{leader, follower} {
@@ -224,14 +221,13 @@ func TestSnapshotUnderWarmCache(t *testing.T) {
 	see(t, follower, view(t, follower), 1, 2, 3, 4)
 	addLabelled(t, follower, 3, 5)
 	see(t, follower, view(t, follower), 1, 2, 3, 4, 5)
-	for n := 6; n < 80; n++ { // postings of what came by the snapshot, too
+	for n := 6; n < 80; n++ { // enough blocks to write a postings node that also covers the snapshot's blocks
 		addLabelled(t, follower, uint64(n), n)
 	}
 	check(t, follower)
 }
 
-// A shard that the cache forgets in the middle of a transaction is written as if it
-// had not.
+// Evicting a shard from the cache in the middle of a transaction must not change what is written.
 func TestForgottenUnderTheWriter(t *testing.T) {
 	var states []string
 	for _, limit := range []int{0, 1 << 20} {
@@ -243,7 +239,7 @@ func TestForgottenUnderTheWriter(t *testing.T) {
 				if _, err := addTo(w, block, 1); err != nil {
 					return err
 				}
-				if _, _, err := w.OldestLive("", 1); err != nil { // flushes
+				if _, _, err := w.OldestLive("", 1); err != nil { // OldestLive flushes the writer
 					return err
 				}
 			}
@@ -261,7 +257,7 @@ func TestForgottenUnderTheWriter(t *testing.T) {
 	}
 }
 
-// The cache keeps to its bound, and a cache of any size gives the same answers.
+// The cache stays within its limit, and queries return the same results with a cache of any size.
 func TestCacheBound(t *testing.T) {
 	for _, limit := range []int{0, 3000, 1 << 20} {
 		cache := index.NewCache(limit)
@@ -270,7 +266,7 @@ func TestCacheBound(t *testing.T) {
 		for n := range 30 {
 			numbers = append(numbers, n)
 			for i, s := range []*store{a, b} {
-				// Another shard each time, and one that all share.
+				// Each iteration writes to a new shard and to one shared shard.
 				other := labelled(n)
 				other.Shard, other.Datasets = uint32(2+n), nil
 				s.change(t, func(w *index.Writer) error {
@@ -292,7 +288,7 @@ func TestCacheBound(t *testing.T) {
 	}
 }
 
-// Readers of all states run beside the writer; for the race detector.
+// Readers of many different snapshots run concurrently with the writer. This test is meant for the race detector.
 func TestReadersBesideTheWriter(t *testing.T) {
 	s := newStore(t, 1<<20)
 	addLabelled(t, s, 1, 0)
@@ -336,7 +332,7 @@ func TestReadersBesideTheWriter(t *testing.T) {
 	readers.Wait()
 }
 
-// A stream's label sets take some 45 bytes each. While they fit, no add reads them again.
+// A stream's label sets take about 45 bytes each in the cache. As long as they fit, no add reloads them.
 func TestLabelSetsOfStreamsStayInMemory(t *testing.T) {
 	slowtest.Skip(t)
 	const segments, sets = 100, 400

@@ -9,8 +9,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/index"
 )
 
-// Many tenants with a block or two each are the dearest for the bytes that they hold: the cache must
-// say what they take, since its bound is part of what a node's memory is divided into.
+// The cache must report its size accurately, because its limit is part of the node's memory budget. Many tenants with one or
+// two blocks each have the highest overhead.
 func TestCacheKnowsItsSize(t *testing.T) {
 	slowtest.Skip(t)
 	const tenants = 3000

@@ -33,11 +33,10 @@ func add(t *testing.T, db *kv.DB, block *metastorev1.BlockMeta) {
 	})
 }
 
-// cold returns a cache that knows nothing.
+// cold returns an empty cache.
 func cold() *index.GroupCache { return index.NewCache(1 << 20).Group() }
 
-// read asks everything that touches the one stored segment, and returns the
-// questions that were answered without an error.
+// read runs every kind of query that touches the one stored segment, and returns the names of those that succeeded.
 func read(t *testing.T, db *kv.DB) map[string]bool {
 	t.Helper()
 	parsed, err := metastorev1.ParseID(id)
@@ -64,10 +63,9 @@ func read(t *testing.T, db *kv.DB) map[string]bool {
 	return answered
 }
 
-// Damaged rows fail the reads that need them; they are never skipped and never
-// crash the reader.
+// A corrupt row must fail the reads that need it. It must never be skipped or cause a panic.
 func TestDamagedEntries(t *testing.T) {
-	// Of one block, which is not counted in its tenant's row yet.
+	// The shard's only block is unsettled, so even the bounds query reads its entry.
 	everything := []string{"block", "blocks", "labels", "bounds"}
 	for name, test := range map[string]struct {
 		tag    byte
@@ -116,7 +114,7 @@ func TestDamagedEntries(t *testing.T) {
 	}
 }
 
-// A row of a tenant's bounds counts, once there is one.
+// Once a tenant's bounds row exists, corruption in it must be reported.
 func TestDamagedBounds(t *testing.T) {
 	s := newStore(t, 0)
 	s.change(t, func(w *index.Writer) error {
@@ -138,7 +136,7 @@ func TestDamagedBounds(t *testing.T) {
 	}
 }
 
-// Places in the entry of segment(): its series, its tenant, its dataset's.
+// These are the offsets of the series, the tenant and the dataset in the entry of segment().
 const seriesAt, bodyAt, datasetAt = 33, 35, 41
 
 func to(value ...byte) func([]byte) []byte { return func([]byte) []byte { return value } }
@@ -151,7 +149,7 @@ func set(at int, bytes ...byte) func([]byte) []byte {
 	}
 }
 
-// damage changes the value of the first row of a kind.
+// damage modifies the value of the first row with the given tag.
 func damage(t *testing.T, db *kv.DB, tag byte, change func([]byte) []byte) {
 	t.Helper()
 	err := db.Update(func(tx *kv.Tx) error {
@@ -169,8 +167,7 @@ func damage(t *testing.T, db *kv.DB, tag byte, change func([]byte) []byte) {
 	}
 }
 
-// A stored shard that does not add up stops the writer, too: better than
-// growing the damage.
+// The writer must refuse to modify an inconsistent shard, so that the corruption does not spread.
 func TestWriterRefusesDamage(t *testing.T) {
 	for _, tag := range []byte{'r', 's', 't', 'b'} {
 		db := kvtest.DB(t, 1)
@@ -188,7 +185,7 @@ func TestWriterRefusesDamage(t *testing.T) {
 	}
 }
 
-// Check finds what is wrong with derived rows, by the invariant that it breaks.
+// Check detects corrupt derived rows, and names the broken invariant.
 func TestCheckFindsDamage(t *testing.T) {
 	deleted := func(bucket string, prefix ...byte) func(*kv.Tx) error {
 		return func(tx *kv.Tx) error {

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// Maps that were made before know what is read afterwards.
+// Lookup maps that already exist must include the strings and series that are loaded later.
 func TestMapsFollowWhatIsRead(t *testing.T) {
 	d := newDictionary(1)
 	d.addString("a")
@@ -33,7 +33,7 @@ func TestMapsFollowWhatIsRead(t *testing.T) {
 	}
 }
 
-// Series differ by tenant, by the order of their labels and by their length, also while the table grows.
+// Series that differ in tenant, label order or length must get different numbers, even while the table grows.
 func TestSeriesNumbersAgainstMap(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	d, want := newDictionary(1), map[string]int32{}

@@ -16,7 +16,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// oddWords collide with each other as tenants, label names and values.
+// oddWords are used as tenants, label names and values alike, so that these collide.
 var oddWords = []string{"", "a", "b", "ab", "acme", "svc", "cpu"}
 
 // oddBlock has repeated and unused strings, repeated labels, empty label sets, reversed times and unknown fields. One

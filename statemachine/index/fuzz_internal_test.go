@@ -11,8 +11,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Whatever is in a stored entry, reading it back ends with an error or with a
-// block that holds together; it never runs past the entry and never panics.
+// Decoding arbitrary bytes as an entry must give an error or a consistent block. It must never panic or read past the entry.
 func FuzzEntry(f *testing.F) {
 	d := newDictionary(1)
 	for _, s := range []string{"acme", "svc", "x"} {
@@ -41,7 +40,7 @@ func FuzzEntry(f *testing.F) {
 		}
 		block := &metastorev1.BlockMeta{}
 		if err := block.UnmarshalVT(encoded); err != nil {
-			return // other fields, which are not looked into
+			return // the corruption is in the opaque protobuf fields, which the index does not validate
 		}
 		if len(block.StringTable) == 0 || block.StringTable[0] != "" {
 			t.Errorf("string table %q", block.StringTable)
@@ -49,14 +48,14 @@ func FuzzEntry(f *testing.F) {
 	})
 }
 
-// Label sets come back from their encoding as they were, in their order.
+// Label sets must survive encoding and decoding unchanged and in order.
 func FuzzSeries(f *testing.F) {
 	f.Add([]byte{1, 2, 3, 0, 1, 1})
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		d := newDictionary(1)
 		d.addString("a")
 		d.addString("b")
-		// What a damaged row holds is refused or understood.
+		// Decoding arbitrary bytes must not panic.
 		_ = newDictionary(1).appendSeries(raw, 0)
 		_ = newDictionary(1).appendStrings(raw)
 		var want []series
@@ -72,14 +71,14 @@ func FuzzSeries(f *testing.F) {
 		if len(want) == 0 {
 			return
 		}
-		// However many a damaged record tells of, room is made for a few.
+		// A huge series count in a corrupt record must not cause a huge allocation.
 		if err := d.appendSeries(chunk, math.MaxUint32); err != nil {
 			t.Fatalf("%v: %v", want, err)
 		}
 		if room := cap(d.series.ends); room > 2*(len(want)+expectMax) {
 			t.Errorf("room for %d series after %d", room, len(want))
 		}
-		// There is no string 3, and a series has as many references as it says.
+		// Chunks that refer to the unknown string 3, or that have a wrong reference count, must be rejected.
 		for _, damage := range [][]byte{{2, 0, 3, 0}, {0, 3}, {1, 0, 1}, {2, 0, 1}, {2}} {
 			if err := d.appendSeries(append(slices.Clone(chunk), damage...), math.MaxUint32); err == nil {
 				t.Errorf("a chunk that ends in %v was understood", damage)
@@ -95,8 +94,7 @@ func FuzzSeries(f *testing.F) {
 	})
 }
 
-// A node says of each series which children hold it, of those that overlap the
-// time that was asked for, and nothing else.
+// For each series, a node must return exactly the children that contain it and overlap the query's time range.
 func FuzzPostings(f *testing.F) {
 	f.Add([]byte{1, 0, 3, 1, 63, 3}, int64(1), int64(1))
 	f.Add([]byte{1, 0, 3, 1, 63, 3, 7, 255}, int64(math.MinInt64), int64(math.MaxInt64))
@@ -105,7 +103,7 @@ func FuzzPostings(f *testing.F) {
 		for number := range int32(256 * 977) {
 			wanted.add(number)
 		}
-		// What a damaged row holds is refused or understood.
+		// Decoding arbitrary bytes must not panic.
 		_ = new(node).read(raw, time, wanted)
 		_, _ = readAll(raw)
 

@@ -38,7 +38,7 @@ func ask(t testing.TB, s *store, tenant, text string, time index.Bounds, spans .
 	return answer
 }
 
-// fill adds numbered blocks, each of ten with the label values that vary.
+// fill adds the blocks numbered from up to to. vary can modify each block before it is added.
 func fill(t testing.TB, s *store, from, to int, vary func(n int, block *metastorev1.BlockMeta)) {
 	t.Helper()
 	for first := from; first < to; first += 100 {
@@ -55,8 +55,7 @@ func fill(t testing.TB, s *store, from, to int, vary func(n int, block *metastor
 	}
 }
 
-// Postings lead through all levels to the few blocks that are asked for, in
-// shards of any size, also when many are gone.
+// The postings must lead through all levels to the few matching blocks, in shards of any size, and after many removals.
 func TestDeepPostings(t *testing.T) {
 	s := newStore(t, 1<<20)
 	vary := func(n int, block *metastorev1.BlockMeta) {
@@ -88,7 +87,7 @@ func TestDeepPostings(t *testing.T) {
 			if _, existed, err := removeFrom(w, numbered(n), 10_000); err != nil || !existed {
 				return fmt.Errorf("%d: %v, %w", n, existed, err)
 			}
-			// At every size that it passes through, the shard holds together.
+			// The shard must be consistent at every size.
 		}
 		return nil
 	})
@@ -121,8 +120,7 @@ func TestLabelsDecodeOnce(t *testing.T) {
 	}
 }
 
-// What a shard does not use any more goes when it is renumbered, and when it is
-// emptied.
+// Unused strings are freed when a shard is renumbered or emptied.
 func TestStringsAreReclaimed(t *testing.T) {
 	s := newStore(t, 1<<20)
 	fill(t, s, 0, 2000, func(n int, block *metastorev1.BlockMeta) {
@@ -156,7 +154,7 @@ func TestStringsAreReclaimed(t *testing.T) {
 	}
 }
 
-// count returns the record of the one shard.
+// count returns the record of the store's only shard.
 func count(t *testing.T, s *store) index.Record {
 	t.Helper()
 	var record index.Record
@@ -173,8 +171,8 @@ func count(t *testing.T, s *store) index.Record {
 	return record
 }
 
-// Parts of the keyspaces, also such that divide a tenant, answer for what lies
-// in them: together each block once, each tenant, and all bounds.
+// Queries on disjoint spans, including spans that split a tenant, must together return every block once, every tenant, and the
+// full bounds.
 func TestSpansDivideAnswers(t *testing.T) {
 	s, random := newStore(t, 1<<20), rand.New(rand.NewPCG(1, 9))
 	var points []uint64
@@ -231,7 +229,7 @@ func TestSpansDivideAnswers(t *testing.T) {
 	}
 }
 
-// Every row of the index can be worded.
+// DescribeRow can format every row of the index.
 func TestDescribeRows(t *testing.T) {
 	s := newStore(t, 1<<20)
 	fill(t, s, 0, 70, func(n int, block *metastorev1.BlockMeta) { block.Tenant = int32(n % 2) })
@@ -260,7 +258,7 @@ func TestDescribeRows(t *testing.T) {
 	}
 }
 
-// The bounds of a shard widen in place, and its blocks are found by both ends.
+// A backfilled block widens its shard's bounds, and queries at both ends of the range find their blocks.
 func TestBackfill(t *testing.T) {
 	s := newStore(t, 1<<20)
 	fill(t, s, 0, 3, func(n int, block *metastorev1.BlockMeta) {

@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/rowstore"
 )
 
-// countingStore counts the iterators that its writer has open, and the most there were.
+// countingStore tracks the current and the peak number of iterators that its writer has open.
 type countingStore struct {
 	rowstore.Store
 	open, most int
@@ -44,8 +44,7 @@ func (it *countedIterator) Close() error {
 	return it.Iterator.Close()
 }
 
-// One transaction may change a shard of each of thousands of tenants: none keeps an iterator once it is
-// loaded.
+// One transaction may change the shards of thousands of tenants, so a shard must release its iterator once it is loaded.
 func TestShardsGiveTheirIteratorsBack(t *testing.T) {
 	const tenants, most = 500, 100
 	dir := t.TempDir()
@@ -68,7 +67,7 @@ func TestShardsGiveTheirIteratorsBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	each := func(what string, do func(w *index.Writer, tenant int) error) {
-		s := &store{db, index.NewCache(1 << 20).Group()} // which knows no shard
+		s := &store{db, index.NewCache(1 << 20).Group()} // with an empty cache
 		counted.most = 0
 		s.change(t, func(w *index.Writer) error {
 			for tenant := range tenants {

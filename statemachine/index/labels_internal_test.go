@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/prometheus/model/labels"
 )
 
-// A selector may exclude thousands of values. A label set must not be compared with each.
+// A selector may exclude thousands of values. Matching a label set must not compare it with each value.
 func TestManyExcludedValues(t *testing.T) {
 	const count = 1000
 	d := newDictionary(1)

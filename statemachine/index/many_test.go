@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// countingContext counts how often somebody looks whether it has ended.
+// countingContext counts how often it is checked for cancellation.
 type countingContext struct {
 	context.Context
 	looks int
@@ -22,8 +22,8 @@ func (c *countingContext) Err() error {
 	return c.Context.Err()
 }
 
-// A query looks at the context for each tenant that it looks up: once in each keyspace, into
-// however many ranges the group's points are divided.
+// A query must look up each tenant once per keyspace, however many spans it covers. The test counts lookups through the
+// context, which is checked once for each.
 func TestTenantsAreLookedUpOnceForAllSpans(t *testing.T) {
 	const tenants, pieces = 50, 64
 	s := newStore(t, 1<<20)

@@ -23,10 +23,10 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
-// model is the index as naively as possible.
+// model is a naive reference implementation of the index.
 type model struct {
 	blocks map[string]*metastorev1.BlockMeta
-	// Bounds only widen until a shard is dropped, by shard and owner.
+	// bounds holds the bounds by shard and owner. They only widen until the shard is dropped.
 	bounds map[index.ShardKey]map[string]index.Bounds
 }
 
@@ -45,7 +45,7 @@ func keyOf(block *metastorev1.BlockMeta) index.ShardKey {
 	return index.KeyOf(id, block.TenantName(), block.GetShard())
 }
 
-// inOutbox marks blocks that the tests file in the outbox.
+// inOutbox marks the blocks that the tests add to an outbox shard.
 const inOutbox = 7
 
 func name(block *metastorev1.BlockMeta) string {
@@ -90,7 +90,7 @@ func (m *model) drop(key index.ShardKey) uint64 {
 	return blocks
 }
 
-// query returns the blocks with selected datasets, as text, labels dropped.
+// query returns the blocks that have matching datasets, as text and without labels.
 func (m *model) query(q index.Query, sets func(*metastorev1.BlockMeta, *metastorev1.Dataset, []map[string]string)) []string {
 	var found []*metastorev1.BlockMeta
 	for _, name := range slices.Sorted(maps.Keys(m.blocks)) {
@@ -106,7 +106,7 @@ func (m *model) query(q index.Query, sets func(*metastorev1.BlockMeta, *metastor
 			var selected []map[string]string
 			for flat := d.Labels; len(flat) > 0; flat = flat[1+2*flat[0]:] {
 				set := map[string]string{}
-				for i := 2 * int(flat[0]); i > 0; i -= 2 { // the first of a name wins
+				for i := 2 * int(flat[0]); i > 0; i -= 2 { // iterate backwards, so that the first occurrence of a name wins
 					set[block.StringAt(flat[i-1])] = block.StringAt(flat[i])
 				}
 				passes := true
@@ -144,7 +144,7 @@ func texts(blocks []*metastorev1.BlockMeta) []string {
 	return all
 }
 
-// text words a block with its references resolved.
+// text formats a block with its string references resolved.
 func text(block *metastorev1.BlockMeta) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s %q/%d %d..%d by %q size %d level %d", block.Id, block.TenantName(), block.Shard, block.MinTime, block.MaxTime,
@@ -163,8 +163,7 @@ func text(block *metastorev1.BlockMeta) string {
 	return b.String()
 }
 
-// workload makes blocks that crowd into a few shards, ordered in time as real
-// ones are, with some that are not.
+// workload generates blocks that fall into a few shards. Most are in time order, like real blocks, but some are not.
 type workload struct {
 	random *rand.Rand
 	clock  int64
@@ -253,11 +252,10 @@ func (s *store) change(t testing.TB, fn func(*index.Writer) error) {
 
 var modelRounds = flag.Int("rounds", 18, "rounds of TestAgainstModel; each checks all that the rounds before it wrote")
 
-// Random histories of adds, repeats, removals and drops, by which shards fill,
-// are renumbered, run empty and go, give the answers of the model, also to
-// readers with a cold cache, one without room, and one that jumps ahead by
-// snapshots; and the index stays consistent in itself. Writers that remember
-// nothing from one transaction to the next leave the same rows.
+// TestAgainstModel runs random adds, duplicate adds, removals and drops, so that shards fill up, get renumbered, become empty
+// and disappear. The index must stay consistent and match the model. That also holds for readers with a cold cache, with a
+// cache too small to hold anything, and on a follower that catches up by snapshots. A writer without cached state must produce
+// the same rows.
 func TestAgainstModel(t *testing.T) {
 	slowtest.Skip(t)
 	rounds := *modelRounds
@@ -297,7 +295,7 @@ func TestAgainstModel(t *testing.T) {
 	}
 }
 
-// step is a change, and what the index must say to it.
+// step is one change to the index, with its expected result.
 type step struct {
 	add, remove *metastorev1.BlockMeta
 	drop        index.ShardKey
@@ -305,7 +303,7 @@ type step struct {
 	blocks      uint64
 }
 
-// steps does something at random to the model, and returns it.
+// steps applies random changes to the model, and returns them.
 func (w *workload) steps(m *model) []step {
 	switch w.random.IntN(12) {
 	case 0:
@@ -378,7 +376,7 @@ func removeFrom(w *index.Writer, block *metastorev1.BlockMeta, entry uint64) (ui
 	return w.Remove(keyOf(block), ulid.MustParseStrict(block.Id), entry)
 }
 
-// dump returns all that a store holds.
+// dump returns a store's contents as text.
 func dump(t *testing.T, s *store) string {
 	t.Helper()
 	var b strings.Builder
@@ -401,8 +399,8 @@ func dump(t *testing.T, s *store) string {
 	return b.String()
 }
 
-// install gives the follower the leader's state, as Raft does with one that
-// fell behind. Its cache stays as it is: nothing in it may become wrong.
+// install copies the leader's state to the follower, like a Raft snapshot. It does not clear the follower's cache, which must
+// stay correct anyway.
 func install(t *testing.T, leader, follower *store) {
 	t.Helper()
 	var snapshot bytes.Buffer
@@ -431,7 +429,7 @@ func check(t *testing.T, s *store) {
 	}
 }
 
-// compare asks all stores the same and demands the model's answers.
+// compare runs the same query on all stores, and requires the model's results.
 func compare(t *testing.T, m *model, q index.Query, stores ...*store) {
 	t.Helper()
 	for _, s := range stores {
@@ -547,7 +545,7 @@ func compareEntries(t *testing.T, m *model, r index.Reader) {
 	for i, name := range slices.Sorted(maps.Keys(m.blocks)) {
 		block := m.blocks[name]
 		if i%37 > 0 || block.FormatVersion == inOutbox && block.TenantName() != "" {
-			continue // what is in the outbox is not read by id
+			continue // Entries does not read outbox shards
 		}
 		id, missing := ulid.MustParseStrict(block.Id), ulid.MustParseStrict(block.Id)
 		missing[6]++
@@ -563,8 +561,8 @@ func compareEntries(t *testing.T, m *model, r index.Reader) {
 	compareSortedEntries(t, m, r)
 }
 
-// compareSortedEntries reads as workers do, in the order of ids: all of each tenant and shard, with
-// some that are named twice and some that do not exist.
+// compareSortedEntries reads all blocks of each tenant and shard in ID order, as compaction workers do. It includes some
+// duplicate and some unknown IDs.
 func compareSortedEntries(t *testing.T, m *model, r index.Reader) {
 	t.Helper()
 	type owner struct {

@@ -9,8 +9,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/index"
 )
 
-// A block that is there is not added again, however many came since, also by a
-// writer that knows nothing; one that was removed is.
+// Adding an existing block again has no effect, however old the block is, and even with a cold cache. A removed block can be
+// added again.
 func TestAddedOnce(t *testing.T) {
 	s := newStore(t, 1<<20)
 	random := rand.New(rand.NewPCG(1, 1))

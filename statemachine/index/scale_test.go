@@ -18,10 +18,8 @@ import (
 
 var scaleBlocks = flag.Int("blocks", 1_000_000, "blocks of the largest index of BenchmarkScale")
 
-// The index of a group as it looks after 30 days: blocks of 2,000 tenants,
-// spread evenly over the time, each tenant in two data shards, with ten
-// services of three profile types. A rare service is in every 1,000th block of
-// a tenant.
+// These constants describe a group's index after 30 days. It has blocks of 2,000 tenants, spread evenly over time. Each tenant
+// has two data shards, and ten services with three profile types. A rare service appears in every 1,000th block of a tenant.
 const (
 	scaleTenants  = 2000
 	scaleDays     = 30
@@ -61,15 +59,14 @@ func scaleBlock(n, of int) *metastorev1.BlockMeta {
 	return b
 }
 
-// The probe is one tenant more, with the same few blocks in the last hour
-// whatever else the index holds.
+// The probe is an additional tenant that always has the same few blocks in the last hour, regardless of the index's size.
 const probeBlocks = 8
 
 func scaleStore(b *testing.B, blocks int) *store {
 	s := &store{kvtest.DB(b, 1), index.NewCache(64 << 20).Group()}
 	s.change(b, func(w *index.Writer) error {
 		for n := range probeBlocks {
-			// Services by turn, times of the end.
+			// Rotate through the services, and take the times from the newest block.
 			block, last := scaleBlock(n*scaleTenants, 1<<40), scaleBlock(blocks-1, blocks)
 			block.Id = last.Id[:10] + block.Id[10:]
 			block.MinTime, block.MaxTime = last.MinTime-int64(n)*60_000, last.MaxTime
@@ -96,8 +93,8 @@ func scaleStore(b *testing.B, blocks int) *store {
 	return s
 }
 
-// What queries of one tenant cost, by the size of the index. A scan would decode
-// as many blocks for any selector as the index does for {}.
+// BenchmarkScale measures single-tenant queries at different index sizes. For comparison, a full scan would decode as many
+// blocks for any selector as the index decodes for {}.
 func BenchmarkScale(b *testing.B) {
 	sizes := []int{10_000, 100_000, 1_000_000}
 	sizes = slices.DeleteFunc(sizes, func(n int) bool { return n > *scaleBlocks })

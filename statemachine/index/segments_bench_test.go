@@ -14,9 +14,9 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
-// Segments as many writers make them in a week: 10 datasets of 8 of 20 tenants,
-// seven profile types each, in 16 data shards; one of 100 is late by up to 12
-// hours, one dataset of 2,000 has profiles without symbols.
+// These constants describe a week of segments from many writers, in 16 data shards. Each segment has 10 datasets, with seven
+// profile types each, from 8 of the 20 tenants. One segment in 100 is up to 12 hours late, and one dataset in 2,000 has
+// unsymbolized profiles.
 const (
 	segmentShards = 16
 	segmentDays   = 7
@@ -63,7 +63,7 @@ func wideSegment(n, of int) *metastorev1.BlockMeta {
 	return b
 }
 
-// What queries cost that read segments, and adds to them, by the size of the index.
+// BenchmarkSegments measures queries and adds on segment shards at different index sizes.
 func BenchmarkSegments(b *testing.B) {
 	for _, blocks := range []int{50_000, 500_000} {
 		if blocks > *scaleBlocks {

@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// tenantsIn lists the tenants of a shard, as a reader and as Check see it.
+// tenantsIn returns the tenants that a reader sees in a shard, and also runs Check.
 func tenantsIn(t *testing.T, s *store, key index.ShardKey) (found []string) {
 	t.Helper()
 	check(t, s)
@@ -27,8 +27,8 @@ func tenantsIn(t *testing.T, s *store, key index.ShardKey) (found []string) {
 	return found
 }
 
-// Datasets that are hidden when their segment comes do not make their tenant
-// known, to nobody: not to a reader, nor to a writer that knows nothing.
+// A dataset that is already hidden when its segment arrives must not make its tenant appear, either to a reader or to a writer
+// with a cold cache.
 func TestHiddenDatasetsComeLate(t *testing.T) {
 	s := newStore(t, 1<<20)
 	block := numbered(1)

@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// times are near each other, or anywhere, or at the ends.
+// times generates timestamps that are close together, arbitrary, or at the limits of int64.
 func times() *rapid.Generator[int64] {
 	return rapid.OneOf(
 		rapid.Int64Range(-5*timelineQuantum, 300*timelineQuantum), rapid.Int64(),
@@ -19,8 +19,8 @@ func times() *rapid.Generator[int64] {
 	)
 }
 
-// An interval begins behind its start, by less than a quantum, and ends less
-// than a window behind it; it is at the lowest level of which this is true.
+// An interval must begin less than one quantum after its place's start, and end less than one window after that start. The
+// level must be the lowest that allows this.
 func TestPlaces(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		bounds := Bounds{times().Draw(t, "min"), times().Draw(t, "max")}
@@ -41,8 +41,7 @@ func TestPlaces(t *testing.T) {
 	})
 }
 
-// What overlaps is found, whatever the times; what is far away is not; other
-// owners, and shards without blocks, are not.
+// The timeline must find every overlapping shard. It must not return distant shards, other owners' shards or empty shards.
 func TestTimelineFindsWhatOverlaps(t *testing.T) {
 	engine, err := kv.OpenEngine(t.TempDir(), kv.EngineOptions{})
 	if err != nil {

@@ -24,12 +24,12 @@ func TestTablesAreGathered(t *testing.T) {
 		s.scheduler.flushed(pebble.FlushInfo{})
 		s.ask(1)
 		pass(2 * time.Second)
-		s.scheduler.flushed(pebble.FlushInfo{}) // does not put it off
+		s.scheduler.flushed(pebble.FlushInfo{}) // a second flush does not extend the delay
 		s.is(t, 0, 1)
 		pass(time.Second)
 		s.is(t, 1, 0)
 
-		// A store that compacts anyway goes on.
+		// A flush does not delay compactions while one is already running.
 		s.scheduler.flushed(pebble.FlushInfo{})
 		s.ask(1)
 		s.end()
@@ -66,7 +66,7 @@ func TestOnlyOptionalCompactionsRest(t *testing.T) {
 			s.ask(2)
 			pass(time.Second)
 			s.is(t, 0, 2)
-			s.optional.Store(false) // nobody tells
+			s.optional.Store(false) // the scheduler is not notified, and must find out by polling
 			pass(lookResting)
 			s.is(t, 1, 1)
 			s.optional.Store(true)
@@ -79,7 +79,8 @@ func TestOnlyOptionalCompactionsRest(t *testing.T) {
 	}
 }
 
-// Pebble compacts a table of deleted rows, calls that as the scheduler expects, and waits with the next one.
+// Real Pebble must compact a table of deleted rows under the reason that the scheduler expects, and the next such compaction
+// must wait.
 func TestPebbleRestsAfterDeletedRows(t *testing.T) {
 	dense := make(chan struct{}, 100)
 	var others atomic.Int64

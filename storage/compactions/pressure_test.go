@@ -9,8 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// crashing opens a store that nobody lets compact for an hour, as a process that crashes again
-// and again would, and leaves one more table in L0.
+// crashing simulates one run of a crash-looping process. It opens a store with compactions delayed for an hour, and leaves one
+// more table in L0.
 func crashing(t *testing.T, fs vfs.FS, stopWrites int) (stalls int, sublevels int32) {
 	t.Helper()
 	db, err := Open("", &pebble.Options{
@@ -35,7 +35,7 @@ func crashing(t *testing.T, fs vfs.FS, stopWrites int) (stalls int, sublevels in
 	return stalls, sublevels
 }
 
-// Starts that follow each other quickly never wait for the time without compactions.
+// Repeated quick restarts must never stall on the initial compaction delay.
 func TestStartsAreNotHeldBack(t *testing.T) {
 	fs := vfs.NewMem()
 	const stopWrites = 8
@@ -49,7 +49,7 @@ func TestStartsAreNotHeldBack(t *testing.T) {
 	}
 }
 
-// Writes that have to wait for a compaction get it.
+// A write stall must end the initial compaction delay.
 func TestStallEndsTheTimeWithoutCompactions(t *testing.T) {
 	fs := vfs.NewMem()
 	for range 5 {
@@ -62,7 +62,7 @@ func TestStallEndsTheTimeWithoutCompactions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i := range 40 { // a table each: without compactions this would take an hour
+	for i := range 40 { // each iteration adds a table, so writes would stall for an hour if the delay did not end
 		if err := db.Set([]byte("key"), fmt.Append(nil, i), pebble.NoSync); err != nil {
 			t.Fatal(err)
 		}

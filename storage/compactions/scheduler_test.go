@@ -12,13 +12,13 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// store counts what it is offered. Like Pebble's it asks under its lock, keeps what is
-// refused, and calls nobody back while it holds the lock.
+// store is a fake Pebble that counts the scheduler's offers. Like Pebble, it requests compactions with its lock held, and
+// keeps refused compactions waiting. It runs no callbacks while it holds the lock.
 type store struct {
 	scheduler *Scheduler
 	allowed   atomic.Int64
-	optional  atomic.Bool // what waits is
-	answered  func()      // called when the store has looked what waits, before it answers
+	optional  atomic.Bool // whether the waiting compaction is optional
+	answered  func()      // hook that runs after the store has checked for a waiting compaction, before it responds
 
 	mu      sync.Mutex
 	waiting int
@@ -59,7 +59,7 @@ func (s *store) start() {
 	s.most = max(s.most, s.running)
 }
 
-// ask wants n more compactions.
+// ask requests n more compactions.
 func (s *store) ask(n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -74,7 +74,7 @@ func (s *store) ask(n int) {
 	}
 }
 
-// end ends one compaction.
+// end finishes one compaction.
 func (s *store) end() {
 	s.mu.Lock()
 	s.running--
@@ -114,18 +114,18 @@ func TestMoreBecomeAllowed(t *testing.T) {
 		s := newStore(1)
 		s.ask(5)
 		s.is(t, 1, 4)
-		s.allowed.Store(3) // nobody tells: it is seen while compactions run
+		s.allowed.Store(3) // the scheduler is not notified, but polls while compactions run
 		<-time.After(lookEvery)
 		synctest.Wait()
 		s.is(t, 3, 2)
 		s.allowed.Store(4)
-		s.mu.Lock() // as Pebble does
+		s.mu.Lock() // Pebble also holds its lock during this call
 		s.scheduler.UpdateGetAllowedWithoutPermission()
 		s.mu.Unlock()
-		<-time.After(lookEvery / 2) // sooner than it looks by itself
+		<-time.After(lookEvery / 2) // less than the polling interval, so only the notification can have an effect
 		synctest.Wait()
 		s.is(t, 4, 1)
-		s.allowed.Store(5) // it goes on to look
+		s.allowed.Store(5) // the scheduler must still be polling
 		<-time.After(lookEvery)
 		synctest.Wait()
 		s.is(t, 5, 0)
@@ -143,7 +143,7 @@ func TestFewerBecomeAllowed(t *testing.T) {
 	s.is(t, 1, 1)
 }
 
-// What is refused because of an offer that is then not taken is granted at once.
+// If a request is refused because a slot is being offered, and the offer is declined, the request must be granted immediately.
 func TestRefusedDuringAnOffer(t *testing.T) {
 	s := newStore(1)
 	s.ask(1)
@@ -153,9 +153,9 @@ func TestRefusedDuringAnOffer(t *testing.T) {
 	s.is(t, 1, 0)
 }
 
-// A store at rest sets no timer.
+// The scheduler of an idle store runs no timer.
 func TestRest(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { // no timer fires unseen
+	synctest.Test(t, func(t *testing.T) { // fake time, so that the test sees every timer that fires
 		s := newStore(2)
 		if s.scheduler.look.Stop() {
 			t.Fatal("a timer is set before anything was compacted")
@@ -188,7 +188,7 @@ func TestNothingIsGrantedAfterTheEnd(t *testing.T) {
 	}
 }
 
-// Many ask and end at once: never more run than are allowed, and all run.
+// With many concurrent requests and completions, the limit is never exceeded and every compaction eventually runs.
 func TestMany(t *testing.T) {
 	s := newStore(3)
 	const callers, each = 8, 500
@@ -221,7 +221,7 @@ func TestMany(t *testing.T) {
 	}
 }
 
-// Pebble compacts what it should, no more at once than it allows, and closes.
+// With this scheduler, real Pebble compacts, stays within its concurrency limit, and closes cleanly.
 func TestPebble(t *testing.T) {
 	var mu sync.Mutex
 	running, most := map[int]bool{}, 0
@@ -251,7 +251,7 @@ func TestPebble(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Some eighty tables: the store takes no more than a few before it must compact.
+	// Write about 80 tables. The store has to compact after only a few.
 	value := make([]byte, 1000)
 	for i := range 5_000 {
 		if err := db.Set(fmt.Appendf(nil, "%08d", i*7919%5_000), value, pebble.NoSync); err != nil {
@@ -277,7 +277,7 @@ func TestPebble(t *testing.T) {
 	}
 }
 
-// A store that was just opened compacts nothing for a while, whoever asks.
+// A newly opened store runs no compaction during the initial delay, even if it requests one.
 func TestNothingAtFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &store{scheduler: New(time.Second), answered: func() {}}
@@ -298,7 +298,7 @@ func TestNothingAtFirst(t *testing.T) {
 	})
 }
 
-// A store that is closed meanwhile is not called any more.
+// A store that is closed during the initial delay gets no further calls.
 func TestClosedAtFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &store{scheduler: New(time.Second), answered: func() { t.Error("asked after the end") }}

@@ -15,8 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Blocks that many threads read lie in one place: threads with arenas of their own keep
-// what was freed there from each other.
+// Blocks read on many threads must share one malloc arena, because per-thread arenas cannot reuse each other's free memory.
 func TestBlocksShareAnArena(t *testing.T) {
 	if os.Getenv("MALLOC_ARENA_MAX") != "" {
 		t.Skip("the environment sets the number of arenas")
@@ -37,7 +36,7 @@ func TestBlocksShareAnArena(t *testing.T) {
 	var reading sync.WaitGroup
 	for first := range 8 {
 		reading.Go(func() {
-			runtime.LockOSThread() // and never unlock: the thread ends here
+			runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 			for i := first; i < keys; i += 8 {
 				err := db.View(func(tx *Tx) error {
 					if got := tx.Bucket([]byte("b")).Get(fmt.Appendf(nil, "%06d", i)); len(got) != len(value) {
@@ -58,8 +57,8 @@ func TestBlocksShareAnArena(t *testing.T) {
 	}
 }
 
-// threadArenas counts the heaps of glibc's arenas but the first: each is a mapping at a
-// multiple of 64 MiB, of which a part is in use. Go's heap may begin in such a one, too.
+// threadArenas counts the heaps of glibc's non-main arenas. Each heap is a partly used mapping aligned to 64 MiB. Go's own
+// heap can look the same, and may be counted too.
 func threadArenas(t *testing.T) int {
 	t.Helper()
 	const size = 64 << 20

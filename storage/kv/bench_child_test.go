@@ -13,7 +13,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// What the benchmarks have done by a process of their own.
+// These constants control the child process that some benchmarks start.
 const (
 	envBenchChild = "KV_BENCH_CHILD" // childCommits or childSnapshot
 	envBenchDir   = "KV_BENCH_DIR"
@@ -22,15 +22,15 @@ const (
 	childSnapshot = "snapshot"
 )
 
-// benchChild is the process.
+// benchChild is the main function of the child process.
 func benchChild() {
-	flag.Parse() // for the number of rows
+	flag.Parse() // parses the flag for the number of rows
 	dir := os.Getenv(envBenchDir)
 	if os.Getenv(envBenchChild) == childSnapshot {
 		benchChildSnapshot(dir)
 		return
 	}
-	// Commits to both stores what nothing makes durable, and waits to be killed.
+	// Commit to both stores without syncing, and then wait to be killed.
 	var t childFailure
 	ours, theirs := namespaceDB(&t, openBenchEngine(&t, dir, NoWAL), 1), openBenchBolt(&t, dir)
 	must(&t, oursPut(ours, 0, 100, spread))
@@ -39,13 +39,13 @@ func benchChild() {
 	select {}
 }
 
-// childFailure stands in for the test in a process that has none.
+// childFailure replaces testing.TB in the child process, which runs no test.
 type childFailure struct{ testing.TB }
 
 func (childFailure) Helper()           {}
 func (childFailure) Fatal(args ...any) { panic(fmt.Sprint(args...)) }
 
-// startBenchChild starts the process and returns it when it has said a line, with that.
+// startBenchChild starts the child process, waits for its first line of output, and returns both.
 func startBenchChild(b *testing.B, dir, what string) (child *exec.Cmd, line string) {
 	child = exec.Command(os.Args[0], fmt.Sprintf("-kv.rows=%d", *benchRows))
 	child.Env = append(os.Environ(), envBenchDir+"="+dir, envBenchChild+"="+what)
@@ -62,8 +62,8 @@ func startBenchChild(b *testing.B, dir, what string) (child *exec.Cmd, line stri
 	return child, scan.Text()
 }
 
-// benchChildSnapshot streams the namespace and watches the memory of the whole process, when the store
-// was just opened and again when its cache is full, with the cache of an engine by default.
+// benchChildSnapshot streams the namespace and measures the process's resident memory, with the default cache size. It
+// measures once right after opening the store, and again with a full cache.
 func benchChildSnapshot(dir string) {
 	var t childFailure
 	e, err := OpenEngine(dir+"/kv", EngineOptions{})
@@ -92,7 +92,7 @@ func benchChildSnapshot(dir string) {
 	must(&t, e.Close())
 }
 
-// residentBytes is the memory of the process, zero where that is not known.
+// residentBytes returns the process's resident memory, or zero if it cannot be determined.
 func residentBytes() uint64 {
 	text, err := os.ReadFile("/proc/self/statm")
 	var size, resident uint64
@@ -105,7 +105,7 @@ func residentBytes() uint64 {
 	return resident * uint64(os.Getpagesize())
 }
 
-// benchResident reports the memory of the whole process that a snapshot takes.
+// benchResident reports how much resident memory a snapshot takes.
 func benchResident(b *testing.B, s *benchStores) {
 	must(b, s.engine.Close())
 	child, line := startBenchChild(b, s.dir, childSnapshot)
@@ -121,8 +121,8 @@ func benchResident(b *testing.B, s *benchStores) {
 	b.ReportMetric(full/(1<<20), "full-rss-MB")
 }
 
-// benchReopen has both stores closed or their process killed, and times opening them and reading a row of
-// each; with cold set, after their files were put out of the page cache.
+// benchReopen times opening both stores and reading one row, after a clean close or a kill. If cold is set, it first evicts
+// their files from the page cache.
 func benchReopen(b *testing.B, s *benchStores, killed, cold bool) {
 	var took, boltTook time.Duration
 	key := benchKey(nil, spread(1))
@@ -134,7 +134,7 @@ func benchReopen(b *testing.B, s *benchStores, killed, cold bool) {
 		if killed {
 			child, _ := startBenchChild(b, s.dir, childCommits)
 			must(b, child.Process.Kill())
-			_ = child.Wait() // killed
+			_ = child.Wait() // Wait returns an error because the child was killed
 		}
 		if cold {
 			dropFromPageCache(b, s.dir)

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// dropFromPageCache writes out all files below a directory and has the kernel forget their pages.
+// dropFromPageCache syncs all files under a directory and evicts them from the page cache.
 func dropFromPageCache(b *testing.B, dir string) {
 	must(b, filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || !entry.Type().IsRegular() {

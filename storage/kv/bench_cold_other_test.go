@@ -4,5 +4,5 @@ package kv
 
 import "testing"
 
-// dropFromPageCache is known for Linux only.
+// dropFromPageCache skips the benchmark, because it is implemented only for Linux.
 func dropFromPageCache(b *testing.B, _ string) { b.Skip("cannot empty the page cache") }

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// memoryWatch follows the memory that the Go heap and the engine hold, from its start on.
+// memoryWatch tracks the peak memory of the Go heap and the engine.
 type memoryWatch struct {
 	idle uint64
 	peak atomic.Uint64
@@ -34,7 +34,7 @@ func watchMemory() *memoryWatch {
 	return w
 }
 
-// above ends the watch and returns the peak above the start.
+// above stops the watch, and returns how far the peak exceeded the starting value.
 func (w *memoryWatch) above() uint64 {
 	close(w.stop)
 	<-w.done
@@ -54,8 +54,7 @@ func (d *discard) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// benchSnapshot streams the whole namespace and watches the heap; the block cache lies outside of
-// it and is bounded by its own setting.
+// benchSnapshot streams the whole namespace and measures the heap. The block cache is outside the heap, and has its own limit.
 func benchSnapshot(b *testing.B, s *benchStores) {
 	for range b.N {
 		watch := watchMemory()

@@ -13,33 +13,31 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// The benchmarks do the same work on an engine without log and on bbolt without sync, one after the
-// other in the same run, on the disk of the machine:
+// Each benchmark runs the same work on a NoWAL engine and then on bbolt with NoSync, both on the real disk:
 //
 //	go test ./storage/kv -run '^$' -bench . -benchtime 1x -kv.rows 1000000 -timeout 1h
 //
-// Each reports ns/op of both and, as "x-bbolt", how many times as fast as bbolt we are.
+// Each reports ns/op for both stores. "x-bbolt" is this package's speed relative to bbolt. The goal is at least 0.5 for reads,
+// and 1.3 to 5 for writes.
 
 var benchRows = flag.Int("kv.rows", 20_000, "rows of 1.5 KB in the stores of the benchmarks")
 
 var benchBucket = []byte("blocks")
 
-// benchKey is the key of row i: a time and an identifier. Rows in order of i are in key order.
+// benchKey returns the key of row i, which is a time and an ID. Keys ascend with i.
 func benchKey(dst []byte, i int) []byte {
 	dst = binary.BigEndian.AppendUint64(dst[:0], 1_760_000_000_000+uint64(i))
 	return binary.BigEndian.AppendUint64(dst, uint64(i)*0x9e3779b97f4a7c15)
 }
 
-// benchSpread is the i-th row of an order without locality that visits each row once before any a
-// second time.
+// benchSpread returns the i-th row of a scattered order that visits every row once before it repeats.
 func benchSpread(i, rows int) int {
 	const prime = 2_654_435_761
 	return int(uint64(i%rows) * prime % uint64(rows))
 }
 
-// benchValues are rows as a metastore keeps them: about 1.5 KB of encoded metadata with names from a
-// small vocabulary, random identifiers, times and offsets. A block of them compresses about three
-// times. There are many more than fit a block, so rows do not repeat within one.
+// benchValues are realistic metastore rows: about 1.5 KB of encoded metadata, with names from a small vocabulary and random
+// IDs, times and offsets. They compress by about 3:1. There are enough of them that none repeats within a table block.
 var benchValues = func() [][]byte {
 	rng := rand.New(rand.NewPCG(1, 2))
 	values := make([][]byte, 4096)
@@ -108,7 +106,7 @@ type benchStores struct {
 func openBenchEngine(b testing.TB, dir string, mode Durability) *Engine {
 	e, err := OpenEngine(filepath.Join(dir, "kv"), EngineOptions{
 		Durability: mode,
-		// bbolt has all its pages in memory; so shall we.
+		// bbolt has all its pages in memory, so give Pebble a cache that holds all rows too.
 		CacheBytes: max(64<<20, int64(*benchRows)*2500),
 	})
 	must(b, err)
@@ -138,7 +136,7 @@ func newBenchStores(b testing.TB) *benchStores {
 
 func created[B any](_ B, err error) error { return err }
 
-// fill puts all rows and lets the engine come to rest, as bbolt is.
+// fill writes all rows and waits for compactions to finish, since bbolt has no background work.
 func (s *benchStores) fill(b testing.TB) {
 	for i := 0; i < *benchRows; i += 1000 {
 		must(b, oursPut(s.ours, i, 1000, inOrder))
@@ -148,7 +146,7 @@ func (s *benchStores) fill(b testing.TB) {
 	s.rest(b)
 }
 
-// rest waits until no compaction is due, or long enough.
+// rest waits until no compaction is due, or until a timeout.
 func (s *benchStores) rest(b testing.TB) {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
@@ -186,7 +184,7 @@ func boltPut(db *bolt.DB, from, n int, order func(int) int) error {
 	return db.Update(func(tx *bolt.Tx) error {
 		bucket := tx.Bucket(benchBucket)
 		for i := from; i < from+n; i++ {
-			// bbolt keeps the key until the transaction ends.
+			// Allocate a new key, because bbolt references it until the transaction ends.
 			if err := bucket.Put(benchKey(nil, order(i)), benchValue(i)); err != nil {
 				return err
 			}
@@ -195,7 +193,7 @@ func boltPut(db *bolt.DB, from, n int, order func(int) int) error {
 	})
 }
 
-// compare runs n times ops operations on both stores and reports what one costs.
+// compare runs both functions repeatedly and reports the time per operation. Each call performs ops operations.
 func compare(b *testing.B, ops int, ours, theirs func(b *testing.B)) {
 	n := b.N
 	b.ResetTimer()
@@ -212,7 +210,7 @@ func compare(b *testing.B, ops int, ours, theirs func(b *testing.B)) {
 	reportRatio(b, n*ops, took, time.Since(begun))
 }
 
-// compareFresh is compare on stores that are empty each time.
+// compareFresh is like compare, but uses new, empty stores for each run.
 func compareFresh(b *testing.B, ops int, ours, theirs func(s *benchStores)) {
 	var took, boltTook time.Duration
 	for range b.N {
@@ -257,7 +255,7 @@ func BenchmarkRead(b *testing.B) {
 	}
 	var total uint64
 	gets := min(*benchRows, 100_000)
-	// Once over everything: reads from memory are compared.
+	// Scan everything once to warm the caches, because the benchmark compares in-memory reads.
 	warm := func(k, v []byte) error { total += sum(k, v); return nil }
 	view(func(bucket *Bucket) { must(b, bucket.ForEach(warm)) })(b)
 	s.rest(b)
@@ -360,7 +358,7 @@ func BenchmarkRead(b *testing.B) {
 	}
 }
 
-// BenchmarkOverwrite replaces rows without locality, 100 a transaction.
+// BenchmarkOverwrite overwrites rows in scattered order, 100 per transaction.
 func BenchmarkOverwrite(b *testing.B) {
 	s := newBenchStores(b)
 	s.fill(b)
@@ -399,7 +397,7 @@ func BenchmarkPut(b *testing.B) {
 	}
 }
 
-// BenchmarkNested creates buckets three deep, one key in each, 1000 buckets a transaction.
+// BenchmarkNested creates buckets nested three deep with one key each, 1000 buckets per transaction.
 func BenchmarkNested(b *testing.B) {
 	buckets := *benchRows / 1000 * 1000
 	small := benchValues[0][:100]
@@ -458,8 +456,8 @@ func BenchmarkNested(b *testing.B) {
 	})
 }
 
-// BenchmarkStore measures what a filled store costs as a whole: its bytes, opening it, a snapshot's
-// memory, dropping its bucket.
+// BenchmarkStore measures a full store: its size on disk, the time to open it, a snapshot's memory, and the time to drop its
+// bucket.
 func BenchmarkStore(b *testing.B) {
 	s := newBenchStores(b)
 	s.fill(b)

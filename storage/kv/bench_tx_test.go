@@ -2,9 +2,9 @@ package kv
 
 import "testing"
 
-// BenchmarkTx measures ways to read a writing transaction's own writes: 1000 steps in a transaction over a
-// filled store, committed. The hash is what Get uses, the indexed batch what cursors use, made when the
-// first of them moves. "from the start" indexes each write as it is made.
+// BenchmarkTx measures how fast a transaction reads its own writes. Each transaction runs 1000 steps on a full store and
+// commits. Get uses the hash index. Cursors use the indexed batch, which is built when the first cursor moves. The case "from
+// the start" indexes each write immediately.
 //
 //	go test ./storage/kv -run '^$' -bench BenchmarkTx -kv.rows 100000
 func BenchmarkTx(b *testing.B) {

@@ -9,13 +9,12 @@ import (
 	"testing"
 )
 
-// Rows of buckets that are kept from one transaction to the next are those of the
-// transaction's own state, whatever was created, dropped, moved or numbered since, and
-// however old the transaction is.
+// The bucket cache must always agree with a transaction's own snapshot, however old the snapshot is, and whichever buckets
+// were created, dropped, moved or given a new sequence since.
 func TestBucketCacheAgainstModel(t *testing.T) {
 	db := testDB(t)
 	random := rand.New(rand.NewPCG(7, 8))
-	var paths []string // at most two deep
+	var paths []string // bucket paths, at most two levels deep
 	for outer := range 6 {
 		paths = append(paths, fmt.Sprint("b", outer))
 		for inner := range 5 {
@@ -62,7 +61,7 @@ func TestBucketCacheAgainstModel(t *testing.T) {
 					continue
 				}
 				switch random.IntN(4) {
-				case 0: // drop, with what is inside
+				case 0: // drop the bucket and its contents
 					if !exists {
 						continue
 					}
@@ -76,7 +75,7 @@ func TestBucketCacheAgainstModel(t *testing.T) {
 						return err
 					}
 					maps.DeleteFunc(next, func(p string, _ uint64) bool { return p == path || strings.HasPrefix(p, path+"/") })
-				case 1: // number
+				case 1: // set the bucket's sequence
 					if exists {
 						next[path]++
 						if err := open(tx, path).SetSequence(next[path]); err != nil {
@@ -114,8 +113,7 @@ func TestBucketCacheAgainstModel(t *testing.T) {
 	}
 }
 
-// Dropping rows looks at each once, whatever number of prefixes were removed; some lie
-// in others.
+// dropFrom must handle many removed prefixes, some nested in others, in one pass over the cached rows.
 func TestDropFromRows(t *testing.T) {
 	random := rand.New(rand.NewPCG(9, 10))
 	word := func(most int) string {

@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// healthy makes a namespace with buckets in buckets, awkward names, sequences and a move.
+// healthy fills a valid namespace with nested buckets, unusual names, sequences and a moved bucket.
 func healthy(t *testing.T, db *DB) {
 	update(t, db, func(tx *Tx) error {
 		a, err := tx.CreateBucket([]byte("a\x00b"))
@@ -26,7 +26,7 @@ func healthy(t *testing.T, db *DB) {
 	})
 }
 
-// TestCheckFinds damages one row at a time and expects exactly the fault of that damage.
+// TestCheckFinds corrupts one row at a time, and expects Check to report exactly that fault.
 func TestCheckFinds(t *testing.T) {
 	const id = 3
 	root := rootPrefix(id)
@@ -123,7 +123,7 @@ func TestCheckFinds(t *testing.T) {
 	}
 }
 
-// expectFaults checks a database and demands one fault with each text.
+// expectFaults runs Check, and requires one fault for each of the given texts.
 func expectFaults(t *testing.T, db *DB, want ...string) {
 	t.Helper()
 	must(t, db.View(func(tx *Tx) error {
@@ -148,7 +148,7 @@ func expectFaults(t *testing.T, db *DB, want ...string) {
 	}))
 }
 
-// TestCheckOffline checks a store that is open for reading only, as a command for operators does.
+// TestCheckOffline checks a store that is open read-only, as the offline commands do.
 func TestCheckOffline(t *testing.T) {
 	dir := t.TempDir()
 	e, err := OpenEngine(dir, EngineOptions{})

@@ -16,8 +16,8 @@ import (
 	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
-// crashCommit makes commit number n: some puts, a delete, and now and then a bucket dropped and
-// made again, big enough for a range deletion.
+// crashCommit performs commit number n: some puts and a delete. Some commits also drop and recreate a bucket that is large
+// enough to need a range deletion.
 func crashCommit(db *DB, n int) error {
 	return db.Update(func(tx *Tx) error {
 		b, err := tx.CreateBucketIfNotExists([]byte("log"))
@@ -52,7 +52,7 @@ func crashCommit(db *DB, n int) error {
 	})
 }
 
-// crashStates returns the dump after each commit, 0 first, made by a database that never crashes.
+// crashStates returns the expected dump after each commit, starting with the empty database.
 func crashStates(t *testing.T, commits int) []string {
 	db := testDB(t)
 	states := []string{dump(t, db)}
@@ -63,8 +63,8 @@ func crashStates(t *testing.T, commits int) []string {
 	return states
 }
 
-// TestCrashLeavesPrefix crashes at random moments, with random parts of what was not synced: each
-// namespace must be at the state after some commit, not before the last one synced.
+// TestCrashLeavesPrefix crashes at random moments and keeps a random part of the unsynced data. Each namespace must recover to
+// the state after some commit, no earlier than the last synced one.
 func TestCrashLeavesPrefix(t *testing.T) {
 	slowtest.Skip(t)
 	const namespaces, commits = 3, 120
@@ -149,7 +149,7 @@ func TestCloseKeepsEverything(t *testing.T) {
 	}
 }
 
-// TestSyncReportsFailedFlush lets the disk fail for a while: Sync must say so, and succeed later.
+// TestSyncReportsFailedFlush makes the disk fail temporarily. Sync must return the error, and succeed once the disk recovers.
 func TestSyncReportsFailedFlush(t *testing.T) {
 	broken := errors.New("disk broken")
 	toggle := &errorfs.Toggle{Injector: errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -167,7 +167,7 @@ func TestSyncReportsFailedFlush(t *testing.T) {
 		t.Errorf("sync on a broken disk: %v", err)
 	}
 	toggle.Off()
-	// The engine tries again by itself, and the last failure may still be on its way to us.
+	// Pebble retries in the background, so Sync may still report one last failure.
 	err := e.Sync()
 	for tries := 0; err != nil && tries < 1000; tries++ {
 		err = e.Sync()

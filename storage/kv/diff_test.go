@@ -18,8 +18,7 @@ import (
 	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
-// TestDifferential runs the same random operations against bbolt and this package and compares
-// every answer.
+// TestDifferential runs the same random operations against bbolt and this package, and compares every result.
 func TestDifferential(t *testing.T) {
 	slowtest.Skip(t)
 	dir := t.TempDir()
@@ -44,7 +43,7 @@ type differ struct {
 	ours    *DB
 	bolt    *bolt.DB
 	readers []readerPair
-	current *readerPair // the transaction of this step, to end it when the step fails
+	current *readerPair // the current step's transactions, kept so that they can be ended if the step fails
 	alive   bool
 }
 
@@ -103,7 +102,7 @@ func (d *differ) equal(what string, ours, bolt any) {
 	}
 }
 
-// boltErrors pairs the errors of both.
+// boltErrors pairs bbolt's errors with this package's.
 var boltErrors = map[error]error{
 	nil:                              nil,
 	bolterrors.ErrTxNotWritable:      ErrTxNotWritable,
@@ -134,7 +133,7 @@ func (d *differ) name(label string) []byte {
 	return []byte(rapid.SampledFrom(diffNames).Draw(d.t, label))
 }
 
-// key is a name out of more, so that buckets get some length.
+// key draws a name from a larger set, so that buckets get more entries.
 func (d *differ) key(label string) []byte {
 	if rapid.Bool().Draw(d.t, label+" from names") {
 		return d.name(label)
@@ -226,16 +225,16 @@ func (d *differ) release() {
 	d.must(r.bolt.Rollback())
 }
 
-// diffTx runs operations in one transaction of each.
+// diffTx runs the same operations in one transaction on each database.
 type diffTx struct {
 	*differ
 	ours    *Tx
 	bolt    *bolt.Tx
-	touched []string // row keys of buckets that operations were made in
+	touched []string // row keys of the buckets that this transaction has operated on
 }
 
-// loses reports whether bbolt would lose changes by moving a bucket: those made to it earlier in the
-// same transaction. Ours move with it, which TestMoveKeepsChanges shows.
+// loses reports whether moving a bucket would make bbolt lose changes made to it earlier in the same transaction. This package
+// keeps such changes; see TestMoveKeepsChanges.
 func (x *diffTx) loses(parent *bucketPair, name []byte) bool {
 	moved := string(appendElement(bytes.Clone(parent.ours.prefix), name, endBucket))
 	return slices.ContainsFunc(x.touched, func(t string) bool { return strings.HasPrefix(t, moved) })
@@ -246,7 +245,7 @@ type bucketPair struct {
 	bolt *bolt.Bucket
 }
 
-// bucket opens a bucket some levels deep; nil if it does not exist in both.
+// bucket opens a nested bucket in both databases. It returns nil if the bucket does not exist.
 func (x *diffTx) bucket() *bucketPair {
 	depth := rapid.IntRange(1, 3).Draw(x.t, "depth")
 	var path [][]byte
@@ -378,7 +377,7 @@ func (x *diffTx) move(p *bucketPair) {
 	}
 	if strings.HasPrefix(string(dst.ours.prefix), string(newSpan(p.ours.child(name, endBucket)).prefix)) &&
 		p.ours.Bucket(name) != nil {
-		return // into itself: ours refuses, bbolt loses the bucket
+		return // skip a move into itself: this package rejects it, and bbolt loses the bucket
 	}
 	if bytes.Equal(p.ours.prefix, dst.ours.prefix) && p.bolt != dst.bolt || x.loses(p, name) {
 		return
@@ -442,7 +441,7 @@ func (x *diffTx) cursorMoves(ours *Cursor, theirs *bolt.Cursor) {
 	}
 }
 
-// deleteLoop walks a bucket and deletes some of it: each element must come exactly once.
+// deleteLoop iterates over a bucket while deleting some elements. Each element must be visited exactly once.
 func (x *diffTx) deleteLoop(p *bucketPair) {
 	if !x.ours.Writable() {
 		return
@@ -481,7 +480,7 @@ func (x *diffTx) deleteLoop(p *bucketPair) {
 	}
 }
 
-// dumpOurs and dumpBolt write a whole database out, forwards and backwards.
+// dumpOurs and dumpBolt format a whole database as text, iterating both forwards and backwards.
 func dumpOurs(tx *Tx) string {
 	var sb strings.Builder
 	c := tx.Cursor()
@@ -522,7 +521,7 @@ func dumpBolt(tx *bolt.Tx) string {
 	return sb.String()
 }
 
-// dumpBoltBucket counts by walking: bbolt counts committed pages only.
+// dumpBoltBucket counts keys and buckets by iterating, because bbolt's statistics cover only committed pages.
 func dumpBoltBucket(sb *strings.Builder, name []byte, b *bolt.Bucket, depth int) (keys, buckets int) {
 	fmt.Fprintf(sb, "%d %q seq %d\n", depth, name, b.Sequence())
 	buckets = 1

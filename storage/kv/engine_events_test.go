@@ -23,7 +23,7 @@ func TestFatalDoesNotReturn(t *testing.T) {
 	events.Fatalf("log %d broken", 7)
 }
 
-// TestQuietLog does ordinary work and expects no line: only faults are worth one.
+// TestQuietLog checks that normal work logs nothing.
 func TestQuietLog(t *testing.T) {
 	core, logs := observer.New(zapcore.DebugLevel)
 	e, err := OpenEngine(t.TempDir(), EngineOptions{Logger: zap.New(core)})

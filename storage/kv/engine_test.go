@@ -58,7 +58,7 @@ func TestEngineRefusesForeignDirectory(t *testing.T) {
 	}
 }
 
-// TestEngineFinishesSetup opens a directory left by a crash before the marker was in place.
+// TestEngineFinishesSetup opens a directory that a crash left without its FORMAT file.
 func TestEngineFinishesSetup(t *testing.T) {
 	dir := t.TempDir()
 	must(t, os.WriteFile(filepath.Join(dir, fileLock), nil, 0o600))
@@ -158,8 +158,8 @@ func TestNamespacesAreApart(t *testing.T) {
 	}
 }
 
-// TestWritersOfNamespacesAreApart has a writer open in each of two namespaces, and a closed handle
-// followed by another on the same writer lock.
+// TestWritersOfNamespacesAreApart checks that two namespaces can each have an open writer, and that a reopened handle shares
+// the writer lock of the closed one.
 func TestWritersOfNamespacesAreApart(t *testing.T) {
 	e := testEngine(t, vfs.NewMem(), EngineOptions{})
 	one, err := namespaceDB(t, e, 1).Begin(true)
@@ -198,7 +198,7 @@ func TestEngineCloseWaitsForTransactions(t *testing.T) {
 		t.Fatal("closed under an open transaction")
 	default:
 	}
-	tx.Cursor().First() // the store is still there
+	tx.Cursor().First() // the store must still be readable
 	must(t, tx.Rollback())
 	must(t, <-closed)
 	_, err = e.DB(1)
@@ -209,7 +209,7 @@ func TestEngineCloseWaitsForTransactions(t *testing.T) {
 	}
 }
 
-// TestSyncCoalesces has many call while a flush runs: they share the next one.
+// TestSyncCoalesces checks that callers who arrive during a flush share the next flush.
 func TestSyncCoalesces(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		proceed := make(chan struct{})

@@ -19,10 +19,9 @@ import (
 	"github.com/skerrydb/skerry/storage/paced"
 )
 
-// fullDisk refuses, while it is on, to write to tables or make new ones, as a file system without
-// space does. It counts how often it was asked.
+// fullDisk simulates a full disk: while it is on, creating or writing a table fails. It counts the attempts.
 type fullDisk struct {
-	only  string // part of the paths that it refuses; all by default
+	only  string // if set, only paths that contain this text fail
 	on    atomic.Bool
 	tries atomic.Int64
 }
@@ -43,9 +42,8 @@ func (d *fullDisk) wrap(fs vfs.FS) vfs.FS {
 	}))
 }
 
-// TestFullDisk runs out of space for a minute of fake time: Sync says so, the engine says so, reads and
-// commits go on, the disk is not hammered, a crash leaves a state that was synced, and when there is
-// space again all is as if nothing had been.
+// TestFullDisk fills the disk for a minute of fake time. Sync and Stalled must report it, reads and commits must continue, and
+// retries must back off. A crash must leave a synced state, and the store must recover once there is space.
 func TestFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var disk fullDisk
@@ -106,7 +104,7 @@ func TestFullDisk(t *testing.T) {
 	})
 }
 
-// writeStream streams the database and forgets the bytes.
+// writeStream streams the database and discards the output.
 func (db *DB) writeStream(t *testing.T) (n int64, err error) {
 	t.Helper()
 	var out discard
@@ -132,7 +130,7 @@ func stalledMetric(t *testing.T, e *Engine) float64 {
 	return 0
 }
 
-// TestFullDiskRestore restores while there is no space: an error, and nothing changed.
+// TestFullDiskRestore checks that a restore on a full disk fails and changes nothing.
 func TestFullDiskRestore(t *testing.T) {
 	var disk fullDisk
 	e := testEngine(t, disk.wrap(vfs.NewMem()), EngineOptions{})
@@ -156,8 +154,8 @@ func TestFullDiskRestore(t *testing.T) {
 	}
 }
 
-// TestRestoreCannotFlush restores when the new tables find room and those in memory do not: it fails in time, also if
-// memory is full, nothing changed, and the namespace takes commits.
+// TestRestoreCannotFlush runs a restore whose tables can be written while memtables cannot be flushed. It must fail promptly,
+// even if the memtables are full, change nothing, and leave the namespace writable.
 func TestRestoreCannotFlush(t *testing.T) {
 	for name, filled := range map[string]bool{"some memory": false, "memory full": true} {
 		t.Run(name, func(t *testing.T) {
@@ -206,8 +204,8 @@ func TestRestoreCannotFlush(t *testing.T) {
 	}
 }
 
-// TestWriteStallShows lets memory fill while nothing can be written out: the commit waits, the engine
-// says so, and both end when there is space.
+// TestWriteStallShows fills the memtables while flushes fail. The commit must block and Stalled must report it, until there is
+// space again.
 func TestWriteStallShows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var disk fullDisk
@@ -281,7 +279,7 @@ func TestSlowDiskShows(t *testing.T) {
 	must(t, <-synced)
 }
 
-// TestHealth walks through what can keep writes from getting on, in fake time.
+// TestHealth checks each condition that can block writes, in fake time.
 func TestHealth(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var h health
@@ -318,7 +316,7 @@ func TestHealth(t *testing.T) {
 	})
 }
 
-// TestReadErrors lets one read in fifty fail: each answer is an error, as a panic, or right.
+// TestReadErrors makes one disk read in fifty fail. Each operation must either return the right result or panic with an error.
 func TestReadErrors(t *testing.T) {
 	broken := errors.New("cannot read")
 	var on atomic.Bool
@@ -330,7 +328,7 @@ func TestReadErrors(t *testing.T) {
 		}
 		return nil
 	}))
-	e := testEngine(t, fs, EngineOptions{CacheBytes: 1, MemTableBytes: minMemTableBytes}) // next to no cache: every read is one of the disk
+	e := testEngine(t, fs, EngineOptions{CacheBytes: 1, MemTableBytes: minMemTableBytes}) // almost no cache, so every read goes to the disk
 	db := namespaceDB(t, e, 1)
 	const rows = 5000
 	update(t, db, func(tx *Tx) error {
@@ -383,7 +381,7 @@ func TestReadErrors(t *testing.T) {
 	}
 }
 
-// viewCatching is View that returns the error of a read that panicked.
+// viewCatching is like View, but converts a read's panic to an error.
 func viewCatching(db *DB, fn func(*Tx) error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -395,8 +393,8 @@ func viewCatching(db *DB, fn func(*Tx) error) (err error) {
 	return db.View(fn)
 }
 
-// TestReclaim drops a bucket and a namespace, each of some megabytes, and lets fake time pass: the
-// space comes back without a stop, a Sync or another write.
+// TestReclaim drops a bucket and a namespace of a few MB each, and advances fake time. The disk space must be reclaimed
+// without a Close, a Sync or another write.
 func TestReclaim(t *testing.T) {
 	for name, drop := range map[string]func(e *Engine, db *DB) error{
 		"bucket": func(_ *Engine, db *DB) error {

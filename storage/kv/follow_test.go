@@ -10,15 +10,15 @@ import (
 	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
-// A follower that keeps books has the same rows as the store, whatever a transaction did, and may
-// read it meanwhile.
+// A copy that a follower maintains must match the store after any transaction. The follower may read the transaction while it
+// is being notified.
 func TestFollow(t *testing.T) {
 	slowtest.Skip(t)
 	for seed := range uint64(4) {
 		db := testDB(t)
 		random := rand.New(rand.NewPCG(seed, 1))
 		books := map[string]string{}
-		name := func() []byte { return []byte{'a' + byte(random.IntN(3)), byte(random.IntN(2))} } // zero bytes, too
+		name := func() []byte { return []byte{'a' + byte(random.IntN(3)), byte(random.IntN(2))} } // names may contain zero bytes
 		for range 30 {
 			err := db.Update(func(tx *Tx) error {
 				tx.Follow(func(c Change) {
@@ -40,7 +40,7 @@ func TestFollow(t *testing.T) {
 					default:
 						books[at] = string(c.Value)
 					}
-					if bucket := tx.Bucket(c.Path[0]); bucket != nil { // what was, which uses the same memory
+					if bucket := tx.Bucket(c.Path[0]); bucket != nil { // read the old value, which reuses the transaction's key buffer
 						bucket.Get([]byte("another key, which is longer than all others"))
 					}
 				})
@@ -54,7 +54,7 @@ func TestFollow(t *testing.T) {
 							return err
 						}
 					}
-					for range random.IntN(80) { // more than are deleted one by one
+					for range random.IntN(80) { // often more than fewRows, so that range deletions are used too
 						if err := bucket.Put(fmt.Appendf(name(), "%d", random.IntN(60)), fmt.Append(nil, random.IntN(1000))); err != nil {
 							return err
 						}

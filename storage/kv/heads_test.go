@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// heads never hide a row: whatever is set, deleted and committed between, every
-// transaction finds the first row that it would find without them.
+// The head cache must never hide a row. After any puts, deletes and commits, each transaction must find the same first row as
+// without the cache.
 func TestHeadsHideNothing(t *testing.T) {
 	defer func(sets int) { maxHeadSets = sets }(maxHeadSets)
 	maxHeadSets = 3
@@ -22,7 +22,7 @@ func TestHeadsHideNothing(t *testing.T) {
 		db := testDB(t)
 		random := rand.New(rand.NewPCG(seed, 1))
 		next := 1000
-		var older []byte // a stream
+		var older []byte // a saved stream of an earlier state, for restores
 		must(t, db.Update(func(tx *Tx) error {
 			_, err := tx.CreateBucket([]byte("q"))
 			return err
@@ -33,7 +33,7 @@ func TestHeadsHideNothing(t *testing.T) {
 			b := writer.Bucket([]byte("q"))
 			prefix := byte('a' + random.IntN(4))
 			switch random.IntN(8) {
-			case 0: // before all others
+			case 0: // a key that sorts before all others
 				must(t, b.Put(fmt.Appendf(nil, "%c%06d", prefix, random.IntN(next)), nil))
 			case 1, 2:
 				next++
@@ -140,7 +140,7 @@ func TestHeadsBesideAWriter(t *testing.T) {
 	readers.Wait()
 }
 
-// What was deleted at the head is stepped over once.
+// Deleted rows at the head of a queue are skipped only by the first scan.
 func TestHeadIsFoundAtOnce(t *testing.T) {
 	db := testDB(t)
 	must(t, db.Update(func(tx *Tx) error {
@@ -174,7 +174,7 @@ func TestHeadIsFoundAtOnce(t *testing.T) {
 	}
 }
 
-// A database without memory leaves nothing to the next transaction, which sees the same.
+// With NoMemory set, transactions cache nothing for later ones, and still see the same data.
 func TestNoMemory(t *testing.T) {
 	db := testDB(t)
 	for _, off := range []bool{true, false} {

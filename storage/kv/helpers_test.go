@@ -67,7 +67,7 @@ func fill(t testing.TB, db *DB, name string, n, size int) {
 	})
 }
 
-// dump returns a database's contents and checks its rows on the way.
+// dump checks a database's consistency and returns its contents as text.
 func dump(t testing.TB, db *DB) (contents string) {
 	t.Helper()
 	must(t, db.View(func(tx *Tx) error {

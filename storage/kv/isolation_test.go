@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestIsolation moves an amount between accounts while readers add all of them up: every view must
-// hold the same sum, and views must not go back in time.
+// TestIsolation moves money between accounts while readers add up the balances. Every snapshot must have the same total, and
+// no snapshot may be older than the previous one.
 func TestIsolation(t *testing.T) {
 	const accounts, moves, readers = 20, 300, 3
 	db := testDB(t)

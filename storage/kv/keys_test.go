@@ -17,8 +17,8 @@ func encodePath(path [][]byte, end byte) []byte {
 	return key
 }
 
-// FuzzKeys checks of two names anywhere in a tree: they come back as they went in, rows are in the
-// order of names, and a bucket's rows are one span that holds nothing else.
+// FuzzKeys checks the row keys of two names anywhere in a tree. The names must round-trip, the keys must sort like the names,
+// and a bucket's span must contain only its own rows.
 func FuzzKeys(f *testing.F) {
 	for _, names := range [][2]string{{"a", "b"}, {"a", "a\x00"}, {"\x00", "\x00\x00"}, {"a\x00\xff", "a\x00\x01"}, {"\xff", "\xff\xff"}, {"a", "a\x02"}, {"a\x00", "a\x01"}} {
 		f.Add([]byte(names[0]), []byte(names[1]), []byte("in"))
@@ -62,8 +62,7 @@ func FuzzKeys(f *testing.F) {
 	})
 }
 
-// FuzzCutElement checks that no bytes whatever crash the reader of row keys, and that those it takes
-// are those the writer makes.
+// FuzzCutElement checks that cutElement never panics, and accepts only keys that the encoder can produce.
 func FuzzCutElement(f *testing.F) {
 	for _, s := range []string{"", "a", "a\x00", "a\x00\x01", "a\x00\x01b", "a\x00\x02b\x00\x01", "\x00\xff\x00\x01", "a\x00\x03", "\x00\x02"} {
 		f.Add([]byte(s))

@@ -16,7 +16,7 @@ import (
 
 var killRounds = flag.Int("kv.kills", 5, "how often TestKill kills a process, for each durability")
 
-// What the process that is to be killed finds in its environment.
+// These constants configure the child process that TestKill kills.
 const (
 	envKillDir  = "KV_TEST_KILL_DIR"
 	envKillMode = "KV_TEST_KILL_MODE"
@@ -24,10 +24,10 @@ const (
 
 const (
 	killNamespaces = 3
-	killCommitsMax = 400 // of one namespace in all rounds
+	killCommitsMax = 400 // maximum commits per namespace, over all rounds
 )
 
-// killedMain is the process that is to be killed: it commits to its namespaces in turn, for ever.
+// killedMain is the main function of the child process. It commits to its namespaces in turn until it is killed.
 func killedMain() {
 	var mode Durability
 	if _, err := fmt.Sscan(os.Getenv(envKillMode), (*int)(&mode)); err != nil {
@@ -49,12 +49,12 @@ func killedMain() {
 		}
 		if next > killCommitsMax {
 			fmt.Println("full")
-			select {} // until killed
+			select {} // wait to be killed
 		}
 		if err := crashCommit(db, next); err != nil {
 			panic(err)
 		}
-		// Said only when the commit has returned.
+		// Print only after the commit has returned.
 		fmt.Printf("commit %d %d\n", id, next)
 		if mode == NoWAL && n%40 == 39 {
 			if err := e.Sync(); err != nil {
@@ -65,13 +65,13 @@ func killedMain() {
 	}
 }
 
-// TestKill kills a process of its own while it commits, again and again, and opens what it leaves:
-// with WALSync every commit that returned is there, in all modes each namespace is at the state
-// after some commit, not before the last one known to be durable, and the next round goes on from there.
+// TestKill repeatedly kills a child process while it commits, and reopens the store. Each namespace must be at the state after
+// some commit, no earlier than the last durable one. With WALSync, every commit that returned must survive. The next round
+// continues from that state.
 func TestKill(t *testing.T) {
 	slowtest.Skip(t)
 	states := crashStates(t, killCommitsMax)
-	// A kill can come before anything reached the disk; not always.
+	// A kill may come before anything has reached the disk, but that must not happen in every round.
 	found := false
 	for _, mode := range []Durability{NoWAL, WALNoSync, WALSync} {
 		t.Run(mode.String(), func(t *testing.T) {
@@ -87,7 +87,7 @@ func TestKill(t *testing.T) {
 				must(t, err)
 				for id := range killNamespaces {
 					db := namespaceDB(t, e, uint64(id))
-					// One commit may have been applied whose line was not read.
+					// Allow one extra commit, which the child may have applied without its output being read.
 					checkPrefix(t, db, states, synced[id], min(done[id]+1, killCommitsMax))
 					must(t, db.View(func(tx *Tx) error { durable[id] = tx.ID() - firstTxID; return nil }))
 				}
@@ -104,8 +104,8 @@ func TestKill(t *testing.T) {
 	}
 }
 
-// runAndKill starts a process that commits, kills it when it has said so many lines, and returns the
-// last commits it made and those it said were synced, from those that were there before on.
+// runAndKill starts a child process, and kills it after the given number of output lines. For each namespace, it returns the
+// last commit made and the last commit synced. before holds the commits from earlier rounds.
 func runAndKill(t *testing.T, dir string, mode Durability, lines int, before [killNamespaces]int) (done, synced [killNamespaces]int) {
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), envKillDir+"="+dir, fmt.Sprintf("%s=%d", envKillMode, mode))

@@ -9,8 +9,7 @@ import (
 	"testing"
 )
 
-// A prefix cursor shows what a cursor of the bucket shows of these names, from any key on,
-// in both directions.
+// A prefix cursor must return the same names as a filtered plain cursor, from any starting key and in both directions.
 func TestPrefixCursor(t *testing.T) {
 	db := testDB(t)
 	random := rand.New(rand.NewPCG(3, 3))
@@ -78,8 +77,8 @@ func TestPrefixCursor(t *testing.T) {
 	must(t, db.Update(compare))
 }
 
-// What a lending cursor shows, and Peek, is what the copying ones do, also beside
-// more cursors than may hold iterators, and over the transaction's own writes.
+// LendingCursor and Peek must return the same data as the copying methods. That includes the transaction's own writes, and the
+// case of more cursors than pooled iterators.
 func TestLending(t *testing.T) {
 	db := testDB(t)
 	random := rand.New(rand.NewPCG(1, 1))
@@ -109,7 +108,7 @@ func TestLending(t *testing.T) {
 		lk, lv := lending.First()
 		for k != nil {
 			for range 3 {
-				b.Cursor().Seek(k) // takes an iterator
+				b.Cursor().Seek(k) // makes another cursor take an iterator
 			}
 			if !bytes.Equal(k, lk) || !bytes.Equal(v, lv) || (v == nil) != (lv == nil) {
 				t.Fatalf("%q %q, lent %q %q", k, v, lk, lv)

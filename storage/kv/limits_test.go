@@ -8,8 +8,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// TestTxTooLarge fills a transaction up to its limit in every way there is: the write that does not
-// fit is refused and changes nothing, those before commit.
+// TestTxTooLarge reaches the transaction size limit with every kind of write. The write that does not fit must fail and change
+// nothing, and the earlier writes must commit.
 func TestTxTooLarge(t *testing.T) {
 	e := testEngine(t, vfs.NewMem(), EngineOptions{})
 	db := namespaceDB(t, e, 1)
@@ -49,9 +49,8 @@ func TestTxTooLarge(t *testing.T) {
 	}
 }
 
-// TestMoveTooLarge moves buckets of all sizes with room for more and more writes left: a move that is
-// refused has changed nothing and the transaction goes on, from some room on it is made, and never in
-// between.
+// TestMoveTooLarge moves buckets of various sizes while raising the transaction size limit. A move must either succeed
+// completely, or fail, change nothing and leave the transaction usable. Once it fits, it must fit under every higher limit.
 func TestMoveTooLarge(t *testing.T) {
 	for _, keys := range []int{0, 3, fewRows - 1, fewRows, 200} {
 		t.Run(fmt.Sprint(keys), func(t *testing.T) {
@@ -81,7 +80,7 @@ func TestMoveTooLarge(t *testing.T) {
 					refused++
 					if got := dumpOurs(tx); got != want {
 						t.Errorf("a refused move with room for %d bytes left\n%.300s\nwant\n%.300s", room, got, want)
-						moved = true // enough seen
+						moved = true // enough limits have been tested
 					}
 				default:
 					t.Error(err)
@@ -96,7 +95,7 @@ func TestMoveTooLarge(t *testing.T) {
 	}
 }
 
-// TestHugeValue keeps a value larger than a memtable through a commit, a flush, a scan and a stream.
+// TestHugeValue checks that a value larger than a memtable survives a commit, a flush, a scan and a stream.
 func TestHugeValue(t *testing.T) {
 	if testing.Short() || raceEnabled {
 		t.Skip("writes hundreds of megabytes")
@@ -129,8 +128,8 @@ func TestHugeValue(t *testing.T) {
 	}))
 }
 
-// TestManyHandles opens more buckets in a transaction than it remembers handles of, writes through
-// second handles, and expects the first ones to know.
+// TestManyHandles opens more buckets than a transaction caches handles for. Writes through a bucket's second handle must be
+// visible through its first.
 func TestManyHandles(t *testing.T) {
 	db := testDB(t)
 	update(t, db, func(tx *Tx) error {
@@ -178,8 +177,8 @@ func TestManyHandles(t *testing.T) {
 	dump(t, db)
 }
 
-// TestBucketCacheFollowsCommits opens a bucket in many short transactions around commits that make,
-// change and remove it, while an old reader looks on.
+// TestBucketCacheFollowsCommits opens a bucket in many short transactions, between commits that create, change and remove it.
+// An old reader stays open throughout.
 func TestBucketCacheFollowsCommits(t *testing.T) {
 	e := testEngine(t, vfs.NewMem(), EngineOptions{})
 	db := namespaceDB(t, e, 1)

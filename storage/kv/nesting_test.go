@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// nest creates buckets in buckets and returns the deepest.
+// nest creates a chain of nested buckets and returns the deepest.
 func nest(tx *Tx, levels int, name func(level int) []byte) (b *Bucket, err error) {
 	for level := range levels {
 		if level == 0 {
@@ -28,7 +28,7 @@ func nest(tx *Tx, levels int, name func(level int) []byte) (b *Bucket, err error
 	return b, nil
 }
 
-// descend opens bucket after bucket and looks at each.
+// descend opens and checks each bucket of the chain, and returns the deepest.
 func descend(t *testing.T, tx *Tx, levels int, name func(level int) []byte) (deepest *Bucket) {
 	t.Helper()
 	c := tx.Cursor()
@@ -50,8 +50,8 @@ func descend(t *testing.T, tx *Tx, levels int, name func(level int) []byte) (dee
 	return deepest
 }
 
-// TestDeepNesting nests buckets as no program does and uses the deepest like any other: written, found
-// again after a reopening, streamed, restored, compacted, moved, deleted.
+// TestDeepNesting nests buckets extremely deep, and checks that the deepest can be written, reopened, streamed, restored,
+// compacted, moved and deleted.
 func TestDeepNesting(t *testing.T) {
 	long := func(fill byte) func(int) []byte {
 		name := bytes.Repeat([]byte{fill}, MaxKeySize)
@@ -130,14 +130,14 @@ func TestDeepNesting(t *testing.T) {
 	}
 }
 
-// TestNestingIsBounded goes beyond the longest path there may be: a bucket's row key cannot grow for ever.
+// TestNestingIsBounded checks that a bucket path longer than the limit is rejected.
 func TestNestingIsBounded(t *testing.T) {
 	if testing.Short() || raceEnabled {
 		t.Skip("needs a gigabyte of memory")
 	}
 	const levels = maxHolderBytes / (2 * MaxKeySize)
 	name := func(int) []byte { return make([]byte, MaxKeySize) }
-	// By a stream: in a transaction the rows of one path would take gigabytes.
+	// Build the path with a stream, because in a transaction its rows would take gigabytes.
 	db := testDB(t)
 	must(t, db.Restore(streamPath(t, levels, name)))
 	update(t, db, func(tx *Tx) error {
@@ -164,7 +164,7 @@ func TestNestingIsBounded(t *testing.T) {
 	}
 }
 
-// streamPath makes a stream of buckets in buckets.
+// streamPath returns a stream with a chain of nested buckets.
 func streamPath(t *testing.T, levels int, name func(level int) []byte) io.Reader {
 	var stream bytes.Buffer
 	s := newStreamWriter(&stream)

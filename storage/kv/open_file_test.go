@@ -7,9 +7,8 @@ import (
 	"testing"
 )
 
-// TestOpenTakesEmptyFile opens a path where a program made an empty file to be sure of the name, by many at
-// once: one database comes of it. A file with contents and any file for reading only are refused
-// untouched.
+// TestOpenTakesEmptyFile opens a path that holds an empty file from many goroutines at once, and expects a single database.
+// Open must reject and leave unchanged a non-empty file, and any file in read-only mode.
 func TestOpenTakesEmptyFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "db")
 	must(t, os.WriteFile(path, nil, 0o600))

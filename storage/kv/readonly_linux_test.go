@@ -8,8 +8,7 @@ import (
 	"testing"
 )
 
-// TestReadOnlyMount opens a store on a real mount that is read-only. It needs the right to mount and is
-// skipped without.
+// TestReadOnlyMount opens a store on a real read-only mount. It is skipped without the permission to mount.
 func TestReadOnlyMount(t *testing.T) {
 	top := t.TempDir()
 	dir, mount := filepath.Join(top, "store"), filepath.Join(top, "mount")

@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// frozenFS is a file system mounted read-only: whatever would change it fails.
+// frozenFS simulates a read-only mount: every modification fails.
 type frozenFS struct{ vfs.FS }
 
 func (f frozenFS) refuse(op, name string) error {
@@ -36,8 +36,8 @@ func (f frozenFS) Rename(_, name string) error               { return f.refuse("
 func (f frozenFS) MkdirAll(name string, _ os.FileMode) error { return f.refuse("mkdir", name) }
 func (f frozenFS) Lock(name string) (io.Closer, error)       { return nil, f.refuse("lock", name) }
 
-// TestReadOnlyFileSystem opens a store where nothing can be changed, as it was left by a clean stop and by a
-// crash in each mode, with its lock file and without.
+// TestReadOnlyFileSystem opens a store on a read-only file system. It covers clean shutdowns and crashes in each durability
+// mode, with and without the lock file.
 func TestReadOnlyFileSystem(t *testing.T) {
 	for _, mode := range []Durability{NoWAL, WALNoSync, WALSync} {
 		for what, stop := range map[string]func(*Engine) error{"closed": (*Engine).Close, "abandoned": (*Engine).Abandon} {
@@ -68,8 +68,7 @@ func TestReadOnlyFileSystem(t *testing.T) {
 	}
 }
 
-// TestReadOnlyMakesNothing opens a store of the real file system and compares its directory before and
-// after.
+// TestReadOnlyMakesNothing checks that a read-only open leaves a real directory unchanged.
 func TestReadOnlyMakesNothing(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "store")
 	want := plantedStore(t, dir)
@@ -97,7 +96,7 @@ func TestReadOnlyMakesNothing(t *testing.T) {
 	}
 }
 
-// TestReadersShareTheLock opens a store twice to read: writers are kept out until both have closed.
+// TestReadersShareTheLock opens a store read-only twice. Writers must be locked out until both readers have closed it.
 func TestReadersShareTheLock(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "store")
 	want := plantedStore(t, dir)
@@ -130,7 +129,7 @@ func TestReadersShareTheLock(t *testing.T) {
 	must(t, writer.Close())
 }
 
-// plantedStore makes a store with something in namespace 1 and returns what.
+// plantedStore creates a store with data in namespace 1, and returns a dump of that data.
 func plantedStore(t *testing.T, dir string) (contents string) {
 	t.Helper()
 	e, err := OpenEngine(dir, EngineOptions{})
@@ -141,7 +140,7 @@ func plantedStore(t *testing.T, dir string) (contents string) {
 	return contents
 }
 
-// listFiles describes everything below a directory.
+// listFiles returns a listing of everything under a directory.
 func listFiles(t *testing.T, dir string) (list string) {
 	t.Helper()
 	must(t, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {

@@ -76,7 +76,7 @@ func TestRestoreRoundTrip(t *testing.T) {
 					t.Error("another namespace lost its contents")
 				}
 				if overBolt {
-					return // whose files are not on the file system that crashes
+					return // skip the crash test for bbolt, whose files are not on the simulated file system
 				}
 				crashed := testEngine(t, fs.CrashClone(vfs.CrashCloneCfg{}), EngineOptions{Durability: mode})
 				if dump(t, namespaceDB(t, crashed, 2)) != want {
@@ -91,9 +91,9 @@ func TestRestoreRoundTrip(t *testing.T) {
 func TestRestoreKeepsIDsRising(t *testing.T) {
 	e := testEngine(t, vfs.NewMem(), EngineOptions{})
 	src, dst := namespaceDB(t, e, 1), namespaceDB(t, e, 2)
-	plant(t, src) // 2
+	plant(t, src) // the source is now at transaction 2
 	for range 5 {
-		update(t, dst, func(*Tx) error { return nil }) // to 6
+		update(t, dst, func(*Tx) error { return nil }) // advances the destination to transaction 6
 	}
 	must(t, dst.Restore(bytes.NewReader(streamOf(t, src))))
 	must(t, dst.View(func(tx *Tx) error {
@@ -118,7 +118,7 @@ func TestRestoreKeepsIDsRising(t *testing.T) {
 	}))
 }
 
-// TestRestoreRefusesDamage damages each byte of a small stream, and cuts it at each length.
+// TestRestoreRefusesDamage corrupts each byte of a small stream, and truncates the stream at each length.
 func TestRestoreRefusesDamage(t *testing.T) {
 	e := testEngine(t, vfs.NewMem(), EngineOptions{})
 	src, dst := namespaceDB(t, e, 1), namespaceDB(t, e, 2)
@@ -269,7 +269,7 @@ func TestRestoreToPath(t *testing.T) {
 		t.Error("contents differ")
 	}
 	second := filepath.Join(t.TempDir(), "copied")
-	for range 2 { // the second time over the first
+	for range 2 { // the second restore overwrites the first
 		must(t, copied.View(func(tx *Tx) error { return tx.CopyFile(second, 0o600) }))
 	}
 	db2, err := Open(second, 0o600, &Options{NoSync: true})

@@ -7,10 +7,10 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/boltrows"
 )
 
-// overBolt has openTestEngine put rows into bbolt. Tests run one after the other.
+// overBolt makes openTestEngine use bbolt instead of Pebble. A global is safe, because the tests do not run in parallel.
 var overBolt bool
 
-// openTestEngine opens an engine in a folder of opts.FS, or, over bbolt, in one of the system's.
+// openTestEngine opens an engine in a directory of opts.FS. With overBolt, it uses a directory on the real file system.
 func openTestEngine(dir string, real func() string, opts EngineOptions) (*Engine, error) {
 	if !overBolt {
 		return OpenEngine(dir, opts)
@@ -22,8 +22,8 @@ func openTestEngine(dir string, real func() string, opts EngineOptions) (*Engine
 	return EngineOver(store, dir, EngineOptions{Durability: opts.Durability})
 }
 
-// TestOverBolt repeats over bbolt the tests that are about buckets, cursors and transactions, and not about
-// Pebble's files. Rows there have keys of 32 KB at most, with their whole path: TestLargeValues has longer ones.
+// TestOverBolt reruns the tests of buckets, cursors and transactions on bbolt. It omits the tests of Pebble's files, and
+// TestLargeValues, whose row keys exceed bbolt's limit of 32 KB.
 func TestOverBolt(t *testing.T) {
 	slowtest.Skip(t)
 	overBolt = true

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// sealed ends a stream body as a writer would, with the given count and a right checksum.
+// sealed builds a stream from a body, with the given record count and a correct checksum.
 func sealed(body string, records uint64) []byte {
 	b := append([]byte(streamMagic), streamVersion)
 	b = append(b, make([]byte, 16)...)
@@ -19,11 +19,11 @@ func sealed(body string, records uint64) []byte {
 	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-// TestStreamRefusesNonsense gives streams with right checksums whose contents cannot be.
+// TestStreamRefusesNonsense restores streams that have correct checksums but invalid contents.
 func TestStreamRefusesNonsense(t *testing.T) {
 	const bucketA, leafA, keyK = "b\x01a\x00\x01", "b\x01a\x00\x00", "k\x01k\x01v"
 	db := testDB(t)
-	must(t, db.Restore(bytes.NewReader(sealed(bucketA+keyK+"u", 2)))) // sane
+	must(t, db.Restore(bytes.NewReader(sealed(bucketA+keyK+"u", 2)))) // a valid stream, as a control
 	want := dump(t, db)
 	for name, stream := range map[string][]byte{
 		"key in the root":          sealed(keyK, 1),
@@ -78,7 +78,7 @@ func (w *limitedWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// FuzzRestore restores arbitrary bytes: what is accepted must come out as it went in.
+// FuzzRestore restores arbitrary bytes. Any stream that is accepted must round-trip.
 func FuzzRestore(f *testing.F) {
 	f.Add(sealed("b\x01a\x05\x01k\x01k\x01vu", 2))
 	f.Add(sealed("", 0))

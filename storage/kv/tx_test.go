@@ -315,7 +315,7 @@ func TestEmptyValues(t *testing.T) {
 	must(t, db.View(check))
 }
 
-// TestLargeValues writes values larger than a table in memory, which take another way in.
+// TestLargeValues writes values larger than a memtable, which Pebble commits through a different code path.
 func TestLargeValues(t *testing.T) {
 	fs := vfs.NewMem()
 	e := testEngine(t, fs, EngineOptions{MemTableBytes: 1 << 20})
@@ -365,8 +365,7 @@ func TestManyCursors(t *testing.T) {
 	}))
 }
 
-// Cursors that lend keep their iterators: who looks for one to take does not pass them, however many
-// there are.
+// Lending cursors keep their iterators. Finding an iterator to reclaim must not get slower with the number of lending cursors.
 func TestManyLendingCursors(t *testing.T) {
 	db := testDB(t)
 	fill(t, db, "b", 10, 5)
@@ -395,7 +394,7 @@ func TestManyLendingCursors(t *testing.T) {
 	}))
 }
 
-// TestCursorAfterWrites writes behind the back of placed cursors.
+// TestCursorAfterWrites modifies a bucket while cursors are positioned in it.
 func TestCursorAfterWrites(t *testing.T) {
 	db := testDB(t)
 	fill(t, db, "b", 10, 1)
@@ -472,7 +471,7 @@ func TestMoveBucketChecks(t *testing.T) {
 	}
 }
 
-// TestDeadHandles uses handles of deleted buckets: they must not write into what comes after.
+// TestDeadHandles uses handles of deleted buckets. Their writes must not end up in a bucket that is created later.
 func TestDeadHandles(t *testing.T) {
 	db := testDB(t)
 	plant(t, db)
@@ -493,7 +492,7 @@ func TestDeadHandles(t *testing.T) {
 		}
 		return nil
 	})
-	dump(t, db) // checks the rows
+	dump(t, db) // dump also checks the rows for consistency
 }
 
 func TestReadersDoNotBlock(t *testing.T) {
@@ -537,7 +536,7 @@ func TestCompact(t *testing.T) {
 	}
 }
 
-// TestCheckFindsFaults writes rows no transaction would.
+// TestCheckFindsFaults writes invalid rows directly to the store, and expects Check to report them.
 func TestCheckFindsFaults(t *testing.T) {
 	bad := map[string][]byte{
 		"key in the root":        appendElement(rootPrefix(1), []byte("k"), endKey),
@@ -561,8 +560,7 @@ func TestCheckFindsFaults(t *testing.T) {
 	}
 }
 
-// TestMoveKeepsChanges moves a bucket that the same transaction changed, at two depths, before it
-// commits.
+// TestMoveKeepsChanges modifies a bucket at two depths and moves it in the same transaction. The changes must move with it.
 func TestMoveKeepsChanges(t *testing.T) {
 	db := testDB(t)
 	update(t, db, func(tx *Tx) error {

@@ -7,8 +7,7 @@ import (
 	"testing"
 )
 
-// TestWriteIndex writes, deletes and deletes ranges of few names at random, asks for each in between at
-// random, and expects what a map says.
+// TestWriteIndex runs random puts, deletes, range deletions and lookups on a few names, and compares the results with a map.
 func TestWriteIndex(t *testing.T) {
 	e := testDB(t).engine
 	const names = 300
@@ -57,8 +56,8 @@ func TestWriteIndex(t *testing.T) {
 	}
 }
 
-// TestManyDeletedRanges deletes and refills more large buckets in a transaction than the index of its
-// writes goes through, reading in between by key and by cursor.
+// TestManyDeletedRanges deletes and refills more than maxDeletedRanges large buckets in one transaction, and reads by key and
+// by cursor in between.
 func TestManyDeletedRanges(t *testing.T) {
 	db := testDB(t)
 	for i := range maxDeletedRanges + 3 {

@@ -1,10 +1,8 @@
-// Package objects is the object store: a bucket, and what keeps one.
+// Package objects is a small client for object stores. Other programs may import this package.
 //
-// Names of objects are slash-separated paths. An object appears whole or not at
-// all, and is durable when Put returns. Folder keeps a bucket in a local folder:
-// the embedded default, for one node and for development. S3 is a bucket of S3,
-// or of what speaks like it. Other clouds plug in as a Service. Open puts
-// together what a process needs.
+// Object names are slash-separated paths. Put is atomic, and the object is durable when Put returns. Folder stores a bucket in
+// a local directory, which is the default for a single node and for development. S3 uses a bucket in S3 or a compatible
+// service. Other clouds plug in as a Service. Open assembles a backend with retries, a prefix and metrics.
 package objects
 
 import (
@@ -21,80 +19,71 @@ var (
 	ErrExists = errors.New("object exists")
 	// ErrTooLarge is returned for objects larger than the caller's limit.
 	ErrTooLarge = errors.New("object too large")
-	// ErrName is returned for names that are no clean relative paths, or that
-	// the store keeps for itself.
+	// ErrName is returned for names that are not clean relative paths, or that the store reserves.
 	ErrName = errors.New("bad object name")
 	// ErrRange is returned for limits and lengths that are not positive.
 	ErrRange = errors.New("bad limit or length")
-	// ErrRefused is returned for what the store refuses and would refuse again:
-	// keys, permissions, the bucket's name.
+	// ErrRefused is returned when the store rejects a request and a retry would not help, for example because of wrong
+	// credentials, a missing permission or a wrong bucket name.
 	ErrRefused = errors.New("refused by the object store")
-	// ErrUnsupported is returned for what a backend cannot do.
+	// ErrUnsupported is returned for an operation that the backend does not support.
 	ErrUnsupported = errors.New("not supported by this object store")
 )
 
-// Bucket holds objects. Names are clean relative paths, as fs.ValidPath has them;
-// a prefix that a backend puts before them is never seen by callers. Methods may
-// be called concurrently; of concurrent Puts of one name the last to end stands.
+// Bucket stores objects. Names are clean relative paths, as defined by fs.ValidPath. Callers never see a prefix that a backend
+// adds to them. Methods are safe for concurrent use; among concurrent Puts of one name, the last to finish wins.
 //
-// Other errors than those named here are failures of the store: the same call may
-// succeed later. What a call that failed was to change may have changed.
+// Any error not named here is a failure of the store, and the same call may succeed later. A write that returned an error may
+// still have taken effect.
 type Bucket interface {
-	// Get returns the whole object; ErrNotFound; ErrTooLarge if it is larger than
-	// limit bytes, which must be positive.
+	// Get returns the whole object. It returns ErrNotFound if the object is missing, and ErrTooLarge if it is larger than limit
+	// bytes. limit must be positive.
 	Get(ctx context.Context, name string, limit int64) ([]byte, error)
-	// GetRange returns up to length bytes from offset on, and the size of the whole
-	// object. A negative offset counts from the end; the start, if the object is
-	// shorter than that. There are fewer bytes only where the object ends: a
-	// transfer that was cut short is an error. ErrNotFound.
+	// GetRange returns up to length bytes starting at offset, and the size of the whole object. A negative offset counts from the
+	// end, and is clamped to the start of the object. The result is short only if the object ends; a truncated response is an
+	// error. A missing object gives ErrNotFound.
 	GetRange(ctx context.Context, name string, offset, length int64) (content []byte, size int64, err error)
-	// Put stores an object, replacing one of that name.
+	// Put stores an object, and replaces any existing object of that name.
 	Put(ctx context.Context, name string, content []byte) error
-	// PutIfAbsent stores an object unless there is one of that name: ErrExists.
-	// ErrUnsupported where the backend cannot. After another error the object may
-	// be there or come to be there. It is no lock: see DESIGN.md for stores that let
-	// several callers succeed.
+	// PutIfAbsent stores an object, or returns ErrExists if the name is taken. It returns ErrUnsupported if the backend has no
+	// conditional put. After any other error, the object may exist or may appear later. Do not use it as a lock: some stores let
+	// several callers succeed (see DESIGN.md).
 	PutIfAbsent(ctx context.Context, name string, content []byte) error
-	// Delete removes an object. Of one that does not exist it says ErrNotFound, or
-	// nothing where the backend cannot tell.
+	// Delete removes an object. For a missing object it returns ErrNotFound, or nil if the backend cannot detect that.
 	Delete(ctx context.Context, name string) error
-	// List yields objects in the order of their names as bytes. It yields what was
-	// there all the time once; what comes or goes meanwhile, once or not at all.
-	// An error ends it; the entries before it are right.
+	// List yields objects in the byte order of their names. An object that exists during the whole listing is yielded exactly
+	// once. An object that is created or deleted meanwhile is yielded at most once. An error ends the listing, and the entries
+	// before it are valid.
 	List(ctx context.Context, options ListOptions) iter.Seq2[Entry, error]
-	// Attributes returns what is known of an object without reading it, or
-	// ErrNotFound.
+	// Attributes returns an object's size and modification time, or ErrNotFound.
 	Attributes(ctx context.Context, name string) (Attributes, error)
-	// Check writes, reads and deletes a small object of a new name, and says what
-	// is wrong, for people.
+	// Check writes, reads and deletes a small object with a new name. Its error describes the failed step for an operator.
 	Check(ctx context.Context) error
-	// String says where the bucket is, for messages, without secrets.
+	// String returns the bucket's location for use in messages. It contains no secrets.
 	String() string
 }
 
-// ListOptions says what to list.
+// ListOptions selects the objects to list.
 type ListOptions struct {
-	// Prefix is what all names begin with: a name, or one followed by a slash, or
-	// the beginning of a name; empty is everything.
+	// Prefix limits the listing to names that start with it. It may end in a slash or in the middle of a name. An empty prefix
+	// lists everything.
 	Prefix string
-	// After is what all names come after, in their order as bytes. It need not
-	// exist. Empty is from the start.
+	// After limits the listing to names that sort after it. It need not name an existing object, and may be empty.
 	After string
-	// Delimited lists what is directly below Prefix only, as a folder shows it:
-	// names that have a slash after it are cut off behind that slash, and
-	// each such beginning is yielded once, as an entry with Prefix set.
+	// Delimited lists only the level directly under Prefix, like a directory listing. Names with a further slash are cut after
+	// that slash, and each such common prefix is yielded once, as an entry with Prefix set.
 	Delimited bool
 }
 
-// Entry is what a list tells of an object, or of a common prefix of several.
+// Entry describes a listed object, or a common prefix of several objects.
 type Entry struct {
 	Name     string // ends with a slash only if Prefix is set
-	Prefix   bool   // there may be objects below; Size and Modified are not set
+	Prefix   bool   // the entry is a common prefix, so Size and Modified are not set
 	Size     int64  // bytes
 	Modified time.Time
 }
 
-// Attributes are what is known of an object without reading it.
+// Attributes holds an object's metadata.
 type Attributes struct {
 	Size     int64 // bytes
 	Modified time.Time

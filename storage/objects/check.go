@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// How long the object of a check may take to be deleted.
+// cleanUpTimeout limits the deletion of a check's test object.
 const cleanUpTimeout = 10 * time.Second
 
 var errOtherContent = errors.New("it does not hold what was written")
 
-// check writes, reads and deletes a small object. Its name is a new one each
-// time: it must not hit anybody's object, nor that of another process's check.
+// check writes, reads and deletes a small object. It uses a random name, so that it cannot collide with a real object or with
+// another process's check.
 func check(ctx context.Context, bucket Bucket) error { return checkAs(ctx, bucket, newCheckName()) }
 
 func newCheckName() string { return "skerry-check-" + rand.Text() }
@@ -23,8 +23,8 @@ func newCheckName() string { return "skerry-check-" + rand.Text() }
 func checkAs(ctx context.Context, bucket Bucket, name string) (err error) {
 	ctx = checking(ctx)
 	defer func() {
-		// A Put that failed may have left the object, and whoever asked may be
-		// gone by now. The first fault says more than a second one here.
+		// Always delete the object, even after a failed Put (which may have created it) or a cancelled context. An earlier error takes
+		// precedence, because it is more informative.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanUpTimeout)
 		defer cancel()
 		if removed := bucket.Delete(ctx, name); err == nil && removed != nil {

@@ -10,22 +10,22 @@ import (
 	"time"
 )
 
-// answered is content on its way.
+// answered is the body of a response to a read, with its position in the object.
 type answered struct {
 	io.ReadCloser
-	from     int64 // where in the object the content begins
-	to       int64 // where it ends
-	size     int64 // of the whole object
+	from     int64 // offset in the object at which the body starts
+	to       int64 // offset in the object at which the body ends
+	size     int64 // size of the whole object
 	modified time.Time
 }
 
-// errNoLength means that nobody could tell whether the content is whole.
+// errNoLength is returned for a response without a length, because truncation could not be detected.
 var errNoLength = fmt.Errorf("%w: the answer does not say how long the object is: is there a proxy that passes it on in pieces?", ErrUnsupported)
 
-// newAnswered takes over a body of some length, -1 if that is not known.
+// newAnswered takes ownership of a response body. length is -1 if it is unknown.
 func newAnswered(body io.ReadCloser, length int64, header http.Header) (answer answered, err error) {
 	answer = answered{ReadCloser: body, to: length, size: length}
-	// Of an empty object some services answer a range that ends before it begins.
+	// For an empty object, some services send a Content-Range that ends before it starts.
 	if said := header.Get("Content-Range"); said != "" && said != "bytes 0--1/0" {
 		if answer.from, answer.to, answer.size, err = contentRange(header); err != nil {
 			return answered{}, errors.Join(err, body.Close())
@@ -37,12 +37,12 @@ func newAnswered(body io.ReadCloser, length int64, header http.Header) (answer a
 	return answer, nil
 }
 
-// read returns the content from one place of the object to another.
+// read returns the object's bytes in [from, to).
 func (a answered) read(from, to int64) ([]byte, error) {
 	if from < a.from || to > a.to {
 		return nil, errRangeAnswer
 	}
-	// Of services that answer with more than was asked for.
+	// Skip the leading bytes if the service sent more than the requested range.
 	if _, err := io.CopyN(io.Discard, a, from-a.from); err != nil {
 		return nil, cutShort(err)
 	}
@@ -60,7 +60,7 @@ func cutShort(err error) error {
 	return fmt.Errorf("the content is cut short: %w", err)
 }
 
-// contentRange reads "bytes FROM-LAST/SIZE".
+// contentRange parses a Content-Range header of the form "bytes FROM-LAST/SIZE".
 func contentRange(header http.Header) (from, to, size int64, err error) {
 	said := header.Get("Content-Range")
 	span, whole, _ := strings.Cut(strings.TrimPrefix(said, "bytes "), "/")

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// makeRoot makes the missing part of the folder's path. What exists above it is
-// not ours, perhaps not even readable, and is left alone.
+// makeRoot creates the missing directories of the folder's path. It does not touch existing ancestors, which may not even be
+// readable.
 func (f *Folder) makeRoot() error {
 	existing := f.root
 	for {
@@ -24,14 +24,12 @@ func (f *Folder) makeRoot() error {
 	}
 }
 
-// makeDirectories makes the directories below one that exists, down to the last.
-// Each is made durable in its parent before the next one is made, so a crash
-// leaves a shorter path, never an object that cannot be reached.
+// makeDirectories creates the directories between existing and last. It syncs each parent before it creates the next level, so
+// a crash can leave a shorter path but never an unreachable object.
 //
-// Parents are synced also if the directory is there: another Put, or a process
-// that died, may have made it and not come to the sync. Remembering which ones
-// are safe would save that, but needs a bound, since names can have a directory
-// for each object.
+// It syncs the parent even if the directory already exists, because a concurrent Put or a crashed process may have created it
+// without syncing. A cache of synced directories would avoid that, but would need a size limit, since each object may have its
+// own directory.
 func (f *Folder) makeDirectories(existing, last string) error {
 	below, err := filepath.Rel(existing, last)
 	if err != nil || below == "." {

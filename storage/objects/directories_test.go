@@ -8,8 +8,7 @@ import (
 	"testing"
 )
 
-// disk knows which entries of directories would be there after a power failure:
-// those that were there when the directory was synced last.
+// disk models which directory entries would survive a power failure: those that existed at the directory's last sync.
 type disk struct {
 	mu      sync.Mutex
 	entries map[string]map[string]bool
@@ -33,8 +32,7 @@ func (d *disk) sync(directory string) error {
 	return nil
 }
 
-// reaches tells whether a path can be followed down from a directory that was
-// there before.
+// reaches reports whether path would still be reachable from the directory above after a power failure.
 func (d *disk) reaches(above, path string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -67,8 +65,7 @@ func TestObjectsAreReachableAfterPowerFailure(t *testing.T) {
 	}
 }
 
-// A directory may be there without being durable: its maker died, or has not
-// come to the sync.
+// A directory can exist without being durable, if its creator crashed or has not synced it yet. Put must sync it anyway.
 func TestDirectoriesOfOthersAreMadeDurable(t *testing.T) {
 	root := t.TempDir()
 	d := &disk{entries: map[string]map[string]bool{}}
@@ -85,7 +82,7 @@ func TestDirectoriesOfOthersAreMadeDurable(t *testing.T) {
 	if !d.reaches(root, filepath.Join(root, "s", "1", "x")) {
 		t.Error("the object would be lost")
 	}
-	// The same after a failure of its own.
+	// Put must also sync a directory that its own failed attempt left behind.
 	d.fail = errors.New("disk on fire")
 	if err := folder.Put(t.Context(), "s/2/x", nil); !errors.Is(err, d.fail) {
 		t.Errorf("got %v, want %v", err, d.fail)

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// UseProxy stands for a proxy in the environment until the test ends. Unlike that, it applies to loopback, too.
+// UseProxy simulates a proxy set in the environment until the test ends. Unlike a real setting, it also applies to loopback.
 func UseProxy(t *testing.T, proxy *url.URL) {
 	before := environmentProxy
 	environmentProxy = http.ProxyURL(proxy)

@@ -10,19 +10,19 @@ import (
 	"syscall"
 )
 
-// Cause is why a store fails, in a word that is the same for all backends.
+// Cause classifies a failure of the object store, in the same way for all backends.
 type Cause string
 
-// Causes, each with a remedy of its own.
+// These are the causes. Each has its own remedy.
 const (
 	CauseDenied      Cause = "denied"      // a permission is missing, or the store is read-only
-	CauseCredentials Cause = "credentials" // there are none, or they are wrong or have expired
-	CauseClock       Cause = "clock"       // this machine's is too far from the store's
-	CauseRegion      Cause = "region"      // the bucket is in another one
+	CauseCredentials Cause = "credentials" // the credentials are missing, wrong or expired
+	CauseClock       Cause = "clock"       // the local clock differs too much from the store's
+	CauseRegion      Cause = "region"      // the bucket is in a different region
 	CauseMissing     Cause = "missing"     // there is no such bucket
 	CauseThrottled   Cause = "throttled"
 	CauseSlow        Cause = "slow"
-	CauseFailing     Cause = "failing" // it cannot be reached, or fails in another way
+	CauseFailing     Cause = "failing" // the store is unreachable, or fails for another reason
 )
 
 var remedies = map[Cause]string{
@@ -36,10 +36,10 @@ var remedies = map[Cause]string{
 	CauseFailing:     "check the endpoint, the network, the certificates, and whether the store is up",
 }
 
-// Remedy says what to do; it is empty for a word that is no cause.
+// Remedy returns advice for the operator, or "" if c is not a known cause.
 func (c Cause) Remedy() string { return remedies[c] }
 
-// Mark returns an error that reads as err and has this cause.
+// Mark wraps err so that CauseOf returns c. The error's text does not change.
 func (c Cause) Mark(err error) error { return &caused{err, c} }
 
 type caused struct {
@@ -49,7 +49,7 @@ type caused struct {
 
 func (c *caused) Unwrap() error { return c.error }
 
-// CauseOf tells why an operation of a bucket has failed.
+// CauseOf returns the cause of a failed bucket operation.
 func CauseOf(err error) Cause {
 	if known, ok := errors.AsType[*caused](err); ok {
 		return known.cause
@@ -63,19 +63,19 @@ func CauseOf(err error) Cause {
 	return CauseFailing
 }
 
-// Report is an error as a text that keeps its cause, for another process: see ParseReport.
+// Report formats an error and its cause as text, so that another process can decode it with ParseReport.
 func Report(err error) string {
 	return fmt.Sprintf("bucket-%s: %s", CauseOf(err), strings.ToValidUTF8(err.Error(), "?"))
 }
 
-// ParseReport takes apart what Report wrote; ok is false for any other text.
+// ParseReport decodes the result of Report. ok is false for any other text.
 func ParseReport(report string) (cause Cause, text string, ok bool) {
 	code, text, _ := strings.Cut(report, ": ")
 	word, ok := strings.CutPrefix(code, "bucket-")
 	return Cause(word), text, ok && Cause(word).Remedy() != ""
 }
 
-// statusCause is what an HTTP status means where a service's own code says no more.
+// statusCause maps an HTTP status to a cause. It is the fallback for error codes that have no cause of their own.
 func statusCause(status int) Cause {
 	switch status {
 	case http.StatusUnauthorized:
@@ -88,8 +88,8 @@ func statusCause(status int) Cause {
 	return CauseFailing
 }
 
-// refusal tells whether the same request would be answered so again. The others
-// of the 400s are about time, load, or other requests.
+// refusal reports whether an HTTP status is a permanent failure. The excluded 4xx statuses are about timeouts, load or
+// conflicts, so a retry may succeed.
 func refusal(status int) bool {
 	switch status {
 	case http.StatusRequestTimeout, http.StatusConflict, http.StatusTooEarly, http.StatusTooManyRequests, 499:
@@ -98,10 +98,10 @@ func refusal(status int) bool {
 	return status/100 == 4 || status/100 == 3
 }
 
-// Permissions are a service's names for what operations need.
+// Permissions holds a service's names for the permission that each operation needs.
 type Permissions struct{ List, Read, Write, Delete string }
 
-// lacking adds to a denial what the operation needs.
+// lacking adds the name of the required permission to an access-denied error.
 func (p Permissions) lacking(err error, doing string) error {
 	needed := p.Read
 	switch doing {

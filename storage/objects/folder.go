@@ -12,21 +12,19 @@ import (
 	"syscall"
 )
 
-// Folder is a folder used as object store. Of a power failure in the middle of a
-// Put remains the old object or the new one, and perhaps a file of another name
-// that no list shows.
+// Folder is an object store in a local directory. A power failure during a Put leaves either the old or the new object, and
+// possibly a temporary file that listings do not show.
 type Folder struct {
 	root string
-	// What the root was when it was last known to be the folder.
+	// known identifies the root directory (device and inode) as of the last successful check; see present.
 	known atomic.Pointer[fs.FileInfo]
-	// Makes what a directory lists durable; tests watch it and make it fail.
+	// sync fsyncs a directory. Tests replace it to observe calls and inject failures.
 	sync func(directory string) error
 }
 
 var _ Bucket = (*Folder)(nil)
 
-// OpenFolder uses a folder, creating it if it is missing, after checking that
-// objects can be written there.
+// OpenFolder opens a folder as an object store. It creates the folder if needed, and checks that objects can be written.
 func OpenFolder(root string) (*Folder, error) { return openFolder(root, syncDirectory) }
 
 func openFolder(root string, sync func(string) error) (*Folder, error) {
@@ -47,7 +45,7 @@ func openFolder(root string, sync func(string) error) (*Folder, error) {
 	return folder, nil
 }
 
-// existingFolder uses a folder that exists, without trying it.
+// existingFolder opens an existing folder without writing a test object.
 func existingFolder(root string) (*Folder, error) {
 	absolute, err := filepath.Abs(root)
 	if err != nil {
@@ -60,7 +58,7 @@ func existingFolder(root string) (*Folder, error) {
 	if err != nil {
 		return nil, fmt.Errorf("object folder: %w", err)
 	}
-	// For who only reads, an empty folder is most likely a mount point.
+	// A read-only caller expects data, so an empty folder most likely means that the volume is not mounted.
 	if holds, err := os.ReadDir(absolute); err != nil || len(holds) == 0 {
 		return nil, errors.Join(fmt.Errorf("the object folder %s is empty: is it mounted?", absolute), err)
 	}
@@ -74,10 +72,10 @@ func (f *Folder) Path() string { return f.root }
 // String returns the folder's absolute path.
 func (f *Folder) String() string { return f.root }
 
-// Check is Bucket's.
+// Check implements Bucket.
 func (f *Folder) Check(ctx context.Context) error { return check(ctx, f) }
 
-// Get is Bucket's.
+// Get implements Bucket.
 func (f *Folder) Get(ctx context.Context, name string, limit int64) ([]byte, error) {
 	if err := checkLength(limit); err != nil {
 		return nil, err
@@ -89,7 +87,7 @@ func (f *Folder) Get(ctx context.Context, name string, limit int64) ([]byte, err
 	return content, err
 }
 
-// GetRange is Bucket's.
+// GetRange implements Bucket.
 func (f *Folder) GetRange(ctx context.Context, name string, offset, length int64) ([]byte, int64, error) {
 	target, err := f.path(ctx, name)
 	if err == nil {
@@ -98,7 +96,7 @@ func (f *Folder) GetRange(ctx context.Context, name string, offset, length int64
 	if err != nil {
 		return nil, 0, err
 	}
-	// Looked at first: to open what is no file may wait for ever.
+	// Stat first, because opening something like a FIFO could block forever.
 	if _, err := f.stat(target, name); err != nil {
 		return nil, 0, err
 	}
@@ -115,14 +113,14 @@ func (f *Folder) GetRange(ctx context.Context, name string, offset, length int64
 	content := make([]byte, to-from)
 	if _, err := file.ReadAt(content, from); err != nil {
 		if errors.Is(err, io.EOF) {
-			err = io.ErrUnexpectedEOF // it was not replaced, but cut
+			err = io.ErrUnexpectedEOF // the file was truncated in place while we read it
 		}
 		return nil, 0, fmt.Errorf("%s: %w", name, err)
 	}
 	return content, info.Size(), nil
 }
 
-// Attributes is Bucket's.
+// Attributes implements Bucket.
 func (f *Folder) Attributes(ctx context.Context, name string) (Attributes, error) {
 	target, err := f.path(ctx, name)
 	if err != nil {
@@ -135,7 +133,7 @@ func (f *Folder) Attributes(ctx context.Context, name string) (Attributes, error
 	return Attributes{Size: info.Size(), Modified: info.ModTime()}, nil
 }
 
-// stat returns what is known of an object's file. What is no file is no object.
+// stat returns the file info of an object. Anything other than a regular file counts as not found.
 func (f *Folder) stat(target, name string) (fs.FileInfo, error) {
 	info, err := os.Stat(target)
 	if err == nil && !info.Mode().IsRegular() {
@@ -144,7 +142,7 @@ func (f *Folder) stat(target, name string) (fs.FileInfo, error) {
 	return info, f.notFound(err, name)
 }
 
-// path returns where an object is kept.
+// path validates an object's name and returns the path of its file.
 func (f *Folder) path(ctx context.Context, name string) (string, error) {
 	if err := ctx.Err(); err != nil {
 		return "", err
@@ -159,9 +157,8 @@ func (f *Folder) path(ctx context.Context, name string) (string, error) {
 	return filepath.Join(f.root, local), nil
 }
 
-// notFound tells an object that is not there from other faults. It is not there
-// either if what would be its directory is an object. Of a folder that is gone
-// itself, perhaps with its mount, nobody knows what is there.
+// notFound converts a missing-file error (including ENOTDIR) to ErrNotFound. If the whole folder is missing or unmounted, it
+// returns that error instead, because the object may well exist.
 func (f *Folder) notFound(err error, name string) error {
 	if !missing(err) {
 		return err
@@ -176,8 +173,8 @@ func missing(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }
 
-// present fails if the folder is gone, perhaps with its mount: what is left then is the
-// mount point, an empty directory of its own. A folder that was mounted anew is taken.
+// present returns an error if the folder is missing or has been unmounted. An unmount leaves the mount point, which is a
+// different, empty directory. A different directory that is not empty is accepted as a remount.
 func (f *Folder) present() error {
 	info, err := os.Stat(f.root)
 	if err != nil || !info.IsDir() {

@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// List is Bucket's. It keeps one directory's names in memory for each level.
+// List implements Bucket. It keeps one directory listing in memory for each level of depth.
 func (f *Folder) List(ctx context.Context, options ListOptions) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		if err := cmp.Or(checkList(options), f.present()); err != nil {
@@ -19,7 +19,7 @@ func (f *Folder) List(ctx context.Context, options ListOptions) iter.Seq2[Entry,
 			return
 		}
 		walk := folderWalk{folder: f, ctx: ctx, options: options, yield: yield}
-		// Nothing can match outside of the last whole directory of the prefix.
+		// Start at the deepest directory that the prefix names in full, because nothing outside it can match.
 		walk.directory(options.Prefix[:strings.LastIndexByte(options.Prefix, '/')+1])
 	}
 }
@@ -31,8 +31,8 @@ type folderWalk struct {
 	yield   func(Entry, error) bool
 }
 
-// directory yields what is in a directory, "" or a name with a slash at the end;
-// false if the list is over.
+// directory yields the contents of a directory, whose name is "" or ends in a slash. It returns false if the listing must
+// stop.
 func (w *folderWalk) directory(directory string) bool {
 	if err := w.ctx.Err(); err != nil {
 		w.yield(Entry{}, err)
@@ -40,15 +40,14 @@ func (w *folderWalk) directory(directory string) bool {
 	}
 	listed, err := os.ReadDir(filepath.Join(w.folder.root, filepath.FromSlash(directory)))
 	if missing(err) {
-		// In a bucket, what has nothing below does not exist.
+		// A missing directory is just an empty prefix, unless the whole folder is gone.
 		err = w.folder.present()
 	}
 	if err != nil {
 		w.yield(Entry{}, err)
 		return false
 	}
-	// All names below a directory come where its own name with a slash belongs:
-	// "a-b" before "a/b" before "ab".
+	// Sort each directory as if its name ended in a slash, which gives the order of an object store: "a-b", "a/b", "ab".
 	slices.SortFunc(listed, func(a, b fs.DirEntry) int { return strings.Compare(key(a), key(b)) })
 	for _, entry := range listed {
 		if !w.entry(directory+key(entry), entry) {
@@ -68,7 +67,7 @@ func (w *folderWalk) entry(name string, entry fs.DirEntry) bool {
 	info, err := entry.Info()
 	if missing(err) {
 		if err = w.folder.present(); err == nil {
-			return true // deleted meanwhile
+			return true // the file was deleted after ReadDir
 		}
 	}
 	if err != nil {
@@ -78,19 +77,19 @@ func (w *folderWalk) entry(name string, entry fs.DirEntry) bool {
 	return w.yield(Entry{Name: name, Size: info.Size(), Modified: info.ModTime()}, nil)
 }
 
-// below yields what a directory stands for, if it can be asked for.
+// below yields a subdirectory that matches the options: its contents, or one common prefix in a delimited listing.
 func (w *folderWalk) below(name string) bool {
 	if !strings.HasPrefix(name, w.options.Prefix) {
 		return true
 	}
 	if w.options.Delimited {
 		if checkName(strings.TrimSuffix(name, "/")) != nil {
-			return true // what is below could not be asked for
+			return true // skip a name that would not be a valid prefix for List
 		}
 		return name <= w.options.After || w.yield(Entry{Name: name, Prefix: true}, nil)
 	}
 	if name < w.options.After && !strings.HasPrefix(w.options.After, name) {
-		return true // all of it comes before
+		return true // everything in this directory sorts before After
 	}
 	return w.directory(name)
 }

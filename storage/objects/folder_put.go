@@ -11,16 +11,16 @@ import (
 	"syscall"
 )
 
-// Deletions take empty directories away; a Put that is hit by that tries again.
-// Each time needs a deletion to come between two system calls.
+// putAttempts limits how often a Put is tried. A concurrent Delete can remove the empty directory that the Put has just
+// created. That race is narrow, so a few attempts are enough.
 const putAttempts = 10
 
-// Put is Bucket's.
+// Put implements Bucket.
 func (f *Folder) Put(ctx context.Context, name string, content []byte) error {
 	return f.put(ctx, name, content, os.Rename)
 }
 
-// PutIfAbsent is Bucket's.
+// PutIfAbsent implements Bucket.
 func (f *Folder) PutIfAbsent(ctx context.Context, name string, content []byte) error {
 	err := f.put(ctx, name, content, func(from, to string) error {
 		if err := os.Link(from, to); err != nil {
@@ -58,8 +58,8 @@ func (f *Folder) putOnce(target string, content []byte, move func(from, to strin
 	if err := f.makeDirectories(f.root, filepath.Dir(target)); err != nil {
 		return err
 	}
-	// Not os.CreateTemp: its files are for their owner alone, and Pyroscope's components, which
-	// may be other users, read what is put here.
+	// Avoid os.CreateTemp, whose files only the owner can read. Pyroscope's components read these objects and may run as other
+	// users.
 	temporary := filepath.Join(filepath.Dir(target), temporaryPrefix+rand.Text())
 	file, err := os.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
 	if err != nil {
@@ -75,9 +75,9 @@ func (f *Folder) putOnce(target string, content []byte, move func(from, to strin
 	return f.sync(filepath.Dir(target))
 }
 
-// Delete is Bucket's. The object's own directory goes with it if it is empty now:
-// blocks have one each, and lists would get slower for ever. Those above stay;
-// they are few, and others are about to write there.
+// Delete implements Bucket. It also removes the object's directory if that is now empty, because each block has its own
+// directory and leftovers would slow down listings. Higher directories stay, because they are few and other writers are about
+// to use them.
 func (f *Folder) Delete(ctx context.Context, name string) error {
 	target, err := f.path(ctx, name)
 	if err != nil {
@@ -90,7 +90,7 @@ func (f *Folder) Delete(ctx context.Context, name string) error {
 		return f.notFound(err, name)
 	}
 	if directory := filepath.Dir(target); directory != f.root {
-		_ = os.Remove(directory) // mostly refused, as it holds something
+		_ = os.Remove(directory) // fails harmlessly if the directory is not empty
 	}
 	return nil
 }

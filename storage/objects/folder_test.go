@@ -80,7 +80,7 @@ func TestOpenFolderOnAFile(t *testing.T) {
 	}
 }
 
-// A check does not touch what others keep, whatever they call it.
+// A health check must not touch existing objects, whatever their names are.
 func TestCheckDisturbsNobody(t *testing.T) {
 	root := t.TempDir()
 	folder, err := objects.OpenFolder(root)
@@ -121,7 +121,7 @@ func TestFolderHonoursContext(t *testing.T) {
 	}
 }
 
-// Deletions take empty directories away, under the hands of those who write there.
+// Puts must succeed while concurrent deletes remove the empty directories that they write to.
 func TestFolderWritersAndDeleters(t *testing.T) {
 	folder, err := objects.OpenFolder(t.TempDir())
 	if err != nil {
@@ -150,7 +150,7 @@ func TestFolderWritersAndDeleters(t *testing.T) {
 	}
 }
 
-// A list tells of no folder that could not be listed then.
+// A listing omits directories whose names would not be valid prefixes.
 func TestFoldersThatNobodyCanAskFor(t *testing.T) {
 	root := t.TempDir()
 	folder, err := objects.OpenFolder(root)
@@ -175,7 +175,7 @@ func TestFoldersThatNobodyCanAskFor(t *testing.T) {
 	}
 }
 
-// Who takes a folder that is gone for an empty one takes all objects for lost.
+// A missing folder must give errors. If it looked empty, callers would consider all objects lost.
 func TestFolderThatIsGone(t *testing.T) {
 	root := filepath.Join(t.TempDir(), "mount")
 	folder, err := objects.OpenFolder(root)
@@ -201,8 +201,7 @@ func TestFolderThatIsGone(t *testing.T) {
 	}
 }
 
-// An unmounted folder leaves its mount point: an empty directory, in which nothing must
-// be found missing, and nothing be put.
+// An unmounted folder leaves an empty mount point. Reads there must not report ErrNotFound, and puts must fail.
 func TestFolderWithoutItsMount(t *testing.T) {
 	root, away := filepath.Join(t.TempDir(), "objects"), filepath.Join(t.TempDir(), "away")
 	folder, err := objects.OpenFolder(root)
@@ -236,7 +235,7 @@ func TestFolderWithoutItsMount(t *testing.T) {
 			t.Errorf("%s: %v", operation, err)
 		}
 	}
-	// What is mounted again need not be the same file system to whoever asks.
+	// A remounted folder must be accepted even if its device and inode differ.
 	if err := os.Remove(root); err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Names of operations in metrics.
+// These are the values of the operation label in metrics.
 const (
 	operationGet         = "get"
 	operationGetRange    = "get_range"
@@ -25,7 +25,7 @@ var operations = []string{
 	operationGet, operationGetRange, operationPut, operationPutIfAbsent, operationDelete, operationList, operationAttributes, operationCheck,
 }
 
-// metered counts what is done with a bucket.
+// metered wraps a bucket and records metrics.
 type metered struct {
 	inner      Bucket
 	operations *prometheus.CounterVec
@@ -37,9 +37,8 @@ type metered struct {
 	objstore   objstoreMetrics
 }
 
-// Metered returns a bucket that counts and times operations. What the bucket
-// answers about objects that exist or do not is no failure, nor is what a caller
-// who went away will not hear.
+// Metered returns a bucket that counts and times operations. ErrNotFound, ErrExists and cancellation by the caller do not
+// count as failures.
 func Metered(bucket Bucket, metrics prometheus.Registerer) (Bucket, error) {
 	labels := []string{"operation"}
 	m := &metered{

@@ -97,7 +97,7 @@ func TestOpenWantsOneBackend(t *testing.T) {
 			t.Errorf("%+v", options)
 		}
 	}
-	// Who only looks makes nothing.
+	// With Existing set, a missing folder must not be created.
 	if _, err := objects.Open(objects.Options{Folder: t.TempDir() + "/none", Existing: true}, prometheus.NewRegistry()); err == nil {
 		t.Error("a folder that does not exist was opened")
 	}

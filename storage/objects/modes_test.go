@@ -13,7 +13,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Distributors read placement rules from the folder, perhaps as another user.
+// Other users must be able to read objects, because distributors read placement rules from the folder.
 func TestOthersReadObjects(t *testing.T) {
 	for _, c := range []struct {
 		umask               int
@@ -54,7 +54,7 @@ func TestOthersReadObjects(t *testing.T) {
 // openToAll returns a folder that every user may enter.
 func openToAll(t *testing.T) string {
 	root := t.TempDir()
-	for _, directory := range []string{root, filepath.Dir(root)} { // the test's own, which are private
+	for _, directory := range []string{root, filepath.Dir(root)} { // the test's temporary directories are private by default
 		if err := os.Chmod(directory, 0o755); err != nil {
 			t.Fatal(err)
 		}

@@ -7,11 +7,11 @@ import (
 	"strings"
 )
 
-// Files that are not complete yet; no object's last name begins so.
+// temporaryPrefix starts the names of unfinished files. The last element of an object's name must not start with it.
 const temporaryPrefix = ".skerry-"
 
-// checkName refuses everything that could lead out of a bucket, for all backends
-// alike: what one of them stores can be copied to the others.
+// checkName rejects names that could escape the bucket or are reserved. All backends use the same rule, so that objects can be
+// copied between them.
 func checkName(name string) error {
 	if !fs.ValidPath(name) || name == "." || strings.HasPrefix(path.Base(name), temporaryPrefix) || strings.Contains(name, "\x00") {
 		return fmt.Errorf("%w: %q", ErrName, name)
@@ -19,7 +19,7 @@ func checkName(name string) error {
 	return nil
 }
 
-// checkList refuses prefixes with which no name can begin.
+// checkList rejects prefixes that no valid name can start with.
 func checkList(options ListOptions) error {
 	prefix := strings.TrimSuffix(options.Prefix, "/")
 	if options.Prefix != "" && (prefix == "." || !fs.ValidPath(prefix) || strings.Contains(prefix, "\x00")) {
@@ -28,7 +28,7 @@ func checkList(options ListOptions) error {
 	return nil
 }
 
-// checkLength refuses limits that would mean nothing, or everything.
+// checkLength rejects lengths that are not positive.
 func checkLength(length int64) error {
 	if length <= 0 {
 		return fmt.Errorf("%w: %d", ErrRange, length)
@@ -36,7 +36,7 @@ func checkLength(length int64) error {
 	return nil
 }
 
-// bounds returns where a range of an object begins and ends.
+// bounds resolves an offset and a length to the range [from, to) in an object of the given size.
 func bounds(size, offset, length int64) (from, to int64) {
 	if from = offset; offset < 0 {
 		from = max(0, size+offset)

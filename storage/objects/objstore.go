@@ -6,20 +6,20 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// objstoreOperations are the names that operations have in Pyroscope's metrics.
+// objstoreOperations maps our operation names to those in Pyroscope's metrics.
 var objstoreOperations = map[string]string{
 	operationGet: "get", operationGetRange: "get_range", operationPut: "upload", operationPutIfAbsent: "upload",
 	operationDelete: "delete", operationList: "iter", operationAttributes: "attributes", operationCheck: "exists",
 }
 
-// objstoreMetrics count operations once more, under the names that Pyroscope's dashboards query.
+// objstoreMetrics duplicates the operation metrics under the names that Pyroscope's dashboards query.
 type objstoreMetrics struct {
 	operations, failures *prometheus.CounterVec
 	durations            *prometheus.HistogramVec
 }
 
 func newObjstoreMetrics() objstoreMetrics {
-	// Pyroscope has this label on the bucket of its blocks, whatever the bucket's name is.
+	// Pyroscope always labels its block bucket "storage", regardless of the bucket's real name.
 	bucket, labels := prometheus.Labels{"bucket": "storage"}, []string{"operation"}
 	m := objstoreMetrics{
 		operations: prometheus.NewCounterVec(prometheus.CounterOpts{
@@ -30,7 +30,7 @@ func newObjstoreMetrics() objstoreMetrics {
 		}, labels),
 		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "objstore_bucket_operation_duration_seconds", Help: "skerry_objects_operation_duration_seconds, for Pyroscope's dashboards.", ConstLabels: bucket,
-			// Those of Pyroscope's components: quantiles over both need the same bounds.
+			// Use the same buckets as Pyroscope's components, so that quantiles can be computed across both.
 			Buckets:                     []float64{0.001, 0.01, 0.1, 0.3, 0.6, 1, 3, 6, 9, 20, 30, 60, 90, 120},
 			NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100, NativeHistogramMinResetDuration: time.Hour,
 		}, labels),

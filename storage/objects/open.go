@@ -6,24 +6,23 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Options say where a process keeps objects: exactly one of Folder, S3 and Remote.
+// Options selects an object store. Exactly one of Folder, S3 and Remote must be set.
 type Options struct {
 	// Folder is the path of a local folder.
 	Folder string
-	// Existing demands that the folder exists, and leaves it untried: for those who
-	// only read.
+	// Existing requires the folder to exist, and skips the write test. It is meant for read-only callers.
 	Existing bool
 	S3       *S3Options
-	// Prefix is put before all names; empty for none.
+	// Prefix is prepended to all object names. It may be empty.
 	Prefix string
-	// Retry is not for folders: a disk's faults do not pass.
+	// Retry is ignored for folders, because disk errors are not transient.
 	Retry RetryOptions
-	// Remote is a bucket of another service than S3.
+	// Remote selects a bucket in a service other than S3.
 	Remote *RemoteOptions
 }
 
-// Open returns the bucket that the options say, with its metrics. A folder is
-// made and tried; of other stores nothing is asked yet.
+// Open returns the configured bucket, wrapped with metrics. It creates and tests a folder, but sends no request to a remote
+// store.
 func Open(options Options, metrics prometheus.Registerer) (Bucket, error) {
 	bucket, err := options.backend(metrics)
 	if err != nil {

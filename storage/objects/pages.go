@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// pageEntries is how many entries one request asks for: the most there are.
+// pageEntries is the page size of list requests. It is the maximum that S3 allows.
 const pageEntries = 1000
 
 // A pageFunc fetches one page of a list, in any order, and returns the token of the next page.
@@ -37,7 +37,7 @@ func reportListProgress(ctx context.Context, pause time.Duration) {
 	}
 }
 
-// listPages yields the pages of a store as Bucket promises. It keeps one page in memory.
+// listPages turns a store's pages into a listing that meets the contract of Bucket.List. It keeps one page in memory.
 func listPages(ctx context.Context, options ListOptions, fetch pageFunc) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		if err := yieldPages(ctx, options, fetch, yield); err != nil {
@@ -103,7 +103,7 @@ func pagesOf(bucket Bucket) pageFunc {
 			if err != nil && len(page) == 0 {
 				return nil, "", err
 			}
-			// The entries before an error are right. If the error lasts, the next page returns it.
+			// The entries before an error are valid, so return them. If the error persists, the next page returns it.
 			if err != nil || len(page) == pageEntries {
 				return page, page[len(page)-1].Name, nil
 			}

@@ -13,8 +13,8 @@ type prefixed struct {
 	prefix string // ends with a slash
 }
 
-// WithPrefix returns the part of a bucket that is below a path, as a bucket;
-// all of it if the path is empty. Slashes around the path mean nothing.
+// WithPrefix returns a view of the objects under a path, or the bucket itself if the path is empty. Leading and trailing
+// slashes in the path are ignored.
 func WithPrefix(bucket Bucket, prefix string) (Bucket, error) {
 	prefix = strings.Trim(prefix, "/")
 	if prefix == "" {
@@ -26,7 +26,7 @@ func WithPrefix(bucket Bucket, prefix string) (Bucket, error) {
 	return &prefixed{bucket, prefix + "/"}, nil
 }
 
-// name checks before it puts the prefix there: nothing leads out of it.
+// name validates a name and adds the prefix. The validation ensures that the name cannot escape the prefix.
 func (p *prefixed) name(name string) (string, error) {
 	return p.prefix + name, checkName(name)
 }

@@ -9,7 +9,8 @@ import (
 	"strings"
 )
 
-// environmentProxy is a variable for tests: Go reads the environment once, and never uses a proxy for loopback.
+// environmentProxy is a variable so that tests can replace it. Go reads the proxy settings only once, and never proxies
+// loopback.
 var environmentProxy = http.ProxyFromEnvironment
 
 // proxyFor follows HTTP_PROXY, HTTPS_PROXY and NO_PROXY, except for a cloud's metadata server. A proxy cannot reach this
@@ -34,7 +35,7 @@ var (
 
 func isMetadataServer(address *url.URL) bool {
 	host := strings.TrimSuffix(strings.ToLower(address.Hostname()), ".")
-	ip, _ := netip.ParseAddr(host) // the zero address of a name is in no network
+	ip, _ := netip.ParseAddr(host) // a host name gives the zero address, which is in no network
 	inNetwork := func(network netip.Prefix) bool { return network.Contains(ip) }
 	if ip.IsLinkLocalUnicast() || slices.ContainsFunc(metadataNetworks, inNetwork) || slices.Contains(metadataNames, host) {
 		return true

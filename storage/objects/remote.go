@@ -10,10 +10,10 @@ import (
 	"strings"
 )
 
-// spanMax is more than any object has, and a number that every service can read.
+// spanMax caps offsets and lengths. It exceeds any object's size, but every service can still parse it.
 const spanMax = 1 << 50
 
-// remote is a Service as a Bucket. It tries everything once: see Retrying.
+// remote adapts a Service to the Bucket interface. It does not retry; see Retrying.
 type remote struct {
 	service Service
 	about   Description
@@ -89,7 +89,7 @@ func (r *remote) PutIfAbsent(ctx context.Context, name string, content []byte) e
 	return r.do(ctx, operationPut, name, func() error { return r.service.Write(ctx, name, content, true) })
 }
 
-// Delete says nothing of a missing object: an attempt whose answer was lost may have removed it.
+// Delete returns nil for a missing object, because an earlier attempt may have deleted it and lost the response.
 func (r *remote) Delete(ctx context.Context, name string) error {
 	err := r.do(ctx, operationDelete, name, func() error { return r.service.Remove(ctx, name) })
 	if errors.Is(err, ErrNotFound) {
@@ -138,8 +138,8 @@ func (r *remote) GetRange(ctx context.Context, name string, offset, length int64
 	return content, size, err
 }
 
-// getRange may take two requests. If the object is replaced between them, the second
-// answer does not fit what was asked for, and the attempt fails.
+// getRange may need two requests. If the object is replaced between them, the second response does not match the requested
+// range, and the attempt fails.
 func (r *remote) getRange(ctx context.Context, name string, offset, length int64) ([]byte, int64, error) {
 	wanted := Span{offset, length}
 	if offset < 0 && !r.about.Suffixes {

@@ -11,16 +11,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// RetryOptions bound how long an operation may take: Attempts times Timeout, and
-// the waits between them, plus ThrottleLimit. Zeros mean the defaults: 10 s, 3 attempts,
-// waits of up to 100 ms, 200 ms, and so on up to 2 s.
+// RetryOptions limits how long an operation may take: Attempts times Timeout, plus the backoff, plus ThrottleLimit. Zero
+// values select the defaults: 3 attempts of 10 s each, and a backoff of up to 100 ms that doubles up to 2 s.
 type RetryOptions struct {
-	// Timeout is for one attempt; of lists, for one page.
+	// Timeout limits one attempt. For a listing, it applies to each page.
 	Timeout  time.Duration
 	Attempts int
-	// FirstWait is the longest first wait. Each is drawn from nothing to its
-	// longest, which doubles each time: many who failed together do not come back
-	// together.
+	// FirstWait is the upper bound of the first backoff, and the bound doubles with each retry. Each wait is random between zero
+	// and the bound, so that clients that failed together do not retry together.
 	FirstWait time.Duration
 	// ThrottleLimit is how long an operation is repeated while the store throttles it. Those
 	// attempts do not count against Attempts. Zero is four times Attempts times Timeout. With
@@ -30,20 +28,19 @@ type RetryOptions struct {
 
 const longestWait = 2 * time.Second
 
-// errTimeout is a fault of the store, not of whoever asked.
+// errTimeout means that one attempt timed out. Unlike the caller's own deadline, it counts as a failure of the store.
 var errTimeout = errors.New("no answer in time")
 
-// retrying tries again what failed for reasons that pass.
+// retrying wraps a bucket and retries transient failures.
 type retrying struct {
 	inner   Bucket
 	options RetryOptions
 	retries *prometheus.CounterVec
 }
 
-// Retrying returns a bucket that tries again what failed for reasons that pass,
-// and bounds how long it takes. It tries all of it again except PutIfAbsent: that
-// may have been done, and would be refused then for what it did itself. Each page
-// of a list is an operation of its own, so a list resumes at the page that failed.
+// Retrying returns a bucket that retries transient failures and applies timeouts. It never retries PutIfAbsent, because the
+// first attempt may have succeeded, and the retry would then report ErrExists. Each page of a listing is retried separately,
+// so a listing resumes at the page that failed.
 func Retrying(bucket Bucket, options RetryOptions, metrics prometheus.Registerer) (Bucket, error) {
 	if options.Timeout <= 0 {
 		options.Timeout = 10 * time.Second
@@ -63,7 +60,7 @@ func Retrying(bucket Bucket, options RetryOptions, metrics prometheus.Registerer
 	return &retrying{bucket, options, retries}, metrics.Register(retries)
 }
 
-// passes tells whether another attempt may succeed.
+// passes reports whether err is transient, so that a retry may succeed.
 func passes(err error) bool {
 	for _, lasting := range []error{ErrNotFound, ErrExists, ErrTooLarge, ErrName, ErrRange, ErrRefused, ErrUnsupported} {
 		if errors.Is(err, lasting) {
@@ -73,7 +70,7 @@ func passes(err error) bool {
 	return err != nil
 }
 
-// sleep reports whether the context has outlasted the wait.
+// sleep waits for the given duration. It returns false if the context ends first.
 func sleep(ctx context.Context, wait time.Duration) bool {
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
@@ -190,7 +187,7 @@ func (r *retrying) List(ctx context.Context, options ListOptions) iter.Seq2[Entr
 	})
 }
 
-// Check tries its own operations again, by way of the others.
+// Check runs the check through r, so each of its steps is retried.
 func (r *retrying) Check(ctx context.Context) error { return check(ctx, r) }
 
 func (r *retrying) String() string { return r.inner.String() }

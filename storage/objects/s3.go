@@ -14,34 +14,31 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// S3Options say which bucket of S3, or of what speaks like it, and how to reach
-// it. Endpoint and Bucket are needed.
+// S3Options configures a bucket in S3 or a compatible service. Endpoint and Bucket are required.
 type S3Options struct {
 	// Endpoint is HOST or HOST:PORT.
 	Endpoint string
 	Bucket   string
-	// Region is asked for if it is empty, which needs a permission of its own.
+	// Region is looked up if it is empty, which needs an additional permission.
 	Region string
-	// Insecure speaks HTTP.
+	// Insecure uses HTTP instead of HTTPS.
 	Insecure bool
 	Lookup   S3Lookup
-	// AccessKeyID and SecretAccessKey come first, then CredentialsFile, then what
-	// the environment, the user's files or the machine have.
+	// AccessKeyID and SecretAccessKey take precedence over CredentialsFile. If neither is set, credentials come from the
+	// environment, the user's AWS files, or the role of the pod or machine.
 	AccessKeyID, SecretAccessKey string
-	// CredentialsFile is a file as AWS's tools keep it, of which the section
-	// default is used. It is read again when it changes.
+	// CredentialsFile is the path of an AWS credentials file, whose [default] section is used. It is reloaded when it changes.
 	CredentialsFile string
-	// PageEntries is how many entries one request of a list asks for, at most 1000;
-	// 0 is 1000.
+	// PageEntries is the page size of list requests. The default and the maximum are 1000.
 	PageEntries int
 	// InsecureSkipVerify accepts any certificate of the store.
 	InsecureSkipVerify bool
-	// SignatureV2 signs in the old way. It needs AccessKeyID.
+	// SignatureV2 uses the legacy signature version 2. It requires AccessKeyID.
 	SignatureV2 bool
 	Encryption  S3Encryption
 }
 
-// S3Lookup says where the bucket's name is in an address.
+// S3Lookup selects whether the bucket name goes in the URL's host or in its path.
 type S3Lookup string
 
 // Ways of addressing a bucket.
@@ -56,14 +53,13 @@ var s3Lookups = map[S3Lookup]minio.BucketLookupType{
 	S3LookupPath: minio.BucketLookupPath, S3LookupVirtualHost: minio.BucketLookupDNS,
 }
 
-// S3 is a bucket of S3, or of what speaks like it. It tries everything once:
-// see Retrying.
+// S3 is a bucket in S3 or a compatible service. It does not retry; see Retrying.
 type S3 struct {
 	core   *minio.Core
 	keys   *credentials.Credentials
 	bucket string
 	where  string
-	page   int // entries of one request for a list
+	page   int // page size of list requests
 
 	role        *s3Role
 	skew        *skew
@@ -73,9 +69,9 @@ type S3 struct {
 
 var _ Bucket = (*S3)(nil)
 
-// OpenS3 uses a bucket. It does not try to reach it: see Check.
+// OpenS3 returns a client for a bucket. It sends no request; use Check to test the connection.
 func OpenS3(options S3Options, metrics prometheus.Registerer) (*S3, error) {
-	// A user and a password before the host are never sent, and must not reach messages.
+	// Strip any user:password@ from the endpoint. It is never sent, and must not appear in messages.
 	options.Endpoint = options.Endpoint[strings.LastIndex(options.Endpoint, "@")+1:]
 	lookup, known := s3Lookups[options.Lookup]
 	switch {
@@ -104,8 +100,8 @@ func OpenS3(options S3Options, metrics prometheus.Registerer) (*S3, error) {
 	keys := s3Credentials(options, role)
 	core, err := minio.NewCore(options.Endpoint, &minio.Options{
 		Creds: keys, Secure: !options.Insecure, Region: options.Region, BucketLookup: lookup,
-		// One attempt: what it retries by itself includes what may have happened
-		// already, such as conditional puts, and leaves out bodies that end early.
+		// Disable the library's retries. They repeat conditional puts that may already have succeeded, and they do not cover truncated
+		// bodies.
 		MaxRetries: 1,
 		Transport:  singlePage{dated{skew, transport}},
 	})
@@ -118,8 +114,8 @@ func OpenS3(options S3Options, metrics prometheus.Registerer) (*S3, error) {
 	}, nil
 }
 
-// s3Transport is made for many small requests to one host, and counts them: they
-// are what a bucket costs.
+// s3Transport returns a transport tuned for many small requests to one host. It counts the requests, because S3 bills for
+// them.
 func s3Transport(options S3Options, metrics prometheus.Registerer) (http.RoundTripper, error) {
 	transport, err := minio.DefaultTransport(!options.Insecure)
 	if err != nil {
@@ -139,5 +135,5 @@ func s3Transport(options S3Options, metrics prometheus.Registerer) (http.RoundTr
 	return genuine{options.Bucket, promhttp.InstrumentRoundTripperCounter(requests, transport)}, nil
 }
 
-// String says which bucket it is.
+// String returns the bucket's name and endpoint.
 func (s *S3) String() string { return s.where }

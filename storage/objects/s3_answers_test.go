@@ -12,7 +12,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Proxies may pass answers on in pieces, without their length.
+// A proxy may forward a response in chunks, without Content-Length.
 func TestAnswersWithoutLength(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Last-Modified", time.Now().UTC().Format(http.TimeFormat))
@@ -36,8 +36,7 @@ func TestAnswersWithoutLength(t *testing.T) {
 	}
 }
 
-// A service that lists in another order than that of names would have entries left
-// out by whoever goes on behind one.
+// A service that does not list in name order must be rejected, because a resumed listing would miss entries.
 func TestListsInAnotherOrder(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		name, more, token := "b", true, "<NextContinuationToken>2</NextContinuationToken>"

@@ -15,7 +15,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// recordingS3 takes any signed write, over TLS, and keeps the headers of the last.
+// recordingS3 starts a TLS server that accepts any signed write, and records the headers of the last request.
 func recordingS3(t *testing.T) (objects.S3Options, *atomic.Pointer[http.Header]) {
 	last := &atomic.Pointer[http.Header]{}
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -55,7 +55,7 @@ func TestS3HeadersOfSettings(t *testing.T) {
 }
 
 func TestS3RolesComeLateAndAreRenewed(t *testing.T) {
-	// When the next keys expire; nil refuses them.
+	// expires is the expiry time of the next credentials. If it is nil, the request for credentials is rejected.
 	var expires atomic.Pointer[time.Time]
 	var issued atomic.Int32
 	issuer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -102,7 +102,7 @@ func TestS3RolesComeLateAndAreRenewed(t *testing.T) {
 			if err := bucket.Put(t.Context(), "x", nil); objects.CauseOf(err) != objects.CauseCredentials {
 				t.Errorf("without a role: %v", err)
 			}
-			// The first keys end at once, the second last.
+			// The first credentials expire immediately, and the second ones stay valid.
 			for i, want := range []string{"-1", "-2", "-2"} {
 				expires.Store(new(time.Now().Add(time.Duration(i) * time.Hour)))
 				if err := bucket.Put(t.Context(), "x", nil); err != nil || last.Load().Get("X-Amz-Security-Token") != kind+want {

@@ -10,8 +10,8 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 )
 
-// s3Credentials takes the first source that is configured; of what is not
-// configured, the first that has any.
+// s3Credentials returns the first credential source that the options configure. If there is none, it returns a chain that
+// tries the environment, the user's files and the role, in that order.
 func s3Credentials(options S3Options, role *s3Role) *credentials.Credentials {
 	switch {
 	case options.SignatureV2:
@@ -35,8 +35,7 @@ func CheckS3Credentials(path string) error {
 	return err
 }
 
-// credentialsFile is read again when it changes: keys are replaced without a
-// restart.
+// credentialsFile reloads the file when it changes, so that keys can be rotated without a restart.
 type credentialsFile struct {
 	credentials.FileAWSCredentials
 	modified time.Time
@@ -62,7 +61,7 @@ func (f *credentialsFile) RetrieveWithCredContext(cc *credentials.CredContext) (
 // quotesLine matches the errors of the library's parser that quote a line of the file, which may hold the secret.
 var quotesLine = regexp.MustCompile(`^(key-value delimiter not found|empty key name|missing closing key quote|unclosed section)`)
 
-// explain names a cause that the library does not see.
+// explain improves the library's parse errors: it detects UTF-16 files, and removes quoted lines that may contain the secret.
 func (f *credentialsFile) explain(info os.FileInfo, err error) error {
 	if info.Mode().IsRegular() && info.Size() <= 1<<20 {
 		content, readErr := os.ReadFile(f.Filename)

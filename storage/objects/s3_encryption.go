@@ -8,12 +8,12 @@ import (
 	"github.com/minio/minio-go/v7/pkg/encrypt"
 )
 
-// S3Encryption says how S3 is to encrypt what is written. The zero value leaves that to
-// the bucket.
+// S3Encryption configures server-side encryption. The zero value uses the bucket's default.
 type S3Encryption struct {
 	// Type is SSE-S3 or SSE-KMS.
 	Type string
-	// For SSE-KMS: the key, empty for the account's; a JSON object of strings, or empty.
+	// These fields apply to SSE-KMS. An empty KMSKeyID selects the account's default key. KMSContext is an optional JSON object of
+	// strings.
 	KMSKeyID, KMSContext string
 }
 

@@ -10,8 +10,7 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
-// s3Error translates what S3 answered. It is about an object, or about the
-// bucket if name is empty.
+// s3Error converts an S3 error to this package's errors. name is the object's name, or empty for an operation on the bucket.
 func (s *S3) s3Error(ctx context.Context, err error, doing, name string) error {
 	if err == nil {
 		return nil
@@ -29,7 +28,7 @@ func (s *S3) s3Error(ctx context.Context, err error, doing, name string) error {
 	case status == http.StatusNotImplemented:
 		err = fmt.Errorf("%w: %w", ErrUnsupported, err)
 	case keyErrors[answer.Code]:
-		// The next attempt takes the keys from their source again.
+		// Make the next attempt reload the credentials.
 		s.keys.Expire()
 	case passingErrors[answer.Code]:
 	case refusal(status):
@@ -38,7 +37,7 @@ func (s *S3) s3Error(ctx context.Context, err error, doing, name string) error {
 	return fmt.Errorf("%s: %s: %w", s.where, what, s.explain(err, answer, doing))
 }
 
-// explain gives an error its cause, and adds what S3 does not say.
+// explain marks an error with its cause, and adds hints such as the bucket's region or the missing permission.
 func (s *S3) explain(err error, answer minio.ErrorResponse, doing string) error {
 	if answer.StatusCode == 0 {
 		return err
@@ -64,17 +63,16 @@ var s3Causes = map[string]Cause{
 	"NoSuchBucket": CauseMissing, "SignatureDoesNotMatch": CauseCredentials, "RequestTimeTooSkewed": CauseClock,
 	"PermanentRedirect": CauseRegion, "InvalidRegion": CauseRegion, "IllegalLocationConstraintException": CauseRegion,
 	"SlowDown": CauseThrottled, "Throttling": CauseThrottled, "ThrottlingException": CauseThrottled, "RequestThrottled": CauseThrottled, "RequestLimitExceeded": CauseThrottled,
-	"SlowDownRead": CauseThrottled, "SlowDownWrite": CauseThrottled, // MinIO's
+	"SlowDownRead": CauseThrottled, "SlowDownWrite": CauseThrottled, // MinIO uses these two codes
 }
 
-// keyErrors are about keys that are being replaced, or were not yet known everywhere.
+// keyErrors are the error codes for credentials that have expired, or that are too new to have propagated.
 var keyErrors = map[string]bool{
 	"ExpiredToken": true, "ExpiredTokenException": true, "TokenRefreshRequired": true, "InvalidToken": true, "InvalidAccessKeyId": true,
 }
 
-// passingErrors have statuses of requests that are wrong, but are about time, load, or
-// what became of the request on its way. Of a wrong region the client library has learned
-// the right one.
+// passingErrors are error codes that are transient, even with a 4xx status: timeouts, throttling and corruption in transit.
+// AuthorizationHeaderMalformed is included because the client library learns the right region from it.
 var passingErrors = map[string]bool{
 	"RequestTimeout": true, "RequestExpired": true, "IncompleteBody": true, "BadDigest": true, "XAmzContentSHA256Mismatch": true,
 	"Throttling": true, "ThrottlingException": true, "RequestThrottled": true, "RequestLimitExceeded": true, "SlowDown": true,

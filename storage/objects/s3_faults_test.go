@@ -20,13 +20,13 @@ import (
 	"github.com/skerrydb/skerry/storage/objects/objectstest"
 )
 
-// The client library waits after a failure, also if it does not try again.
+// TestMain shortens the client library's backoff, which it applies after a failure even when retries are disabled.
 func TestMain(m *testing.M) {
 	minio.DefaultRetryUnit = time.Millisecond
 	os.Exit(m.Run())
 }
 
-// faulty is a bucket of S3 behind faults, with attempts at hand.
+// faulty is an S3 bucket behind a fault-injecting proxy, with retries.
 type faulty struct {
 	objects.Bucket
 	raw     *objects.S3
@@ -54,7 +54,7 @@ func openFaulty(t *testing.T, server *objectstest.Server) *faulty {
 	return f
 }
 
-// first lets the first n requests meet a fault.
+// first injects a fault into the first n requests.
 func first(n int32, fault objectstest.Fault) func(*http.Request) objectstest.Fault {
 	var seen atomic.Int32
 	return func(*http.Request) objectstest.Fault {
@@ -69,8 +69,8 @@ func always(fault objectstest.Fault) func(*http.Request) objectstest.Fault {
 	return first(1<<30, fault)
 }
 
-// Every third request fails, in turns of all kinds; nobody notices. Conditional
-// puts are let through: they are not tried again.
+// Every third request fails, cycling through all kinds of fault, and retries must hide that. Conditional puts are exempt,
+// because they are not retried.
 func TestFaultyS3IsABucket(t *testing.T) {
 	server := objectstest.StartS3(t)
 	objectstest.Run(t, func(t *testing.T) objects.Bucket {
@@ -87,10 +87,10 @@ func TestFaultyS3IsABucket(t *testing.T) {
 	})
 }
 
-// page is what people see instead of an answer.
+// page is an HTML page such as a proxy would return instead of an S3 response.
 const page = "<!DOCTYPE html><html><body>Back soon.</body></html>"
 
-// operations are all that may be tried again, on an object x with some content.
+// operations returns every retryable operation, each acting on the object x with the given content.
 func (f *faulty) operations(content []byte) map[string]func() error {
 	ctx := context.Background()
 	return map[string]func() error{
@@ -147,11 +147,11 @@ func TestWhatPassesIsTriedAgain(t *testing.T) {
 			if err := do(); err == nil || errors.Is(err, objects.ErrNotFound) {
 				t.Errorf("%s, %s always: %v", name, kind, err)
 			} else if made := len(f.faults.Requests()); made != attempts && !(fault.Lost && made == attempts+1) {
-				// Go repeats what it sent over an old connection that was closed.
+				// Go's HTTP client adds a retry of its own when a reused connection was closed.
 				t.Errorf("%s, %s always: %d requests, want %d", name, kind, made, attempts)
 			}
 		}
-		// Refusals last.
+		// Permanent errors are not retried.
 		for _, status := range []int{400, 401, 403} {
 			f.faults.Inject(always(objectstest.Fault{Status: status}))
 			if err := do(); !errors.Is(err, objects.ErrRefused) {
@@ -166,7 +166,7 @@ func TestWhatPassesIsTriedAgain(t *testing.T) {
 	}
 }
 
-// A conditional put may have been done: it is not tried again.
+// A conditional put is not retried, because the failed attempt may have succeeded.
 func TestPutIfAbsentIsTriedOnce(t *testing.T) {
 	f := openFaulty(t, objectstest.StartS3(t))
 	for i, fault := range []objectstest.Fault{{Status: 503}, {Lost: true}, {Status: 409}} {
@@ -203,8 +203,7 @@ func TestContentCutShortIsNoContent(t *testing.T) {
 	}
 }
 
-// A missing bucket, and a service that is none, must not look as if objects were
-// missing: callers would take them for deleted.
+// A missing bucket, or an endpoint that is not S3, must not give ErrNotFound. Callers would consider the objects deleted.
 func TestMissingBucketIsNoMissingObject(t *testing.T) {
 	server := objectstest.StartS3(t)
 	options := server.Bucket(t)
@@ -226,8 +225,7 @@ func TestMissingBucketIsNoMissingObject(t *testing.T) {
 	}
 }
 
-// An attempt that hangs ends in time; the caller's own end is not a fault of the
-// store, and is not tried again.
+// A hanging attempt must time out. When the caller's own context ends, that is not a store failure and is not retried.
 func TestHangingS3(t *testing.T) {
 	f := openFaulty(t, objectstest.StartS3(t))
 	bucket, err := objects.Retrying(f.raw, objects.RetryOptions{Timeout: 200 * time.Millisecond, Attempts: 2, FirstWait: time.Millisecond}, prometheus.NewRegistry())
@@ -246,7 +244,7 @@ func TestHangingS3(t *testing.T) {
 	if made := len(f.faults.Requests()); made != 2 {
 		t.Errorf("%d requests", made)
 	}
-	// The second page hangs once; the list goes on.
+	// The second page hangs once, and the listing must still complete.
 	seen := atomic.Int32{}
 	f.faults.Inject(func(*http.Request) objectstest.Fault { return objectstest.Fault{Hang: seen.Add(1) == 2} })
 	names := 0
@@ -270,7 +268,7 @@ func TestHangingS3(t *testing.T) {
 	}
 }
 
-// Pages come from a server where things change between them.
+// The bucket's contents change between the pages of a listing.
 func TestPagesThatChange(t *testing.T) {
 	f := openFaulty(t, objectstest.StartS3(t))
 	for i := range 10 {
@@ -283,7 +281,7 @@ func TestPagesThatChange(t *testing.T) {
 		f.faults.Inject(func(*http.Request) objectstest.Fault {
 			return objectstest.Fault{Status: map[bool]int{true: 503}[page%2 == 1], Meanwhile: func() {
 				page++
-				if page == 3 { // the last one yielded, and the next
+				if page == 3 { // delete the last entry yielded and the one after it
 					for _, name := range []string{"d/2/x", "d/3/x"} {
 						if err := f.direct.Delete(t.Context(), name); err != nil {
 							t.Error(err)
@@ -310,7 +308,7 @@ func TestPagesThatChange(t *testing.T) {
 	}
 }
 
-// Directories as the consoles of S3 make them are empty objects.
+// S3 consoles represent directories as empty objects, which listings must omit.
 func TestPlaceholdersAreNotListed(t *testing.T) {
 	server := objectstest.StartS3(t)
 	options := server.Bucket(t)

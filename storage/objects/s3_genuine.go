@@ -11,20 +11,20 @@ import (
 	"strings"
 )
 
-// errForeign means that somebody else than S3 has answered: an ingress that is being
-// redeployed, a login page, another service. It says nothing about objects.
+// errForeign means that something other than S3 responded, such as an ingress without a backend or a login page. Such a
+// response proves nothing about any object.
 var errForeign = errors.New("this is no answer of S3: is there a proxy, or another service, at the endpoint?")
 
 const (
-	// S3's errors have some hundred bytes.
+	// errorBytesMax limits an error body. S3's errors are a few hundred bytes long.
 	errorBytesMax = 64 << 10
-	// In which the root of a list stands.
+	// listHeadBytes is how much of a list response is searched for the root XML element.
 	listHeadBytes = 1 << 10
 )
 
-// genuine lets through what S3 itself answers about a bucket. The client library takes
-// any status 404 for a missing object, any page for an empty list, and any status 200
-// for a success; callers delete what they take for superfluous then.
+// genuine is a transport that rejects responses that do not look like S3's. The client library treats any 404 as a missing
+// object, any page as an empty listing, and any 200 as success. Callers could then delete data that they wrongly consider
+// unneeded.
 type genuine struct {
 	bucket string
 	next   http.RoundTripper
@@ -32,7 +32,7 @@ type genuine struct {
 
 func (g genuine) RoundTrip(request *http.Request) (*http.Response, error) {
 	response, err := g.next.RoundTrip(request)
-	// Credentials are asked for over the same transport, elsewhere.
+	// Do not check requests for credentials, which use the same transport but go to other services.
 	if err != nil || !g.about(request) {
 		return response, err
 	}
@@ -42,7 +42,7 @@ func (g genuine) RoundTrip(request *http.Request) (*http.Response, error) {
 	return response, nil
 }
 
-// about tells whether a request is about the bucket, or something in it.
+// about reports whether a request addresses the bucket or one of its objects.
 func (g genuine) about(request *http.Request) bool {
 	return strings.HasPrefix(request.URL.Path+"/", "/"+g.bucket+"/") || strings.HasPrefix(request.URL.Host, g.bucket+".")
 }
@@ -79,8 +79,8 @@ func (g genuine) check(request *http.Request, response *http.Response) error {
 	return nil
 }
 
-// errorSaid returns the code of an error, empty if it is none of S3, and leaves the body
-// to be read again.
+// errorSaid returns the S3 error code in a response, or "" if the body is not an S3 error. The body can still be read
+// afterwards.
 func errorSaid(response *http.Response) (string, error) {
 	content, err := io.ReadAll(io.LimitReader(response.Body, errorBytesMax))
 	if err != nil {
@@ -97,7 +97,7 @@ func errorSaid(response *http.Response) (string, error) {
 	return said.Code, nil
 }
 
-// rest is a body of which the beginning was looked at.
+// rest is a response body whose first bytes were already inspected and are replayed.
 type rest struct {
 	io.Reader
 	io.Closer

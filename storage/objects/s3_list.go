@@ -11,7 +11,7 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
-// List is Bucket's. It keeps one page in memory.
+// List implements Bucket. It keeps one page in memory.
 func (s *S3) List(ctx context.Context, options ListOptions) iter.Seq2[Entry, error] {
 	return listPages(ctx, options, s.listPage)
 }
@@ -25,7 +25,7 @@ func (s *S3) listPage(ctx context.Context, options ListOptions, token string) ([
 		if found.Err != nil {
 			return nil, "", s.s3Error(ctx, found.Err, operationList, "")
 		}
-		// Common prefixes have nothing but their name.
+		// The library reports a common prefix as an entry that has only a name.
 		common := options.Delimited && strings.HasSuffix(found.Key, "/") && found.LastModified.IsZero()
 		page = append(page, Entry{Name: found.Key, Prefix: common, Size: found.Size, Modified: found.LastModified})
 	}
@@ -44,9 +44,9 @@ type wantedPage struct {
 
 type wantedPageKey struct{}
 
-// singlePage makes the client library's list fetch one page, at a given token. The library's iterator neither takes
-// nor returns a token, and its call that does takes no context. So this transport answers the iterator's other requests
-// itself: the first with an empty page that leads to the wanted one, and the one after that with an empty last page.
+// singlePage makes the client library fetch exactly one page, at a given token. The library's iterator neither takes nor
+// returns a token, and its token-based call takes no context. So this transport fakes the iterator's other responses: first an
+// empty page that points to the wanted token, and after the real page an empty last page.
 type singlePage struct{ next http.RoundTripper }
 
 func (s singlePage) RoundTrip(request *http.Request) (*http.Response, error) {

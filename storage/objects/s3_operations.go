@@ -8,16 +8,16 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
-// Check is Bucket's.
+// Check implements Bucket.
 func (s *S3) Check(ctx context.Context) error { return check(ctx, s) }
 
-// Put is Bucket's.
+// Put implements Bucket.
 func (s *S3) Put(ctx context.Context, name string, content []byte) error {
 	return s.put(ctx, name, content, minio.PutObjectOptions{})
 }
 
-// PutIfAbsent is Bucket's. Services that do not know the condition either say so
-// or overwrite the object; Amazon's, MinIO and Ceph know it.
+// PutIfAbsent implements Bucket with If-None-Match, which Amazon S3, MinIO, Ceph and versitygw support. Other services either
+// return an error or overwrite the object.
 func (s *S3) PutIfAbsent(ctx context.Context, name string, content []byte) error {
 	var options minio.PutObjectOptions
 	options.SetMatchETagExcept("*")
@@ -28,15 +28,14 @@ func (s *S3) put(ctx context.Context, name string, content []byte, options minio
 	if err := checkName(name); err != nil {
 		return err
 	}
-	// One request, so that it is done whole or not at all; and the checksum that
-	// every service knows.
+	// Use a single request so that the put is atomic, and Content-MD5 because every service verifies it.
 	options.DisableMultipart, options.SendContentMd5 = true, true
 	options.ContentType, options.ServerSideEncryption = "application/octet-stream", s.encryption
 	_, err := s.core.Client.PutObject(ctx, s.bucket, name, bytes.NewReader(content), int64(len(content)), options)
 	return s.s3Error(ctx, err, "put", name)
 }
 
-// Get is Bucket's.
+// Get implements Bucket.
 func (s *S3) Get(ctx context.Context, name string, limit int64) ([]byte, error) {
 	if err := checkLength(limit); err != nil {
 		return nil, err
@@ -53,7 +52,7 @@ func (s *S3) Get(ctx context.Context, name string, limit int64) ([]byte, error) 
 	return content, s.s3Error(ctx, err, "get", name)
 }
 
-// GetRange is Bucket's.
+// GetRange implements Bucket.
 func (s *S3) GetRange(ctx context.Context, name string, offset, length int64) ([]byte, int64, error) {
 	if err := checkLength(length); err != nil {
 		return nil, 0, err
@@ -79,8 +78,8 @@ func (s *S3) GetRange(ctx context.Context, name string, offset, length int64) ([
 	return content, answer.size, nil
 }
 
-// Attributes is Bucket's. It does not ask by HEAD, whose answers have no content: they
-// cannot tell a missing object from a missing bucket, or S3 from a proxy.
+// Attributes implements Bucket. It reads one byte instead of sending HEAD, because a HEAD response has no body to distinguish
+// a missing object from a missing bucket, or S3 from a proxy.
 func (s *S3) Attributes(ctx context.Context, name string) (Attributes, error) {
 	answer, err := s.get(ctx, name, "bytes=0-0")
 	if invalidRange(err) {
@@ -90,13 +89,13 @@ func (s *S3) Attributes(ctx context.Context, name string) (Attributes, error) {
 		return Attributes{}, s.s3Error(ctx, err, "look at", name)
 	}
 	defer answer.Close()
-	// What is not read to its end costs the connection.
+	// Read the body to its end, so that the connection can be reused.
 	_, err = answer.read(0, min(1, answer.size))
 	return Attributes{Size: answer.size, Modified: answer.modified}, s.s3Error(ctx, err, "look at", name)
 }
 
-// whole looks at an object of which no range can be had: mostly it is empty. Of a larger
-// one only the beginning of the answer is read, which costs the connection.
+// whole gets an object's attributes after a range request was rejected, usually because the object is empty. It does not read
+// the body, so for a non-empty object the connection cannot be reused.
 func (s *S3) whole(ctx context.Context, name string) (Attributes, error) {
 	answer, err := s.get(ctx, name, "")
 	if err != nil {
@@ -105,7 +104,7 @@ func (s *S3) whole(ctx context.Context, name string) (Attributes, error) {
 	return Attributes{Size: answer.size, Modified: answer.modified}, s.s3Error(ctx, answer.Close(), "look at", name)
 }
 
-// Delete is Bucket's. S3 does not tell whether there was an object.
+// Delete implements Bucket. It returns nil for a missing object, because S3 does not report whether the object existed.
 func (s *S3) Delete(ctx context.Context, name string) error {
 	if err := checkName(name); err != nil {
 		return err
@@ -114,8 +113,7 @@ func (s *S3) Delete(ctx context.Context, name string) error {
 	return s.s3Error(ctx, err, "delete", name)
 }
 
-// get asks for a range, or for all of an object if wanted is empty. Errors are
-// not translated.
+// get requests the range wanted, or the whole object if wanted is empty. It returns the library's errors unconverted.
 func (s *S3) get(ctx context.Context, name, wanted string) (answered, error) {
 	if err := checkName(name); err != nil {
 		return answered{}, err

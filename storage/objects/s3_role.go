@@ -11,13 +11,13 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 )
 
-// s3Role is the role of the pod or the machine. The client library renews its keys when
-// four fifths of their time are over, and calls one method at a time.
+// s3Role provides the credentials of the pod's or machine's IAM role. The client library renews them after 80% of their
+// lifetime, and never calls the methods concurrently.
 type s3Role struct {
 	credentials.IAM
 	last credentials.Value
-	// Why there are no keys. The library goes on without any, and S3 then says only
-	// that access is denied.
+	// fault records why no credentials could be fetched. The library continues anonymously, and S3 then reports only "access
+	// denied".
 	fault atomic.Pointer[error]
 }
 
@@ -39,7 +39,7 @@ func (r *s3Role) RetrieveWithCredContext(cc *credentials.CredContext) (credentia
 	return r.last, nil
 }
 
-// ask follows the variables by which AWS's own clients find these services.
+// ask fetches the role's credentials. It honours the same environment variables as AWS's own clients.
 func (r *s3Role) ask(cc *credentials.CredContext) (credentials.Value, error) {
 	switch {
 	case os.Getenv("AWS_WEB_IDENTITY_TOKEN_FILE") != "":

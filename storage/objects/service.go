@@ -6,12 +6,11 @@ import (
 	"net/http"
 )
 
-// Service makes the requests of one cloud's object store, for one bucket. Open makes a
-// Bucket of it: names are checked, lists are put in order, ranges are verified and
-// failures are tried again there. So a service tries everything once.
+// Service sends the requests for one bucket of one cloud's object store. Open wraps it in a Bucket that validates names, sorts
+// listings, verifies ranges and retries. So a Service must not retry.
 //
-// Its errors are ErrNotFound only if the bucket is known to exist, ErrExists, an
-// *Answer, or any other, which counts as passing. Methods are called concurrently.
+// A Service may return ErrNotFound only if the bucket is known to exist. It may also return ErrExists or an *Answer. Any other
+// error counts as transient. Methods are called concurrently.
 type Service interface {
 	Describe() Description
 	// Read returns a successful response with at least the wanted part of an object.
@@ -20,28 +19,27 @@ type Service interface {
 	// Write stores an object with one request.
 	Write(ctx context.Context, name string, content []byte, ifAbsent bool) error
 	Remove(ctx context.Context, name string) error
-	// Page returns about so many entries of a list, in any order, and the token of
-	// the next page. The token is empty for the first page and after the last. It may
-	// return entries that are not after options.After.
+	// Page returns one page of a listing, with about the given number of entries in any order, and the token of the next page. The
+	// token is empty for the first page and after the last. The page may include entries that are not after options.After.
 	Page(ctx context.Context, options ListOptions, token string, entries int) (page []Entry, next string, err error)
 }
 
-// Description is what differs between services, beside their requests.
+// Description holds the properties that differ between services.
 type Description struct {
 	// Where names the bucket, without secrets.
 	Where       string
 	Permissions Permissions
-	// Suffixes tells whether Read takes negative offsets.
+	// Suffixes is true if Read supports negative offsets.
 	Suffixes bool
-	// Reserved are characters that the service does not keep in names.
+	// Reserved lists the characters that the service does not preserve in names.
 	Reserved string
 }
 
-// Span is a part of an object: all of it if Length is 0, else all of its end if Offset
-// is negative.
+// Span is a byte range of an object. A Length of 0 means the whole object. Otherwise, a negative Offset means the last -Offset
+// bytes.
 type Span struct{ Offset, Length int64 }
 
-// Header returns what asks for the span in HTTP.
+// Header returns the HTTP Range header for the span.
 func (s Span) Header() http.Header {
 	switch {
 	case s.Length == 0:
@@ -52,13 +50,13 @@ func (s Span) Header() http.Header {
 	return http.Header{"Range": {fmt.Sprintf("bytes=%d-%d", s.Offset, s.Offset+s.Length-1)}}
 }
 
-// Answer is an error that a service itself has answered.
+// Answer is an error response from the object store itself.
 type Answer struct {
 	Status        int
 	Code, Message string
-	// Cause is empty where the status tells it.
+	// Cause may be empty, in which case it is derived from Status.
 	Cause Cause
-	// Passing is set if another attempt may succeed though the status says otherwise.
+	// Passing marks the error as transient, even if Status suggests a permanent failure.
 	Passing bool
 }
 
@@ -79,20 +77,20 @@ type Connector interface {
 	Connect(bucket string, clients Clients) (Service, error)
 }
 
-// Clients are what a service makes its requests with.
+// Clients holds the HTTP clients that a service must use.
 type Clients struct {
-	// Objects follows no redirects: they would take tokens to other hosts.
+	// Objects is the client for the store. It follows no redirects, because they could leak tokens to other hosts.
 	Objects *http.Client
-	// Tokens is for credentials. It always verifies certificates, and has a time-out.
+	// Tokens is the client for fetching credentials. It always verifies certificates, and has a timeout.
 	Tokens *http.Client
 }
 
-// RemoteOptions say which bucket of which service.
+// RemoteOptions selects a service and one of its buckets.
 type RemoteOptions struct {
 	Connector Connector
 	Bucket    string
 	// InsecureSkipVerify accepts any certificate of the store.
 	InsecureSkipVerify bool
-	// PageEntries is as in S3Options.
+	// PageEntries is the page size of list requests. The default is 1000.
 	PageEntries int
 }

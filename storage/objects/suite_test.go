@@ -28,7 +28,7 @@ func openS3(t *testing.T, options objects.S3Options) *objects.S3 {
 	return bucket
 }
 
-// Pages are short, so that lists have many.
+// The test uses a small page size, so that listings have many pages.
 func TestS3IsABucket(t *testing.T) {
 	server := objectstest.StartS3(t)
 	objectstest.Run(t, func(t *testing.T) objects.Bucket {

@@ -27,7 +27,7 @@ func noteRetryAfter(ctx context.Context, response *http.Response) {
 	}
 }
 
-// parseRetryAfter returns 0 if the header is missing or invalid. A date counts by the store's clock.
+// parseRetryAfter returns 0 if the header is missing or invalid. A date is interpreted relative to the store's clock.
 func parseRetryAfter(header http.Header) time.Duration {
 	value := header.Get("Retry-After")
 	if seconds, err := strconv.ParseUint(value, 10, 32); err == nil {
@@ -41,11 +41,11 @@ func parseRetryAfter(header http.Header) time.Duration {
 	if err != nil {
 		now = time.Now()
 	}
-	return min(max(0, until.Sub(now)), math.MaxUint32*time.Second) // so that sums cannot overflow
+	return min(max(0, until.Sub(now)), math.MaxUint32*time.Second) // cap the wait so that sums cannot overflow
 }
 
-// throttledWait returns the wait after the nth throttled attempt. It is at least what the store asked for.
-// The random part keeps callers that were throttled together from coming back together.
+// throttledWait returns the wait after the nth throttled attempt, which is at least what the store asked for. Jitter keeps
+// clients that were throttled together from retrying together.
 func throttledWait(first time.Duration, n int, asked time.Duration) time.Duration {
 	backoff := doubled(first, n, longestThrottledWait)
 	return max(asked, backoff/2) + rand.N(backoff/2+1)
@@ -61,7 +61,7 @@ func doubled(wait time.Duration, n int, most time.Duration) time.Duration {
 
 type checkingKey struct{}
 
-// checking marks the operations of a check. They do not wait for throttling to end: the check is to report it.
+// checking marks a context as belonging to a health check. A check reports throttling instead of waiting for it to end.
 func checking(ctx context.Context) context.Context {
 	return context.WithValue(ctx, checkingKey{}, true)
 }

@@ -12,16 +12,17 @@ import (
 )
 
 const (
-	// Not all libraries pass a context on to their requests for credentials.
+	// tokenTimeout limits requests for credentials, because some libraries do not pass the context to them.
 	tokenTimeout = 10 * time.Second
-	// Stores allow a clock 15 minutes, those who issue tokens less.
+	// skewTolerated is the clock skew from which rejected credentials are blamed on the clock. Stores tolerate 15 minutes, and
+	// token issuers less.
 	skewTolerated = 5 * time.Minute
 )
 
-// dialContext connects to a store, also while the nameservers are slow or down.
+// dialContext connects to a store, even while the nameservers are slow or down.
 var dialContext = dns.Default.HTTPDialer(net.Dialer{Timeout: 5 * time.Second, KeepAlive: 30 * time.Second})
 
-// newTransport is made for many small requests to one host.
+// newTransport returns a transport tuned for many small requests to one host.
 func newTransport(insecureSkipVerify bool) *http.Transport {
 	return &http.Transport{
 		Proxy:               proxyFor,
@@ -30,16 +31,16 @@ func newTransport(insecureSkipVerify bool) *http.Transport {
 		TLSHandshakeTimeout: 10 * time.Second,
 		MaxIdleConnsPerHost: 128,
 		IdleConnTimeout:     time.Minute,
-		// Lengths and ranges are those of the object as it is stored.
+		// Disable compression, so that lengths and ranges refer to the object as it is stored.
 		DisableCompression: true,
 	}
 }
 
-// skew is how far this machine's clock is ahead, by the last answer with a date. Most
-// services refuse a request from a wrong time in the same words as a wrong key.
+// skew records how far the local clock is ahead of the last response's Date header. It is needed because most services report
+// a wrong clock with the same error as a wrong key.
 type skew struct{ ahead atomic.Int64 }
 
-// explain blames the clock for refused credentials, if it is off.
+// explain marks err with its cause. If credentials were rejected while the clock is skewed, it reports the clock as the cause.
 func (s *skew) explain(cause Cause, err error) error {
 	ahead := time.Duration(s.ahead.Load()).Round(time.Minute)
 	if cause != CauseCredentials && cause != CauseClock || ahead.Abs() < skewTolerated {
@@ -52,7 +53,7 @@ func (s *skew) explain(cause Cause, err error) error {
 	return CauseClock.Mark(fmt.Errorf("%w; this machine's clock is %s %s the store's", err, ahead.Abs(), way))
 }
 
-// dated notes what responses say about time: their date, and Retry-After.
+// dated is a transport that records the Date and Retry-After headers of responses.
 type dated struct {
 	skew *skew
 	next http.RoundTripper

@@ -9,33 +9,32 @@ import (
 )
 
 const (
-	// A store that fails is checked this often.
+	// checkAgainAfter is the interval between checks of a failing store.
 	checkAgainAfter = 30 * time.Second
-	// The result of a check answers all who ask within this time.
+	// checkFreshFor is how long the result of a check is reused.
 	checkFreshFor = 2 * time.Second
-	// A check is three small requests.
+	// checkSlowAfter is the duration after which a check, which is three small requests, reports the store as slow.
 	checkSlowAfter = 3 * time.Second
 	checkTimeout   = time.Minute
 )
 
-// Watched is a bucket that can tell whether it works. It is checked at the start, when
-// somebody asks, and from time to time while it fails. A bucket that works is left
-// alone: each check leaves a version in one that keeps them.
+// Watched is a bucket with a health check. The check runs at startup, on demand, and periodically while the bucket is failing.
+// A healthy bucket is not polled, because each check leaves an object version in a versioned bucket.
 type Watched struct {
 	Bucket
 	asked chan struct{}
 
 	mu sync.Mutex
-	// When the running check began, zero if none runs; when the last one ended.
+	// began is the start of the running check, or zero if none is running. ended is the end of the last check.
 	began, ended time.Time
 	fault        error
 	wasSlow      bool
-	// Closed and replaced when a check ends.
+	// done is closed and replaced when a check ends.
 	done chan struct{}
 }
 
-// Watch checks a bucket aside until the context ends. It calls changed with the first
-// result, and with each that has another cause than the one before; nil if it works.
+// Watch checks a bucket in the background until the context ends. It calls changed with the first result, and whenever the
+// cause changes. A nil error means that the bucket is healthy.
 func Watch(ctx context.Context, bucket Bucket, changed func(error)) *Watched {
 	w := &Watched{Bucket: bucket, asked: make(chan struct{}, 1), done: make(chan struct{}), began: time.Now()}
 	go w.run(ctx, changed)
@@ -43,7 +42,7 @@ func Watch(ctx context.Context, bucket Bucket, changed func(error)) *Watched {
 }
 
 func (w *Watched) run(ctx context.Context, changed func(error)) {
-	// One name for all checks: where nothing may be deleted, they leave one object.
+	// Use one name for all checks, so that only one object is left behind if deletes are denied.
 	name := newCheckName()
 	for first, before := true, Cause(""); ; first = false {
 		err := w.checkOnce(ctx, name)
@@ -88,7 +87,7 @@ func (w *Watched) checkOnce(ctx context.Context, name string) (err error) {
 	return err
 }
 
-// slow fails if the running check has taken too long.
+// slow returns an error if the running check has taken too long.
 func (w *Watched) slow() error {
 	if took := time.Since(w.began); !w.began.IsZero() && took >= checkSlowAfter {
 		return CauseSlow.Mark(fmt.Errorf("the object store %s takes %s or more to write, read and delete a few bytes", w.Bucket, took.Truncate(time.Second)))
@@ -96,8 +95,8 @@ func (w *Watched) slow() error {
 	return nil
 }
 
-// Fault tells what is wrong with the bucket, nil for nothing. It waits for a fresh check
-// as long as the context lets it, then tells what is known.
+// Fault returns the bucket's current error, or nil if it is healthy. It waits for a fresh check until the context ends, and
+// then returns the latest known state.
 func (w *Watched) Fault(ctx context.Context) error {
 	w.mu.Lock()
 	fresh, done := time.Since(w.ended) < checkFreshFor, w.done
@@ -117,7 +116,7 @@ func (w *Watched) Fault(ctx context.Context) error {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	// A fault that took long to show, such as a lost connection, explains why this check does.
+	// If the last check was slow too, its error (a lost connection, for example) is more informative than "slow".
 	if w.wasSlow {
 		return w.fault
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// moody is a folder whose writes may take long, and that may refuse deletions.
+// moody is a folder that can delay writes and reject deletes.
 type moody struct {
 	objects.Bucket
 	slow, keeps atomic.Bool

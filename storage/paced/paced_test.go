@@ -28,7 +28,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// A store opens after a loss of power during its start, whichever new directory entries have reached the disk.
+// A store must reopen after a power loss during startup, whichever of its new directory entries reached the disk.
 func TestPowerFailsDuringAStart(t *testing.T) {
 	disk := vfs.NewCrashableMem()
 	db, err := pebble.Open("db", &pebble.Options{FS: New(disk, &Pace{}), Logger: silent{}})
@@ -62,7 +62,7 @@ func TestPowerFailsDuringAStart(t *testing.T) {
 	}
 }
 
-// A compaction that meets a wrong checksum ends no process. The file is named for as long as it exists.
+// A checksum error during a compaction must not terminate the process. Check reports the corrupt file as long as it exists.
 func TestCompactionMeetsDamage(t *testing.T) {
 	disk, damage := vfs.NewMem(), &Damage{}
 	options := func() *pebble.Options {

@@ -15,7 +15,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/rowstore"
 )
 
-// The tests of package kv run over this store, too; here is what they cannot reach.
+// The tests of package kv also run on this store. This file covers what they cannot reach.
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -63,7 +63,7 @@ func TestReopen(t *testing.T) {
 	for _, id := range []uint64{9, 3} {
 		write(t, s, id, func(w rowstore.Writer) { must(t, w.Set(row(id, 1), nil)) })
 	}
-	v, err := s.View(namespace(5)) // nobody wrote to it
+	v, err := s.View(namespace(5)) // a namespace that was never written
 	must(t, err)
 	must(t, v.Close())
 	must(t, s.Drop(namespace(9)))
@@ -86,7 +86,7 @@ func TestReopen(t *testing.T) {
 	}
 }
 
-// TestBackOverEmptiedPages deletes most of many pages in a transaction, and goes back over them in it.
+// TestBackOverEmptiedPages deletes most rows of many pages, and then iterates backwards over them in the same transaction.
 func TestBackOverEmptiedPages(t *testing.T) {
 	s := open(t, t.TempDir())
 	defer s.Close() //nolint:errcheck // nothing follows
@@ -118,7 +118,7 @@ func TestBackOverEmptiedPages(t *testing.T) {
 	})
 }
 
-// TestReplace replaces rows under a reader, and does not if that fails.
+// TestReplace replaces the rows while a reader is open, and checks that a failed Replace changes nothing.
 func TestReplace(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)

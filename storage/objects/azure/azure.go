@@ -43,7 +43,8 @@ var causes = map[string]objects.Cause{
 	"BlobImmutableDueToPolicy": objects.CauseDenied, "BlobImmutableDueToLegalHold": objects.CauseDenied,
 }
 
-// failure keeps the code and the first line of an error: its details quote signatures.
+// failure converts an Azure error. It keeps only the code and the first line of the message, because the rest may quote
+// signatures.
 func failure(err error) error {
 	failed, ok := errors.AsType[*azcore.ResponseError](err)
 	switch {
@@ -56,11 +57,11 @@ func failure(err error) error {
 	}
 	var said struct{ Message string }
 	if content, err := runtime.Payload(failed.RawResponse); err == nil {
-		_ = xml.Unmarshal(content, &said) // else the code alone tells
+		_ = xml.Unmarshal(content, &said) // if the body cannot be parsed, the error code is enough
 	}
 	message, _, _ := strings.Cut(said.Message, "\n")
 	cause := causes[failed.ErrorCode]
-	if strings.Contains(message, "failed to authenticate") { // under more than one code
+	if strings.Contains(message, "failed to authenticate") { // Azure reports this failure under several error codes
 		cause = objects.CauseCredentials
 	}
 	return &objects.Answer{
@@ -69,7 +70,7 @@ func failure(err error) error {
 	}
 }
 
-// directory tells whether a blob stands for a directory of a hierarchical namespace.
+// directory reports whether a blob represents a directory in a hierarchical namespace.
 func directory(response *http.Response) bool {
 	return strings.EqualFold(response.Header.Get("X-Ms-Meta-Hdi_isfolder"), "true")
 }
@@ -107,7 +108,7 @@ func (s *service) Write(ctx context.Context, name string, content []byte, ifAbse
 	return failure(err)
 }
 
-// Remove takes snapshots along: a blob that has some cannot be deleted without them.
+// Remove deletes the blob together with its snapshots, because Azure refuses to delete a blob that still has any.
 func (s *service) Remove(ctx context.Context, name string) error {
 	_, err := s.container.NewBlobClient(name).Delete(ctx, &blob.DeleteOptions{DeleteSnapshots: new(blob.DeleteSnapshotsOptionTypeInclude)})
 	return failure(err)

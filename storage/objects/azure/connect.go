@@ -19,11 +19,11 @@ import (
 	"github.com/skerrydb/skerry/storage/objects/internal/rest"
 )
 
-// once turns the library's own attempts off.
+// once disables the Azure library's own retries.
 var once = policy.RetryOptions{MaxRetries: -1}
 
-// Connect is objects.Connector's. The library's errors about settings may quote secrets,
-// and are not passed on.
+// Connect implements objects.Connector. It does not pass on the library's errors about settings, because they may quote
+// secrets.
 func (o Options) Connect(bucket string, clients objects.Clients) (objects.Service, error) {
 	client, err := o.client(bucket, clients)
 	if err != nil {
@@ -80,7 +80,7 @@ func (o Options) identity(options azcore.ClientOptions) (azcore.TokenCredential,
 	return azidentity.NewDefaultAzureCredential(&azidentity.DefaultAzureCredentialOptions{ClientOptions: options})
 }
 
-// marked gives failures of an identity their cause. The library keeps and renews its tokens.
+// marked wraps a credential so that its errors have the cause CauseCredentials. The library caches and renews the tokens.
 type marked struct{ identity azcore.TokenCredential }
 
 func (m marked) GetToken(ctx context.Context, options policy.TokenRequestOptions) (azcore.AccessToken, error) {
@@ -91,7 +91,8 @@ func (m marked) GetToken(ctx context.Context, options policy.TokenRequestOptions
 	return token, nil
 }
 
-// genuine keeps the library from taking a proxy's page for an object or an empty list.
+// genuine rejects responses that lack Azure's request ID, so that the library does not mistake a proxy's page for an object or
+// an empty list.
 type genuine struct{ client *http.Client }
 
 func (g genuine) Do(request *http.Request) (*http.Response, error) {

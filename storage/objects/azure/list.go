@@ -42,8 +42,8 @@ func (s *service) Page(ctx context.Context, options objects.ListOptions, token s
 	return page, value(list.NextMarker), nil
 }
 
-// listStart adds the name that the context has under this key to a request, before that is
-// signed. This version of the library has the option StartFrom, but does not send it.
+// listStart is both a context key and a request policy. It adds the name under that key to the request as startFrom, before
+// the request is signed. This version of the library has a StartFrom option, but does not send it.
 type listStart struct{}
 
 func (key listStart) Do(request *policy.Request) (*http.Response, error) {
@@ -53,8 +53,8 @@ func (key listStart) Do(request *policy.Request) (*http.Response, error) {
 	return request.Next()
 }
 
-// startFrom is a name before which nothing wanted is listed, also in a hierarchical
-// namespace. There a slash sorts first: a list from a-b on would lack a/b.
+// startFrom returns a name at which the listing can start without missing an entry. It may be earlier than options.After,
+// because a hierarchical namespace sorts "/" first: a listing from "a-b" would miss "a/b".
 func startFrom(options objects.ListOptions) string {
 	below, within := strings.CutPrefix(options.After, options.Prefix)
 	if low := strings.IndexFunc(below, func(r rune) bool { return r < '/' }); low >= 0 {

@@ -1,14 +1,15 @@
-// Package azure keeps objects in a container of Azure Blob Storage, as block blobs.
+// Package azure stores objects as block blobs in a container of Azure Blob Storage. Other programs may import it, to use with
+// package objects.
 package azure
 
-// Options say how to reach the service. The first credentials that are set count:
-// ConnectionString, AccountKey, ClientSecret, UserAssignedID; else those of the
-// environment, the pod or the machine.
+// Options configures the connection to Azure. The first credential that is set is used, in this order: ConnectionString,
+// AccountKey, ClientSecret, UserAssignedID. If none is set, the credentials of the environment, the pod or the machine are
+// used.
 type Options struct {
-	// ConnectionString names the account and its address, too.
+	// ConnectionString also specifies the account and its endpoint.
 	ConnectionString        string
 	AccountName, AccountKey string
-	// EndpointSuffix follows the account in the host's name; empty for the public cloud.
+	// EndpointSuffix is the part of the host name after the account name. Leave it empty for the public cloud.
 	EndpointSuffix                   string
 	TenantID, ClientID, ClientSecret string
 	UserAssignedID                   string

@@ -20,15 +20,15 @@ import (
 	"github.com/skerrydb/skerry/storage/objects/internal/rest"
 )
 
-// service leaves signatures to the library. The library's client would bring Tencent's
-// services for pictures and videos into the program.
+// service implements objects.Service for COS. It uses Tencent's library only to sign requests, because the library's client
+// would link its image and video APIs into the binary.
 type service struct {
 	client  *http.Client
 	address string
 	options Options
 }
 
-// Connect is objects.Connector's.
+// Connect implements objects.Connector.
 func (o Options) Connect(bucket string, clients objects.Clients) (objects.Service, error) {
 	switch {
 	case o.SecretID == "" || o.SecretKey == "":
@@ -64,7 +64,7 @@ func (s *service) call(ctx context.Context, call rest.Call) (*http.Response, err
 		return response, err
 	}
 	var said struct{ Code, Message string }
-	_ = rest.Decode(response, xml.Unmarshal, &said) // else the status alone tells
+	_ = rest.Decode(response, xml.Unmarshal, &said) // if the body cannot be parsed, the status code is enough
 	answer := &objects.Answer{Status: response.StatusCode, Code: said.Code, Message: said.Message, Cause: causes[said.Code]}
 	switch {
 	case said.Code == "NoSuchKey" && call.Path != "/":
@@ -73,7 +73,7 @@ func (s *service) call(ctx context.Context, call rest.Call) (*http.Response, err
 		return nil, objects.ErrExists
 	case said.Code == "BadDigest", said.Code == "IncompleteBody", said.Code == "RequestTimeout":
 		answer.Passing = true
-	case said.Message == "Request has expired": // it was signed a moment ago
+	case said.Message == "Request has expired": // the request was signed a moment ago, so the local clock must be wrong
 		answer.Cause = objects.CauseClock
 	}
 	return nil, answer
@@ -86,7 +86,7 @@ func (s *service) Read(ctx context.Context, name string, wanted objects.Span) (*
 func (s *service) Stat(ctx context.Context, name string) (objects.Attributes, error) {
 	found, err := rest.Attributes(s.call(ctx, rest.Call{Method: http.MethodHead, Path: rest.Path(name)}))
 	if rest.Status(err) != 0 {
-		// An answer to HEAD has no code that tells why.
+		// A HEAD response has no body with an error code, so get the reason with a one-byte read.
 		if why := rest.Done(s.Read(ctx, name, objects.Span{Length: 1})); why != nil && rest.Status(why) != http.StatusRequestedRangeNotSatisfiable {
 			err = why
 		}

@@ -1,11 +1,11 @@
-// Package cos keeps objects in Tencent Cloud Object Storage.
+// Package cos stores objects in Tencent Cloud Object Storage. Other programs may import it, to use with package objects.
 package cos
 
-// Options say how to reach the service.
+// Options configures the connection to COS.
 type Options struct {
-	// With the bucket's name these make its address.
+	// Region and AppID, together with the bucket name, determine the bucket's URL.
 	Region, AppID string
-	// Endpoint is the address of one bucket, instead of these and of a name.
+	// Endpoint is the bucket's full URL. It replaces Region, AppID and the bucket name.
 	Endpoint            string
 	SecretID, SecretKey string
 }

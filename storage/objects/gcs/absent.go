@@ -8,7 +8,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Connect fails in this build.
+// Connect always fails, because this build leaves out GCS.
 func (Options) Connect(string, objects.Clients) (objects.Service, error) {
 	return nil, errors.New("this program was built with the tag nogcs: use one that was built without it")
 }

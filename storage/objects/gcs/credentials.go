@@ -20,13 +20,13 @@ import (
 	"github.com/skerrydb/skerry/storage/objects/internal/rest"
 )
 
-// The scope that all kinds of credentials take; roles say what they may do.
+// scope is the OAuth scope that all credential types accept. IAM roles limit the actual access.
 const scope = "https://www.googleapis.com/auth/cloud-platform"
 
 const credentialsBytesMax = 1 << 20
 
-// token looks where Google's clients look, and anew each time. The library's own search
-// asks once whether there is a metadata server, which a new pod may not reach yet.
+// token searches for credentials in the same places as Google's clients, and repeats the search on every call. The library's
+// own search probes the metadata server only once, and a new pod may not reach it yet.
 func (o Options) token(ctx context.Context, client *http.Client) (rest.Token, error) {
 	content := []byte(o.ServiceAccount)
 	if len(content) == 0 {
@@ -62,7 +62,7 @@ func credentialsFile() string {
 	return file
 }
 
-// parseCredentials takes any type: they come from whoever runs the process.
+// parseCredentials accepts any credential type, because the credentials come from the trusted operator.
 func parseCredentials(ctx context.Context, content []byte) (*google.Credentials, error) {
 	var head struct{ Type google.CredentialsType }
 	if json.Unmarshal(content, &head) != nil || head.Type == "" {
@@ -71,7 +71,7 @@ func parseCredentials(ctx context.Context, content []byte) (*google.Credentials,
 	return google.CredentialsFromJSONWithType(ctx, content, head.Type, scope)
 }
 
-// machineToken is that of a machine's service account, or of a pod's workload identity.
+// machineToken fetches a token for the machine's service account or the pod's workload identity.
 func machineToken(ctx context.Context, client *http.Client) (rest.Token, error) {
 	answer, err := metadata.NewClient(client).GetWithContext(ctx, "instance/service-accounts/default/token")
 	if err != nil {

@@ -29,7 +29,7 @@ type service struct {
 	tokens   *rest.Tokens // nil for an emulator
 }
 
-// Connect is objects.Connector's.
+// Connect implements objects.Connector.
 func (o Options) Connect(bucket string, clients objects.Clients) (_ objects.Service, err error) {
 	if o.ServiceAccount != "" {
 		if _, err := parseCredentials(context.Background(), []byte(o.ServiceAccount)); err != nil {
@@ -58,7 +58,7 @@ func (s *service) Describe() objects.Description {
 
 func (s *service) objects() string { return "/storage/v1/b" + rest.Segment(s.bucket) + "/o" }
 
-// errUnexplained is a status 404 without the service's JSON: of a download, or of a proxy.
+// errUnexplained is a 404 response without a GCS error in JSON. Both a failed download and a proxy can produce it.
 var errUnexplained = errors.New("status 404 without an error of the store: is there a proxy, or another service, at the endpoint?")
 
 func (s *service) call(ctx context.Context, call rest.Call) (*http.Response, error) {
@@ -91,7 +91,7 @@ func failure(response *http.Response) error {
 			Errors  []struct{ Reason string }
 		}
 	}
-	_ = rest.Decode(response, json.Unmarshal, &said) // else the status alone tells
+	_ = rest.Decode(response, json.Unmarshal, &said) // if the body cannot be parsed, the status code is enough
 	answer := &objects.Answer{Status: response.StatusCode, Message: said.Error.Message, Passing: response.StatusCode == http.StatusUnauthorized}
 	if len(said.Error.Errors) > 0 {
 		answer.Code = said.Error.Errors[0].Reason
@@ -107,7 +107,7 @@ func failure(response *http.Response) error {
 	return answer
 }
 
-// resource is an object or a list, as the service describes them.
+// resource is the JSON form of an object or a listing in the GCS API.
 type resource struct {
 	Kind          string
 	Name          string

@@ -18,21 +18,20 @@ import (
 )
 
 const (
-	// The server's package; its version is in a module of its own, so that what it
-	// needs is not what this module needs.
+	// serverPackage is the S3 server's main package. A separate module pins its version, which keeps its 75 dependencies out of
+	// the main module.
 	serverPackage = "github.com/versity/versitygw/cmd/versitygw"
 	serverModule  = "versitygw"
-	// A build from nothing takes some two minutes of a processor.
+	// buildTimeout is generous, because a cold build takes about two minutes of CPU time.
 	buildTimeout = 8 * time.Minute
 )
 
-// errNotThere says that the server's source cannot be had.
+// errNotThere means that the S3 server is unavailable, so tests that need it are skipped.
 var errNotThere = errors.New("the S3 server's source cannot be had")
 
-// Binary returns the path of an S3 server's binary. It is built once for each
-// version and kept in the user's cache folder, as build artefacts are. The test
-// is skipped where the source cannot be had, and in short mode; with the race
-// detector short mode skips it only where there is no binary yet.
+// Binary returns the path of the S3 server's binary. It is built once per version and kept in the user's cache directory. The
+// test is skipped if the source cannot be downloaded, and in short mode. With the race detector, short mode skips the test
+// only if the binary has not been built yet.
 func Binary(t testing.TB) string {
 	t.Helper()
 	slowtest.Skip(t)
@@ -46,7 +45,7 @@ func Binary(t testing.TB) string {
 	return path
 }
 
-// One process looks once.
+// built caches the result of buildBinary for this process.
 var built struct {
 	sync.Mutex
 	looked bool
@@ -86,7 +85,7 @@ func buildBinary(short bool) (string, error) {
 	if short {
 		return "", fmt.Errorf("%w: it is not built in short mode", errNotThere)
 	}
-	// Of many test processes one builds; the others wait, and find it there.
+	// The lock lets one test process build the binary while the others wait for it.
 	unlock, err := lockFile(path + ".lock")
 	if err != nil {
 		return "", err
@@ -108,7 +107,7 @@ func buildBinary(short bool) (string, error) {
 	return path, os.Rename(unfinished, path)
 }
 
-// versionKey changes with everything that the binary is made of.
+// versionKey returns a hash of the Go version, the platform and the server's module files.
 func versionKey(module string) (string, error) {
 	sum := sha256.New()
 	fmt.Fprintln(sum, runtime.Version(), runtime.GOOS, runtime.GOARCH)
@@ -125,8 +124,8 @@ func versionKey(module string) (string, error) {
 func run(ctx context.Context, module string, arguments ...string) error {
 	command := exec.CommandContext(ctx, "go", arguments...)
 	command.Dir = module
-	// No workspace, no vendoring: the module says what is built. GOGC speeds the compiler up.
-	// The caller's other flags stay, so that packages that it has compiled are taken from the build cache.
+	// Ignore workspaces and vendoring, so that only the module decides what is built. A high GOGC speeds up the compiler. Keep the
+	// caller's other flags, so that the build cache can be reused.
 	flags := "GOFLAGS=" + os.Getenv("GOFLAGS") + " -mod=readonly -buildvcs=false"
 	command.Env = append(os.Environ(), "GOWORK=off", flags, "GOGC=800", "GOMEMLIMIT=2GiB")
 	output, err := command.CombinedOutput()

@@ -14,23 +14,23 @@ import (
 	"testing"
 )
 
-// Fault is what a request meets on its way. The zero fault is none.
+// Fault is a failure to inject into a request. The zero value injects nothing.
 type Fault struct {
-	// Status is answered instead of asking the server.
+	// Status, if set, is returned without forwarding the request.
 	Status int
-	// Page is content that is answered instead of asking the server, with Status or 200.
+	// Page, if set, is returned as the body without forwarding the request. The status is Status, or 200.
 	Page string
-	// Hang answers nothing until the client gives up.
+	// Hang sends no response until the client gives up.
 	Hang bool
-	// Lost lets the server do it, and loses its answer.
+	// Lost forwards the request, but drops the response.
 	Lost bool
-	// Cut sends half of the answer's content, and ends the connection.
+	// Cut sends half of the response body, and then closes the connection.
 	Cut bool
-	// Meanwhile is done before the server is asked.
+	// Meanwhile, if set, is called before the request is forwarded.
 	Meanwhile func()
 }
 
-// Faults is a proxy in front of a server that is not to be relied on.
+// Faults is a fault-injecting proxy in front of an S3 server.
 type Faults struct {
 	// Endpoint is HOST:PORT.
 	Endpoint string
@@ -40,13 +40,12 @@ type Faults struct {
 	requests []string
 }
 
-// Between starts a proxy in front of a server. It lets everything through until
-// Inject.
+// Between starts a proxy in front of a server. It forwards all requests unchanged until Inject is called.
 func Between(t testing.TB, server *Server) *Faults {
 	t.Helper()
 	f := &Faults{decide: func(*http.Request) Fault { return Fault{} }}
 	proxy := &httputil.ReverseProxy{
-		// The host is signed: it stays.
+		// Keep the Host header, because it is part of the signature.
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.Out.URL.Scheme, r.Out.URL.Host, r.Out.Host = "http", server.Endpoint, r.In.Host
 		},
@@ -65,8 +64,7 @@ func Between(t testing.TB, server *Server) *Faults {
 	return f
 }
 
-// Inject asks for the fault of each request from now on, one request at a time,
-// and forgets the requests so far.
+// Inject sets the function that chooses each request's fault, and clears the request log. Calls of decide are serialized.
 func (f *Faults) Inject(decide func(*http.Request) Fault) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -97,10 +95,10 @@ func (f *Faults) handler(next http.Handler) http.Handler {
 		}
 		switch {
 		case fault.Hang:
-			_, _ = io.Copy(io.Discard, r.Body) // what was not read hides that the client went away
+			_, _ = io.Copy(io.Discard, r.Body) // the server notices a client's disconnect only after the body has been read
 			<-r.Context().Done()
 		case fault.Page != "":
-			if r.Method == http.MethodGet { // as for a file
+			if r.Method == http.MethodGet { // imitate a web server that serves a static file
 				w.Header().Set("ETag", `"5f3c"`)
 				w.Header().Set("Last-Modified", "Sun, 22 Nov 2026 01:35:00 GMT")
 			}
@@ -118,7 +116,7 @@ func (f *Faults) handler(next http.Handler) http.Handler {
 	})
 }
 
-// cut leaves half of the content, of which all is announced.
+// cut truncates the response body to half, while Content-Length still announces all of it.
 func cut(response *http.Response) error {
 	content, err := io.ReadAll(response.Body)
 	if err != nil {

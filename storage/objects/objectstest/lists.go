@@ -43,7 +43,7 @@ func wantNames(t *testing.T, bucket objects.Bucket, options objects.ListOptions,
 	}
 }
 
-// expected is what a list should yield of some names.
+// expected returns the names that a listing with these options should yield.
 func expected(names []string, options objects.ListOptions) []string {
 	var all []string
 	for _, name := range slices.Sorted(slices.Values(names)) {
@@ -61,7 +61,7 @@ func expected(names []string, options objects.ListOptions) []string {
 	return slices.Compact(slices.Sorted(slices.Values(all)))
 }
 
-// What tells orders apart: a slash comes after a hyphen and before a letter.
+// listed has names that expose a wrong sort order, because "/" sorts after "-" and before letters.
 var listed = []string{
 	"a", "a-b", "a-c/c", "ab", "ac/c", "b/a-/x", "b/a/x", "b/a/y", "b/ab/x", "b/b", "b/c",
 	"dlq/10/anonymous/1/meta.pb", "dlq/10/anonymous/2/meta.pb", "dlq/10/t/3/meta.pb", "dlq/9-/x", "dlq/9/anonymous/4/meta.pb", "z",
@@ -105,7 +105,7 @@ func listsEnd(t *testing.T, bucket objects.Bucket) {
 			}
 		}
 	}
-	// One that is cancelled must not look like one that came to its end.
+	// A cancelled listing must return an error, so that it cannot be mistaken for a complete one.
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	seen := 0
@@ -121,7 +121,7 @@ func listsEnd(t *testing.T, bucket objects.Bucket) {
 	}
 }
 
-// What was there all the time is yielded once, whatever comes and goes.
+// listsOfChanges checks that unchanged objects are listed exactly once while other objects are created and deleted.
 func listsOfChanges(t *testing.T, bucket objects.Bucket) {
 	var stay []string
 	for i := range 30 {
@@ -160,13 +160,13 @@ func listsOfChanges(t *testing.T, bucket objects.Bucket) {
 	}
 }
 
-// random compares a bucket with a map.
+// random runs random operations on a bucket and on a map, and compares the results.
 func random(t *testing.T, bucket objects.Bucket) {
 	const seed = 1
 	draw := rand.New(rand.NewPCG(seed, seed))
 	model := map[string][]byte{}
 	for range 120 {
-		// No name is the directory of another one: folders cannot have that.
+		// No name is a parent directory of another name, because a Folder cannot store both.
 		name := fmt.Sprintf("%c/%c%d", 'a'+draw.IntN(3), 'a'+draw.IntN(2), draw.IntN(3))
 		content := bytes.Repeat([]byte{byte(draw.Uint32())}, draw.IntN(100))
 		switch draw.IntN(6) {

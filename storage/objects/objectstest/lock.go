@@ -6,7 +6,7 @@ import (
 	"syscall"
 )
 
-// lockFile waits for a file's lock.
+// lockFile takes an exclusive lock on a file, and waits for it if needed.
 func lockFile(path string) (unlock func(), err error) {
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o644)
 	if err != nil {

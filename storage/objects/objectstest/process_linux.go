@@ -2,5 +2,5 @@ package objectstest
 
 import "syscall"
 
-// endWithParent lets no server outlive a test that was killed.
+// endWithParent makes the kernel kill the server if the test process dies.
 func endWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }

@@ -21,7 +21,7 @@ import (
 type Server struct {
 	Endpoint             string // HOST:PORT, without TLS
 	AccessKey, SecretKey string
-	// Folder is where the server keeps buckets: a folder each.
+	// Folder is the server's data directory, with one subdirectory per bucket.
 	Folder string
 
 	admin   *minio.Client
@@ -30,12 +30,13 @@ type Server struct {
 
 const startTimeout = 30 * time.Second
 
-// StartS3 starts an S3 server for the time of a test, and skips the test where
-// there is none: see Binary.
+// StartS3 starts an S3 server (versitygw) for the duration of a test, or skips the test if none is available; see Binary. The
+// server keeps metadata in a sidecar directory, because not all file systems have extended attributes, and without metadata it
+// ignores conditional puts.
 func StartS3(t testing.TB) *Server {
 	t.Helper()
 	binary := Binary(t)
-	// A port that is free now may be taken by the time it is used.
+	// Retry, because another process may take the free port before the server binds it.
 	for range 5 {
 		if server := start(t, binary); server != nil {
 			return server
@@ -73,8 +74,7 @@ func start(t testing.TB, binary string) *Server {
 		_ = command.Process.Kill()
 		<-exited
 	})
-	// It hangs up after some requests that it answered, and a client can be about to
-	// send the next one then.
+	// The admin client needs retries, because the server sometimes closes a connection just as the next request is sent.
 	server.admin = server.client(t, 5)
 	impatient := server.client(t, 1)
 	for deadline := time.Now().Add(startTimeout); time.Now().Before(deadline); {
@@ -103,7 +103,7 @@ func (s *Server) client(t testing.TB, attempts int) *minio.Client {
 	return client
 }
 
-// Bucket makes a bucket and returns how to use it.
+// Bucket creates a bucket and returns the options for connecting to it.
 func (s *Server) Bucket(t testing.TB) objects.S3Options {
 	t.Helper()
 	name := fmt.Sprintf("bucket-%d", s.buckets.Add(1))
@@ -116,8 +116,7 @@ func (s *Server) Bucket(t testing.TB) objects.S3Options {
 	}
 }
 
-// MakeDirectory stores the empty object that stands for a directory, whose name
-// no Bucket takes.
+// MakeDirectory stores an empty directory placeholder object. objects.Bucket cannot create one, because it rejects the name.
 func (s *Server) MakeDirectory(t testing.TB, bucket, name string) {
 	t.Helper()
 	if _, err := s.admin.PutObject(t.Context(), bucket, name, strings.NewReader(""), 0, minio.PutObjectOptions{}); err != nil {

@@ -1,5 +1,7 @@
-// Package objectstest tests what keeps a bucket: one suite for all backends, and
-// a real S3 server to run it against, with faults between.
+// Package objectstest provides a conformance suite for implementations of objects.Bucket, a real S3 server to run it against,
+// and a fault-injecting proxy.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package objectstest
 
 import (
@@ -14,7 +16,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Run tests that a backend is a bucket. Each call of open returns an empty one.
+// Run checks that a backend meets the contract of objects.Bucket. Each call of open must return an empty bucket.
 func Run(t *testing.T, open func(t *testing.T) objects.Bucket) {
 	for name, test := range map[string]func(*testing.T, objects.Bucket){
 		"missing objects": missing, "whole objects": whole, "limits": limits, "ranges": ranges, "refused names": refusedNames,
@@ -39,7 +41,7 @@ func put(t *testing.T, bucket objects.Bucket, name string, content []byte) {
 	}
 }
 
-// deleted accepts both things that a backend may say of what is missing.
+// deleted deletes an object. It accepts both nil and ErrNotFound, because backends differ for missing objects.
 func deleted(t *testing.T, bucket objects.Bucket, name string) {
 	t.Helper()
 	if err := bucket.Delete(t.Context(), name); err != nil && !errors.Is(err, objects.ErrNotFound) {
@@ -159,7 +161,7 @@ func refusedNames(t *testing.T, bucket objects.Bucket) {
 
 func oddNames(t *testing.T, bucket objects.Bucket) {
 	all := []string{" a ", "%2e%2e", "&", "+", "-", "<a>", "=?x#y", "a b", `a"b`, "a'b", "ä/ö", "日本"}
-	// Azure would make a slash of it.
+	// Azure rejects backslashes, because it would turn them into slashes.
 	if err := bucket.Put(t.Context(), `odd/a\b/x`, nil); !errors.Is(err, objects.ErrName) {
 		all = append(all, `a\b`)
 	}

@@ -1,13 +1,13 @@
-// Package swift keeps objects in a container of OpenStack Swift.
+// Package swift stores objects in a container of OpenStack Swift. Other programs may import it, to use with package objects.
 package swift
 
-// Options say where and as whom to log in. The store's address comes with the token.
+// Options configures the login to Swift. The login response provides the store's URL.
 type Options struct {
 	AuthURL string
-	// AuthVersion is 1 to 3; 0 takes it from AuthURL.
+	// AuthVersion is 1, 2 or 3. Zero means that the version is taken from AuthURL.
 	AuthVersion                int
 	Username, UserID, Password string
-	// The user's domain; UserDomainName and UserDomainID count if these are empty.
+	// DomainName and DomainID identify the user's domain. If both are empty, UserDomainName and UserDomainID are used.
 	DomainName, DomainID               string
 	UserDomainName, UserDomainID       string
 	ProjectName, ProjectID             string

@@ -21,13 +21,13 @@ import (
 	"github.com/skerrydb/skerry/storage/objects/internal/rest"
 )
 
-// statusRateLimited is Swift's own.
+// statusRateLimited is Swift's non-standard HTTP status for throttling.
 const statusRateLimited = 498
 
 var versioned = regexp.MustCompile(`v[123]`)
 
-// service leaves the login to the library. The library's requests for objects repeat
-// themselves, and take any status 404 for a missing object.
+// service implements objects.Service for Swift. It uses the Swift library only to log in, because the library's object
+// requests retry on their own and treat any 404 as a missing object.
 type service struct {
 	client    *http.Client
 	container string
@@ -35,7 +35,7 @@ type service struct {
 	tokens    *rest.Tokens
 }
 
-// Connect is objects.Connector's.
+// Connect implements objects.Connector.
 func (o Options) Connect(bucket string, clients objects.Clients) (objects.Service, error) {
 	address, err := rest.Address("storage.swift.auth-url", o.AuthURL)
 	if err != nil {
@@ -61,7 +61,7 @@ func (o Options) logIn(ctx context.Context, client *http.Client) (rest.Token, er
 	}
 	err := c.Authenticate(ctx)
 	if refused, ok := errors.AsType[*swift.Error](err); ok && refused.StatusCode != 0 {
-		// The library quotes the answer, which may quote the request.
+		// Drop the library's message. It quotes the response, which may echo the password.
 		err = fmt.Errorf("the login is answered with status %d", refused.StatusCode)
 	} else if err != nil && c.AuthToken != "" {
 		err = fmt.Errorf("the login names no object store in the region %q: check storage.swift.region-name and the project", o.Region)
@@ -87,14 +87,14 @@ func (s *service) call(ctx context.Context, call rest.Call) (*http.Response, err
 	}
 	request.Header.Set("X-Auth-Token", token.Value)
 	if call.Path != "" && (call.Method == http.MethodGet || call.Method == http.MethodHead) {
-		// Else the first replica answers, which may have missed the last write.
+		// Without X-Newest, Swift reads from the first replica, which may have missed the last write.
 		request.Header.Set("X-Newest", "true")
 	}
 	response, err := rest.Send(s.client, request, "X-Trans-Id")
 	if err != nil || response.StatusCode/100 == 2 {
 		return response, err
 	}
-	_, _ = rest.Body(response) // a page that says the status in words
+	_, _ = rest.Body(response) // discard the body, which only repeats the status
 	answer := &objects.Answer{Status: response.StatusCode}
 	switch answer.Status {
 	case http.StatusUnauthorized:
@@ -138,7 +138,7 @@ func (s *service) Remove(ctx context.Context, name string) error {
 	return rest.Missing(ctx, s, name, rest.Done(s.call(ctx, rest.Call{Method: http.MethodDelete, Path: rest.Path(name)})))
 }
 
-// Page ends a list at an empty page only: not every server fills its pages.
+// Page treats only an empty page as the end of a listing, because some servers return short pages before the end.
 func (s *service) Page(ctx context.Context, options objects.ListOptions, token string, entries int) (page []objects.Entry, next string, err error) {
 	response, err := s.call(ctx, rest.Call{Method: http.MethodGet, Query: rest.ListQuery(options, map[string]string{
 		"format": "json", "marker": cmp.Or(token, options.After), "limit": strconv.Itoa(entries),
@@ -157,7 +157,7 @@ func (s *service) Page(ctx context.Context, options objects.ListOptions, token s
 	for _, item := range list {
 		entry := objects.Entry{Name: cmp.Or(item.Subdir, item.Name), Prefix: item.Subdir != "", Size: item.Bytes}
 		if !entry.Prefix {
-			// In UTC, mostly without saying so.
+			// Swift's timestamps are in UTC, usually without a zone suffix.
 			if entry.Modified, err = time.Parse("2006-01-02T15:04:05", strings.TrimSuffix(item.Modified, "Z")); err != nil {
 				return nil, "", err
 			}

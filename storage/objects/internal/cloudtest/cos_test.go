@@ -22,8 +22,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects/objectstest"
 )
 
-// COS has no emulator. Its lists and errors have the form of S3's, so a real S3 server
-// stands in, behind a proxy for what differs: signatures and the condition of a write.
+// COS has no emulator. Its listings and errors have S3's format, so this test uses a real S3 server behind a proxy that
+// translates signatures and conditional puts.
 func TestCOSIsABucket(t *testing.T) {
 	server := objectstest.StartS3(t)
 	objectstest.Run(t, func(t *testing.T) objects.Bucket {
@@ -56,7 +56,7 @@ func TestCOSIsABucket(t *testing.T) {
 	})
 }
 
-// signedWith tells whether the signature fits the request as it has arrived.
+// signedWith reports whether the received request was correctly signed with key.
 func signedWith(key string, r *http.Request) bool {
 	said, _ := url.ParseQuery(strings.ReplaceAll(r.Header.Get("Authorization"), ";", "%3B"))
 	header := r.Header.Clone()

@@ -27,18 +27,18 @@ func file(t *testing.T, content string) string {
 	return name
 }
 
-// account makes the mock's address of an account's name and a suffix.
+// account sets the account name and the endpoint suffix so that together they form the mock's address.
 func (m *mock) account(options azure.Options) azure.Options {
 	options.AccountName, options.EndpointSuffix, _ = strings.Cut(m.store.Listener.Addr().String(), ".")
 	return options
 }
 
-// Azure's library asks nobody else about an authority with this tenant.
+// With this tenant, Azure's library does not contact any other host to validate the authority.
 const ownAuthority = "adfs"
 
 var identities = map[string]struct {
 	connector func(*testing.T, *mock) objects.Connector
-	// Part of the request for a token.
+	// login is text that the token request must contain.
 	login string
 }{
 	"gcs, pod or machine": {func(_ *testing.T, m *mock) objects.Connector { return m.connectors()["gcs"] }, "/service-accounts/default/token"},
@@ -65,12 +65,12 @@ var identities = map[string]struct {
 		return m.account(azure.Options{})
 	}, "client_assertion=" + secret},
 	"azure, managed identity": {func(_ *testing.T, m *mock) objects.Connector {
-		return m.account(azure.Options{UserAssignedID: "mine" + rand.Text()}) // the library keeps tokens for the whole process
+		return m.account(azure.Options{UserAssignedID: "mine" + rand.Text()}) // a unique ID, because the library caches tokens for the whole process
 	}, "client_id=mine"},
 	"swift": {func(_ *testing.T, m *mock) objects.Connector { return m.connectors()["swift"] }, `"name":"staff"`},
 }
 
-// shown reads an object, and returns the token that the store saw last.
+// shown reads an object, and returns the token that the store received last.
 func (m *mock) shown(t *testing.T, bucket objects.Bucket) string {
 	t.Helper()
 	if _, err := bucket.Get(t.Context(), "x", 1); err != nil {
@@ -98,7 +98,7 @@ func TestTokensComeLateAndAreRenewed(t *testing.T) {
 			}
 			m.issueFor(time.Hour)
 			if strings.HasPrefix(name, "azure") {
-				// Its library renews early only 30 s after the last token came, or if that is refused.
+				// Azure's library renews a token early only if it is at least 30 s old or was rejected, so reject it.
 				m.serve(inTurn(xmlError(401, "InvalidAuthenticationInfo", ""), reply(200, "x"), reply(200, "x")))
 			}
 			for range 2 {

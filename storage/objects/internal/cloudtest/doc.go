@@ -1,2 +1,3 @@
-// Package cloudtest has the tests that the packages gcs, azure, swift and cos share. One mock plays all four services.
+// Package cloudtest holds the shared tests of the packages gcs, azure, swift and cos. One mock server imitates all four
+// services.
 package cloudtest

@@ -28,7 +28,7 @@ func TestFaultsHaveTheirCauses(t *testing.T) {
 		service string
 		answer  http.HandlerFunc
 		cause   objects.Cause
-		// Of a put.
+		// requests is the number of requests that a put is expected to make.
 		requests int
 		says     string
 	}{
@@ -68,7 +68,8 @@ func TestFaultsHaveTheirCauses(t *testing.T) {
 	}
 }
 
-// Callers act on "not found", on empty lists and on writes that seem done.
+// A response that does not come from the store must be an error, because callers act on "not found", empty listings and
+// successful writes.
 func TestOthersAnswersSayNothing(t *testing.T) {
 	m := newMock(t)
 	for kind, answer := range map[string]http.HandlerFunc{
@@ -106,7 +107,7 @@ func TestCertificatesAreVerified(t *testing.T) {
 	}
 }
 
-// Retry-After must get from each service's response to the retries, whatever library is in between.
+// The Retry-After header must reach the retry logic through each service's client library.
 func TestRetryAfterIsReadFromEveryService(t *testing.T) {
 	m := newMock(t)
 	m.serve(xmlError(503, "Busy", "", "Retry-After", "3600"))

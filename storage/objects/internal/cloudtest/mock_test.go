@@ -21,20 +21,20 @@ import (
 	"github.com/skerrydb/skerry/storage/objects/swift"
 )
 
-// No error may hold it.
+// secret must never appear in an error message.
 const secret = "hush0hush0"
 
 const attempts = 2
 
-// mock is a store and all who issue tokens for it, on loopback. Its environment leads to
-// no other credentials.
+// mock is an object store and its token issuers, on loopback. The test's environment is set so that no other credentials can
+// be found.
 type mock struct {
 	store, issuer *httptest.Server
 
 	mu       sync.Mutex
 	answer   http.HandlerFunc
 	requests []*http.Request
-	// What tokens were asked for with, and how long new ones last; 0 refuses them.
+	// logins records the token requests. The next field is the lifetime of new tokens, where 0 rejects the requests.
 	logins   []string
 	lifetime time.Duration
 }
@@ -68,7 +68,7 @@ func (m *mock) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// issue answers in the ways of OAuth and of Keystone at once.
+// issue serves a token, in a response that is valid for both OAuth and Keystone.
 func (m *mock) issue(w http.ResponseWriter, r *http.Request) {
 	if m.lifetime == 0 {
 		http.Error(w, `{"error": "invalid_grant"}`, http.StatusUnauthorized)
@@ -84,7 +84,7 @@ func (m *mock) issue(w http.ResponseWriter, r *http.Request) {
 		token, m.lifetime.Seconds(), time.Now().Add(m.lifetime).Format(time.RFC3339), m.store.URL)
 }
 
-// serve changes the store's answers, and forgets the requests so far.
+// serve sets the store's handler, and clears the request log.
 func (m *mock) serve(answer http.HandlerFunc) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -103,7 +103,7 @@ func (m *mock) seen() (requests []*http.Request, logins []string) {
 	return m.requests, m.logins
 }
 
-// reply is an answer of a store itself. Headers are names and values.
+// reply returns a handler that responds like a real store. headers holds alternating names and values.
 func reply(status int, body string, headers ...string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		for _, mark := range []string{"X-Ms-Request-Id", "X-Trans-Id", "X-Cos-Request-Id", "X-Goog-Generation"} {
@@ -135,7 +135,7 @@ func (m *mock) open(t *testing.T, connector objects.Connector) objects.Bucket {
 	return open(t, objects.Options{Remote: remote, Retry: objects.RetryOptions{Attempts: attempts, FirstWait: time.Millisecond, ThrottleLimit: -1}})
 }
 
-// confined lets requests for tokens trust the mock, and reach nothing else.
+// confined makes token requests trust the mock's certificate, and blocks requests to any other host.
 type confined struct {
 	connector objects.Connector
 	mock      *mock

@@ -12,7 +12,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// inTurn gives each request the next answer.
+// inTurn serves each request with the next handler in the list.
 func inTurn(answers ...http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if len(answers) == 0 {
@@ -28,7 +28,7 @@ func azurePage(blobs, next string) http.HandlerFunc {
 	return reply(200, "<EnumerationResults><Blobs>"+blobs+"</Blobs><NextMarker>"+next+"</NextMarker></EnumerationResults>")
 }
 
-// Pages may be short or empty, and begin with the name that the list is to follow.
+// A listing must cope with pages that are short or empty, or that include the name given as After.
 func TestListsGoThroughAllPages(t *testing.T) {
 	m := newMock(t)
 	const modified = `"last_modified": "2026-01-02T03:04:05.678900"`
@@ -41,7 +41,7 @@ func TestListsGoThroughAllPages(t *testing.T) {
 			reply(200, `{"kind": "storage#objects", "nextPageToken": "3"}`),
 			reply(200, `{"kind": "storage#objects", "items": [{"name": "d/b/"}, {"name": "d/c"}]}`),
 		), "startOffset=d%2Fa-b&", "pageToken=3"},
-		// In the order of a hierarchical namespace, with a directory.
+		// Azure's entries use the sort order of a hierarchical namespace, and include a directory.
 		"azure": {inTurn(
 			azurePage("<Blob><Name>d/a/x</Name></Blob>", "2"), azurePage("", "3"),
 			azurePage("<Blob><Name>d/a-b</Name></Blob><Blob><Name>d/b</Name><Metadata><hdi_isfolder>true</hdi_isfolder></Metadata></Blob><Blob><Name>d/c</Name></Blob>", ""),

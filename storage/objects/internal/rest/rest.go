@@ -1,5 +1,5 @@
-// Package rest has what the clients of the clouds share: requests, the reading of
-// answers, and tokens that expire. It repeats nothing.
+// Package rest holds the code that the cloud clients share: building requests, reading responses, and renewing tokens. It does
+// not retry.
 package rest
 
 import (
@@ -16,26 +16,26 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// documentBytesMax is several times a page of 1000 names of the greatest length.
+// documentBytesMax limits a response body. It is several times the size of a page with 1000 names of maximum length.
 const documentBytesMax = 16 << 20
 
 // Call is a request to a service, without its address and credentials.
 type Call struct {
 	Method string
-	// Path is escaped.
+	// Path must already be URL-escaped.
 	Path   string
 	Query  url.Values
 	Header http.Header
 	Body   []byte
 }
 
-// Request addresses the call.
+// Request builds the HTTP request for the call, relative to the URL base.
 func (c Call) Request(ctx context.Context, base string) (*http.Request, error) {
 	request, err := http.NewRequestWithContext(ctx, c.Method, base+c.Path, bytes.NewReader(c.Body))
 	if err != nil {
 		return nil, err
 	}
-	// Not every service takes a plus for a space.
+	// Encode spaces as %20, because not every service accepts "+".
 	request.URL.RawQuery = strings.ReplaceAll(c.Query.Encode(), "+", "%20")
 	maps.Copy(request.Header, c.Header)
 	return request, nil
@@ -44,10 +44,10 @@ func (c Call) Request(ctx context.Context, base string) (*http.Request, error) {
 // Segment escapes a name as one part of a path.
 func Segment(name string) string { return "/" + strings.ReplaceAll(url.QueryEscape(name), "+", "%20") }
 
-// Path escapes a name but for its slashes.
+// Path escapes a name as a URL path, and keeps its slashes.
 func Path(name string) string { return strings.ReplaceAll(Segment(name), "%2F", "/") }
 
-// ListQuery asks for a list. Empty values among the others are left out.
+// ListQuery builds the query parameters of a list request. It adds the parameters in others, and omits empty values.
 func ListQuery(options objects.ListOptions, others map[string]string) url.Values {
 	query := url.Values{"prefix": {options.Prefix}}
 	if options.Delimited {
@@ -69,13 +69,13 @@ func Decode(response *http.Response, unmarshal func([]byte, any) error, into any
 	return err
 }
 
-// Body reads and closes the body of a response, so that its connection serves again.
+// Body reads and closes the body of a response, so that the connection can be reused.
 func Body(response *http.Response) ([]byte, error) {
 	defer response.Body.Close()
 	return io.ReadAll(io.LimitReader(response.Body, documentBytesMax))
 }
 
-// Done ends a call whose answer has nothing to tell.
+// Done drains and closes a response whose body is not needed.
 func Done(response *http.Response, err error) error {
 	if err == nil {
 		_, err = Body(response)
@@ -83,7 +83,7 @@ func Done(response *http.Response, err error) error {
 	return err
 }
 
-// Attributes ends a call by HEAD.
+// Attributes extracts an object's attributes from the response to a HEAD request.
 func Attributes(response *http.Response, err error) (objects.Attributes, error) {
 	if err := Done(response, err); err != nil {
 		return objects.Attributes{}, err
@@ -95,16 +95,16 @@ func Attributes(response *http.Response, err error) (objects.Attributes, error) 
 	return objects.Attributes{Size: response.ContentLength, Modified: modified}, nil
 }
 
-// Foreign closes a response that somebody else than the service has made. Such an
-// answer says nothing about objects.
+// Foreign closes a response that did not come from the object store (a proxy's page, for example), and returns an error. Such
+// a response proves nothing about any object.
 func Foreign(response *http.Response) error {
 	_ = response.Body.Close()
 	return fmt.Errorf("an answer with status %d and type %.64q is not the store's: is there a proxy, or another service, at the endpoint?",
 		response.StatusCode, response.Header.Get("Content-Type"))
 }
 
-// Send makes a request. Success and "not found" count only with a header that marks the
-// service's answers. Errors lack the address, which may hold a signature.
+// Send sends a request. It accepts a 2xx or 404 response only if it has the header mark, which identifies the service. Errors
+// omit the URL, because it may contain a signature.
 func Send(client *http.Client, request *http.Request, mark string) (*http.Response, error) {
 	response, err := client.Do(request)
 	if failed, ok := errors.AsType[*url.Error](err); ok {
@@ -119,7 +119,7 @@ func Send(client *http.Client, request *http.Request, mark string) (*http.Respon
 	return response, nil
 }
 
-// Status is that of a service's answer; 0 for other errors.
+// Status returns the HTTP status of an *objects.Answer error, or 0 for any other error.
 func Status(err error) int {
 	if answer, ok := errors.AsType[*objects.Answer](err); ok {
 		return answer.Status
@@ -127,8 +127,8 @@ func Status(err error) int {
 	return 0
 }
 
-// Missing is for services that answer 404 for a missing object and a missing bucket
-// alike: it turns that into ErrNotFound if the bucket can be listed.
+// Missing converts a 404 error to ErrNotFound if the bucket can be listed. It is for services that return the same 404 for a
+// missing object and a missing bucket.
 func Missing(ctx context.Context, service objects.Service, name string, err error) error {
 	if Status(err) != http.StatusNotFound {
 		return err
@@ -138,13 +138,13 @@ func Missing(ctx context.Context, service objects.Service, name string, err erro
 	case err == nil:
 		return objects.ErrNotFound
 	case Status(err) == http.StatusForbidden:
-		// No Answer any more: the permission of the operation itself is not the one that lacks.
+		// Do not wrap the Answer, or the caller would blame the operation's own permission instead of the list permission.
 		return objects.CauseDenied.Mark(fmt.Errorf("%w: %v; this needs %s", objects.ErrRefused, err, service.Describe().Permissions.List))
 	}
 	return err
 }
 
-// Address checks the address of a service, and returns it without a last slash.
+// Address validates a service's URL, and returns it without trailing slashes.
 func Address(setting, address string) (string, error) {
 	u, err := url.Parse(address)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil || u.RawQuery != "" {

@@ -11,31 +11,32 @@ import (
 )
 
 const (
-	// Google's metadata server hands out the same token until a few minutes before its end.
+	// renewBefore is how long before expiry a token is renewed. Google's metadata server returns the same token until a few
+	// minutes before it expires.
 	renewBefore = 3 * time.Minute
-	// While the old token is good, a renewal that has failed waits so long.
+	// renewPause is the wait after a failed renewal, as long as the old token is still valid.
 	renewPause = 15 * time.Second
 )
 
-// Token lets requests in for some time.
+// Token is an access token that may expire.
 type Token struct {
 	Value string
-	// Address of the store, where it comes with the token.
+	// Address is the store's URL, for services that return it with the token.
 	Address string
-	// Expires is zero if that is not known.
+	// Expires is zero if the expiry time is unknown.
 	Expires time.Time
 }
 
-// Tokens keeps a token, and renews it before it expires.
+// Tokens caches a token, and renews it before it expires.
 type Tokens struct {
 	fetch   func(context.Context) (Token, error)
 	current atomic.Pointer[Token]
-	// Held while fetching, and for failed: a lock that callers can give up on.
+	// turn is a cancellable lock. It is held during a fetch, and guards failed.
 	turn   chan struct{}
 	failed time.Time
 }
 
-// NewTokens fetches nothing yet.
+// NewTokens returns an empty cache. The first Get fetches a token.
 func NewTokens(fetch func(context.Context) (Token, error)) *Tokens {
 	return &Tokens{fetch: fetch, turn: make(chan struct{}, 1)}
 }
@@ -44,7 +45,7 @@ func (t *Token) lasts(d time.Duration) bool {
 	return t != nil && (t.Expires.IsZero() || time.Until(t.Expires) > d)
 }
 
-// Get returns a token; the old one as long as it is good and no new one can be had.
+// Get returns a valid token. If renewal fails, it returns the old token until that expires.
 func (t *Tokens) Get(ctx context.Context) (*Token, error) {
 	if token := t.current.Load(); token.lasts(renewBefore) {
 		return token, nil
@@ -71,10 +72,10 @@ func (t *Tokens) Get(ctx context.Context) (*Token, error) {
 	return nil, NoToken(err)
 }
 
-// Refused forgets a token that the store does not take.
+// Refused discards a token that the store has rejected.
 func (t *Tokens) Refused(token *Token) { t.current.CompareAndSwap(token, nil) }
 
-// NoToken makes one line of why there is no token.
+// NoToken wraps a failure to get a token as a one-line error with CauseCredentials.
 func NoToken(err error) error {
 	return objects.CauseCredentials.Mark(fmt.Errorf("no token can be had: %.800s", strings.Join(strings.Fields(err.Error()), " ")))
 }
