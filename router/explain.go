@@ -136,14 +136,14 @@ func newQueryMetrics() *queryMetrics {
 	m := &queryMetrics{
 		reroutes: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_query_reroutes_total",
-			Help: "Parts of queries that a group sent elsewhere.",
+			Help: "Parts of queries that were rerouted because the range map was out of date.",
 		}, []string{"call"}),
 		groups: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "skerry_router_query_groups", Help: "Groups that one query asked.",
+			Name: "skerry_router_query_groups", Help: "Number of groups that one query read.",
 			Buckets: prometheus.ExponentialBuckets(1, 2, 11),
 		}, []string{"call"}),
 		tested: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "skerry_router_query_tested_blocks", Help: "Blocks that one query tested.",
+			Name: "skerry_router_query_tested_blocks", Help: "Number of blocks that one query compared with its time range and selector.",
 			Buckets: prometheus.ExponentialBuckets(1, 8, 9),
 		}, []string{"call"}),
 	}

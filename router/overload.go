@@ -63,7 +63,7 @@ func (o *overloads) refuse(question uint64) error {
 		return nil
 	}
 	if now.Before(last.try) {
-		return fanout.Overloaded(status.Error(codes.Unavailable, "overloaded: the same question was refused a moment ago: try again later, or narrow the time range or the selector"))
+		return fanout.Overloaded(status.Error(codes.Unavailable, "overloaded: the same query was refused a moment ago: try again later, or narrow the time range or the selector"))
 	}
 	last.try = now.Add(overloadTries)
 	o.last[question] = last

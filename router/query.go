@@ -35,7 +35,7 @@ func (s *queryService) QueryMetadata(ctx context.Context, request *metastorev1.Q
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (*nodev1.QueryCost, fanout.Take, error) {
 			answer, err := node.QueryBlocks(ctx, selection.ask(p, size.Left()))
 			if !slices.IsSortedFunc(answer.GetBlocks(), merge.CompareBlocks) {
-				return nil, nil, status.Errorf(codes.Internal, "group %d answered out of order", p.Group)
+				return nil, nil, status.Errorf(codes.Internal, "group %d returned unsorted blocks", p.Group)
 			}
 			return answer.GetCost(), func() error {
 				if err := merge.TakeIn(whole, node, p.Received(answer.SizeVT())); err != nil {

@@ -121,7 +121,7 @@ func TestReportsThatDoNotFitIntoTheBudget(t *testing.T) {
 				t.Errorf("%d of %d jobs were taken", taken, jobs)
 			}
 			if success {
-				if s := wantCode(t, err, codes.Unavailable); !strings.HasPrefix(s.Message(), fmt.Sprint(2*(jobs-taken), " results were not taken")) {
+				if s := wantCode(t, err, codes.Unavailable); !strings.HasPrefix(s.Message(), fmt.Sprint(2*(jobs-taken), " results were not accepted")) {
 					t.Errorf("%d jobs were taken: %v", taken, err)
 				}
 				return

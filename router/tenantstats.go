@@ -64,12 +64,12 @@ func (s *tenantStatsService) ListTenantStats(ctx context.Context, request *admin
 			case status.Code(err) == codes.Unimplemented:
 				unknown.Store(true)
 			case err == nil && len(answer.GetStats()) != len(asked):
-				err = status.Errorf(codes.Internal, "group %d answered for %d of %d tenants", p.Group, len(answer.GetStats()), len(asked))
+				err = status.Errorf(codes.Internal, "group %d returned statistics for %d of %d tenants", p.Group, len(answer.GetStats()), len(asked))
 			}
 			return func() error { return found.Add(asked, answer) }, err
 		})
 	if err != nil && unknown.Load() {
-		return nil, status.Error(codes.Unimplemented, "a node of an older release does not know ListTenantStats: ask for each tenant with GetTenant")
+		return nil, status.Error(codes.Unimplemented, "a node of an older release does not support ListTenantStats: call GetTenant for each tenant")
 	}
 	if err != nil {
 		return nil, err

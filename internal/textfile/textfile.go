@@ -44,7 +44,7 @@ func Read(path string, bytesMax int) ([]byte, error) {
 // looksLikeContent matches PEM, JSON and tokens. An error must not repeat them if they are given in place of a path.
 var looksLikeContent = regexp.MustCompile(`-----BEGIN|^\s*\{|\n.|^[\w+=-]{32,}\s*$`)
 
-var errZeros = errors.New("is no text, or in UTF-16 without a byte-order mark: save it as UTF-8")
+var errZeros = errors.New("is not text, or is in UTF-16 without a byte-order mark: save it as UTF-8")
 
 func decode(content []byte) ([]byte, error) {
 	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), content)

@@ -58,12 +58,12 @@ func Decode(tail []byte) (*metastorev1.BlockMeta, error) {
 		return nil, err
 	}
 	if length > int64(len(tail)) {
-		return nil, fmt.Errorf("%w: it would be %d bytes long, of %d", ErrFooter, length, len(tail))
+		return nil, fmt.Errorf("%w: its length is %d bytes, but only %d are available", ErrFooter, length, len(tail))
 	}
 	footer := tail[int64(len(tail))-length:]
 	checked := footer[:len(footer)-checksumSize]
 	if want, got := binary.BigEndian.Uint32(footer[len(checked):]), crc32.Checksum(checked, castagnoli); want != got {
-		return nil, fmt.Errorf("%w: its checksum is %08x, of %08x", ErrFooter, got, want)
+		return nil, fmt.Errorf("%w: its checksum is %08x, want %08x", ErrFooter, got, want)
 	}
 	block := new(metastorev1.BlockMeta)
 	if err := block.UnmarshalVT(footer[:len(footer)-trailerSize]); err != nil {

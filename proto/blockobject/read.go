@@ -33,7 +33,7 @@ func Read(ctx context.Context, bucket Bucket, name string) (*metastorev1.BlockMe
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	if length > min(size, FooterBytesMax) {
-		return nil, fmt.Errorf("%s: %w: it would be %d bytes long, of %d", name, ErrFooter, length, size)
+		return nil, fmt.Errorf("%s: %w: its length is %d bytes, but only %d are available", name, ErrFooter, length, size)
 	}
 	if missing := length - int64(len(tail)); missing > 0 {
 		front, sizeNow, err := bucket.GetRange(ctx, name, size-length, missing)

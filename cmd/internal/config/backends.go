@@ -33,7 +33,7 @@ func (c Cloud[C]) options() *objects.RemoteOptions {
 // virtualHostedStyle is Pyroscope's name for objects.S3LookupVirtualHost.
 const virtualHostedStyle = "virtual-hosted-style"
 
-const skipVerifyDoc = "accept any certificate of the store: anyone on the way can read and change what is sent"
+const skipVerifyDoc = "accept any certificate of the store: anyone on the network path can then read and change the traffic"
 
 func (s S3) options() *objects.S3Options {
 	lookup := objects.S3Lookup(s.Lookup)
@@ -117,8 +117,8 @@ func (o *Objects) azureSettings() settings {
 		concealed("storage.azure.connection-string", "account, address, and a key or a shared access signature in one; wins over the settings for each", &azure.ConnectionString),
 		concealed("storage.azure.account-key", "key of the account; empty logs in as an application, or with the identity of the pod or machine", &azure.AccountKey),
 		plain("storage.azure.az-tenant-id", "ID", "Entra tenant of an application to log in as", &azure.TenantID),
-		plain("storage.azure.client-id", "ID", "that application", &azure.ClientID),
-		concealed("storage.azure.client-secret", "secret of that application", &azure.ClientSecret),
+		plain("storage.azure.client-id", "ID", "client ID of the application to log in as", &azure.ClientID),
+		concealed("storage.azure.client-secret", "client secret of the application to log in as", &azure.ClientSecret),
 		plain("storage.azure.user-assigned-id", "ID", "client ID of one of the machine's managed identities; leave it empty with workload identity", &azure.UserAssignedID),
 	}
 }
@@ -130,16 +130,16 @@ func (o *Objects) swiftSettings() settings {
 		{"storage.swift.auth-url", "URL", "where to log in, such as https://keystone.example.com/v3", (*text)(&swift.AuthURL), o.neededBy(BackendSwift, &swift.AuthURL, nil)},
 		{"storage.swift.auth-version", "N", "version of the login, 1 to 3; 0 takes it from the address", (*number)(&swift.AuthVersion), between(&swift.AuthVersion, 0, 3)},
 		plain("storage.swift.username", "NAME", "user to log in as", &swift.Username),
-		plain("storage.swift.user-id", "ID", "that user, by ID", &swift.UserID),
-		concealed("storage.swift.password", "password or key of that user", &swift.Password),
-		plain("storage.swift.domain-name", "NAME", "domain of that user", &swift.DomainName),
-		plain("storage.swift.domain-id", "ID", "that domain, by ID", &swift.DomainID),
+		plain("storage.swift.user-id", "ID", "ID of the user to log in as", &swift.UserID),
+		concealed("storage.swift.password", "password or key of the user", &swift.Password),
+		plain("storage.swift.domain-name", "NAME", "name of the user's domain", &swift.DomainName),
+		plain("storage.swift.domain-id", "ID", "ID of the user's domain", &swift.DomainID),
 		plain("storage.swift.user-domain-name", "NAME", "the same as -storage.swift.domain-name, which wins", &swift.UserDomainName),
 		plain("storage.swift.user-domain-id", "ID", "the same as -storage.swift.domain-id, which wins", &swift.UserDomainID),
 		plain("storage.swift.project-name", "NAME", "project that has the container", &swift.ProjectName),
-		plain("storage.swift.project-id", "ID", "that project, by ID", &swift.ProjectID),
+		plain("storage.swift.project-id", "ID", "ID of the project that has the container", &swift.ProjectID),
 		plain("storage.swift.project-domain-name", "NAME", "domain of the project; empty for the user's", &swift.ProjectDomainName),
-		plain("storage.swift.project-domain-id", "ID", "that domain, by ID", &swift.ProjectDomainID),
+		plain("storage.swift.project-domain-id", "ID", "ID of the project's domain", &swift.ProjectDomainID),
 		plain("storage.swift.region-name", "NAME", "region of the store; empty for the first that the login names", &swift.Region),
 	}
 }

@@ -116,7 +116,7 @@ func reachable(v, advertised *string, instead string) func() error {
 			return err
 		}
 		if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
-			return fmt.Errorf("this means all addresses of the machine: say with %s which one others dial", instead)
+			return fmt.Errorf("this means all addresses of the machine: set %s to the address that other nodes should dial", instead)
 		}
 		return nil
 	}

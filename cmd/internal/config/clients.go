@@ -29,7 +29,7 @@ func (c *Clients) settings() settings {
 		// The minimum of 8 MiB leaves room for imports, which send up to 4 MiB in one request.
 		{"grpc.max-request-bytes", "BYTES", "largest request to -grpc.address, after decompression, 8MiB to 100MiB; larger ones fail with RESOURCE_EXHAUSTED",
 			(*byteCount)(&c.RequestBytesMax), between(&c.RequestBytesMax, 8<<20, router.MaxMessageBytes)},
-		{"grpc.max-answer-bytes", "BYTES", "largest answer, 1MiB to 100MiB; larger ones fail with INVALID_ARGUMENT; set it no higher than what clients accept: they retry a query 50 times if they cannot accept its answer",
+		{"grpc.max-answer-bytes", "BYTES", "largest response, 1MiB to 100MiB; larger ones fail with INVALID_ARGUMENT; set it no higher than what clients accept: they retry a query 50 times if they cannot accept its response",
 			(*byteCount)(&c.AnswerBytesMax), between(&c.AnswerBytesMax, 1<<20, router.MaxMessageBytes)},
 	}
 }

@@ -36,7 +36,7 @@ func (c Compaction) Schedule() schedule.Config {
 
 func (c *Compaction) settings() settings {
 	return settings{
-		{"metastore.compaction-job-lease-duration", "DURATION", "how long a compaction worker may be silent before another gets its job, 1s to 1h; workers report every 5s",
+		{"metastore.compaction-job-lease-duration", "DURATION", "how long a compaction worker may go without reporting before its job is reassigned, 1s to 1h; workers report every 5s",
 			(*duration)(&c.JobLease), between(&c.JobLease, time.Second, time.Hour)},
 		{"metastore.compaction-max-failures", "N", "failures after which a compaction job is given up, up to 16; its blocks are tried again in smaller jobs; 0 for no limit",
 			(*number)(&c.FailuresMax), between(&c.FailuresMax, 0, schedule.FailuresCap)},

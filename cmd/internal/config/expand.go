@@ -64,7 +64,7 @@ var errReference = errors.New("write ${NAME} or ${NAME:-default}")
 func lookUp(reference string, env func(string) (string, bool)) (string, error) {
 	name, fallback, hasFallback := strings.Cut(reference, ":")
 	if !validName(name) {
-		return "", fmt.Errorf("${%s}: %q is no name of an environment variable: %w", reference, name, errReference)
+		return "", fmt.Errorf("${%s}: %q is not a valid name for an environment variable: %w", reference, name, errReference)
 	}
 	operator := ""
 	if strings.IndexAny(fallback, "-=?+") == 0 {

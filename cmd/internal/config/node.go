@@ -103,7 +103,7 @@ func (f Founding) StreamGroupCount() int {
 
 func (n *Node) storage() settings {
 	return settings{
-		{"data-dir", "DIR", "folder that keeps everything of this node; created if missing",
+		{"data-dir", "DIR", "folder for all data of this node; created if missing",
 			(*text)(&n.DataDir), filled(&n.DataDir)},
 	}
 }
@@ -119,7 +119,7 @@ func (n *Node) cluster() settings {
 			(*text)(&n.RaftAddress), raftAddress(n)},
 		{"raft.advertise-address", "HOST:PORT", "how other nodes reach -raft.address, if under another address",
 			(*text)(&n.RaftAdvertiseAddress), optional(&n.RaftAdvertiseAddress, dialAddress)},
-		{"node.advertise-ip", "IP", "the address that the advertised host names stand for; others use it until their nameservers have caught up",
+		{"node.advertise-ip", "IP", "IP address that the advertised host names resolve to; other nodes use it until their DNS is up to date",
 			(*text)(&n.AdvertiseIP), optional(&n.AdvertiseIP, ipAddress)},
 	}
 }
@@ -131,7 +131,7 @@ func (n *Node) leaving() settings {
 			(*duration)(&n.RejoinAfter), between(&n.RejoinAfter, 0, 30*24*time.Hour)},
 		{"rejoin-unless", "FILE", "if the cluster removed this node and this file does not exist, join as a new node at once; the process creates the file when it is ready",
 			(*text)(&n.RejoinUnless), nil},
-		{"shutdown.wait-for-quorum", "DURATION", "after SIGTERM, serve on for up to this long while stopping would take the quorum from a group",
+		{"shutdown.wait-for-quorum", "DURATION", "after SIGTERM, keep serving for up to this long while stopping would cost a group its quorum",
 			(*duration)(&n.QuorumWait), between(&n.QuorumWait, 0, 7*24*time.Hour)},
 	}
 }
@@ -172,7 +172,7 @@ func lessThanLow(d *Disk) func() error {
 
 func (n *Node) node() settings {
 	return settings{
-		{"disk.low-bytes", "BYTES", "free bytes of the disk below which the node refuses new blocks and gives its leaders away; 0 is automatic: 2% of the disk, from 256MiB to 5GiB",
+		{"disk.low-bytes", "BYTES", "free bytes of the disk below which the node refuses new blocks and transfers its leaderships; 0 is automatic: 2% of the disk, from 256MiB to 5GiB",
 			(*byteCount)(&n.Disk.LowBytes), between(&n.Disk.LowBytes, 0, 1<<50)},
 		{"disk.full-bytes", "BYTES", "free bytes of the disk below which the node suspends its replicas, less than disk.low-bytes; 0 is automatic: a quarter of that, at least 64MiB",
 			(*byteCount)(&n.Disk.FullBytes), lessThanLow(&n.Disk)},
@@ -186,7 +186,7 @@ func (n *Node) node() settings {
 			(*byteCount)(&n.IndexCacheBytes), automaticOrBetween(&n.IndexCacheBytes, 1<<20, 1<<50)},
 		{"raft.rtt", "DURATION", "round trip between nodes, in whole milliseconds; elections and heartbeats are multiples of it",
 			(*duration)(&n.RaftRTT), wholeMilliseconds(&n.RaftRTT, 10*time.Second)},
-		{"limits.max-reads", "N", "reads that work in the node's store at a time, 1 to 65536; up to 16 times as many wait, and more are refused",
+		{"limits.max-reads", "N", "concurrent reads in the node's store, 1 to 65536; up to 16 times as many wait, and more are refused",
 			(*number)(&n.ReadsMax), between(&n.ReadsMax, 1, 1<<16)},
 		{"limits.query-timeout", "DURATION", "how long one query may work in a group's store, not counting waits; longer ones are refused",
 			(*duration)(&n.QueryTimeout), between(&n.QueryTimeout, time.Millisecond, time.Hour)},

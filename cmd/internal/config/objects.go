@@ -138,7 +138,7 @@ func (o *Objects) settings() settings {
 func (o *Objects) meantFor(backend string, v *string) func() error {
 	return func() error {
 		if o.Backend == BackendFolder && *v != "" {
-			return fmt.Errorf("means nothing with storage.backend filesystem: set storage.backend to %s, or leave this out", backend)
+			return fmt.Errorf("has no effect with storage.backend filesystem: set storage.backend to %s, or leave this out", backend)
 		}
 		return nil
 	}

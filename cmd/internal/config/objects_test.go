@@ -48,7 +48,7 @@ func TestObjectStoreFaultsNameTheSetting(t *testing.T) {
 		"-storage.backend=oss": `storage.backend is "oss": want one of filesystem, s3`,
 		"-storage.backend=s3":  `storage.s3.endpoint is "": must not be empty with storage.backend s3; storage.s3.bucket-name is "": must not be empty`,
 		"-storage.backend=s3 -storage.s3.bucket-name=b -storage.s3.endpoint=https://h": `storage.s3.endpoint is "https://h": want HOST or HOST:PORT without https://`,
-		"-storage.s3.bucket-name=b":                                          `storage.s3.bucket-name is "b": means nothing with storage.backend filesystem`,
+		"-storage.s3.bucket-name=b":                                          `storage.s3.bucket-name is "b": has no effect with storage.backend filesystem`,
 		"-storage.prefix=a/../b":                                             `storage.prefix is "a/../b": want a path`,
 		"-storage.s3.access-key-id=x":                                        `storage.s3.access-key-id is "x": needs storage.s3.secret-access-key, too`,
 		"-storage.s3.secret-access-key=shh":                                  `storage.s3.secret-access-key is "********": needs storage.s3.access-key-id, too`,

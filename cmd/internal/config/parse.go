@@ -20,10 +20,10 @@ data folder becomes a new cluster of one node, which others can join later:
 skerry node -join with the address of -node.address here.
 `,
 	CommandNode: `Run a node of a cluster. With -grpc.address it serves the public API, too. It
-never founds a cluster: a new node joins the one found by -join, or waits for:
+never creates a cluster: a new node joins the one found by -join, or waits for:
 skerry init
 `,
-	CommandRouter: `Run a router: it serves the public API and keeps nothing. Any number of them may
+	CommandRouter: `Run a router: it serves the public API and stores nothing. Any number of them may
 run; each needs to reach the nodes only.
 `,
 }

@@ -71,7 +71,7 @@ var meaningless = []struct {
 	{"for Pyroscope's older storage; what counts here is retention_period", []string{"limits.compactor-blocks-retention-period"}},
 	{"overrides are read from files only", keys("runtime-config", "http-client-timeout http-client-cluster-validation http-client-disable-keep-alives")},
 	{"the environment, ~/.aws/credentials and roles are tried anyway, ~/.aws/config is not", []string{"storage.s3.native-aws-auth-enabled"}},
-	{"requests to the bucket go by -objects.timeout and -objects.max-attempts", slices.Concat(
+	{"requests to the bucket are controlled by -objects.timeout and -objects.max-attempts", slices.Concat(
 		keys("storage.s3.http storage.gcs.http storage.cos.http", `idle-conn-timeout response-header-timeout tls-handshake-timeout expect-continue-timeout
 			max-idle-connections max-idle-connections-per-host max-connections-per-host max-idle-conns max-idle-conns-per-host max-conns-per-host`),
 		keys("storage", "azure.max-retries swift.max-retries swift.connect-timeout swift.request-timeout"))},

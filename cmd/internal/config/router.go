@@ -41,7 +41,7 @@ func (s *Server) joining() settings {
 	row := setting{"join", "HOST:PORT,...", "-node.address of some or all nodes of the cluster; a new node that is given none, or finds no cluster there, waits for: skerry init",
 		(*list)(&s.Join), eachDialled(&s.Join)}
 	if s.Command == CommandRouter {
-		row.doc = "-node.address of some or all nodes of the cluster; these tell the router of the others"
+		row.doc = "-node.address of some or all nodes of the cluster; the router discovers the others through them"
 		row.check = both(filledList(&s.Join), eachDialled(&s.Join))
 	}
 	if s.Command == CommandNode {
@@ -58,7 +58,7 @@ func (r *Router) router() settings {
 			(*number)(&r.InflightRequestsMax), between(&r.InflightRequestsMax, 1, 1<<20)},
 		{"limits.max-connections", "N", "connections to -grpc.address at a time, up to 1048576 and half the limit of open files; when all are in use, idle ones are closed to make room, else new ones are refused; 0 for a quarter of that limit, at most 4096",
 			(*number)(&r.ConnectionsMax), between(&r.ConnectionsMax, 0, 1<<20)},
-		{"limits.max-answers-bytes", "BYTES", "memory for all answers until clients have received them, 100MiB or more; large answers wait up to a second for it, then are refused; 0 is automatic: 512MiB, less in a small container",
+		{"limits.max-answers-bytes", "BYTES", "memory for all responses until clients have received them, 100MiB or more; large responses wait up to a second for it, then are refused; 0 is automatic: 512MiB, less in a small container",
 			(*byteCount)(&r.AnswersBytesMax), automaticOrBetween(&r.AnswersBytesMax, 100<<20, 1<<50)},
 		{"limits.max-requests-bytes", "BYTES", "memory for all requests on all gRPC ports, 128MiB or more; large requests may fill three quarters of it, " +
 			"and more are refused at once; 0 is automatic: 512MiB, less in a small container",

@@ -75,7 +75,7 @@ func (s *Spread) settings() settings {
 			(*duration)(&s.Rules.Window), between(&s.Rules.Window, 0, day)},
 		{prefix + "stats-retention-period", "DURATION", "how long to keep the rate of a shard that no longer receives anything",
 			(*duration)(&s.Rules.StatsRetention), between(&s.Rules.StatsRetention, time.Second, day)},
-		{prefix + "std-dev", "WORD", "deviation between shards that dynamic load balancing goes by; pyroscope divides it by the update interval in seconds, as Pyroscope does, so hardly any dataset becomes round-robin; exact makes skewed datasets round-robin for ever",
+		{prefix + "std-dev", "WORD", "how dynamic load balancing measures the deviation between shards; pyroscope divides it by the update interval in seconds, as Pyroscope does, so hardly any dataset becomes round-robin; exact makes skewed datasets round-robin for ever",
 			oneOf(&s.StdDev, string(adaptive.AsPyroscope), string(adaptive.Exact)), nil},
 		{prefix + "tenant-shards", "N", "shards that a tenant may be spread over; 0 for no limit",
 			(*number)(&s.TenantShards), between(&s.TenantShards, 0, adaptive.MaxShards)},

@@ -37,13 +37,13 @@ func (s *server) boundAnswers(bytes int64) {
 	s.answers = wirecodec.NewMemory(bytes)
 	s.metrics.MustRegister(
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "skerry_answers_bytes", Help: "Memory of answers that are being built, or that clients have not taken yet. Near -limits.max-answers-bytes, large questions wait for each other.",
+			Name: "skerry_answers_bytes", Help: "Memory of responses that are being built or sent. Near -limits.max-answers-bytes, large queries wait for each other.",
 		}, func() float64 { used, _, _ := s.answers.Used(); return float64(used) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "skerry_answers_waiting", Help: "Questions that wait for memory for their answers, a second at most.",
+			Name: "skerry_answers_waiting", Help: "Queries that are waiting for memory for their responses, for at most a second.",
 		}, func() float64 { _, waiting, _ := s.answers.Used(); return float64(waiting) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "skerry_answers_refused_total", Help: "Questions refused because others had the memory for answers. Growth: raise -limits.max-answers-bytes, or ask for less at once.",
+			Name: "skerry_answers_refused_total", Help: "Queries refused for lack of memory for responses. If this increases, raise -limits.max-answers-bytes or narrow the queries.",
 		}, func() float64 { _, _, refused := s.answers.Used(); return float64(refused) }),
 	)
 }
@@ -61,17 +61,17 @@ func (s *server) boundMemory(limit cgroup.Limit, plan memory.Plan) {
 			zap.Int64("store.index-cache-bytes", plan.IndexCache), zap.Int64("limits.max-answers-bytes", plan.Answers))
 	}
 	if plan.Excess > 0 {
-		s.log.Warn("memory is limited to less than what is set needs, and the process may be killed: raise the limit, or lower store.cache-bytes and store.memtable-bytes, or set them to 0",
+		s.log.Warn("the memory limit is too low for the configured sizes, and the process may be killed: raise the limit, or lower store.cache-bytes and store.memtable-bytes, or set them to 0",
 			append(fields, zap.Int64("lacking", plan.Excess))...)
 	} else {
 		s.log.Info("memory is limited, and divided", fields...)
 	}
 	s.metrics.MustRegister(
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "skerry_memory_limit_bytes", Help: "Limit of memory of the control group. Missing where there is none.",
+			Name: "skerry_memory_limit_bytes", Help: "Memory limit of the process's cgroup. Absent if there is no limit.",
 		}, func() float64 { return float64(limit.Bytes) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "skerry_memory_used_bytes", Help: "Memory that counts towards the limit, without pages of files that were not used lately. At the limit the process is killed.",
+			Name: "skerry_memory_used_bytes", Help: "Memory that counts towards the limit, excluding inactive file pages. At the limit the process is killed.",
 		}, func() float64 { return float64(limit.Used()) }),
 	)
 }

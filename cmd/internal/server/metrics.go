@@ -44,7 +44,7 @@ func rarely(log *zap.Logger) *zap.Logger {
 type scrapeLog struct{ log *zap.Logger }
 
 func (l scrapeLog) Println(what ...any) {
-	l.log.Error("some metrics cannot be told; others are", zap.String("fault", fmt.Sprint(what...)))
+	l.log.Error("some metrics could not be collected; the others are still served", zap.String("fault", fmt.Sprint(what...)))
 }
 
 // raftMetrics gathers the metrics of the Raft library, which exports them only as text. Parsing the text lets them be served in any
@@ -73,7 +73,7 @@ func raftMetrics() (families []*dto.MetricFamily, err error) {
 // typed adds the help text and metric type, which the library's output lacks.
 func typed(family *dto.MetricFamily) *dto.MetricFamily {
 	counts := strings.HasSuffix(family.GetName(), "_total")
-	family.Help, family.Type = new("Of the Raft library, for reports of bugs: shardid is the group. Series of removed replicas stay until a restart."), dto.MetricType_GAUGE.Enum()
+	family.Help, family.Type = new("Internal metric of the Raft library, for bug reports: shardid is the group. Series of removed replicas stay until a restart."), dto.MetricType_GAUGE.Enum()
 	if counts {
 		family.Type = dto.MetricType_COUNTER.Enum()
 	}

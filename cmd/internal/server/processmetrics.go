@@ -20,26 +20,26 @@ func (s *server) gauge(name, help string, labels prometheus.Labels) prometheus.G
 // describeProcess registers the metrics for build information, uptime and readiness.
 func (s *server) describeProcess() {
 	info := build.Read()
-	s.gauge("skerry_build_info", "1, with the release of the process. Several revisions: an upgrade is not finished.",
+	s.gauge("skerry_build_info", "Always 1, labelled with the release of the process. Several revisions in a cluster mean that an upgrade is unfinished.",
 		prometheus.Labels{"version": info.Version, "revision": info.Revision, "goversion": info.Go}).Set(1)
-	s.gauge("pyroscope_build_info", "1. Pyroscope's dashboards find clusters and namespaces by it.", prometheus.Labels{
+	s.gauge("pyroscope_build_info", "Always 1. Pyroscope's dashboards use it to find clusters and namespaces.", prometheus.Labels{
 		"version": "skerry-" + info.Version, "revision": info.Revision, "goversion": info.Go, "goos": runtime.GOOS, "goarch": runtime.GOARCH,
 	}).Set(1)
 	began := time.Now()
 	s.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "skerry_uptime_seconds", Help: "How long the process has run, whatever the clock did. It falls with each restart.",
+		Name: "skerry_uptime_seconds", Help: "Seconds since the process started, by the monotonic clock.",
 	}, func() float64 { return time.Since(began).Seconds() }))
-	s.readiness = s.gauge("skerry_ready", "1 if the process can serve. Otherwise /readyz tells why not.", nil)
+	s.readiness = s.gauge("skerry_ready", "1 if the process can serve. Otherwise /readyz gives the reason.", nil)
 }
 
 // describeNode registers the metrics that describe the node. The node must exist.
 func (s *server) describeNode() {
-	s.gauge("skerry_node_info", "1, with the id that commands know the node by.", prometheus.Labels{"node_id": s.node.ID()}).Set(1)
+	s.gauge("skerry_node_info", "Always 1, labelled with the node id that commands use.", prometheus.Labels{"node_id": s.node.ID()}).Set(1)
 	for setting, defeats := range map[string]bool{
 		"storage.backend":                  !s.settings.ObjectsChosen() && s.settings.DeadLetters.Interval > 0,
 		"metastore.index.cleanup-interval": s.settings.Retention.Interval == 0 && s.settings.Retention.Period > 0,
 	} {
-		g := s.gauge("skerry_setting_missing", "1 if the node cannot do what it is set to do for want of this setting: recover dead letters, or remove expired data.",
+		g := s.gauge("skerry_setting_missing", "1 if this setting is missing, so that the node cannot recover dead letters or remove expired data.",
 			prometheus.Labels{"setting": setting})
 		if defeats {
 			g.Set(1)
@@ -56,7 +56,7 @@ func (s *server) describeCertificates() {
 	}
 	s.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "skerry_tls_renewal_due_timestamp_seconds",
-		Help: "When the certificate, or an authority that it depends on, should have been renewed. In the past: it ends soon.",
+		Help: "Deadline for renewing the certificate or one of its CAs. A time in the past means that it expires soon.",
 	}, func() float64 {
 		due := math.Inf(1)
 		for _, report := range reports() {

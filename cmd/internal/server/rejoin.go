@@ -23,10 +23,10 @@ func rejoins(settings config.Server, refusal error, now time.Time, log *zap.Logg
 	case settings.RejoinAfter <= 0:
 		return false, nil
 	case !known:
-		log.Warn("the cluster does not say when this node was removed: it does not join again")
+		log.Warn("the time of this node's removal is unknown, so it does not rejoin")
 		return false, nil
 	case now.Sub(at) < settings.RejoinAfter:
-		log.Info("this node was removed a short while ago: started later, it joins as a new one",
+		log.Info("this node was removed a short while ago: if it is restarted later, it joins as a new node",
 			zap.Time("removed", at), zap.Time("joins_from", at.Add(settings.RejoinAfter)))
 		return false, nil
 	}
@@ -34,7 +34,7 @@ func rejoins(settings config.Server, refusal error, now time.Time, log *zap.Logg
 	if err != nil {
 		return false, err
 	}
-	log.Info("this node was removed: its data is set aside, and it joins as a new one. Delete the folder when nobody needs it",
+	log.Info("this node was removed: its data is set aside, and it joins as a new one. Delete the folder once it is no longer needed",
 		zap.Time("removed", at), zap.String("folder", aside))
 	return true, nil
 }

@@ -68,7 +68,7 @@ func (s security) certificateOptions(settings config.Server) certs.Options {
 // counted wraps a denial callback so that it counts denied calls of Pyroscope. They never reach the router's metrics.
 func counted(denied func(access.Denial), metrics prometheus.Registerer) func(access.Denial) {
 	calls := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "skerry_server_denied_calls_total", Help: "Calls of Pyroscope's components that were refused because of who called. Growth: the log names the caller.",
+		Name: "skerry_server_denied_calls_total", Help: "Calls from Pyroscope's components that were denied by access control. The log names the caller.",
 	}, []string{"call"})
 	metrics.MustRegister(calls)
 	return func(denial access.Denial) {

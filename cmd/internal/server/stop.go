@@ -29,7 +29,7 @@ func (s *server) awaitStop(told context.Context) (<-chan struct{}, context.Cance
 		defer cancel()
 		err := s.node.AwaitStop(limited)
 		if err != nil && ctx.Err() == nil {
-			s.log.Error("the node stops although that is not safe, because -shutdown.wait-for-quorum is over", zap.Error(err))
+			s.log.Error("the node stops although that is not safe, because -shutdown.wait-for-quorum has expired", zap.Error(err))
 		}
 	})
 	return mayStop, func() {
@@ -89,7 +89,7 @@ func (s *server) drainNode(patience time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	if err := s.node.Drain(ctx); err != nil {
-		s.log.Warn("some leaders stay until the end; others are elected then", zap.Error(err))
+		s.log.Warn("some leaderships could not be transferred; those groups will hold elections after the shutdown", zap.Error(err))
 	}
 }
 
@@ -111,6 +111,6 @@ func (s *server) flushSpans() {
 	ctx, cancel := context.WithTimeout(context.Background(), s.settings.ShutdownTimeout/4)
 	defer cancel()
 	if err := s.stopTracing(ctx); err != nil {
-		s.log.Warn("the last spans are lost", zap.Error(err))
+		s.log.Warn("the remaining trace spans could not be exported", zap.Error(err))
 	}
 }

@@ -80,7 +80,7 @@ func patch[R any, K cmp.Ordered](old, changed []R, removed []K, key func(R) K) (
 	}
 	for _, k := range removed {
 		if _, known := records[k]; !known {
-			return nil, fmt.Errorf("%v is removed and was not there", k)
+			return nil, fmt.Errorf("%v is to be removed, but does not exist", k)
 		}
 		delete(records, k)
 	}

@@ -13,13 +13,13 @@ type CostItem struct {
 // CostItems lists all counters of a QueryCost.
 func CostItems() []CostItem {
 	return []CostItem{
-		{"shards", "Index shards with data of the tenants and time asked for.", func(c *QueryCost) *uint64 { return &c.Shards }},
-		{"shards_skipped", "Of these, shards whose label sets the selector cannot match.", func(c *QueryCost) *uint64 { return &c.ShardsSkipped }},
+		{"shards", "Index shards with data of the queried tenants and time range.", func(c *QueryCost) *uint64 { return &c.Shards }},
+		{"shards_skipped", "Index shards skipped because the selector matches none of their label sets.", func(c *QueryCost) *uint64 { return &c.ShardsSkipped }},
 		{"blocks_tested", "Blocks whose time and label sets were compared.", func(c *QueryCost) *uint64 { return &c.BlocksTested }},
 		{"blocks_decoded", "Blocks whose datasets were read.", func(c *QueryCost) *uint64 { return &c.BlocksDecoded }},
-		{"blocks_returned", "Blocks in answers of groups.", func(c *QueryCost) *uint64 { return &c.BlocksReturned }},
-		{"bytes_returned", "Encoded size of answers of groups.", func(c *QueryCost) *uint64 { return &c.BytesReturned }},
-		{"bytes_loaded", "Bytes of string tables and label sets read because memory did not hold them.", func(c *QueryCost) *uint64 { return &c.BytesLoaded }},
+		{"blocks_returned", "Blocks in the responses of groups.", func(c *QueryCost) *uint64 { return &c.BlocksReturned }},
+		{"bytes_returned", "Encoded size of the responses of groups.", func(c *QueryCost) *uint64 { return &c.BytesReturned }},
+		{"bytes_loaded", "Bytes of string tables and label sets read from the store because they were not cached.", func(c *QueryCost) *uint64 { return &c.BytesLoaded }},
 	}
 }
 

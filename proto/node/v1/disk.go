@@ -12,14 +12,14 @@ import (
 func (x *DiskReport) FullFinding(node string, halted []uint64) *Finding {
 	consequence := "its replicas are stopped: groups survive fewer failures"
 	if len(halted) > 0 {
-		consequence = "its replicas are stopped; without them no blocks are taken and no fresh queries answered by " + GroupNames(halted)
+		consequence = "its replicas are stopped; without them no blocks are accepted and no queries for recent data are served by " + GroupNames(halted)
 	}
 	if slices.Contains(halted, clusterv1.DirectoryGroup) {
 		consequence += "; group 1 is the directory: nothing is repaired, moved or changed"
 	}
 	return &Finding{
 		Severity: Finding_SEVERITY_CRITICAL, Code: "disk-full", Subject: "node " + node, Cause: x.Space(), Consequence: consequence,
-		Command: "free space on this disk, or give the node a larger one: its replicas go on by themselves",
+		Command: "free space on this disk, or give the node a larger one: its replicas resume automatically",
 	}
 }
 

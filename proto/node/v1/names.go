@@ -64,11 +64,11 @@ func (n Names) Answer(ctx context.Context) error { return grpc.SetHeader(ctx, n.
 func (n Names) Mismatch(is Names) error {
 	switch {
 	case n.ClusterID != "" && is.ClusterID == "":
-		return fmt.Errorf("%w: node %s, which has no cluster yet; asked for is cluster %s", ErrStranger, is.NodeID, n.ClusterID)
+		return fmt.Errorf("%w: node %s, which has no cluster yet; expected cluster %s", ErrStranger, is.NodeID, n.ClusterID)
 	case n.ClusterID != "" && n.ClusterID != is.ClusterID:
-		return fmt.Errorf("%w: node %s of cluster %s; asked for is cluster %s", ErrStranger, is.NodeID, is.ClusterID, n.ClusterID)
+		return fmt.Errorf("%w: node %s of cluster %s; expected cluster %s", ErrStranger, is.NodeID, is.ClusterID, n.ClusterID)
 	case n.NodeID != "" && n.NodeID != is.NodeID:
-		return fmt.Errorf("%w: node %s; asked for is node %s", ErrStranger, is.NodeID, n.NodeID)
+		return fmt.Errorf("%w: node %s; expected node %s", ErrStranger, is.NodeID, n.NodeID)
 	}
 	return nil
 }
@@ -120,7 +120,7 @@ func (c *namedChannel) check(ctx context.Context, header metadata.MD, outcome er
 		// A program that embeds the node service may not set the name headers, so ask for its identity.
 		hello, err := NewNodeServiceClient(c.ClientConnInterface).Hello(ctx, &HelloRequest{})
 		if err != nil {
-			return status.Errorf(codes.Unavailable, "%v, or one that does not say who it is; asked for is node %s of cluster %s", ErrStranger, c.meant.NodeID, c.meant.ClusterID)
+			return status.Errorf(codes.Unavailable, "%v, or one that does not identify itself; expected node %s of cluster %s", ErrStranger, c.meant.NodeID, c.meant.ClusterID)
 		}
 		is = Names{ClusterID: hello.GetClusterId(), NodeID: hello.GetNode().GetNodeId()}
 	}

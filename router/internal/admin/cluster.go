@@ -75,7 +75,7 @@ func (s *Service) Operate(ctx context.Context, request *adminv1.OperateRequest) 
 	}
 	// The strings will be stored, and our codec has not checked that they are valid UTF-8. proto.Marshal does.
 	if _, err := proto.Marshal(operation); err != nil {
-		return nil, status.Errorf(codes.InvalidArgument, "the operation cannot be passed on: %v", err)
+		return nil, status.Errorf(codes.InvalidArgument, "the operation cannot be encoded: %v", err)
 	}
 	outcome := &nodev1.OperateResponse{}
 	err := s.fanout.Directory(ctx, fanout.OperateCall, operateBudget, func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (fanout.Take, error) {

@@ -122,12 +122,12 @@ func (s *Service) ControlCompaction(ctx context.Context, request *adminv1.Contro
 	switch request.GetAction() {
 	case nodev1.ControlCompactionRequest_ACTION_RETRY_JOB, nodev1.ControlCompactionRequest_ACTION_CANCEL_JOB:
 		if len(request.GetGroupIds()) > 0 {
-			return nil, status.Error(codes.InvalidArgument, "the job's name tells its group: leave the groups out")
+			return nil, status.Error(codes.InvalidArgument, "the job's name determines its group: omit the group ids")
 		}
 		return s.controlJob(ctx, request.GetJob(), control)
 	case nodev1.ControlCompactionRequest_ACTION_PAUSE, nodev1.ControlCompactionRequest_ACTION_RESUME:
 		if request.GetJob() != "" {
-			return nil, status.Error(codes.InvalidArgument, "groups are paused and resumed, not jobs: leave the job out")
+			return nil, status.Error(codes.InvalidArgument, "only groups can be paused and resumed: omit the job")
 		}
 	default:
 		return nil, status.Errorf(codes.InvalidArgument, "unknown action %v", request.GetAction())

@@ -29,16 +29,16 @@ const (
 // some of the blocks may then have been added.
 func (s *Service) ImportBlocks(ctx context.Context, request *adminv1.ImportBlocksRequest) (*adminv1.ImportBlocksResponse, error) {
 	if n := len(request.GetBlocks()); n > importBlocksMax {
-		return nil, status.Errorf(codes.InvalidArgument, "%d blocks, at most %d are taken at once", n, importBlocksMax)
+		return nil, status.Errorf(codes.InvalidArgument, "%d blocks, at most %d are allowed in one request", n, importBlocksMax)
 	}
 	if n := request.SizeVT(); n > importBytesMax && len(request.GetBlocks()) > 1 {
-		return nil, status.Errorf(codes.InvalidArgument, "the blocks have %d bytes, at most %d are taken at once", n, importBytesMax)
+		return nil, status.Errorf(codes.InvalidArgument, "the blocks have %d bytes, at most %d are allowed in one request", n, importBytesMax)
 	}
 	select {
 	case s.imports <- struct{}{}:
 		defer func() { <-s.imports }()
 	default:
-		return nil, status.Errorf(codes.Unavailable, "%d imports are under way: try again", importsMax)
+		return nil, status.Errorf(codes.Unavailable, "%d imports are already in progress: try again", importsMax)
 	}
 	var (
 		all      sync.WaitGroup
@@ -96,7 +96,7 @@ func (s *Service) importBlock(ctx context.Context, encoded []byte) (bool, error)
 // ImportTombstones sends each tombstone to the group that owns its point.
 func (s *Service) ImportTombstones(ctx context.Context, request *adminv1.ImportTombstonesRequest) (*adminv1.ImportTombstonesResponse, error) {
 	if n := len(request.GetTombstones()); n > importTombstonesMax {
-		return nil, status.Errorf(codes.InvalidArgument, "%d tombstones, at most %d are taken at once", n, importTombstonesMax)
+		return nil, status.Errorf(codes.InvalidArgument, "%d tombstones, at most %d are allowed in one request", n, importTombstonesMax)
 	}
 	type owner struct {
 		tenant string
@@ -128,7 +128,7 @@ func (s *Service) ImportTombstones(ctx context.Context, request *adminv1.ImportT
 				answer, err := node.ImportTombstones(ctx, &nodev1.ImportTombstonesRequest{GroupId: p.Group, Range: p.Refs[0], Tombstones: those})
 				return func() error {
 					if len(answer.GetOutcomes()) != len(those) {
-						return status.Errorf(codes.Internal, "%d outcomes of %d tombstones", len(answer.GetOutcomes()), len(those))
+						return status.Errorf(codes.Internal, "the group returned %d outcomes for %d tombstones", len(answer.GetOutcomes()), len(those))
 					}
 					for n, i := range positions[of] {
 						response.Outcomes[i] = answer.GetOutcomes()[n]

@@ -22,9 +22,9 @@ const removalMax = 1000
 func (s *Service) ApproveRetention(ctx context.Context, request *adminv1.ApproveRetentionRequest) (*adminv1.ApproveRetentionResponse, error) {
 	approval := request.GetApproval()
 	if approval.GetPeriod() <= 0 || approval.GetUntil() <= 0 || !utf8.ValidString(approval.GetTenant()) {
-		return nil, status.Error(codes.InvalidArgument, "an approval is for a period, and up to a moment")
+		return nil, status.Error(codes.InvalidArgument, "an approval needs a positive retention period, an end time, and a tenant in UTF-8")
 	}
-	if err := s.needsFormat(ctx, clusterv1.FeatureRetentionApprovals, fanout.ApproveRetentionCall, "retention asks for approvals"); err != nil {
+	if err := s.needsFormat(ctx, clusterv1.FeatureRetentionApprovals, fanout.ApproveRetentionCall, "retention approvals are available"); err != nil {
 		return nil, err
 	}
 	answers, err := askGroups(ctx, s, fanout.ApproveRetentionCall, request.GetGroupIds(), 0,
@@ -44,7 +44,7 @@ func (s *Service) ApproveRetention(ctx context.Context, request *adminv1.Approve
 // UndoRetention asks groups to keep the objects of blocks that retention has recently removed.
 func (s *Service) UndoRetention(ctx context.Context, request *adminv1.UndoRetentionRequest) (*adminv1.UndoRetentionResponse, error) {
 	if request.GetSince() <= 0 {
-		return nil, status.Error(codes.InvalidArgument, "say since when removals are to be undone")
+		return nil, status.Error(codes.InvalidArgument, "the time since which removals should be undone is required")
 	}
 	if err := s.needsFormat(ctx, clusterv1.FeatureRetentionApprovals, fanout.UndoRetentionCall, "removals can be undone"); err != nil {
 		return nil, err

@@ -222,7 +222,7 @@ func askGroups[A interface{ SizeVT() int }](
 		return nil, status.FromContextError(ctx.Err()).Err()
 	}
 	if n := size.Load(); n > int64(s.options.MaxAnswerBytes) {
-		return nil, status.Errorf(codes.InvalidArgument, "the answer would have %d bytes, at most %d are allowed: ask for fewer groups, or with a lower limit", n, s.options.MaxAnswerBytes)
+		return nil, status.Errorf(codes.InvalidArgument, "the response would have %d bytes, at most %d are allowed: ask for fewer groups, or with a lower limit", n, s.options.MaxAnswerBytes)
 	}
 	return answers, nil
 }
@@ -254,6 +254,6 @@ func (s *Service) needsFormat(ctx context.Context, feature clusterv1.Feature, ca
 		return err
 	}
 	return status.Errorf(codes.FailedPrecondition,
-		"%s from data format %d on, the cluster uses %d: once all nodes run this release, say skerry upgrade finalize",
+		"%s from data format %d on, the cluster uses %d: once all nodes run this release, run: skerry upgrade finalize",
 		what, feature.Format(), s.fanout.Source.Map().Proto().GetCluster().FormatOrFirst())
 }

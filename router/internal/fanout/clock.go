@@ -51,9 +51,9 @@ func (f *Fanout) Now(ctx context.Context, budget time.Duration) (time.Time, erro
 	}
 	switch {
 	case fault != "":
-		return time.Time{}, status.Errorf(codes.Unavailable, "no node can tell what time it is: %s; skerry doctor says more. Nothing was done", fault)
+		return time.Time{}, status.Errorf(codes.Unavailable, "no node has a trusted clock: %s; see skerry doctor. Nothing was done", fault)
 	case silent == len(nodes):
-		return time.Time{}, status.Error(codes.Unavailable, "no node answers what time it is. Nothing was done")
+		return time.Time{}, status.Error(codes.Unavailable, "no node responded with the current time. Nothing was done")
 	}
 	return time.Now(), nil
 }

@@ -11,23 +11,23 @@ func newFanoutMetrics() *fanoutMetrics {
 	return &fanoutMetrics{
 		attempts: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_attempts_total",
-			Help: "Calls to nodes, by how they ended. Other outcomes than ok make requests slower, but need not fail them.",
+			Help: "Calls to nodes, by outcome. Outcomes other than ok make requests slower, but need not fail them.",
 		}, []string{"call", "outcome"}),
 		spent: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_gave_up_total",
-			Help: "Requests that failed because their retry budget was spent. Growth: a group has no leader, or cannot be reached.",
+			Help: "Requests that failed because they ran out of time for retries. An increase means that a group has no leader or is unreachable.",
 		}, []string{"call"}),
 		overloaded: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_overloaded_requests_total",
-			Help: "Queries refused because no replica, or the router itself, had room for their responses. Repeats within 3 s are refused at once.",
+			Help: "Queries refused because all replicas, or the router itself, were overloaded. Retries within 3 s are refused at once.",
 		}, []string{"call"}),
 		received: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_answer_bytes_total",
-			Help: "Bytes of blocks and labels that nodes answered, by their zone. Those of other zones than the router's have crossed zones: see -zone.",
+			Help: "Bytes of blocks and labels received from nodes, by the node's zone. Zones other than the router's mean cross-zone traffic: see -zone.",
 		}, []string{"node_zone"}),
 		hedges: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_hedges_total",
-			Help: "Slow calls for which another replica was asked, too: won, it answered first; lost; or refused, there were too many.",
+			Help: "Slow reads that were hedged to a second replica: won (the hedge responded first), lost, or refused (the hedge budget was used up).",
 		}, []string{"call", "outcome"}),
 	}
 }

@@ -83,7 +83,7 @@ func newReplicas(source *rangemap.Source, nodes nodeclient.Nodes, background *ta
 		source: source, nodes: nodes, background: background, zone: zone, log: log,
 		suspects: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_router_suspect_nodes",
-			Help: "Nodes that are left alone because they do not answer. Above 0 while all nodes live: look at the router's network.",
+			Help: "Nodes that the router avoids because they do not respond. If this is above 0 while all nodes are up, check the router's network.",
 		}),
 		hosts: map[string]*host{}, leaders: map[uint64]leader{}, rests: map[rested]time.Time{}, fronts: map[uint64]front{}, behind: map[rested]bool{},
 	}
@@ -334,7 +334,7 @@ func (r *replicas) dead(ctx context.Context, m *clusterv1.Map, node string) bool
 	})
 	switch nodeclient.AsStatus(err).Code() {
 	case codes.OK, codes.Unimplemented:
-		r.log.Info("a node that did not answer a call lives", zap.String("node", node))
+		r.log.Info("a node that failed a call responds to health probes again", zap.String("node", node))
 		return false
 	}
 	return true

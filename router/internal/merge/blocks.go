@@ -82,7 +82,7 @@ func (f *Blocks) visible() ([]*nodev1.EncodedBlock, error) {
 			pair := transferPair{block.GetShard(), block.GetTenant()}
 			row := issued[pair]
 			if block.GetTransfer() > row.GetIssued() {
-				fault = status.Errorf(codes.Internal, "block %s waits in transfer %d of stream %d, of which only %d were made", block.GetId(), block.GetTransfer(), pair.stream, row.GetIssued())
+				fault = status.Errorf(codes.Internal, "block %s is in transfer %d of stream %d, but the stream has issued only %d transfers", block.GetId(), block.GetTransfer(), pair.stream, row.GetIssued())
 			}
 			return !accepted[pair].less(watermark{row.GetIncarnation(), block.GetTransfer()})
 		})

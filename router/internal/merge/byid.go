@@ -93,7 +93,7 @@ func encodedID(block []byte) (string, error) {
 	for rest := block; len(rest) > 0; {
 		number, kind, n := protowire.ConsumeField(rest)
 		if n < 0 {
-			return "", fmt.Errorf("a group answered with a damaged block: %w", protowire.ParseError(n))
+			return "", fmt.Errorf("a group returned a corrupt block: %w", protowire.ParseError(n))
 		}
 		if number == idField && kind == protowire.BytesType {
 			_, _, tag := protowire.ConsumeTag(rest)
@@ -102,5 +102,5 @@ func encodedID(block []byte) (string, error) {
 		}
 		rest = rest[n:]
 	}
-	return "", errors.New("a group answered with a block without an id")
+	return "", errors.New("a group returned a block without an id")
 }

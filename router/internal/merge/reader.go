@@ -92,7 +92,7 @@ func (a *agreement) next() ([]fanout.Span, error) {
 		return nil, nil
 	}
 	if a.collects == maxCollects {
-		return nil, a.exhausted(strictRound, "data changed during each of %d reads of everything; ask for less, or not for one snapshot", maxCollects)
+		return nil, a.exhausted(strictRound, "the data changed during each of %d reads of a strict query: narrow the query, or run it without strict", maxCollects)
 	}
 	a.last, a.rereads = sum, 0
 	a.into.reset()
@@ -103,7 +103,7 @@ func (a *agreement) next() ([]fanout.Span, error) {
 // reread drops the results of the stale points and returns their spans. Other points are not read again.
 func (a *agreement) reread(behind stale) ([]fanout.Span, error) {
 	if a.rereads == maxRereads {
-		a.log.Warn("streams and tenants do not fit", zap.String("call", a.call), zap.Int("streams_behind", len(behind.streams)), zap.Int("tenants_behind", len(behind.tenants)))
+		a.log.Warn("the transfer watermarks of streams and tenants are inconsistent", zap.String("call", a.call), zap.Int("streams_behind", len(behind.streams)), zap.Int("tenants_behind", len(behind.tenants)))
 		return nil, a.exhausted("transfers", "transfers between groups overtook each of %d reads", maxRereads+1)
 	}
 	a.rereads++
@@ -163,14 +163,14 @@ func newRoundMetrics() *roundMetrics {
 	return &roundMetrics{
 		rounds: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_transfer_rounds_total",
-			Help: "Rounds in which queries read once more: tenants_behind or streams_behind, a transfer happened between the reads of its two sides; strict, all, to get one snapshot.",
+			Help: "Extra read rounds of queries: tenants_behind or streams_behind (a transfer happened during the query), or strict (for a snapshot).",
 		}, []string{"reason"}),
 		exhausted: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_transfer_exhausted_total",
-			Help: "Queries that failed because too many rounds of reads did not fit together, by what kept them from it: transfers, or, for one snapshot, any change (strict).",
+			Help: "Queries that failed after too many inconsistent reads, by reason: transfers, or strict (the data kept changing).",
 		}, []string{"call", "reason"}),
 		rereads: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "skerry_router_transfer_rereads", Help: "Rounds of reads after the first that one query took.",
+			Name: "skerry_router_transfer_rereads", Help: "Number of extra read rounds that one query needed.",
 			Buckets: []float64{0, 1, 2, 3, 5, 10},
 		}, []string{"call"}),
 	}

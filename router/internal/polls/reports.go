@@ -128,7 +128,7 @@ func (p *poll) sendInTurn(ctx context.Context, queue []*reports) {
 	for _, next := range queue {
 		start := time.Now()
 		if deadline, _ := ctx.Deadline(); ctx.Err() != nil || deadline.Sub(start) <= longest {
-			p.unreported(status.Error(codes.DeadlineExceeded, "their group took others, then time was over"))
+			p.unreported(status.Error(codes.DeadlineExceeded, "the poll timed out while their group processed other reports"))
 			return
 		}
 		p.send(ctx, next)

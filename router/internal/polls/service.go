@@ -200,7 +200,7 @@ func (p *poll) checkReports(caller context.Context) error {
 	if p.heard == 0 && nodeclient.AsStatus(p.lost).Code() == codes.Unimplemented {
 		return status.Error(codes.Unimplemented, "the nodes do not serve compaction: upgrade them, then report the results again")
 	}
-	return status.Errorf(codes.Unavailable, "%d results were not taken, such as that of job %.128s: report them again (%s)",
+	return status.Errorf(codes.Unavailable, "%d results were not accepted, such as that of job %.128s: report them again (%s)",
 		unanswered, example, nodeclient.AsStatus(p.lost).Message())
 }
 
@@ -246,7 +246,7 @@ func (p *poll) take(group uint64, slots int, answer *metastorev1.PollCompactionJ
 	for _, job := range answer.GetCompactionJobs() {
 		assignment := assignments[job.GetName()]
 		if assignment == nil || taken == slots {
-			p.log.Error("a group gave jobs without assignments, or more than it was offered", zap.Uint64("group", group), zap.Int("slots", slots))
+			p.log.Error("a group returned jobs without assignments, or more than it was offered", zap.Uint64("group", group), zap.Int("slots", slots))
 			break
 		}
 		taken++
@@ -282,15 +282,15 @@ func newPollMetrics() *pollMetrics {
 	return &pollMetrics{
 		polls: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_polls_total",
-			Help: "Polls of compaction workers: ok; degraded, some groups with jobs in progress did not answer; unanswered, results were not taken and the worker repeats; and others.",
+			Help: "Polls of compaction workers by outcome, such as ok, degraded (a group with running jobs did not respond) or unanswered (results were not accepted, and the worker retries).",
 		}, []string{"outcome"}),
 		updates: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_poll_updates_total",
-			Help: "Reports of compaction workers: routed to their groups; unknown, the name cannot be a job's; bad, the result cannot be read.",
+			Help: "Job reports of compaction workers: routed (sent to their group), unknown (malformed job name) or bad (unreadable result).",
 		}, []string{"outcome"}),
 		offers: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_poll_offers_total",
-			Help: "Offers of workers' slots to groups: taken, the group gave jobs; empty, it gave none; failed.",
+			Help: "Offers of workers' slots to groups: taken (the group assigned jobs), empty (it assigned none) or failed.",
 		}, []string{"outcome"}),
 		probes: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_router_poll_probes_total",
@@ -302,7 +302,7 @@ func newPollMetrics() *pollMetrics {
 		}, []string{"level"}),
 		unreachable: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_poll_unreachable_groups_total",
-			Help: "Groups that did not answer a poll, by what they were asked for: report, probe or offer.",
+			Help: "Calls to groups that failed during a poll, by phase: report, probe or offer.",
 		}, []string{"phase"}),
 	}
 }

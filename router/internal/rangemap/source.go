@@ -84,15 +84,15 @@ func newMapMetrics() *mapMetrics {
 		}),
 		version: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_router_map_version",
-			Help: "Version of the range map in use. Lower than on other processes for minutes: this one does not reach the directory.",
+			Help: "Version of the range map in use. If it stays lower than on other processes for minutes, this process cannot reach the directory.",
 		}),
 		watched: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_router_map_watched",
-			Help: "1 while changes of the range map are followed on a node, else 0.",
+			Help: "1 while the router is watching a node for changes of the range map, otherwise 0.",
 		}),
 		watchEnds: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_map_watch_ends_total",
-			Help: "Ends of a watch of the range map, by reason; another node is watched then.",
+			Help: "Watches of the range map that ended, by reason. The router then watches another node.",
 		}, []string{"reason"}),
 	}
 }
@@ -251,7 +251,7 @@ func (s *Source) ask(ctx context.Context) (err error) {
 			faults = append(faults, err)
 		}
 	}
-	return fmt.Errorf("no node gave a range map: %w", errors.Join(faults...))
+	return fmt.Errorf("no node returned a range map: %w", errors.Join(faults...))
 }
 
 func (s *Source) askNode(ctx context.Context, client nodev1.NodeServiceClient) error {

@@ -45,7 +45,7 @@ func watchPace() backoff.Pace {
 // These errors end a watch whose stream has not failed by itself.
 var (
 	errSilentWatch = errors.New("the watched node does not answer")
-	errLateWatch   = errors.New("the watched node's map is late")
+	errLateWatch   = errors.New("the watched node's map is out of date")
 )
 
 // Watcher keeps the map of a Source up to date. It streams changes from one node, and occasionally polls others.
@@ -76,7 +76,7 @@ func (w *Watcher) Collectors() []prometheus.Collector {
 	m := w.source.metrics
 	return []prometheus.Collector{m.refreshes, m.hints, m.version, m.watched, m.watchEnds, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "skerry_router_map_age_seconds",
-		Help: "Time since a node last said that it has no newer range map, or gave one; -1 before the first.",
+		Help: "Seconds since a node last sent the range map or confirmed that it is current; -1 before the first map.",
 	}, func() float64 {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -178,7 +178,7 @@ func (w *Watcher) watchNodes(ctx context.Context) {
 			return
 		}
 		w.source.metrics.watchEnds.WithLabelValues(watchEnd(err)).Inc()
-		w.source.log.Info("the range map is watched elsewhere", zap.Error(err))
+		w.source.log.Info("the watch of the range map ended; switching to another node", zap.Error(err))
 		w.identifyNodes()
 		failures++
 		if time.Since(start) >= watchStable {
@@ -271,7 +271,7 @@ func updated(base *clusterv1.RangeMap, update *clusterv1.MapUpdate) (*clusterv1.
 	case update.GetSnapshot() != nil:
 		return update.GetSnapshot(), nil
 	case base == nil:
-		return nil, errors.New("changes of a map that is not known")
+		return nil, errors.New("received a delta without a base map")
 	case update.GetDelta() != nil:
 		return clusterv1.Apply(base, update.GetDelta())
 	default:

@@ -56,7 +56,7 @@ func NewBudget(bytes int64, log *zap.Logger) *Budget {
 		}, []string{"reason"}),
 		undecodable: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_undecodable_requests_total",
-			Help: "Requests refused because they could not be decoded, or only into too much memory.",
+			Help: "Requests refused because they were malformed, or would take too much memory when decoded.",
 		}, []string{"route"}),
 	}
 	for _, reason := range []string{reasonSize, reasonMemory, reasonTimeout} {

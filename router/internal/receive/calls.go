@@ -22,11 +22,11 @@ func newCallMetrics() callMetrics {
 	m := callMetrics{
 		ended: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_server_calls_total",
-			Help: "Calls of Pyroscope's components, by gRPC code. InvalidArgument is the caller's mistake; Overloaded is an Unavailable because of a limit. RestoreBlock is an add of skerry rebuild.",
+			Help: "Calls from Pyroscope's components, by gRPC code. InvalidArgument is a client error, and Overloaded is Unavailable caused by a limit. RestoreBlock is an add by skerry rebuild.",
 		}, []string{"call", "code"}),
 		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "skerry_server_call_duration_seconds",
-			Help:    "Time of calls of Pyroscope's components. Segment-writers give up AddBlock after 2 s, and leave a dead letter.",
+			Help:    "Duration of calls from Pyroscope's components. Segment-writers time out on AddBlock after 2 s, and write a dead letter.",
 			Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2, 5, 10, 20},
 		}, []string{"call"}),
 	}

@@ -48,14 +48,14 @@ func NewPublicGuard(bounds Bounds, log *zap.Logger) *guard {
 	}, []string{"route"})
 	refused := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "skerry_server_refused_requests_total",
-		Help: "Requests refused because too many were waiting. Growth: the cluster is overloaded, or a group does not answer.",
+		Help: "Requests refused because too many were queued. An increase means that the cluster is overloaded, or a group does not respond.",
 	}, []string{"kind"})
 	calls := newCallMetrics()
 	g := &guard{
 		log: log, panicText: "panic in a request",
 		inFlight: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "skerry_server_inflight_requests",
-			Help: "Requests being served, those that wait for a place included. Near -limits.max-inflight-requests, calls wait for each other.",
+			Help: "Requests in progress, including queued ones. Above -limits.max-inflight-requests, requests are queued.",
 		}, []string{"route"}),
 		ended: func(ctx context.Context, route string, err error, seconds float64) {
 			durations.WithLabelValues("gRPC", route, statusLabel(err), "false").Observe(seconds)
@@ -74,7 +74,7 @@ func NewPublicGuard(bounds Bounds, log *zap.Logger) *guard {
 // NewNodeGuard returns the interceptors for the node API.
 func NewNodeGuard(log *zap.Logger) *guard {
 	durations := prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "skerry_node_api_duration_seconds", Help: "Time of calls to the node API.",
+		Name: "skerry_node_api_duration_seconds", Help: "Duration of calls to the node API.",
 		Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 20},
 	}, []string{"route", "code"})
 	panics := prometheus.NewCounter(prometheus.CounterOpts{
@@ -83,7 +83,7 @@ func NewNodeGuard(log *zap.Logger) *guard {
 	g := &guard{
 		log: log, panicText: "panic in a call to the node",
 		inFlight: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "skerry_node_api_inflight_calls", Help: "Calls to the node API under way.",
+			Name: "skerry_node_api_inflight_calls", Help: "Calls to the node API in progress.",
 		}, []string{"route"}),
 		ended: func(_ context.Context, route string, err error, seconds float64) {
 			durations.WithLabelValues(route, status.Code(err).String()).Observe(seconds)

@@ -259,7 +259,7 @@ func (c *call) hold(request int64) error {
 }
 
 func (c *call) refuseMemory(needed, mark int64) error {
-	code, text := codes.Unavailable, "other requests take all memory that there is for requests (-limits.max-requests-bytes): try again later"
+	code, text := codes.Unavailable, "other requests are using all memory for requests (-limits.max-requests-bytes): try again later"
 	if needed > mark {
 		code = codes.InvalidArgument
 		text = fmt.Sprintf("the request needs at least %d bytes of memory, and one request may take %d: send less, or raise -limits.max-requests-bytes",

@@ -95,7 +95,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 		displaced, admitted := l.admit(c, time.Now())
 		if displaced != nil {
 			l.closed.Inc()
-			l.log.Warn("a port has as many connections as it takes: idle ones are closed for new ones. Look for clients that leave connections open",
+			l.log.Warn("a port has reached its connection limit: idle connections are closed to make room. Look for clients that leave connections open",
 				zap.String("port", l.options.Port), zap.Int("max", l.options.Max), zap.Stringer("closed", displaced.peer))
 			_ = displaced.Close() // the server notices the close and cleans up
 		}
@@ -103,7 +103,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 			return c, nil
 		}
 		l.turnedAway.Inc()
-		l.log.Error("a port has as many connections as it takes: new ones are turned away. Look for clients that open too many, or raise the limit of open files and, for grpc.address, -limits.max-connections",
+		l.log.Error("a port has reached its connection limit: new connections are refused. Look for clients that open too many, or raise the limit of open files and, for grpc.address, -limits.max-connections",
 			zap.String("port", l.options.Port), zap.Int("max", l.options.Max), zap.Stringer("from", c.peer))
 		_ = accepted.Close()
 	}

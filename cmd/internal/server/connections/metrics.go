@@ -17,16 +17,16 @@ func NewMetrics(registerer prometheus.Registerer) (*Metrics, error) {
 	port := []string{"port"}
 	m := &Metrics{
 		open: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "skerry_connections_open", Help: "Connections that others opened, by port. Near skerry_connections_max, idle ones are closed.",
+			Name: "skerry_connections_open", Help: "Open incoming connections, by port. Near skerry_connections_max, idle ones are closed.",
 		}, port),
 		most: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "skerry_connections_max", Help: "Connections that a port takes at a time.",
+			Name: "skerry_connections_max", Help: "Limit of incoming connections, by port.",
 		}, port),
 		turnedAway: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_connections_turned_away_total", Help: "Connections that were closed at once, since all that the port takes were in use. Growth: raise the limit of open files, or -limits.max-connections.",
+			Name: "skerry_connections_turned_away_total", Help: "Connections refused because the port was at its limit. If this increases, raise the limit of open files, or -limits.max-connections.",
 		}, port),
 		closed: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_connections_displaced_total", Help: "Idle connections that were closed for new ones, since the port takes no more. Growth: a client leaks connections.",
+			Name: "skerry_connections_displaced_total", Help: "Idle connections closed to make room because the port was at its limit. An increase means that a client leaks connections.",
 		}, port),
 	}
 	var err error

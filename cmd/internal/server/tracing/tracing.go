@@ -41,7 +41,7 @@ func Start(ctx context.Context, env func(string) string, version string, log *za
 	if err != nil {
 		return nil, nothing, fmt.Errorf("tracing: %w: check OTEL_RESOURCE_ATTRIBUTES", err)
 	}
-	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { log.Warn("spans are lost", zap.Error(err)) }))
+	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { log.Warn("trace spans could not be exported", zap.Error(err)) }))
 	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithResource(described))
 	return provider, provider.Shutdown, nil
 }
