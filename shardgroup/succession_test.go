@@ -89,6 +89,7 @@ func (b *recordReads) Get(ctx context.Context, name string, limit int64) ([]byte
 	return b.Bucket.Get(ctx, name, limit)
 }
 
+// Only the cluster that owns a bucket may change what is in it.
 func TestOnlyTheOwnerUsesTheBucket(t *testing.T) {
 	slowtest.Skip(t)
 	t.Parallel()

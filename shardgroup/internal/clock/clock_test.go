@@ -61,6 +61,7 @@ func (c *cluster) trusted() []bool {
 	return all
 }
 
+// A clock is trusted only if a majority of the nodes agrees with it, whichever node leads the directory.
 func TestMajorityDecides(t *testing.T) {
 	const year = 365 * 24 * time.Hour
 	for _, test := range []struct {

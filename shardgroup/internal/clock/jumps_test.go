@@ -6,6 +6,7 @@ import (
 	"time"
 )
 
+// JumpSince measures forward jumps of the wall clock, and ignores jumps that were undone.
 func TestJumpsAreMeasured(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const day = 24 * time.Hour

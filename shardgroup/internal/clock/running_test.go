@@ -25,6 +25,7 @@ func wantPassed(t *testing.T, what string, from, to time.Time, want time.Duratio
 	}
 }
 
+// Neither downtime nor the wall clock at startup moves the log time of data groups.
 func TestStopsDoNotCount(t *testing.T) {
 	for _, test := range []struct {
 		name        string

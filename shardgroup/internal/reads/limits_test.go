@@ -79,7 +79,8 @@ func TestOwnLimitsOfATenant(t *testing.T) {
 				}
 			}
 		}
-		if err := l.enter(readKind{"a", "blocks"}, 2); !errors.Is(err, fault.ErrOverloaded) || !strings.Contains(err.Error(), `tenant "a" asks 1 questions`) {
+		if err := l.enter(readKind{"a", "blocks"}, 2); !errors.Is(err, fault.ErrOverloaded) ||
+			!strings.Contains(err.Error(), `tenant "a" has reached its limit of 1 concurrent`) {
 			t.Errorf("a second read: %v", err)
 		}
 		compaction := readKind{"a", "metadata"}
