@@ -85,8 +85,8 @@ func (s Settings) Validate() error {
 	demand(s.Blocks >= 1 && s.Blocks <= blocksMax, "blocks is %d: want 1 to %d", s.Blocks, blocksMax)
 	demand(s.Days >= 0.001 && s.Days <= daysMax, "days is %g: want 0.001 to %d", s.Days, daysMax)
 	demand(s.Tenants >= 1 && s.Tenants <= tenantsMax, "tenants is %d: want 1 to %d", s.Tenants, tenantsMax)
-	demand(s.LargeTenant >= 0 && s.LargeTenant <= 1, "the large tenant's share is %g: want 0 to 1", s.LargeTenant)
-	demand(s.LargeTenant == 0 || s.Tenants > 1, "the large tenant is the only one: want another, or no share")
+	demand(s.LargeTenant >= 0 && s.LargeTenant <= 1, "large-tenant is %g: want 0 to 1", s.LargeTenant)
+	demand(s.LargeTenant == 0 || s.Tenants > 1, "large-tenant needs at least two tenants: raise tenants, or leave out large-tenant")
 	demand(s.Shards >= 1 && s.Shards <= shardsMax, "shards is %d: want 1 to %d", s.Shards, shardsMax)
 	demand(s.TenantShards >= 0 && s.TenantShards <= min(s.Shards, tenantShardsMax), "tenant-shards is %d: want 0 to %d",
 		s.TenantShards, min(s.Shards, tenantShardsMax))

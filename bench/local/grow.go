@@ -19,7 +19,7 @@ const (
 // Grow adds nodes, and then creates groups and moves ranges to them. It waits until ranges, replicas and leaders are balanced, and
 // returns the time of the last change.
 func (c *Cluster) Grow(ctx context.Context, nodes, groups int) (even time.Time, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, growthLimit, fmt.Errorf("the cluster is not even within %s", growthLimit))
+	ctx, cancel := context.WithTimeoutCause(ctx, growthLimit, fmt.Errorf("the cluster did not become balanced within %s", growthLimit))
 	defer cancel()
 	if err := c.Join(ctx, nodes); err != nil {
 		return even, err

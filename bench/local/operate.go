@@ -22,7 +22,7 @@ const (
 
 // state returns the cluster state from the first running node that responds.
 func (c *Cluster) state(ctx context.Context) (*nodev1.ClusterStateResponse, error) {
-	last := errors.New("no node runs")
+	last := errors.New("no node is running")
 	for _, n := range c.nodes {
 		if !n.running() {
 			continue
@@ -51,7 +51,7 @@ func (n *node) state(ctx context.Context) (*nodev1.ClusterStateResponse, error) 
 
 // await polls the cluster state until a condition holds.
 func (c *Cluster) await(ctx context.Context, what string, is func(*nodev1.ClusterStateResponse) bool) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, startLimit, fmt.Errorf("not within %s: %s", startLimit, what))
+	ctx, cancel := context.WithTimeoutCause(ctx, startLimit, fmt.Errorf("timed out after %s waiting until %s", startLimit, what))
 	defer cancel()
 	for {
 		state, err := c.state(ctx)

@@ -70,10 +70,10 @@ func (p *process) ready(ctx context.Context) error {
 		return fmt.Errorf("%w: %s", err, p.stderr.text())
 	}
 	p.child = nil
-	return fmt.Errorf("it ended before it was ready: %w: %s", errors.Join(child.End(), errEarly), p.stderr.text())
+	return fmt.Errorf("the process exited before it was ready: %w: %s", errors.Join(child.End(), errEarly), p.stderr.text())
 }
 
-var errEarly = errors.New("nobody asked it to")
+var errEarly = errors.New("unexpected exit")
 
 // stop stops the process gracefully, and kills it after StopLimit.
 func (p *process) stop() error {
@@ -87,7 +87,7 @@ func (p *process) stop() error {
 	<-child.Exited()
 	p.child = nil
 	if err := child.End(); err != nil {
-		return fmt.Errorf("it ended with %w: %s", err, p.stderr.text())
+		return fmt.Errorf("the process exited with %w: %s", err, p.stderr.text())
 	}
 	return nil
 }

@@ -66,7 +66,7 @@ func (o *Options) Validate() error {
 		faults = append(faults, fmt.Errorf("rate %g: want 0 to 10,000,000 calls a second", o.Rate))
 	}
 	if o.Duration <= 0 && o.Calls == 0 && o.Stop == nil {
-		faults = append(faults, errors.New("neither a duration nor a number of calls nor anything else ends the run"))
+		faults = append(faults, errors.New("the run would never end: set a duration, a number of calls or a stop condition"))
 	}
 	return errors.Join(faults...)
 }

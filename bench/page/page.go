@@ -32,7 +32,7 @@ func Write(w io.Writer, sides []result.Side, rows []result.Row) error {
 		b.WriteString("<p class=\"bad\">" + html.EscapeString(warning) + ".</p>\n")
 	}
 	writeRows(&b, sides, rows)
-	b.WriteString("<h2>Latency</h2>\n<p>From the intended start of a call, all repetitions of a side in the median. The axis counts nines.</p><div class=\"plots\">\n")
+	b.WriteString("<h2>Latency</h2>\n<p>Measured from the scheduled start of each call. Each line is the median of a side's repetitions.</p><div class=\"plots\">\n")
 	for _, key := range result.Keys(sides) {
 		b.WriteString("<div>" + latency(sides, key).svg() + "</div>\n")
 	}
@@ -129,7 +129,7 @@ func Ratio(c result.Cell) string {
 func nines(share float64) float64 { return -math.Log10(1 - min(share, 0.99999)) }
 
 func latency(sides []result.Side, key result.Key) *plot {
-	p := &plot{title: key.String(), x: "share of calls", y: "ms", logY: true}
+	p := &plot{title: key.String(), x: "percentile", y: "ms", logY: true}
 	for _, share := range []float64{0, 0.5, 0.9, 0.99, 0.999, 0.9999} {
 		p.ticks = append(p.ticks, tick{nines(share), fmt.Sprintf("%g%%", 100*share)})
 	}
@@ -153,7 +153,7 @@ func latency(sides []result.Side, key result.Key) *plot {
 }
 
 func throughput(sides []result.Side, key result.Key) *plot {
-	p := &plot{title: key.String(), x: "seconds", y: "answers a second"}
+	p := &plot{title: key.String(), x: "seconds", y: "responses per second"}
 	for i := range sides {
 		l := line{name: sides[i].Name}
 		for _, r := range sides[i].Runs()[key][:min(1, len(sides[i].Runs()[key]))] {

@@ -42,7 +42,7 @@ func Find(ctx context.Context, conn grpc.ClientConnInterface, shards int) (*Rang
 	r := &Range{admin: adminv1.NewAdminServiceClient(conn)}
 	state, err := r.state(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("the cluster cannot be asked for its ranges: %w", err)
+		return nil, fmt.Errorf("cannot read the cluster's ranges: %w", err)
 	}
 	most, taken := 0, map[uint64]bool{}
 	for _, one := range state.GetMap().GetRanges() {
@@ -55,7 +55,7 @@ func Find(ctx context.Context, conn grpc.ClientConnInterface, shards int) (*Rang
 		}
 	}
 	if r.now == nil {
-		return nil, errors.New("the cluster has no range for segments: found it with: skerry init")
+		return nil, errors.New("the cluster has no range for segments: create the cluster with: skerry init")
 	}
 	for _, group := range state.GetMap().GetGroups() {
 		id := group.GetGroupId()
@@ -67,7 +67,7 @@ func Find(ctx context.Context, conn grpc.ClientConnInterface, shards int) (*Rang
 		}
 	}
 	if r.other == 0 {
-		return nil, errors.New("there is one group for all ranges: to move one, add another group with: skerry groups create")
+		return nil, errors.New("the cluster has no other data group to move a range to: add one with: skerry groups create")
 	}
 	return r, nil
 }
@@ -119,7 +119,7 @@ func (r *Range) Move(ctx context.Context) (Moved, error) {
 		case ctx.Err() != nil:
 			return moved, ctx.Err()
 		case time.Since(heard) > silenceLimit:
-			return moved, errors.Join(fmt.Errorf("for %s nobody has told how far operation %d is: see: skerry operations", silenceLimit, id), err)
+			return moved, errors.Join(fmt.Errorf("for %s the cluster has not reported the status of operation %d: see: skerry operations", silenceLimit, id), err)
 		}
 		select {
 		case <-ctx.Done():
@@ -133,7 +133,7 @@ func (r *Range) begin(ctx context.Context) (operation uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callLimit)
 	defer cancel()
 	request := &nodev1.OperateRequest{
-		RequestId: make([]byte, 16), Actor: "skerry bench", Reason: "to measure it",
+		RequestId: make([]byte, 16), Actor: "skerry bench", Reason: "benchmark",
 		Action: &nodev1.OperateRequest_Move{Move: &nodev1.MoveAction{RangeId: r.now.GetRangeId(), GroupId: r.other}},
 	}
 	rand.Read(request.RequestId) // never fails
@@ -154,7 +154,7 @@ func (r *Range) follow(o *clusterv1.Operation, elapsed time.Duration, moved *Mov
 	}
 	moved.Ended = elapsed
 	if o.GetState() == clusterv1.Operation_STATE_FAILED {
-		return true, fmt.Errorf("operation %d was given up: %s", o.GetOperationId(), o.GetError())
+		return true, fmt.Errorf("operation %d failed: %s", o.GetOperationId(), o.GetError())
 	}
 	r.other, r.now = r.now.GetGroupId(), o.GetAfter()[0]
 	return true, nil

@@ -119,7 +119,7 @@ func Compare(sides []Side) ([]Row, error) {
 	for _, s := range sides[min(1, len(sides)):] {
 		a, b := sides[0].File.Workload, s.File.Workload
 		if a.Shape != b.Shape || a.Tenants != b.Tenants || a.Shards != b.Shards {
-			return nil, fmt.Errorf("%s has %s blocks of %d tenants in %d shards, %s %s ones of %d in %d: they are not comparable",
+			return nil, fmt.Errorf("%s has %s blocks of %d tenants in %d shards, but %s has %s blocks of %d tenants in %d shards: they are not comparable",
 				sides[0].Name, a.Shape, a.Tenants, a.Shards, s.Name, b.Shape, b.Tenants, b.Shards)
 		}
 		if a.TenantShards != b.TenantShards {
@@ -127,7 +127,7 @@ func Compare(sides []Side) ([]Row, error) {
 				sides[0].Name, a.TenantShards, s.Name, b.TenantShards)
 		}
 		if a.LargeTenant != b.LargeTenant {
-			return nil, fmt.Errorf("a tenant has %g of all blocks of %s alone, and %g of those of %s: they are not comparable", a.LargeTenant, sides[0].Name, b.LargeTenant, s.Name)
+			return nil, fmt.Errorf("-large-tenant is %g in %s, but %g in %s: they are not comparable", a.LargeTenant, sides[0].Name, b.LargeTenant, s.Name)
 		}
 	}
 	bySide := make([]map[Key][]Run, len(sides))
@@ -160,18 +160,18 @@ func Warnings(sides []Side) []string {
 	for i, s := range sides {
 		f := s.File
 		if m := f.Machine; m.Load > float64(m.CPUs) {
-			all = append(all, fmt.Sprintf("%s: the machine was busy with other work when it began: load %.1f of %d processors", s.Name, m.Load, m.CPUs))
+			all = append(all, fmt.Sprintf("%s: the machine was busy with other work when the run started: load average %.1f on %d CPUs", s.Name, m.Load, m.CPUs))
 		}
 		if i == 0 || f == first {
 			continue
 		}
 		if a, b := first.Workload, f.Workload; a.Blocks != b.Blocks || a.Days != b.Days {
-			all = append(all, fmt.Sprintf("%s has %d blocks of %g days, %s %d of %g: ratios are of sizes, too", sides[0].Name, a.Blocks, a.Days, s.Name, b.Blocks, b.Days))
+			all = append(all, fmt.Sprintf("%s has %d blocks over %g days, but %s has %d over %g: the ratios also reflect the difference in size", sides[0].Name, a.Blocks, a.Days, s.Name, b.Blocks, b.Days))
 		} else if a.Seed != b.Seed {
-			all = append(all, fmt.Sprintf("%s has another seed than %s: questions and answers differ", s.Name, sides[0].Name))
+			all = append(all, fmt.Sprintf("%s has a different seed than %s: their queries and responses differ", s.Name, sides[0].Name))
 		}
 		if a, b := first.Machine, f.Machine; a.Host != b.Host || a.CPU != b.CPU || a.CPUs != b.CPUs {
-			all = append(all, fmt.Sprintf("%s was measured on another machine than %s", s.Name, sides[0].Name))
+			all = append(all, fmt.Sprintf("%s was measured on a different machine than %s", s.Name, sides[0].Name))
 		}
 	}
 	return slices.Compact(all)

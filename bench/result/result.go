@@ -144,7 +144,7 @@ func procField(path, name string) string {
 }
 
 // ErrWrong reports that a run got wrong responses.
-var ErrWrong = errors.New("wrong answers")
+var ErrWrong = errors.New("wrong responses")
 
 // Err returns an error if any response was wrong, or if all calls of a run failed. A run with MayRefuse may have all its calls
 // rejected, as long as the target served some call in another run.
@@ -152,11 +152,11 @@ func (f *File) Err() error {
 	var faults []error
 	for _, r := range f.Runs {
 		if r.Wrong > 0 {
-			faults = append(faults, fmt.Errorf("%s of %s: %w: %d of %d, as: %s", r.Scenario, r.Target, ErrWrong, r.Wrong, r.Answered, strings.Join(r.WrongExamples[:min(1, len(r.WrongExamples))], "")))
+			faults = append(faults, fmt.Errorf("%s of %s: %w: %d of %d, for example: %s", r.Scenario, r.Target, ErrWrong, r.Wrong, r.Answered, strings.Join(r.WrongExamples[:min(1, len(r.WrongExamples))], "")))
 		}
 		refused := r.MayRefuse && r.Refused() == r.Failed && slices.ContainsFunc(f.Runs, func(o Run) bool { return o.Target == r.Target && o.Answered > 0 })
 		if r.Answered == 0 && r.Failed > 0 && !refused {
-			faults = append(faults, fmt.Errorf("%s of %s: all %d calls failed, as: %s", r.Scenario, r.Target, r.Failed, strings.Join(r.ErrorExamples[:min(1, len(r.ErrorExamples))], "")))
+			faults = append(faults, fmt.Errorf("%s of %s: all %d calls failed, for example: %s", r.Scenario, r.Target, r.Failed, strings.Join(r.ErrorExamples[:min(1, len(r.ErrorExamples))], "")))
 		}
 	}
 	return errors.Join(faults...)
@@ -194,10 +194,10 @@ func Read(path string) (*File, error) {
 	defer file.Close()
 	f := &File{}
 	if err := json.NewDecoder(io.LimitReader(file, fileBytesMax)).Decode(f); err != nil {
-		return nil, fmt.Errorf("%s: no result of skerry bench: %w", path, err)
+		return nil, fmt.Errorf("%s: not a result file of skerry bench: %w", path, err)
 	}
 	if f.Format != Format {
-		return nil, fmt.Errorf("%s: format %d, this binary reads %d", path, f.Format, Format)
+		return nil, fmt.Errorf("%s: the file has format %d, but this binary reads only format %d", path, f.Format, Format)
 	}
 	return f, nil
 }

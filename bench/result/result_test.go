@@ -127,9 +127,9 @@ func TestCompare(t *testing.T) {
 		t.Errorf("warns %q", found)
 	}
 	for want, change := range map[string]func(f *result.File){
-		"ratios are of sizes":      func(f *result.File) { f.Workload.Blocks++ },
-		"another seed":             func(f *result.File) { f.Workload.Seed++ },
-		"another machine":          func(f *result.File) { f.Machine.Host = "x" },
+		"the difference in size":   func(f *result.File) { f.Workload.Blocks++ },
+		"different seed":           func(f *result.File) { f.Workload.Seed++ },
+		"different machine":        func(f *result.File) { f.Machine.Host = "x" },
 		"load 2.5 of 2 processors": func(f *result.File) { f.Machine.Load = 2.5 },
 	} {
 		changed := *second
@@ -173,7 +173,7 @@ func TestErr(t *testing.T) {
 	}
 	f.Runs[0].Wrong, f.Runs[0].WrongExamples = 2, []string{"lost one"}
 	f.Runs = append(f.Runs, result.Run{Scenario: "poll", Summary: pace.Summary{Failed: 7}})
-	for _, want := range []string{"wrong answers", "lost one", "all 7 calls failed"} {
+	for _, want := range []string{"wrong responses", "lost one", "all 7 calls failed"} {
 		if err := f.Err(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v does not say %q", err, want)
 		}

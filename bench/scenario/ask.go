@@ -100,7 +100,7 @@ func (s *Session) pool(ctx context.Context, kind Kind) (*pool, error) {
 		p.questions = append(p.questions, q)
 	}
 	if len(p.questions) == 0 {
-		return nil, errors.New("no questions")
+		return nil, errors.New("the kind of query has no variants")
 	}
 	s.pools[kind.Name] = p
 	return p, nil
@@ -139,7 +139,7 @@ func (a *asking) ask(ctx context.Context, caller int, n uint64) (func() error, e
 		return func() error {
 			a.items.Add(uint64(len(answer.GetLabels())))
 			if got := check.NewHasher().LabelSets(answer.GetLabels()); got != q.base {
-				return fmt.Errorf("labels %v of %v: the answer has the digest %v, want %v", q.query.Labels, q.query.Tenants, got, q.base)
+				return fmt.Errorf("labels %v of %v: the response has the digest %v, want %v", q.query.Labels, q.query.Tenants, got, q.base)
 			}
 			return nil
 		}, nil
@@ -231,7 +231,7 @@ func explain(g *generate.Generator, q *check.Query, answer []hashedBlock, sure, 
 	for _, block := range answer {
 		got[block.id] = append(got[block.id], block.hash)
 	}
-	lost, other, extra := named{what: "lost"}, named{what: "different"}, named{what: "too many"}
+	lost, other, extra := named{what: "lost"}, named{what: "different"}, named{what: "unexpected"}
 	for i, block := range g.Matching(q, 0, begun) {
 		id := block.GetId()
 		hashes := got[id]
@@ -248,7 +248,7 @@ func explain(g *generate.Generator, q *check.Query, answer []hashedBlock, sure, 
 	for id := range got {
 		extra.add(id)
 	}
-	return fmt.Errorf("blocks %s of %v from %d to %d: an answer of %d: %s%s%s", q.Selector(), q.Tenants, q.From, q.To, len(answer), lost, other, extra)
+	return fmt.Errorf("blocks %s of %v from %d to %d: wrong response with %d blocks: %s%s%s", q.Selector(), q.Tenants, q.From, q.To, len(answer), lost, other, extra)
 }
 
 // named counts the blocks that have one kind of problem, and keeps a few of their IDs as examples.
@@ -268,5 +268,5 @@ func (n named) String() string {
 	if n.count == 0 {
 		return ""
 	}
-	return fmt.Sprintf(" %d %s, as %v;", n.count, n.what, n.some)
+	return fmt.Sprintf(" %d %s, such as %v;", n.count, n.what, n.some)
 }

@@ -186,7 +186,7 @@ func (w *workers) compactAll(ctx context.Context, caller int, jobs map[string]*h
 		found := &metastorev1.BlockList{Tenant: list.Tenant, Shard: list.Shard}
 		for _, block := range answer.GetBlocks() {
 			if !slices.Contains(list.Blocks, block.GetId()) {
-				return fmt.Errorf("job %s: block %s was not asked for", job.job.GetName(), block.GetId())
+				return fmt.Errorf("job %s: the server returned block %s, which was not requested", job.job.GetName(), block.GetId())
 			}
 			found.Blocks = append(found.Blocks, block.GetId())
 		}
@@ -214,7 +214,7 @@ func (s *Session) CheckBytes(ctx context.Context) error {
 			delete(got, service)
 		}
 		for service := range got {
-			return &WrongError{fmt.Sprintf("%s: a service %q that nobody added", tenant, service)}
+			return &WrongError{fmt.Sprintf("%s: the response has service %q, which was never added", tenant, service)}
 		}
 	}
 	return nil
@@ -223,7 +223,7 @@ func (s *Session) CheckBytes(ctx context.Context) error {
 // WrongError reports an incorrect response.
 type WrongError struct{ what string }
 
-func (e *WrongError) Error() string { return "wrong answer: " + e.what }
+func (e *WrongError) Error() string { return "wrong response: " + e.what }
 
 func (s *Session) bytesOf(ctx context.Context, tenant string) (map[string]uint64, error) {
 	limited, cancel := context.WithTimeout(ctx, patience)
@@ -232,13 +232,13 @@ func (s *Session) bytesOf(ctx context.Context, tenant string) (map[string]uint64
 		TenantId: []string{tenant}, StartTime: 0, EndTime: math.MaxInt64 / 2_000_000, Query: "{}",
 	})
 	if err != nil {
-		return nil, fmt.Errorf("all of %s: %w", tenant, err)
+		return nil, fmt.Errorf("query all blocks of %s: %w", tenant, err)
 	}
 	sums := map[string]uint64{}
 	for _, block := range answer.GetBlocks() {
 		for _, d := range block.GetDatasets() {
 			if of := block.StringAt(d.GetTenant()); of != tenant {
-				return nil, &WrongError{fmt.Sprintf("a dataset of %s in an answer to %s", of, tenant)}
+				return nil, &WrongError{fmt.Sprintf("a dataset of tenant %s was returned for tenant %s", of, tenant)}
 			}
 			sums[block.StringAt(d.GetName())] += d.GetSize()
 		}

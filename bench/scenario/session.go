@@ -177,7 +177,7 @@ func (s *Session) addAtLast(ctx context.Context, caller int, request *metastorev
 func (s *Session) Load(ctx context.Context, last uint64, o pace.Options) (*pace.Measurement, error) {
 	sure := s.Added()
 	if sure >= last {
-		return nil, fmt.Errorf("%d blocks are there, no more are wanted", sure)
+		return nil, fmt.Errorf("nothing to load: the target already has %d blocks", sure)
 	}
 	o.Calls, o.Duration = last-sure, 0
 	ctx, stop := context.WithCancelCause(ctx)
@@ -221,7 +221,7 @@ func (s *Session) settle(ctx context.Context) error {
 					return
 				}
 				if err := s.addAtLast(ctx, caller, &metastorev1.AddBlockRequest{Block: s.g.Block(open[at])}); err != nil {
-					faults[caller] = fmt.Errorf("block %d: whether it is there is unknown: %w", open[at], err)
+					faults[caller] = fmt.Errorf("cannot tell whether block %d was stored, because all retries failed: %w", open[at], err)
 					return
 				}
 				s.ledger.acknowledged(open[at])

@@ -26,7 +26,7 @@ func ParseEngines(list string) ([]string, error) {
 	var found []string
 	for name := range strings.SplitSeq(list, ",") {
 		if !slices.Contains(engine.Names(), name) {
-			return nil, fmt.Errorf("%q is no engine: want some of %v", name, engine.Names())
+			return nil, fmt.Errorf("unknown engine %q: want one or more of %v", name, engine.Names())
 		}
 		if slices.Contains(found, name) {
 			return nil, fmt.Errorf("engine %s is given twice", name)

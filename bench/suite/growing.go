@@ -72,7 +72,7 @@ func (b *bed) balance(prefix string, details map[string]uint64) error {
 		time.Sleep(100 * time.Millisecond)
 	}
 	if err != nil {
-		return fmt.Errorf("the load of the groups: %w", err)
+		return fmt.Errorf("read the load of the groups: %w", err)
 	}
 	state, err := admin.ClusterState(ctx, &adminv1.ClusterStateRequest{})
 	if err != nil {

@@ -77,7 +77,7 @@ func (b *bed) answered(kind scenario.Kind) error {
 		case s.Answered > 0:
 			return nil
 		case time.Since(began) > answerLimit:
-			return fmt.Errorf("no answer within %s: %s", answerLimit, s.ErrorExamples[0])
+			return fmt.Errorf("no successful response within %s: %s", answerLimit, s.ErrorExamples[0])
 		}
 	}
 }

@@ -84,7 +84,7 @@ func TestMove(t *testing.T) {
 	o.Size.Rounds, o.AddRate, o.AskRate = 3, 200, 200
 	runs, steps, _, err := Run(t.Context(), g, o)
 	// The fake target returns no blocks, so the final check must fail.
-	if err == nil || !strings.Contains(err.Error(), "wrong answer") {
+	if err == nil || !strings.Contains(err.Error(), "wrong response") {
 		t.Errorf("nobody missed what was lost: %v", err)
 	}
 	if !slices.Equal(cluster.targets, []uint64{4, 3, 4}) {
@@ -108,7 +108,7 @@ func TestMove(t *testing.T) {
 func TestWhatCannotMove(t *testing.T) {
 	stubborn, single := newOperated(clusterv1.DirectoryGroup, 2, 3), newOperated(clusterv1.DirectoryGroup, 3)
 	stubborn.stubborn = true
-	for want, cluster := range map[string]*operated{"operation 1 was given up: too large": stubborn, "there is one group for all ranges": single} {
+	for want, cluster := range map[string]*operated{"operation 1 failed: too large": stubborn, "no other data group": single} {
 		g, o := options(t, cluster, Load, Move)
 		o.AddRate, o.AskRate = 100, 100
 		if _, _, _, err := Run(t.Context(), g, o); err == nil || !strings.Contains(err.Error(), want) {

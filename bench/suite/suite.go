@@ -167,7 +167,7 @@ func (b *bed) all() error {
 		switch {
 		case name == Load && b.session.Added() >= b.Size.Blocks: // the blocks are already loaded
 		case b.cluster == nil && slices.Contains([]string{Restart, Crash, Failover, Replica, Grow, Backup}, name):
-			err = errors.New("only what was started here is stopped")
+			err = errors.New("this step needs a target that the benchmark started itself")
 		case name == Crash:
 			err = b.crashes()
 		case name == Failover:

@@ -62,7 +62,7 @@ func (c *Cluster) ID(ctx context.Context, n *Node) (string, error) {
 // asked calls the admin API of the running nodes in random order. It retries until the call succeeds, fails with a permanent error, or
 // the context ends.
 func (c *Cluster) asked(ctx context.Context, call func(context.Context, adminv1.AdminServiceClient) error) error {
-	last := errors.New("no node runs")
+	last := errors.New("no node is running")
 	for {
 		for _, at := range rand.Perm(len(c.Nodes)) {
 			n := c.Nodes[at]

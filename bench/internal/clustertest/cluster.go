@@ -139,7 +139,7 @@ func (c *Cluster) Found(ctx context.Context) error {
 	}
 	command := exec.CommandContext(ctx, c.options.Binary, "init", "-nodes", joinList(c.Nodes[:c.options.Founders], nil), "-groups", strconv.Itoa(c.options.Groups), "-timeout", "30s")
 	if output, err := command.CombinedOutput(); err != nil {
-		return fmt.Errorf("found the cluster: %w: %s", err, output)
+		return fmt.Errorf("create the cluster: %w: %s", err, output)
 	}
 	return c.serve(ctx)
 }

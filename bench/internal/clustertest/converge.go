@@ -32,7 +32,7 @@ func (c *Cluster) AwaitConverged(ctx context.Context, patience time.Duration) er
 				return nil
 			}
 		case err == nil:
-			err = errors.New("something is still applied")
+			err = errors.New("entries are still being applied")
 			before, since = applied, time.Now()
 		default:
 			before = nil
@@ -42,7 +42,7 @@ func (c *Cluster) AwaitConverged(ctx context.Context, patience time.Duration) er
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("not within %v: %w", patience, last)
+			return fmt.Errorf("the cluster did not converge within %v: %w", patience, last)
 		case <-time.After(100 * time.Millisecond):
 		}
 	}
@@ -71,7 +71,7 @@ func (c *Cluster) converged(ctx context.Context) (map[uint64]uint64, error) {
 	}
 	for _, operation := range state.GetOperations() {
 		if !operation.Ended() {
-			return nil, fmt.Errorf("operation %d runs: %v", operation.GetOperationId(), operation)
+			return nil, fmt.Errorf("operation %d is still running: %v", operation.GetOperationId(), operation)
 		}
 	}
 	if r := state.GetRebalance().GetRebalance(); r.Open() {
@@ -102,7 +102,7 @@ func nodesUp(state *nodev1.ClusterStateResponse) (int, error) {
 		case node.GetState() != clusterv1.NodeState_NODE_STATE_UP:
 			return 0, fmt.Errorf("node %s at %s is %s; plan: %q", id, node.GetApiAddress(), node.GetState(), state.GetPlan())
 		case !alive[id]:
-			return 0, fmt.Errorf("node %s at %s is not heard of", id, node.GetApiAddress())
+			return 0, fmt.Errorf("node %s at %s sends no heartbeats", id, node.GetApiAddress())
 		default:
 			up++
 		}
@@ -172,7 +172,7 @@ func (c *Cluster) replicasAgree(ctx context.Context, m *clusterv1.RangeMap) (map
 			}
 			told[replica.GetGroupId()] = append(told[replica.GetGroupId()], replica)
 			if placed(m, replica.GetGroupId(), answer.GetNodeId()) != replica.GetReplicaId() {
-				return nil, fmt.Errorf("%s has replica %d of group %d, which the directory does not give to it", n.Name, replica.GetReplicaId(), replica.GetGroupId())
+				return nil, fmt.Errorf("%s has replica %d of group %d, which the directory does not assign to that node", n.Name, replica.GetReplicaId(), replica.GetGroupId())
 			}
 		}
 	}
@@ -183,7 +183,7 @@ func (c *Cluster) replicasAgree(ctx context.Context, m *clusterv1.RangeMap) (map
 		}
 		for _, replica := range group.GetReplicas() {
 			if nodes[replica.GetNodeId()] == nil {
-				return nil, fmt.Errorf("group %d has a replica on node %s, which does not run", group.GetGroupId(), replica.GetNodeId())
+				return nil, fmt.Errorf("group %d has a replica on node %s, which is not running", group.GetGroupId(), replica.GetNodeId())
 			}
 		}
 		if err := groupAgrees(m, group, told[group.GetGroupId()]); err != nil {
@@ -226,7 +226,7 @@ func placed(m *clusterv1.RangeMap, groupID uint64, nodeID string) uint64 {
 
 func groupAgrees(m *clusterv1.RangeMap, group *clusterv1.Group, told []*nodev1.GroupReplica) error {
 	if len(told) != len(group.GetReplicas()) {
-		return fmt.Errorf("%d of %d replicas run", len(told), len(group.GetReplicas()))
+		return fmt.Errorf("only %d of %d replicas are running", len(told), len(group.GetReplicas()))
 	}
 	var owned []*clusterv1.Range
 	for _, r := range m.GetRanges() {
@@ -243,10 +243,10 @@ func groupAgrees(m *clusterv1.RangeMap, group *clusterv1.Group, told []*nodev1.G
 			fault("%s, initialised %v: %s", replica.GetState(), replica.GetInitialised(), replica.GetError())
 		}
 		if replica.GetLeaderReplicaId() == 0 || replica.GetLeaderReplicaId() != told[0].GetLeaderReplicaId() || replica.GetTerm() != told[0].GetTerm() {
-			fault("leader %d of term %d, another one says %d of %d", replica.GetLeaderReplicaId(), replica.GetTerm(), told[0].GetLeaderReplicaId(), told[0].GetTerm())
+			fault("reports leader %d in term %d, but another replica reports leader %d in term %d", replica.GetLeaderReplicaId(), replica.GetTerm(), told[0].GetLeaderReplicaId(), told[0].GetTerm())
 		}
 		if replica.GetAppliedIndex() != told[0].GetAppliedIndex() {
-			fault("has applied %d, another one %d", replica.GetAppliedIndex(), told[0].GetAppliedIndex())
+			fault("has applied index %d, but another replica has %d", replica.GetAppliedIndex(), told[0].GetAppliedIndex())
 		}
 		if group.GetGroupId() != clusterv1.DirectoryGroup && !sameRanges(replica.GetRanges(), owned) {
 			fault("owns %v, the directory says %v", replica.GetRanges(), owned)

@@ -27,7 +27,7 @@ type Disk struct {
 }
 
 // ErrNoDisk means that this machine cannot create a Disk. NewDisk wraps it.
-var ErrNoDisk = errors.New("file systems cannot be made here")
+var ErrNoDisk = errors.New("cannot create a test file system on this machine")
 
 // NewDisk creates and mounts an empty ext4 file system under dir, which may be on a tmpfs. The caller must call Close.
 func NewDisk(dir string, bytes int64) (*Disk, error) {

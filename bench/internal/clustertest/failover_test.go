@@ -13,7 +13,7 @@ import (
 )
 
 var (
-	failovers    = flag.Int("failovers", 3, "leaders that are killed in TestFailover")
+	failovers    = flag.Int("failovers", 3, "number of leaders to kill in TestFailover")
 	failoversRTT = flag.Duration("failovers.rtt", 20*time.Millisecond, "its -raft.rtt")
 )
 

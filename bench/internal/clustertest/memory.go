@@ -18,7 +18,7 @@ import (
 type Memory struct{ folder string }
 
 // ErrNoMemory means that this machine cannot limit memory. NewMemory wraps it.
-var ErrNoMemory = errors.New("memory cannot be limited here")
+var ErrNoMemory = errors.New("cannot limit memory on this machine")
 
 // memories counts the control groups created so far, to give each a unique name.
 var memories atomic.Uint32

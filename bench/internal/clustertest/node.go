@@ -121,7 +121,7 @@ func (n *Node) DataDir() string {
 // Swap exchanges the data of two stopped nodes. This simulates pods that restart with each other's addresses.
 func (n *Node) Swap(other *Node) error {
 	if n.Process.Running() || other.Process.Running() {
-		return fmt.Errorf("%s or %s runs", n.Name, other.Name)
+		return fmt.Errorf("cannot swap data while %s or %s is running", n.Name, other.Name)
 	}
 	n.Disk, other.Disk = other.Disk, n.Disk
 	n.data, other.data = other.data, n.data
@@ -163,7 +163,7 @@ func (n *Node) Stop() error {
 // Wipe deletes the node's data. The process must not be running.
 func (n *Node) Wipe() error {
 	if n.Process.Running() {
-		return fmt.Errorf("%s runs", n.Name)
+		return fmt.Errorf("cannot wipe %s while it is running", n.Name)
 	}
 	return os.RemoveAll(n.DataDir())
 }

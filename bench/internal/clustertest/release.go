@@ -44,21 +44,21 @@ func runsToday(p *Process) bool {
 }
 
 // ErrNoRelease means that the source of an old release is not available. BuildRelease wraps it.
-var ErrNoRelease = errors.New("the release's source cannot be had")
+var ErrNoRelease = errors.New("the release's source is not available")
 
 // BuildRelease compiles the skerry binary at a commit of this repository, and returns its path. The binary is cached in the user's
 // cache directory.
 func BuildRelease(ctx context.Context, commit string) (string, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
-		return "", fmt.Errorf("%w: no folder to keep it in: %w", ErrNoRelease, err)
+		return "", fmt.Errorf("%w: no cache directory for the binary: %w", ErrNoRelease, err)
 	}
 	path := filepath.Join(cache, "skerry-test", fmt.Sprintf("skerry-%s-%s", commit, runtime.Version()))
 	if exists(path) {
 		return path, nil
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return "", fmt.Errorf("%w: no folder to keep it in: %w", ErrNoRelease, err)
+		return "", fmt.Errorf("%w: no cache directory for the binary: %w", ErrNoRelease, err)
 	}
 	source, err := os.MkdirTemp("", "skerry-release-")
 	if err != nil {

@@ -90,7 +90,7 @@ func scrapeOnce(ctx context.Context, url string) error {
 		return nil // the process died during the scrape
 	}
 	if response.StatusCode != http.StatusOK {
-		return fmt.Errorf("answered %d: %.2000s", response.StatusCode, body)
+		return fmt.Errorf("HTTP status %d: %.2000s", response.StatusCode, body)
 	}
 	parser := expfmt.NewTextParser(model.LegacyValidation)
 	families, err := parser.TextToMetricFamilies(strings.NewReader(string(body)))
@@ -100,7 +100,7 @@ func scrapeOnce(ctx context.Context, url string) error {
 	// The handler omits metrics that it fails to collect, and counts these failures.
 	for _, m := range families["promhttp_metric_handler_errors_total"].GetMetric() {
 		if m.GetCounter().GetValue() > 0 {
-			return errors.New("some could not be told: the log says which")
+			return errors.New("some metrics could not be collected: see the process's log")
 		}
 	}
 	return nil

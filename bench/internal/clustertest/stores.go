@@ -17,7 +17,7 @@ import (
 func (c *Cluster) CheckStores(ctx context.Context) error {
 	running := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *Node) bool { return !n.Process.Running() })
 	if len(running) == 0 {
-		return errors.New("no node runs")
+		return errors.New("no node is running")
 	}
 	return errors.Join(compareReplicas(ctx, running[0]), c.checkStores(ctx, running))
 }
@@ -120,7 +120,7 @@ func sameStates(group uint64, byNode map[string]stateHash) error {
 	byState := map[uint64]string{}
 	for _, h := range byNode {
 		if before, known := byState[h.Applied]; known && before != h.State {
-			return fmt.Errorf("group %d: replicas have applied %d and differ: %v", group, h.Applied, byNode)
+			return fmt.Errorf("group %d: replicas differ at applied index %d: %v", group, h.Applied, byNode)
 		}
 		byState[h.Applied] = h.State
 	}

@@ -76,7 +76,7 @@ func (m *Machine) Reopen() (closed, opened time.Duration, err error) {
 	}
 	opened = time.Since(began)
 	if again.applied != m.applied {
-		return 0, 0, errors.Join(fmt.Errorf("the last entry is %d, was %d", again.applied, m.applied), again.Close())
+		return 0, 0, errors.Join(fmt.Errorf("the applied index is %d after reopening the store, but was %d before", again.applied, m.applied), again.Close())
 	}
 	*m = *again
 	return closed, opened, nil
@@ -127,7 +127,7 @@ func (m *Machine) Apply(entry []byte) error {
 	}
 	for _, r := range results.GetResults() {
 		if r.GetStatus() != raftlogv1.Result_STATUS_OK {
-			return fmt.Errorf("an entry was refused: %s: %s", r.GetStatus(), r.GetMessage())
+			return fmt.Errorf("the state machine rejected an entry: %s: %s", r.GetStatus(), r.GetMessage())
 		}
 	}
 	return nil
@@ -185,12 +185,12 @@ func (m *Machine) Invoke(ctx context.Context, method string, args, reply any, _ 
 		reply.(*metastorev1.QueryMetadataLabelsResponse).Labels = found.(*nodev1.QueryLabelsResponse).GetLabels()
 		return nil
 	}
-	return status.Errorf(codes.Unimplemented, "%s is not measured in this process", method)
+	return status.Errorf(codes.Unimplemented, "the in-process engine does not support %s", method)
 }
 
 // NewStream always fails, because streaming calls are not supported.
 func (m *Machine) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
-	return nil, status.Error(codes.Unimplemented, "no streams in this process")
+	return nil, status.Error(codes.Unimplemented, "the in-process engine does not support streaming calls")
 }
 
 type query interface {

@@ -42,7 +42,7 @@ func newQuota(root string, pid int, cpus float64) (*Quota, error) {
 	files := os.DirFS(root)
 	found := groups(files, strconv.Itoa(pid), "cpu")
 	if len(found) == 0 {
-		return nil, errors.New("it is in no control group")
+		return nil, errors.New("the process is not in a control group")
 	}
 	// Prefer version 1, because a controller that is mounted as version 1 is not available in version 2.
 	g := found[max(0, slices.IndexFunc(found, group.isVersion1))]

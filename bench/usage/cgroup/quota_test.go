@@ -58,7 +58,7 @@ func TestQuotaFiles(t *testing.T) {
 
 func TestQuotaErrorsSayWhatToDo(t *testing.T) {
 	for want, files := range map[string]map[string]string{
-		"in no control group": nil,
+		"not in a control group": nil,
 		"has the cpu controller in its": {
 			"proc/7/cgroup": "0::/\n", "proc/self/mountinfo": ofVersion2, "sys/fs/cgroup/cgroup.subtree_control": "cpuset memory\n",
 		},

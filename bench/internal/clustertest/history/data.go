@@ -82,9 +82,9 @@ const (
 	RuleLost      = "acknowledged, not found"
 	RuleEarly     = "found before it was added"
 	RuleVanished  = "found, then not found"
-	RuleTwice     = "found twice in one answer"
-	RuleTorn      = "answer is no consistent state"
-	RuleBackwards = "recorded wrongly"
+	RuleTwice     = "found twice in one response"
+	RuleTorn      = "response is not a consistent state"
+	RuleBackwards = "call ends before it starts"
 )
 
 // Check checks that the history is linearizable. Each datum is a register that only changes from absent to present, so it can be
@@ -193,7 +193,7 @@ func (j *judge) absent(q *Query, datum Datum, s *state) {
 	case q.Call > s.seen:
 		j.report.add(RuleVanished, "%v was found by a query that ended at %s, the query [%s, %s] does not find it", datum, at(s.seen), at(q.Call), at(q.Return))
 	case s.point != 0 && s.visible() < j.latest[s.point]:
-		j.report.add(RuleTorn, "%v was there at %s, the query [%s, %s] does not find it, but one of the same point that was first tried at %s",
+		j.report.add(RuleTorn, "%v was stored by %s; the query [%s, %s] misses it, but finds a datum of the same point that was first added at %s",
 			datum, at(s.visible()), at(q.Call), at(q.Return), at(j.latest[s.point]))
 	}
 }

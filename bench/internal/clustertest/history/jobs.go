@@ -50,12 +50,12 @@ func (j *Jobs) See(s Sighting) { j.sightings.record(s) }
 
 // The kinds of violation that Jobs.Check reports.
 const (
-	RuleTokenTwice   = "token given twice"
-	RuleTokenOrder   = "tokens do not grow"
+	RuleTokenTwice   = "token granted twice"
+	RuleTokenOrder   = "tokens do not increase"
 	RuleTwoResults   = "two results of one job"
-	RuleFenced       = "result of a lost job was taken"
-	RuleGivenAgain   = "completed job was given again"
-	RuleResultUnborn = "result that nobody reported"
+	RuleFenced       = "result with a stale token was accepted"
+	RuleGivenAgain   = "completed job was granted again"
+	RuleResultUnborn = "result appeared before it was reported"
 )
 
 // JobsReport is the result of a check, with the number of observations that it is based on.
@@ -93,7 +93,7 @@ func (j *Jobs) Check() JobsReport {
 			r.Results++
 		}
 		if len(one.seen) > 1 {
-			r.add(RuleTwoResults, "job %s: those of tokens %d", name, slices.Sorted(maps.Keys(one.seen)))
+			r.add(RuleTwoResults, "job %s: results of the tokens %d", name, slices.Sorted(maps.Keys(one.seen)))
 		}
 		for _, token := range slices.Sorted(maps.Keys(one.seen)) {
 			r.winner(name, one, token)
@@ -178,7 +178,7 @@ func (r *JobsReport) winner(name string, one *job, token uint64) {
 			r.add(RuleGivenAgain, "job %s: done with token %d by %s, given with token %d at %s", name, token, at(done), g.Token, at(g.Call))
 		case g.Token > token:
 			// This is wrong in either order: a stale result was accepted, or a completed job was assigned again.
-			r.add(RuleFenced, "job %s: the result of token %d was taken, reported at %s; token %d was given in [%s, %s]",
+			r.add(RuleFenced, "job %s: the result of token %d was accepted, reported at %s; token %d was granted in [%s, %s]",
 				name, token, at(called), g.Token, at(g.Call), at(g.Return))
 		}
 	}

@@ -99,9 +99,9 @@ func (n *Nemesis) repairDamage(ctx context.Context, node *clustertest.Node, id s
 	if ended := node.Process.End(); ended != nil {
 		log := node.Process.Tail(causeLines)
 		if !strings.Contains(log, "skerry replace") && !strings.Contains(log, "start the node again") {
-			n.fault("%s ended after a flipped bit, and does not say what to do: %v\n%s", node.Name, errors.Join(ended, stopped), log)
+			n.fault("%s exited after a flipped bit, and its log does not name a fix: %v\n%s", node.Name, errors.Join(ended, stopped), log)
 		}
-		why = "it has ended"
+		why = "the node has exited"
 	}
 	if why == "" {
 		if _, err := n.cluster.Run(ctx, "inspect", "check", "-data-dir", node.DataDir()); err != nil {

@@ -225,7 +225,7 @@ func restartAll(ctx context.Context, n *Nemesis) (string, func() error, error) {
 		err := node.Process.AwaitReady(ready)
 		cancel()
 		if err != nil && ctx.Err() == nil && !n.left(ctx, node) {
-			n.fault("%s is not ready again: %v", node.Name, err)
+			n.fault("%s did not become ready after its restart: %v", node.Name, err)
 		}
 	}
 	return names(hit), nil, nil
@@ -255,7 +255,7 @@ func visit(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	ready, cancel := context.WithTimeout(ctx, readyPatience)
 	defer cancel()
 	if err := stranger.Process.AwaitReady(ready); err != nil && ctx.Err() == nil {
-		n.fault("a cluster cannot begin at %s: %v\n%s", hit.Name, err, stranger.Process.Tail(20))
+		n.fault("another cluster failed to start at the address of %s: %v\n%s", hit.Name, err, stranger.Process.Tail(20))
 	}
 	return hit.Name, func() error { return errors.Join(stranger.Leave(), start(hit)) }, nil
 }

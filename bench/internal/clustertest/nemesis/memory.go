@@ -25,7 +25,7 @@ func limitMemory(_ context.Context, n *Nemesis) (string, func() error, error) {
 	undo := func() error {
 		// No other fault kills the node in the meantime, so a SIGKILL came from the OOM killer.
 		if end := hit.Process.End(); end != nil && strings.Contains(end.Error(), "signal: killed") {
-			n.fault("%s was killed for %d MiB of memory\n%s", hit.Name, littleBytes>>20, hit.Process.Tail(40))
+			n.fault("%s was OOM-killed under a limit of %d MiB\n%s", hit.Name, littleBytes>>20, hit.Process.Tail(40))
 		}
 		err := hit.Process.Kill()
 		hit.Process.Memory = nil

@@ -42,7 +42,7 @@ func (n *Nemesis) startMove(ctx context.Context) (operation uint64, on string, e
 		}
 	}
 	if len(free) == 0 {
-		return 0, "", nothing("all ranges are in operations")
+		return 0, "", nothing("all ranges are busy with other operations")
 	}
 	r := free[n.random.IntN(len(free))]
 	var targets []uint64
@@ -52,7 +52,7 @@ func (n *Nemesis) startMove(ctx context.Context) (operation uint64, on string, e
 		}
 	}
 	if len(targets) == 0 {
-		return 0, "", nothing("there is one group")
+		return 0, "", nothing("there is only one data group")
 	}
 	target := targets[n.random.IntN(len(targets))]
 	outcome, err := n.ask(ctx, &nodev1.OperateRequest{Action: &nodev1.OperateRequest_Move{Move: &nodev1.MoveAction{RangeId: r.GetRangeId(), GroupId: target}}})

@@ -88,7 +88,7 @@ func New(cluster *clustertest.Cluster, founders int, options Options) (*Nemesis,
 	}
 	for _, name := range options.Kinds {
 		if !slices.ContainsFunc(kinds(), func(k kind) bool { return k.name == name }) {
-			return nil, fmt.Errorf("there is no fault %q: want one of %s", name, strings.Join(Kinds(), ", "))
+			return nil, fmt.Errorf("unknown fault %q: want one of %s", name, strings.Join(Kinds(), ", "))
 		}
 	}
 	for _, node := range cluster.Nodes[:founders] {

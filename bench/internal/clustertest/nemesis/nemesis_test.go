@@ -32,7 +32,7 @@ var (
 	ahead   = flag.Duration("nemesis.ahead", 0, "how far clocks may be ahead; 0 is the default")
 	pace    = flag.Duration("nemesis.pace", 25*time.Millisecond, "mean pause of each client between two calls")
 	readers = flag.Int("nemesis.readers", 0, "clients that read; 0 is the default")
-	loaded  = flag.Int("nemesis.blocks", 0, "blocks that are there before, so that ranges take longer to move")
+	loaded  = flag.Int("nemesis.blocks", 0, "blocks to load before the faults start, so that ranges take longer to move")
 	balance = flag.Bool("nemesis.rebalance", true, "the cluster rebalances by itself, within seconds")
 	scale   = flag.Int("nemesis.scale", 0, "the cluster grows to this many nodes and shrinks to 3, again and again; 0 for no scaling")
 	reading = flag.Duration("nemesis.read-pace", 0, "mean pause of each reader between two queries; 0 is -nemesis.pace")

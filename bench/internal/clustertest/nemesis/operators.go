@@ -34,7 +34,7 @@ func (n *Nemesis) operate(ctx context.Context, request *nodev1.OperateRequest) e
 func (n *Nemesis) ask(ctx context.Context, request *nodev1.OperateRequest) (*nodev1.OperateResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, operatePatience)
 	defer cancel()
-	request.Actor, request.Reason = "nemesis", "to see what happens"
+	request.Actor, request.Reason = "nemesis", "fault test"
 	outcome, err := n.cluster.Operate(ctx, request)
 	switch status.Code(err) {
 	case codes.OK:
@@ -143,7 +143,7 @@ func (n *Nemesis) pay(ctx context.Context) error {
 func join(_ context.Context, n *Nemesis) (string, func() error, error) {
 	node := n.spare()
 	if node == nil {
-		return "", nil, nothing("no place is left")
+		return "", nil, nothing("no spare node is left")
 	}
 	n.ids[node] = ""
 	return node.Name, nil, errors.Join(node.Wipe(), node.Start())
@@ -189,7 +189,7 @@ func replace(ctx context.Context, n *Nemesis) (string, func() error, error) {
 // pending. Two of three copies then remain. At least one has each acknowledged write, and together they can elect a leader.
 func (n *Nemesis) expendable(ctx context.Context) (*clustertest.Node, string, error) {
 	if len(n.owed) > 0 {
-		return nil, "", nothing("the directory has not heard of all that happened")
+		return nil, "", nothing("some node state changes are still pending")
 	}
 	state, err := n.state(ctx)
 	if err == nil {
@@ -218,11 +218,11 @@ func whole(state *nodev1.ClusterStateResponse) error {
 	for _, group := range state.GetMap().GetGroups() {
 		voters := members[group.GetGroupId()].GetMembership().GetVoters()
 		if len(voters) < membersMin || len(voters) != len(group.GetReplicas()) {
-			return nothing("group %d has %d voters and %d records", group.GetGroupId(), len(voters), len(group.GetReplicas()))
+			return nothing("group %d has %d voters in Raft, and %d replicas in the directory", group.GetGroupId(), len(voters), len(group.GetReplicas()))
 		}
 		for _, replica := range group.GetReplicas() {
 			if voters[replica.GetReplicaId()] != replica.GetNodeId() || replica.GetRole() != clusterv1.ReplicaRole_REPLICA_ROLE_VOTER {
-				return nothing("group %d changes its replicas", group.GetGroupId())
+				return nothing("group %d has a membership change in progress", group.GetGroupId())
 			}
 		}
 	}

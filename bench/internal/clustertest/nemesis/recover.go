@@ -33,7 +33,7 @@ func loseMajority(ctx context.Context, n *Nemesis) (string, func() error, error)
 	}
 	lost, left := n.majority(ctx, state.GetMap())
 	if len(left) == 0 || len(n.owed) > 0 {
-		return "", nil, nothing("no replica of the directory would be left, or it has not heard of all that happened")
+		return "", nil, nothing("no replica of the directory would be left, or some node state changes are still pending")
 	}
 	on := fmt.Sprintf("%s lost, %s left", names(lost), names(left))
 	// Finish a recovery that has started, even if the run ends.
@@ -105,7 +105,7 @@ func (n *Nemesis) awaitSuperseded(p *clustertest.Process) {
 	select {
 	case <-p.Exited():
 		if log := p.Tail(5); p.End() == nil || !strings.Contains(log, "superseded") {
-			n.fault("%s of the old cluster ended with %v, and does not say that it is superseded:\n%s", p.Name, p.End(), log)
+			n.fault("%s of the old cluster exited with %v, but did not log that it was superseded:\n%s", p.Name, p.End(), log)
 		}
 	case <-time.After(readyPatience):
 		n.fault("%s of the old cluster still runs %v after the recovery:\n%s", p.Name, readyPatience, p.Tail(20))

@@ -36,7 +36,7 @@ func (n *Nemesis) tend(ctx context.Context) error {
 			continue
 		}
 		if !ofDisk(node.Process.Tail(causeLines)) && !n.left(ctx, node) {
-			n.fault("%s ended by itself: %v\n%s", node.Name, node.Process.End(), node.Process.Tail(40))
+			n.fault("%s exited unexpectedly: %v\n%s", node.Name, node.Process.End(), node.Process.Tail(40))
 		}
 		n.write(event{Fault: "started again", On: node.Name})
 		if err := errors.Join(n.repair(node), node.Start()); err != nil {

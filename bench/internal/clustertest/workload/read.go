@@ -84,7 +84,7 @@ func (c *client) query(ctx context.Context, lanes []uint32, s scope) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for lane, serials := range found {
-		c.fault("a query for lanes %v was answered with data of lane %d: %v", lanes, lane, serials[:min(len(serials), 5)])
+		c.fault("a query for lanes %v returned data of lane %d: %v", lanes, lane, serials[:min(len(serials), 5)])
 	}
 	return nil
 }
@@ -102,7 +102,7 @@ func (c *client) note(found map[uint32][]uint32, block *metastorev1.BlockMeta, d
 		block.StringAt(dataset.GetTenant()) != tenantName(datum.Lane) || dataset.GetMinTime() != at || dataset.GetMaxTime() != at {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.fault("block %s holds a dataset that nobody added: %v, datum %v, %v", block.GetId(), dataset, datum, err)
+		c.fault("block %s holds a dataset that was never added: %v, datum %v, %v", block.GetId(), dataset, datum, err)
 		return
 	}
 	found[datum.Lane] = append(found[datum.Lane], datum.Serial)

@@ -35,9 +35,9 @@ func Commands() []cli.Command {
 	}
 }
 
-const benchHelp = `Measures any server of Pyroscope's metastore API, and checks its answers: a wrong one
-ends with exit code 1. Blocks are made from -seed and their number, so commands with the
-same workload know the same blocks; -data takes it from an earlier command's result.
+const benchHelp = `Measures any server that implements Pyroscope's metastore API, and checks its responses.
+A wrong response causes exit code 1. Blocks are generated from -seed, so commands with the same
+workload flags use the same blocks. -data takes the workload from an earlier result file.
 `
 
 // benchTarget is a metastore: a name and addresses.
@@ -87,17 +87,17 @@ type benchFlags struct {
 
 func (f *benchFlags) declare(set *flag.FlagSet) {
 	f.shape, f.format = flags.NewChoice(string(generate.Standard), string(generate.Real)), flags.NewChoice(client.FormatTable, client.FormatJSON)
-	set.Var(&f.targets, "target", "`[NAME=]HOST:PORT[,...]` a metastore, with a name and all its addresses")
-	set.DurationVar(&f.timeout, "timeout", 30*time.Second, "`DURATION` how long one call may take")
-	set.Uint64Var(&f.workload.Seed, "seed", 1, "`N` of the workload")
-	set.Var(f.shape, "shape", "`WORD` of blocks: standard, all alike, or real, as in a capture of a real Pyroscope")
-	set.Float64Var(&f.workload.Days, "days", 0, "`N` days over which blocks are spread; 0 for 7 of standard and 30 of real ones")
-	set.StringVar(&f.end, "end", "", "`TIME` RFC 3339, their end; default is the begin of this day, UTC")
-	set.IntVar(&f.workload.Tenants, "tenants", 0, "`N` tenants; 0 for 20 of standard and 100 of real blocks")
-	set.Float64Var(&f.workload.LargeTenant, "large-tenant", 0, "`SHARE` of blocks that are one tenant's alone, 0 to 1: tenant-24h then asks for this tenant, other kinds for others")
+	set.Var(&f.targets, "target", "`[NAME=]HOST:PORT[,...]` the metastore to measure: an optional name, and its addresses")
+	set.DurationVar(&f.timeout, "timeout", 30*time.Second, "`DURATION` timeout of each call")
+	set.Uint64Var(&f.workload.Seed, "seed", 1, "`N` random seed of the workload")
+	set.Var(f.shape, "shape", "`WORD` kind of blocks: standard (uniform) or real (distributed as in a capture of Pyroscope)")
+	set.Float64Var(&f.workload.Days, "days", 0, "`N` days over which blocks are spread; 0 means 7 for -shape standard and 30 for real")
+	set.StringVar(&f.end, "end", "", "`TIME` end of the blocks' time span, in RFC 3339; default is the start of today, UTC")
+	set.IntVar(&f.workload.Tenants, "tenants", 0, "`N` tenants; 0 means 20 for -shape standard and 100 for real")
+	set.Float64Var(&f.workload.LargeTenant, "large-tenant", 0, "`SHARE` fraction of blocks (0 to 1) that belong to one large tenant; tenant-24h then queries this tenant")
 	set.IntVar(&f.workload.Shards, "shards", 0, "`N` data shards; 0 for 16")
 	set.IntVar(&f.workload.TenantShards, "tenant-shards", 0, "`N` shards that each tenant writes to; 0 for all")
-	set.StringVar(&f.out, "out", "", "`FILE` the results, as JSON: for -data and for skerry bench compare")
+	set.StringVar(&f.out, "out", "", "`FILE` write the results as JSON, for use with -data and skerry bench compare")
 	set.Var(f.format, "o", "`FORMAT` output: table, json")
 	f.security.Declare(set)
 }

@@ -17,17 +17,17 @@ import (
 
 func benchCompareCommand() cli.Command {
 	return cli.Command{
-		Name: "bench compare", Args: "FILE [FILE...]", Summary: "compare results: ratios with intervals, and a report with plots",
-		Detail: `Each file, and each target in it, is a side; ratios are to the first. Medians and ratios
-have 95 % intervals if there are enough repetitions: 6, and twice 4. "~" marks ratios
-that do not differ from 1, "[?]" those about which nothing can be said.
+		Name: "bench compare", Args: "FILE [FILE...]", Summary: "compare result files, and optionally write a report with plots",
+		Detail: `Compares each target in the files with the first one. Medians have 95 % confidence intervals
+with at least 6 repetitions, and ratios with at least 4 on each side. "~" marks a ratio that
+does not differ significantly from 1. "[?]" means that there are too few repetitions.
 `,
 		Setup: setUpBenchCompare,
 	}
 }
 
 func setUpBenchCompare(set *flag.FlagSet) cli.Action {
-	report := set.String("html", "", "`FILE` write a report with plots that needs no network")
+	report := set.String("html", "", "`FILE` write a self-contained HTML report with plots")
 	return func(_ context.Context, std cli.Streams, args []string) error {
 		if len(args) == 0 {
 			return flags.Usagef("give files that skerry bench wrote with -out")

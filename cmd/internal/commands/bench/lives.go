@@ -23,16 +23,15 @@ type benchLives struct {
 func benchRestartCommand() cli.Command {
 	f := &benchLives{benchLocal: benchLocal{name: "restart"}, step: suite.Crash}
 	return cli.Command{
-		Name: "bench restart", Summary: "kill a server of its own again and again: how long until it answers",
-		Detail: benchHelp + `A server is started and loaded, or has its data in -data-dir. In each round blocks are
-added, the process is killed as by kill -9, and started: it tells the time from there until
-the server says that it is ready, and until the first right answer. At the end all blocks
-that were ever acknowledged must be there.
+		Name: "bench restart", Summary: "repeatedly kill a local server, and measure how long it takes to serve again",
+		Detail: benchHelp + `Starts and loads a server, or uses the data in -data-dir. Each round adds blocks, kills the
+process with SIGKILL, and starts it again. The command reports the time until the server is ready,
+and until its first correct response. At the end it checks that no acknowledged block was lost.
 `,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			f.declareLocal(set, 1, "4")
-			set.StringVar(&f.dataDir, "data-dir", "", "`DIR` data of a server that does not run, with the blocks of the workload; it is used, not copied, and has more blocks then")
-			set.StringVar(&f.data, "data", "", "`FILE` with -data-dir: a result of an earlier command at that server: its workload, and what is there")
+			set.StringVar(&f.dataDir, "data-dir", "", "`DIR` data directory of a stopped server that holds the workload; the benchmark adds blocks to it")
+			set.StringVar(&f.data, "data", "", "`FILE` with -data-dir: an earlier result file, which records the server's workload and blocks")
 			return f.setUp(set, 5, 2*time.Second)
 		},
 	}
@@ -41,11 +40,10 @@ that were ever acknowledged must be there.
 func benchFailoverCommand() cli.Command {
 	f := &benchLives{benchLocal: benchLocal{name: "failover"}, step: suite.Failover}
 	return cli.Command{
-		Name: "bench failover", Summary: "kill the leader in a cluster of its own, under load: how long nobody can add",
-		Detail: benchHelp + `In each round callers add blocks, each again and again until it is acknowledged, and
-the node that leads most groups is killed as by kill -9. The gap is the longest time without any
-acknowledgement, the shard gap that of the worst data shard. At the end of each round all blocks that
-were ever acknowledged must be there.
+		Name: "bench failover", Summary: "kill the leader of a local cluster under load, and measure how long adds stall",
+		Detail: benchHelp + `In each round, callers add blocks with retries, and the node that leads the most groups is killed
+with SIGKILL. The gap is the longest time without any acknowledged add. The shard gap is the same
+for the worst data shard. After each round the command checks that no acknowledged block was lost.
 `,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			f.declareLocal(set, 3, "1")
@@ -57,17 +55,17 @@ were ever acknowledged must be there.
 func benchBackupCommand() cli.Command {
 	f := &benchLives{benchLocal: benchLocal{name: "backup"}, step: suite.Backup}
 	return cli.Command{
-		Name: "bench backup", Summary: "back up a cluster of its own, lose its disks, and restore it: how fast, and what callers notice",
-		Detail: benchHelp + `Blocks are loaded and saved into a folder. Another full backup and a comparison of replicas
-follow, while callers add and ask at fixed rates. The next backup writes only what has
-changed, and is restored. At the end all blocks that were ever acknowledged must be there.
+		Name: "bench backup", Summary: "back up, wipe and restore a local cluster, and measure the speed and the effect on clients",
+		Detail: benchHelp + `Loads blocks and backs them up to a directory. Another full backup and a comparison of replicas
+then run while callers add and query at fixed rates. Finally an incremental backup is made and
+restored. At the end the command checks that no acknowledged block was lost.
 `,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			f.declareLocal(set, 1, "4")
 			f.repeat = 1
 			set.Uint64Var(&f.blocks, "blocks", 20_000, "`N` blocks that are loaded first")
-			set.DurationVar(&f.duration, "duration", 10*time.Second, "`DURATION` how long callers are measured alone, twice")
-			set.Float64Var(&f.rate, "rate", 100, "`N` adds a second, and as many questions, at fixed times")
+			set.DurationVar(&f.duration, "duration", 10*time.Second, "`DURATION` length of each of the two baseline measurements")
+			set.Float64Var(&f.rate, "rate", 100, "`N` adds per second, and also queries per second (open loop)")
 			return f.measure(set, f.parts)
 		},
 	}
@@ -75,14 +73,14 @@ changed, and is restored. At the end all blocks that were ever acknowledged must
 
 func (f *benchLives) setUp(set *flag.FlagSet, rounds int, each time.Duration) cli.Action {
 	set.Uint64Var(&f.blocks, "blocks", 10_000, "`N` blocks that are loaded first")
-	set.IntVar(&f.repeat, "rounds", rounds, "`N` kills")
+	set.IntVar(&f.repeat, "rounds", rounds, "`N` number of kills")
 	set.DurationVar(&f.duration, "duration", each, "`DURATION` how long callers add in each round")
 	return f.measure(set, f.parts)
 }
 
 func (f *benchLives) parts() ([]benchPart, error) {
 	if len(f.targets) > 0 {
-		return nil, flags.Usagef("only what was started here is killed: leave out -target")
+		return nil, flags.Usagef("this command kills only servers that it starts itself: leave out -target")
 	}
 	if f.repeat < 1 || f.duration <= 0 || f.blocks == 0 {
 		return nil, flags.Usagef("-rounds is %d, -duration %s, -blocks %d: want more than 0", f.repeat, f.duration, f.blocks)
@@ -91,10 +89,10 @@ func (f *benchLives) parts() ([]benchPart, error) {
 		return nil, flags.Usagef("-rate is %g: want more than 0, up to %d", f.rate, moveRateMax)
 	}
 	if f.step == suite.Failover && f.nodes < 3 {
-		return nil, flags.Usagef("-nodes is %d: nobody takes over", f.nodes)
+		return nil, flags.Usagef("-nodes is %d: a failover needs at least 3 nodes", f.nodes)
 	}
 	if f.dataDir != "" && f.nodes > 1 || f.data != "" && f.dataDir == "" {
-		return nil, flags.Usagef("-data-dir is that of a single server, and -data is for it")
+		return nil, flags.Usagef("-data-dir works only with a single server, and -data needs -data-dir")
 	}
 	counts, err := f.groupCounts()
 	if err != nil {

@@ -42,10 +42,10 @@ func (f *benchLocal) declareLocal(set *flag.FlagSet, nodes int, groups string) {
 // declareProcesses declares all flags but -nodes.
 func (f *benchLocal) declareProcesses(set *flag.FlagSet, groups string) {
 	f.declare(set)
-	set.StringVar(&f.groups, "groups", groups, "`N[,N...]` data groups; with several numbers all is measured with each, as a target of its own")
-	set.IntVar(&f.streams, "streams.groups", f.streams, "`N` of them share the streams, which segments are added to; 0 for what skerry chooses, -1 for all")
+	set.StringVar(&f.groups, "groups", groups, "`N[,N...]` data groups; with several numbers, each is measured as a separate target")
+	set.IntVar(&f.streams, "streams.groups", f.streams, "`N` groups that receive segments; 0 for skerry's default, -1 for all")
 	set.DurationVar(&f.rtt, "rtt", 0, "`DURATION` -raft.rtt of the processes; 0 for their default")
-	set.StringVar(&f.workDir, "work-dir", "", "`DIR` where the processes' data go; default the system's for temporary files")
+	set.StringVar(&f.workDir, "work-dir", "", "`DIR` directory for the processes' data; default is the system's temporary directory")
 }
 
 // action returns an action that records the given flags for the result file, and then calls run.
@@ -98,7 +98,7 @@ func (f *benchLocal) checkLocal() error {
 		return flags.Usagef("-rtt is %s: want whole milliseconds", f.rtt)
 	}
 	if f.repeat < 0 || f.repeat > 1000 || f.duration < 0 || f.quiet < 0 {
-		return flags.Usagef("-repeat is %d, -duration %s, -quiet %s: want no less than 0, and no more than 1000 repetitions", f.repeat, f.duration, f.quiet)
+		return flags.Usagef("-repeat is %d, -duration %s, -quiet %s: none may be negative, and -repeat is at most 1000", f.repeat, f.duration, f.quiet)
 	}
 	return f.check()
 }

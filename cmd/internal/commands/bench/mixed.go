@@ -55,28 +55,28 @@ const benchSmallKind = "tenant-1h-service"
 func benchMixedCommand() cli.Command {
 	f := &benchMixed{benchRun: &benchRun{name: "mixed"}}
 	f.validate = f.checkMixed
-	return f.command("measure what questions for blocks do to adds and to small questions", `First -writers add and -small ask alone, then -readers ask beside them: the ratios tell
-what that does to the others. Without -kind readers ask tenant-1h-service, too.
+	return f.command("measure how block queries affect adds and small queries", `First the -writers and -small callers run alone, and then together with the -readers. The ratios
+show the readers' effect on the others. Without -kind, the readers also send tenant-1h-service.
 `, f.declareMixed, f.measure)
 }
 
 func (f *benchMixed) declareMixed(set *flag.FlagSet) {
 	f.kindFlag(set)
 	f.readers.parse, f.writers.parse, f.alone.parse = strconv.Atoi, strconv.Atoi, time.ParseDuration
-	set.Var(&f.readers, "readers", "`N` callers that ask what -kind says, -rate is theirs; default as many as -callers")
-	set.Var(&f.writers, "writers", "`N` callers that add; default as many as -callers")
-	set.Float64Var(&f.writeRate, "write-rate", 0, "`N` adds a second (open loop); 0 for as many as -writers can")
-	set.IntVar(&f.small, "small", 0, "`N` callers that ask "+benchSmallKind)
-	set.Float64Var(&f.smallRate, "small-rate", 0, "`N` small questions a second (open loop); 0 for as many as -small can")
-	set.IntVar(&f.slow, "slow", 0, "`N` callers that ask what -kind says, too, and take the answer at -slow-rate: the server has to keep it meanwhile")
-	set.IntVar(&f.slowRate, "slow-rate", 1<<20, "`BYTES` a second that each of -slow takes; -timeout must leave time for an answer")
-	set.Var(&f.alone, "alone", "`DURATION` how long writers and small questions are measured without readers first; 0 to leave it out; default as long as -duration")
+	set.Var(&f.readers, "readers", "`N` callers that send the -kind queries, at -rate; default is -callers")
+	set.Var(&f.writers, "writers", "`N` callers that add blocks; default is -callers")
+	set.Float64Var(&f.writeRate, "write-rate", 0, "`N` adds a second (open loop); 0 for as fast as possible")
+	set.IntVar(&f.small, "small", 0, "`N` callers that send small queries: "+benchSmallKind)
+	set.Float64Var(&f.smallRate, "small-rate", 0, "`N` small queries a second (open loop); 0 for as fast as possible")
+	set.IntVar(&f.slow, "slow", 0, "`N` extra readers that receive responses at -slow-rate, so that the server must buffer them")
+	set.IntVar(&f.slowRate, "slow-rate", 1<<20, "`BYTES` per second that each -slow caller receives; -timeout must allow for a whole response")
+	set.Var(&f.alone, "alone", "`DURATION` length of the baseline phase without readers; 0 to skip it; default is -duration")
 }
 
 func (f *benchMixed) checkMixed() error {
 	readers, writers := f.readers.or(f.callers), f.writers.or(f.callers)
 	if min(readers, writers, f.small, f.slow) < 0 || readers+f.slow == 0 {
-		return flags.Usagef("-readers is %d, -slow %d, -writers %d, -small %d: want 0 or more, and not 0 for both of the first", readers, f.slow, writers, f.small)
+		return flags.Usagef("-readers is %d, -slow %d, -writers %d, -small %d: none may be negative, and -readers or -slow must be above 0", readers, f.slow, writers, f.small)
 	}
 	if f.slowRate < 1 {
 		return flags.Usagef("-slow-rate is %d: want 1 or more", f.slowRate)

@@ -20,21 +20,21 @@ type benchMove struct {
 
 func benchMoveCommand() cli.Command {
 	return cli.Command{
-		Name: "bench move", Summary: "move a range to and fro, under load: how fast, and how long nobody can add or ask",
-		Detail: benchHelp + `Blocks are loaded, into a cluster of its own unless -target is given. Then the range of
-segments goes to another group and back, -moves times, while callers add and ask at fixed
-rates. They do the same for -duration before each move, so that both can be compared. A pause is the
-longest time without an answer. At the end all blocks that were ever acknowledged must be there.
+		Name: "bench move", Summary: "move a range back and forth under load, and measure the speed and the pauses for clients",
+		Detail: benchHelp + `Loads blocks into a local cluster, or into -target. The range that receives segments then moves
+between two groups, -moves times, while callers add and query at fixed rates. As a baseline, they
+also run for -duration before each move. A pause is the longest time without a response. At the
+end the command checks that no acknowledged block was lost.
 `,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			f := &benchMove{benchLocal: benchLocal{name: "move", streams: 1}} // one stream group, so that a move affects all segments
 			f.declareLocal(set, 1, "2")
 			set.Uint64Var(&f.blocks, "blocks", 20_000, "`N` blocks that are loaded first")
-			set.StringVar(&f.data, "data", "", "`FILE` with -target: a result of an earlier command there: its workload, and what is there")
+			set.StringVar(&f.data, "data", "", "`FILE` with -target: an earlier result file, which records the target's workload and blocks")
 			set.IntVar(&f.repeat, "moves", 10, "`N` moves")
 			set.DurationVar(&f.duration, "duration", 3*time.Second, "`DURATION` how long callers are measured before each move")
-			set.Float64Var(&f.addRate, "write-rate", 100, "`N` adds a second, at fixed times, whether answers come or not")
-			set.Float64Var(&f.askRate, "rate", 100, "`N` questions a second, of "+benchSmallKind+", at fixed times")
+			set.Float64Var(&f.addRate, "write-rate", 100, "`N` adds a second (open loop)")
+			set.Float64Var(&f.askRate, "rate", 100, "`N` queries a second, of the kind "+benchSmallKind+" (open loop)")
 			return f.measure(set, f.parts)
 		},
 	}
@@ -46,7 +46,7 @@ func (f *benchMove) parts() ([]benchPart, error) {
 			f.repeat, f.duration, f.blocks, f.addRate, f.askRate, moveRateMax)
 	}
 	if len(f.targets) > 1 || f.data != "" && len(f.targets) == 0 {
-		return nil, flags.Usagef("-data is for one -target, and the ranges of one are moved at a time")
+		return nil, flags.Usagef("give at most one -target, and use -data only with -target")
 	}
 	if err := f.checkLocal(); err != nil {
 		return nil, err
@@ -78,7 +78,7 @@ func (f *benchMove) parts() ([]benchPart, error) {
 	var parts []benchPart
 	for _, groups := range counts {
 		if groups < 2 {
-			return nil, flags.Usagef("-groups is %q: a range needs another group to go to", f.groups)
+			return nil, flags.Usagef("-groups is %q: moving a range needs at least 2 groups", f.groups)
 		}
 		part := benchPart{settings, o}
 		part.options.Target = f.localName(groups)

@@ -41,11 +41,11 @@ func (p benchPids) check(targets benchTargets) error {
 	}
 	for name, pids := range p {
 		if !known[name] {
-			return flags.Usagef("-pid is of %q: want the name of a -target", name)
+			return flags.Usagef("-pid names the unknown target %q: want the name of a -target", name)
 		}
 		for _, pid := range pids {
 			if took(pid).Memory == 0 {
-				return flags.Usagef("-pid is %d: there is no such process, or this system does not tell about it", pid)
+				return flags.Usagef("-pid is %d: there is no such process, or its resource usage cannot be read", pid)
 			}
 		}
 	}

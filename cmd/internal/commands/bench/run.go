@@ -46,19 +46,19 @@ type benchRun struct {
 
 func (r *benchRun) declareAll(set *flag.FlagSet) {
 	r.declare(set)
-	set.StringVar(&r.addr, "addr", "127.0.0.1:9095", "`HOST:PORT` gRPC address of a metastore, without -target; several targets are measured at once. Or set SKERRY_ADDR")
-	set.Uint64Var(&r.blocks, "blocks", 100_000, "`N` blocks of the workload before fresh ones")
-	set.StringVar(&r.data, "data", "", "`FILE` a result of an earlier command at the same targets: its workload, and what is there")
-	set.IntVar(&r.callers, "callers", 16, "`N` calls at once: always, or with -rate at most")
+	set.StringVar(&r.addr, "addr", "127.0.0.1:9095", "`HOST:PORT` gRPC address of the metastore, if there is no -target. Or set SKERRY_ADDR")
+	set.Uint64Var(&r.blocks, "blocks", 100_000, "`N` initial blocks in the workload, not counting fresh writes")
+	set.StringVar(&r.data, "data", "", "`FILE` an earlier result file for the same targets, which records their workload and blocks")
+	set.IntVar(&r.callers, "callers", 16, "`N` concurrent calls; with -rate, their upper limit")
 	r.pids = benchPids{}
-	set.Var(r.pids, "pid", "`[NAME=]PID[,PID...]` processes on this machine that are the target of this name: tell their memory and processor time")
+	set.Var(r.pids, "pid", "`[NAME=]PID[,PID...]` local processes of the named target, whose memory and CPU time are reported")
 	if r.name != "load" {
-		set.Int64Var(&r.added, "added", -1, "`N` blocks that are there already; default all of -blocks, or those of -data")
-		set.IntVar(&r.repeat, "repeat", 1, "`N` repetitions; 6 let intervals be calculated")
+		set.Int64Var(&r.added, "added", -1, "`N` blocks that the target already has; default is -blocks, or the number in -data")
+		set.IntVar(&r.repeat, "repeat", 1, "`N` repetitions; confidence intervals need at least 6")
 	}
 	if r.name != "load" && r.name != "poll" {
-		set.DurationVar(&r.duration, "duration", 10*time.Second, "`DURATION` of each repetition")
-		set.Float64Var(&r.rate, "rate", 0, "`N` calls a second, at fixed times, whether answers come or not (open loop); 0 for as many as -callers can")
+		set.DurationVar(&r.duration, "duration", 10*time.Second, "`DURATION` length of each repetition")
+		set.Float64Var(&r.rate, "rate", 0, "`N` calls a second, regardless of responses (open loop); 0 for as fast as possible")
 	}
 }
 
@@ -201,7 +201,7 @@ func (r *benchRun) connect(g *generate.Generator, given benchTarget, earlier *re
 		added = uint64(r.added)
 	}
 	if m.target.Compacted && r.name != "write" && r.name != "poll" {
-		return nil, nil, flags.Usagef("%s: blocks were compacted: answers about single blocks cannot be checked any more", given.name)
+		return nil, nil, flags.Usagef("%s: blocks were compacted, so query responses can no longer be checked", given.name)
 	}
 	conns, hangUp, err := r.dialAll(given.addresses)
 	if err != nil {
@@ -281,7 +281,8 @@ func benchLabelsCommand() cli.Command {
 }
 
 func (r *benchRun) kindFlag(set *flag.FlagSet) {
-	set.Var(&r.kinds, "kind", "`NAME` kind of question; repeat the flag or separate several with commas; default all. For blocks tenant-1h-service, tenant-24h, tenant-7d-rare and tenants-6h; for labels labels-24h")
+	set.Var(&r.kinds, "kind", "`NAME` kind of query; repeat the flag or separate several with commas; default all. "+
+		"For blocks: tenant-1h-service, tenant-24h, tenant-7d-rare and tenants-6h. For labels: labels-24h")
 }
 
 // chosen returns the kinds of query that -kind selects.
@@ -329,11 +330,11 @@ func benchPollCommand() cli.Command {
 	r := &benchRun{name: "poll"}
 	r.validate = func() error { return checkSlots(r.slots) }
 	more := func(set *flag.FlagSet) {
-		set.DurationVar(&r.quiet, "quiet", 10*time.Second, "`DURATION` how long no worker must have had a job for it to be the end")
+		set.DurationVar(&r.quiet, "quiet", 10*time.Second, "`DURATION` stop once no worker has had a job for this long")
 		slotsVar(set, &r.slots)
 	}
-	return r.command("compact everything, without objects, and measure polls", `Workers report results for which there are no objects: do that only to a metastore that
-is thrown away. What is there is checked at the end.
+	return r.command("compact everything, without objects, and measure polls", `The workers report results whose objects do not exist, so use this only on a disposable
+metastore. At the end the command checks the stored data.
 `, more, func(ctx context.Context, m *benchMeasured) error {
 		o := m.paced(m.progress)
 		o.Rate, o.Duration = 0, math.MaxInt64
@@ -356,7 +357,7 @@ is thrown away. What is there is checked at the end.
 
 // slotsVar declares -slots.
 func slotsVar(set *flag.FlagSet, slots *int) {
-	set.IntVar(slots, "slots", 8, "`N` jobs that a compacting worker has at a time")
+	set.IntVar(slots, "slots", 8, "`N` jobs that each compaction worker holds at a time")
 }
 
 func checkSlots(slots int) error {

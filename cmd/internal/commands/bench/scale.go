@@ -30,15 +30,16 @@ type benchScale struct {
 
 func benchScaleCommand() cli.Command {
 	return cli.Command{
-		Name: "bench scale", Summary: "measure the same at growing sizes, with more nodes or groups, or while a cluster grows",
-		Detail: benchHelp + `With each number of -blocks, and each of -groups, processes are started and loaded, asked each
-kind of question, and written to; then the ratios to the first are shown. Larger sizes
-have more days, so that questions find as much in all of them: what grows is only what they need
-not find. With -dense all sizes have the same days, and answers grow.
+		Name: "bench scale", Summary: "measure how performance changes with more data, nodes or groups, or while a cluster grows",
+		Detail: benchHelp + `For each combination of -blocks and -groups, the command starts and loads local processes, and
+measures each kind of query and then writes. It shows the ratios to the first combination. Larger
+sizes span more days, so responses keep their size. With -dense all sizes span the same days, and
+responses grow.
 
-With -add-groups or -add-nodes each cluster grows instead, while callers add and ask. They are
-measured for -duration before, until ranges, replicas and leaders are spread, and for -duration
-after. -nodes may be 4 then, too. At the end all blocks that were acknowledged must be there.
+With -add-groups or -add-nodes, each cluster instead grows while callers add and query. They are
+measured for -duration before the growth, until the cluster is balanced, and for -duration
+afterwards. In this mode -nodes may also be 4. At the end the command checks that no acknowledged
+block was lost.
 
 ` + scaleOutHelp,
 		Setup: func(set *flag.FlagSet) cli.Action {
@@ -47,15 +48,15 @@ after. -nodes may be 4 then, too. At the end all blocks that were acknowledged m
 			set.Var(&f.nodeCounts, "nodes", "`N[,N...]` processes to start on this machine: 1 is a server, 3 or 5 a cluster; several numbers compare clusters")
 			set.Float64Var(&f.cpuPerNode, "cpu-per-node", 0, "`CPUS` that each node may use, such as 0.15; needs the right to create control groups")
 			set.Var(f.pids, "pid", "`PID[,PID...]` processes of the -target on this machine, one for each node")
-			set.StringVar(&f.blocks, "blocks", "10000,100000,1000000", "`N[,N...]` blocks")
-			set.BoolVar(&f.dense, "dense", false, "the same days for all sizes")
-			set.IntVar(&f.callers, "callers", 64, "`N` callers that write at once; an eighth of them ask")
+			set.StringVar(&f.blocks, "blocks", "10000,100000,1000000", "`N[,N...]` numbers of blocks to measure")
+			set.BoolVar(&f.dense, "dense", false, "spread all sizes over the same number of days")
+			set.IntVar(&f.callers, "callers", 64, "`N` concurrent writers; queries use an eighth as many callers")
 			set.IntVar(&f.repeat, "repeat", 6, "`N` repetitions of each measurement")
-			set.DurationVar(&f.duration, "duration", 5*time.Second, "`DURATION` of each measurement")
+			set.DurationVar(&f.duration, "duration", 5*time.Second, "`DURATION` length of each measurement")
 			set.IntVar(&f.growth.Groups, "add-groups", 0, "`N` groups that are created and filled under load")
 			set.IntVar(&f.growth.Nodes, "add-nodes", 0, "`N` nodes that join under load")
-			set.Float64Var(&f.addRate, "write-rate", 0, "`N` adds a second while a cluster grows, at fixed times; 0 for as many as -callers get")
-			set.Float64Var(&f.askRate, "rate", 20, "`N` questions a second while a cluster grows, of "+benchSmallKind+", at fixed times")
+			set.Float64Var(&f.addRate, "write-rate", 0, "`N` adds a second while a cluster grows (open loop); 0 for as fast as possible")
+			set.Float64Var(&f.askRate, "rate", 20, "`N` queries a second while a cluster grows, of the kind "+benchSmallKind+" (open loop)")
 			return f.action(set, func(ctx context.Context, std cli.Streams) error {
 				f.nodes = f.nodeCounts[0]
 				if len(f.nodeCounts) > 1 || f.cpuPerNode != 0 || len(f.pids) > 0 {
@@ -141,13 +142,13 @@ func (f *benchScale) grows() bool { return f.growth.Nodes != 0 || f.growth.Group
 func (f *benchScale) checkGrowth() error {
 	switch g := f.growth; {
 	case !f.grows() && f.addRate != 0:
-		return flags.Usagef("-write-rate is for -add-groups and -add-nodes")
+		return flags.Usagef("-write-rate needs -add-groups or -add-nodes")
 	case min(g.Nodes, g.Groups) < 0 || g.Nodes > 16 || g.Groups > 256:
 		return flags.Usagef("-add-nodes is %d, -add-groups %d: want 0 to 16, and 0 to 256", g.Nodes, g.Groups)
 	case g.Nodes > 0 && f.nodes == 1:
 		return flags.Usagef("-add-nodes needs a cluster: give -nodes 3")
 	case !(f.addRate >= 0 && f.askRate > 0 && max(f.addRate, f.askRate) <= moveRateMax):
-		return flags.Usagef("-write-rate is %g, -rate %g: want up to %d calls a second, and some questions", f.addRate, f.askRate, moveRateMax)
+		return flags.Usagef("-write-rate is %g, -rate %g: want at most %d calls a second, and -rate above 0", f.addRate, f.askRate, moveRateMax)
 	case f.grows() && f.nodes == 4:
 		f.growth.Early = 1
 	}

@@ -26,7 +26,7 @@ const scaleOutHelp = `With -cpu-per-node, or several numbers of -nodes, it measu
 Each run creates a cluster of three nodes, grows it with skerry rebalance start -wait, and gives
 each node its CPU quota. It measures adds, segments added and compacted, small queries, and the
 highest rate of a steady mix of all three at which the compaction backlog stays flat. The sizes
-take turns, and the table has the medians. -callers is for each node then, and the defaults are
+alternate, and the table shows the medians. In this mode -callers is per node, and the defaults are
 -blocks 10000 -days 0.04 -tenants 200 -shards 64 -repeat 3 -duration 10s. With -target and -pid it
 measures an empty metastore that runs on this machine instead, once, under the same quotas.
 `
@@ -96,13 +96,13 @@ func (f *benchScale) scaleOutDefaults(set *flag.FlagSet) error {
 	set.Visit(func(one *flag.Flag) { given[one.Name] = true })
 	for _, name := range []string{"groups", "streams.groups", "dense", "add-groups", "add-nodes", "write-rate", "rate"} {
 		if given[name] {
-			return flags.Usagef("-%s does not go with -cpu-per-node, -pid or several numbers of -nodes: leave it out", name)
+			return flags.Usagef("-%s cannot be combined with -cpu-per-node, -pid or several numbers of -nodes: leave it out", name)
 		}
 	}
 	defaults := map[string]string{"blocks": "10000", "days": "0.04", "tenants": "200", "shards": "64", "repeat": "3", "duration": "10s", "nodes": "3"}
 	if len(f.targets) > 0 {
 		if given["nodes"] || given["repeat"] {
-			return flags.Usagef("a -target is measured once, as it is: leave out -nodes and -repeat")
+			return flags.Usagef("a -target is measured once, with its existing nodes: leave out -nodes and -repeat")
 		}
 		defaults["nodes"], defaults["repeat"] = strconv.Itoa(len(f.targets[0].addresses)), "1"
 	}
@@ -121,9 +121,9 @@ func (f *benchScale) checkScaleOut() error {
 	most, cpus := slices.Max(f.nodeCounts), float64(runtime.GOMAXPROCS(0))
 	switch {
 	case len(f.targets) > 1:
-		return flags.Usagef("one -target is measured at a time, since all share this machine")
+		return flags.Usagef("give only one -target, because several would compete for this machine's CPUs")
 	case len(f.targets) == 1 && len(f.targetPIDs()) != most:
-		return flags.Usagef("-target has %d addresses and -pid %d processes: want the process of each node", most, len(f.targetPIDs()))
+		return flags.Usagef("-target has %d addresses and -pid %d processes: want one process for each address", most, len(f.targetPIDs()))
 	case len(f.targets) == 0 && len(f.pids) > 0:
 		return flags.Usagef("-pid names the processes of a -target: give both, or neither")
 	case len(f.targets) == 0 && (slices.Min(f.nodeCounts) < scaleout.FirstNodes || most > scaleOutNodesMax):

@@ -30,12 +30,12 @@ type benchSuite struct {
 
 func benchSuiteCommand() cli.Command {
 	return cli.Command{
-		Name: "bench suite", Summary: "run the standard suite, against processes of its own unless -target is given",
-		Detail: benchHelp + `Loads blocks, asks each kind of question, compacts everything, adds fresh ones at several
-concurrencies, restarts the processes, and tells what it takes at each step. A cluster
-(-nodes 3) then loses its leaders under load, and a node with its disk. A target
-that is given must be empty and is of no use afterwards, since results of compaction
-have no objects; only what the suite starts is restarted, killed and measured.
+		Name: "bench suite", Summary: "run the standard suite, against local processes unless -target is given",
+		Detail: benchHelp + `Loads blocks, runs each kind of query, compacts everything, adds fresh blocks at several levels
+of concurrency, and restarts the processes. It reports the resource usage of each step. In a cluster
+(-nodes 3) it also kills leaders under load, and replaces a node. A -target must be empty, and is
+unusable afterwards, because the compaction results have no objects. The suite does not restart or
+kill a -target, or measure its resource usage.
 `,
 		Setup: setUpBenchSuite,
 	}
@@ -46,12 +46,13 @@ func setUpBenchSuite(set *flag.FlagSet) cli.Action {
 	f := &benchSuite{benchLocal: benchLocal{name: "suite"}}
 	f.size = flags.NewChoice(append([]string{"small"}, slices.DeleteFunc(sizes, func(s string) bool { return s == "small" })...)...)
 	f.declareLocal(set, 1, "4")
-	set.Var(f.size, "size", "`WORD` tiny (2,000 blocks, only to see that it works), small (100,000), 1M, 5M")
-	set.StringVar(&f.engine, "engine", "", "`NAMES` measure the state machine alone, over one storage engine after the other, each in a process of its own: pebble, bbolt, or with a sync of their own at each entry pebble-sync, bbolt-sync")
-	set.DurationVar(&f.quiet, "quiet", 10*time.Second, "`DURATION` how long no worker must have had a job for compaction to be at its end")
+	set.Var(f.size, "size", "`WORD` tiny (2,000 blocks, only a smoke test), small (100,000), 1M, 5M")
+	set.StringVar(&f.engine, "engine", "", "`NAMES` measure only the state machine, on each of these storage engines in a separate process: "+
+		"pebble, bbolt, pebble-sync, bbolt-sync; the -sync variants sync each entry")
+	set.DurationVar(&f.quiet, "quiet", 10*time.Second, "`DURATION` compaction ends once no worker has had a job for this long")
 	slotsVar(set, &f.slots)
-	set.IntVar(&f.repeat, "repeat", 0, "`N` repetitions of each measurement, and leaders that are killed; 0 for those of the size")
-	set.DurationVar(&f.duration, "duration", 0, "`DURATION` of each measurement; 0 for that of the size")
+	set.IntVar(&f.repeat, "repeat", 0, "`N` repetitions of each measurement and of the failover; 0 for the default of -size")
+	set.DurationVar(&f.duration, "duration", 0, "`DURATION` length of each measurement; 0 for the default of -size")
 	return f.action(set, func(ctx context.Context, std cli.Streams) error {
 		if f.engine != "" {
 			return f.runEngines(ctx, std)
@@ -83,7 +84,7 @@ func (f *benchSuite) parts() ([]benchPart, error) {
 	}
 	o := suite.Options{Size: size, Slots: f.slots, Target: "serve", Steps: suite.Standard(len(f.targets) == 0, f.nodes)}
 	if len(f.targets) > 1 {
-		return nil, flags.Usagef("the suite measures one target: run it for %s and %s apart, and compare", f.targets[0].name, f.targets[1].name)
+		return nil, flags.Usagef("the suite measures one target: run it separately for %s and %s, and compare the results", f.targets[0].name, f.targets[1].name)
 	}
 	if len(f.targets) == 1 {
 		o.Target, o.Addresses = f.targets[0].name, f.targets[0].addresses
