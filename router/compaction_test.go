@@ -21,7 +21,9 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-func pollJobs(ctx context.Context, r *Router, capacity uint32, updates ...*metastorev1.CompactionJobStatusUpdate) (*metastorev1.PollCompactionJobsResponse, error) {
+func pollJobs(
+	ctx context.Context, r *Router, capacity uint32, updates ...*metastorev1.CompactionJobStatusUpdate,
+) (*metastorev1.PollCompactionJobsResponse, error) {
 	return r.compaction.PollCompactionJobs(ctx, &metastorev1.PollCompactionJobsRequest{JobCapacity: capacity, StatusUpdates: updates})
 }
 
@@ -68,7 +70,8 @@ func TestReportsGoToTheirGroups(t *testing.T) {
 			tenant = ""
 		}
 		group, update := c.running(tenant, uint32(i))
-		if want[update.Name], groups[update.Name] = update.Token, group; i%2 == 0 {
+		want[update.Name], groups[update.Name] = update.Token, group
+		if i%2 == 0 {
 			update = succeeded(update)
 			delete(want, update.Name)
 		}
@@ -273,7 +276,8 @@ func TestStrangeNames(t *testing.T) {
 		_, update := c.running(tenant, uint32(i))
 		updates = append(updates, update)
 	}
-	names := []string{"", "x", "-T-S-L", "1-Tacme-S1", "1-Tacme-S1-L", "1-Tacme-S99999999999-L0", "1-T%zz-S1-L0", "1-T%4-S1-L0", "1-T%61-S1-L0", "\xff-Tacme-S1-L0", strings.Repeat("x", 1<<16)}
+	names := []string{"", "x", "-T-S-L", "1-Tacme-S1", "1-Tacme-S1-L", "1-Tacme-S99999999999-L0", "1-T%zz-S1-L0", "1-T%4-S1-L0", "1-T%61-S1-L0",
+		"\xff-Tacme-S1-L0", strings.Repeat("x", 1<<16)}
 	for _, name := range names {
 		updates = append(updates, &metastorev1.CompactionJobStatusUpdate{Name: name, Token: 1, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_IN_PROGRESS})
 	}

@@ -53,7 +53,8 @@ func TestCompressedCalls(t *testing.T) {
 		if _, err := metastorev1.NewIndexServiceClient(conn).AddBlock(t.Context(), &metastorev1.AddBlockRequest{Block: want.GetBlocks()[0]}); err != nil {
 			t.Fatalf("%q: %v", name, err)
 		}
-		got, err := metastorev1.NewMetadataQueryServiceClient(conn).QueryMetadata(t.Context(), &metastorev1.QueryMetadataRequest{TenantId: []string{"a"}, Query: "{}"})
+		got, err := metastorev1.NewMetadataQueryServiceClient(conn).QueryMetadata(t.Context(),
+			&metastorev1.QueryMetadataRequest{TenantId: []string{"a"}, Query: "{}"})
 		if err != nil || !proto.Equal(got, want) {
 			t.Errorf("%q: got %v, %v", name, got, err)
 		}

@@ -116,7 +116,8 @@ func TestSlowQueriesAreLogged(t *testing.T) {
 	}
 	t.Cleanup(quick.Close)
 	logs.TakeAll()
-	if _, err := (&queryService{router: quick}).QueryMetadata(t.Context(), &metastorev1.QueryMetadataRequest{TenantId: []string{"a"}, Query: "{}"}); err != nil || logs.Len() > 0 {
+	if _, err := (&queryService{router: quick}).QueryMetadata(t.Context(),
+		&metastorev1.QueryMetadataRequest{TenantId: []string{"a"}, Query: "{}"}); err != nil || logs.Len() > 0 {
 		t.Errorf("%v, %d lines", err, logs.Len())
 	}
 }

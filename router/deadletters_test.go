@@ -114,7 +114,8 @@ func TestDeadLettersOfNobody(t *testing.T) {
 			}
 			return nil
 		})
-		if _, err := s.ListDLQ(t.Context(), &adminv1.ListDLQRequest{}); status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "no object store") {
+		if _, err := s.ListDLQ(t.Context(), &adminv1.ListDLQRequest{}); status.Code(err) != codes.FailedPrecondition ||
+			!strings.Contains(err.Error(), "no object store") {
 			t.Error(err)
 		}
 		answer, err := s.GetDLQStatus(t.Context(), &adminv1.GetDLQStatusRequest{})

@@ -82,7 +82,8 @@ func TestOperationsAreChecked(t *testing.T) {
 		"none": nil, "a short id": {RequestId: []byte("1")}, "no UTF-8": {Reason: "\xff"},
 	} {
 		_, err := operate(t.Context(), r, operation)
-		if wantCode(t, err, codes.InvalidArgument); len(c.calls(fanout.OperateCall.Name)) != 0 {
+		wantCode(t, err, codes.InvalidArgument)
+		if len(c.calls(fanout.OperateCall.Name)) != 0 {
 			t.Errorf("%s: passed on", name)
 		}
 	}

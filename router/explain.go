@@ -38,8 +38,8 @@ type askQuery func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.
 
 // query runs a query on the groups that own its spans, rereads until their responses are consistent, and reports the cost.
 func (r *Router) query(ctx context.Context, call fanout.Call, s *selection, into merge.Collected, ask askQuery) error {
-	question := r.overloads.question(call.Name, s.request)
-	if err := r.overloads.refuse(question); err != nil {
+	queryKey := r.overloads.queryKey(call.Name, s.request)
+	if err := r.overloads.refuse(queryKey); err != nil {
 		r.fanout.CountOverload(call.Name)
 		return err
 	}
@@ -57,9 +57,9 @@ func (r *Router) query(ctx context.Context, call fanout.Call, s *selection, into
 			}, nil
 		})
 	if fanout.IsOverload(err) {
-		r.overloads.remember(question)
+		r.overloads.remember(queryKey)
 	} else if err == nil {
-		r.overloads.answered(question)
+		r.overloads.answered(queryKey)
 	}
 	r.report(ctx, call.Name, s, cost.Explain(), err)
 	return err

@@ -89,7 +89,8 @@ func mapOf(t testing.TB, groups, streams, nodes int) *clusterv1.Map {
 		id := fmt.Sprintf("n%d", i)
 		source.Nodes = append(source.Nodes, &clusterv1.Node{NodeId: id})
 		for _, group := range source.Groups {
-			group.Replicas = append(group.Replicas, &clusterv1.Replica{ReplicaId: group.GroupId*100 + uint64(i), NodeId: id, Role: clusterv1.ReplicaRole_REPLICA_ROLE_VOTER})
+			group.Replicas = append(group.Replicas,
+				&clusterv1.Replica{ReplicaId: group.GroupId*100 + uint64(i), NodeId: id, Role: clusterv1.ReplicaRole_REPLICA_ROLE_VOTER})
 		}
 	}
 	return newMap(t, source)

@@ -14,14 +14,14 @@ import (
 
 // fakeWatch serves the map stream of one node, which may lag or hang.
 type fakeWatch struct {
-	mu      sync.Mutex
-	current *clusterv1.RangeMap
-	changed chan struct{} // closed at the next change
-	hangs   chan struct{} // closed when the node resumes; nil if it is not hanging
-	deaf    bool          // streams send no updates
-	watches int           // streams that were opened
-	ended   int
-	from    []uint64 // the map version that each stream was opened with
+	mu           sync.Mutex
+	current      *clusterv1.RangeMap
+	changed      chan struct{} // closed at the next change
+	hangs        chan struct{} // closed when the node resumes; nil if it is not hanging
+	sendsNothing bool          // streams send no updates
+	watches      int           // streams that were opened
+	ended        int
+	from         []uint64 // the map version that each stream was opened with
 }
 
 // watch makes nodes' maps watchable.
@@ -87,11 +87,11 @@ func (n *fakeNode) WatchMap(in *nodev1.WatchMapRequest, stream grpc.ServerStream
 			return err
 		}
 		w.mu.Lock()
-		current, changed, deaf := w.current, w.changed, w.deaf
+		current, changed, sendsNothing := w.current, w.changed, w.sendsNothing
 		w.mu.Unlock()
 		var err error
 		switch {
-		case deaf:
+		case sendsNothing:
 		case sent == nil && in.GetVersion() != current.GetCluster().GetMapVersion():
 			err = stream.Send(&clusterv1.MapUpdate{Update: &clusterv1.MapUpdate_Snapshot{Snapshot: current}})
 		case sent != nil && sent != current:

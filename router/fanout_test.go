@@ -370,7 +370,8 @@ func TestBudgetsEndWithUnavailable(t *testing.T) {
 			return addBlock(ctx, r, newBlock("acme", 1, 1))
 		}},
 		"GetBlocks": {4500 * time.Millisecond, func(ctx context.Context, r *Router) error {
-			_, err := (&indexService{router: r}).GetBlockMetadata(ctx, &metastorev1.GetBlockMetadataRequest{Blocks: &metastorev1.BlockList{Blocks: []string{blockID(1)}}})
+			_, err := (&indexService{router: r}).GetBlockMetadata(ctx,
+				&metastorev1.GetBlockMetadataRequest{Blocks: &metastorev1.BlockList{Blocks: []string{blockID(1)}}})
 			return err
 		}},
 		"QueryBlocks": {18 * time.Second, func(ctx context.Context, r *Router) error {
@@ -514,7 +515,8 @@ func TestOneGroupFailsTheQuery(t *testing.T) {
 		})
 		_, err := (&queryService{router: r}).QueryMetadata(t.Context(), &metastorev1.QueryMetadataRequest{TenantId: tenants, Query: "{}"})
 		wantCode(t, err, codes.Unavailable)
-		_, err = (&queryService{router: r}).QueryMetadataLabels(t.Context(), &metastorev1.QueryMetadataLabelsRequest{TenantId: tenants, Query: "{}", Labels: []string{"x"}})
+		_, err = (&queryService{router: r}).QueryMetadataLabels(t.Context(),
+			&metastorev1.QueryMetadataLabelsRequest{TenantId: tenants, Query: "{}", Labels: []string{"x"}})
 		wantCode(t, err, codes.Unavailable)
 		_, err = (&tenantService{router: r}).GetTenants(t.Context(), &metastorev1.GetTenantsRequest{})
 		wantCode(t, err, codes.Unavailable)

@@ -119,7 +119,8 @@ func TestLostNodesAreForgotten(t *testing.T) {
 		want := func(state clusterv1.NodeState, suspects float64, probed bool) {
 			t.Helper()
 			c.change(t, func(m *clusterv1.RangeMap) {
-				if m.Nodes[1].State = state; state == clusterv1.NodeState_NODE_STATE_REMOVED {
+				m.Nodes[1].State = state
+				if state == clusterv1.NodeState_NODE_STATE_REMOVED {
 					for _, g := range m.Groups {
 						g.Replicas = slices.DeleteFunc(g.Replicas, func(r *clusterv1.Replica) bool { return r.NodeId == "n2" })
 					}
@@ -245,7 +246,8 @@ func TestLeaderHints(t *testing.T) {
 }
 
 func leaderFault(leader string) error {
-	s, err := status.New(codes.Unavailable, "not the leader").WithDetails(&clusterv1.RouteError{Reason: clusterv1.RouteError_REASON_NOT_READY, LeaderNodeId: leader})
+	s, err := status.New(codes.Unavailable,
+		"not the leader").WithDetails(&clusterv1.RouteError{Reason: clusterv1.RouteError_REASON_NOT_READY, LeaderNodeId: leader})
 	if err != nil {
 		return err
 	}

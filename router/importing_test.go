@@ -107,11 +107,13 @@ func TestImportBounds(t *testing.T) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
-		if _, err := s.ImportTombstones(t.Context(), &adminv1.ImportTombstonesRequest{Tombstones: make([]*metastorev1.Tombstones, 1001)}); status.Code(err) != codes.InvalidArgument {
+		if _, err := s.ImportTombstones(t.Context(),
+			&adminv1.ImportTombstonesRequest{Tombstones: make([]*metastorev1.Tombstones, 1001)}); status.Code(err) != codes.InvalidArgument {
 			t.Error(err)
 		}
 		bad := &metastorev1.Tombstones{Blocks: &metastorev1.BlockTombstones{Tenant: "\xff"}}
-		if _, err := s.ImportTombstones(t.Context(), &adminv1.ImportTombstonesRequest{Tombstones: []*metastorev1.Tombstones{bad}}); status.Code(err) != codes.InvalidArgument {
+		if _, err := s.ImportTombstones(t.Context(),
+			&adminv1.ImportTombstonesRequest{Tombstones: []*metastorev1.Tombstones{bad}}); status.Code(err) != codes.InvalidArgument {
 			t.Error(err)
 		}
 		// Start more concurrent imports than the limit allows.

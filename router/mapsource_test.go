@@ -258,7 +258,8 @@ func TestNoClusterYet(t *testing.T) {
 				}
 				defer r.Close()
 				start := time.Now()
-				if s := wantCode(t, addBlock(t.Context(), r, newBlock("a", 1, 1)), codes.Unavailable); s.Message() != "no node that answers belongs to a cluster: say skerry init" {
+				if s := wantCode(t, addBlock(t.Context(), r, newBlock("a", 1, 1)),
+					codes.Unavailable); s.Message() != "no node that answers belongs to a cluster: say skerry init" {
 					t.Errorf("the client is told: %s", s.Message())
 				}
 				if took := time.Since(start); took > c.within || c.silent != "" && took < 3*time.Second {

@@ -134,7 +134,7 @@ func TestWatchGoesToAnotherNode(t *testing.T) {
 			})
 		}, 6 * time.Second},
 		"hangs":     {func(_ *fakeCluster, w *fakeWatch) { w.set(func() { w.hangs = make(chan struct{}) }) }, 10 * time.Second},
-		"says none": {func(_ *fakeCluster, w *fakeWatch) { w.set(func() { w.deaf = true }) }, 12 * time.Second},
+		"says none": {func(_ *fakeCluster, w *fakeWatch) { w.set(func() { w.sendsNothing = true }) }, 12 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -242,7 +242,7 @@ func TestRouterOfAReplacedCluster(t *testing.T) {
 		show := func(id string, predecessors ...string) {
 			m := proto.CloneOf(c.truth.Proto())
 			m.Cluster.ClusterId, m.Cluster.Predecessors = id, predecessors
-			c.watchable["n1"].set(func() { c.watchable["n1"].deaf = true })
+			c.watchable["n1"].set(func() { c.watchable["n1"].sendsNothing = true })
 			c.watchable["n1"].show(m)
 			time.Sleep(30 * time.Second)
 		}

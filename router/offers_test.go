@@ -94,12 +94,14 @@ func TestFailedPollsTakeNoJobs(t *testing.T) {
 		c.setBefore(dead(groups[1]))
 		for _, reports := range [][]*metastorev1.CompactionJobStatusUpdate{{succeeded(updates[1])}, {updates[0], succeeded(updates[1])}} {
 			_, err := pollJobs(t.Context(), r, 19, reports...)
-			if wantCode(t, err, codes.Unavailable); c.assigned(groups[0], 0) != had {
+			wantCode(t, err, codes.Unavailable)
+			if c.assigned(groups[0], 0) != had {
 				t.Fatalf("%d jobs are lost", c.assigned(groups[0], 0)-had)
 			}
 		}
 		c.setBefore(nil)
-		if mustPoll(t, r, 4); c.assigned(groups[0], 0) != had+4 {
+		mustPoll(t, r, 4)
+		if c.assigned(groups[0], 0) != had+4 {
 			t.Errorf("the oldest group gave %d jobs of 4", c.assigned(groups[0], 0)-had)
 		}
 	})

@@ -42,8 +42,8 @@ func newOverloads() *overloads {
 	return &overloads{seed: maphash.MakeSeed(), last: map[uint64]refusal{}}
 }
 
-// question returns a hash that identifies a query and its retries.
-func (o *overloads) question(call string, request queryRequest) uint64 {
+// queryKey returns a hash that identifies a query and its retries.
+func (o *overloads) queryKey(call string, request queryRequest) uint64 {
 	var h maphash.Hash
 	h.SetSeed(o.seed)
 	for _, part := range slices.Concat([]string{call, request.GetQuery()}, request.GetTenantId(), []string{""}, request.GetLabels()) {
@@ -54,45 +54,46 @@ func (o *overloads) question(call string, request queryRequest) uint64 {
 }
 
 // refuse returns an error if the query was recently refused and no retry is due yet.
-func (o *overloads) refuse(question uint64) error {
+func (o *overloads) refuse(queryKey uint64) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	now := time.Now()
-	last, refused := o.last[question]
+	last, refused := o.last[queryKey]
 	if !refused || now.After(last.until) {
 		return nil
 	}
 	if now.Before(last.try) {
-		return fanout.Overloaded(status.Error(codes.Unavailable, "overloaded: the same query was refused a moment ago: try again later, or narrow the time range or the selector"))
+		return fanout.Overloaded(status.Error(codes.Unavailable,
+			"overloaded: the same query was refused a moment ago: try again later, or narrow the time range or the selector"))
 	}
 	last.try = now.Add(overloadTries)
-	o.last[question] = last
+	o.last[queryKey] = last
 	return nil
 }
 
 // answered records that a retry succeeded, and lets the next one through at once. It keeps the entry, because otherwise all refused
 // clients would reach the nodes at the same time.
-func (o *overloads) answered(question uint64) {
+func (o *overloads) answered(queryKey uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if last, refused := o.last[question]; refused {
-		o.last[question] = refusal{until: last.until}
+	if last, refused := o.last[queryKey]; refused {
+		o.last[queryKey] = refusal{until: last.until}
 	}
 }
 
-func (o *overloads) remember(question uint64) {
+func (o *overloads) remember(queryKey uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	now := time.Now()
 	if len(o.last) >= overloadsMax && now.Sub(o.swept) >= overloadTries {
 		o.swept = now
-		for question, last := range o.last {
+		for queryKey, last := range o.last {
 			if now.After(last.until) {
-				delete(o.last, question)
+				delete(o.last, queryKey)
 			}
 		}
 	}
-	if last := o.last[question]; !last.until.IsZero() || len(o.last) < overloadsMax {
-		o.last[question] = refusal{now.Add(overloadLasts), now.Add(overloadTries)}
+	if last := o.last[queryKey]; !last.until.IsZero() || len(o.last) < overloadsMax {
+		o.last[queryKey] = refusal{now.Add(overloadLasts), now.Add(overloadTries)}
 	}
 }

@@ -66,7 +66,8 @@ func TestAnAnswerLetsOneIn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := newOverloads()
 		o.remember(1)
-		if o.answered(1); o.refuse(1) != nil || o.refuse(1) == nil {
+		o.answered(1)
+		if o.refuse(1) != nil || o.refuse(1) == nil {
 			t.Error("want one to pass, and the next refused")
 		}
 		time.Sleep(overloadLasts + 1)
@@ -86,7 +87,8 @@ func TestRememberedOverloadsAreBounded(t *testing.T) {
 			t.Errorf("%d are remembered, want %d", len(o.last), overloadsMax)
 		}
 		time.Sleep(overloadLasts + 1)
-		if o.remember(1 << 40); len(o.last) != 1 {
+		o.remember(1 << 40)
+		if len(o.last) != 1 {
 			t.Errorf("%d are remembered after their time", len(o.last))
 		}
 	})
@@ -105,11 +107,12 @@ func TestAnswersOfARouterTakeMemory(t *testing.T) {
 	}
 	memory := wirecodec.NewMemory(1 << 20)
 	var used int64
-	_, err := memory.Unary(t.Context(), &metastorev1.QueryMetadataRequest{TenantId: []string{"a"}, Query: "{}"}, nil, func(ctx context.Context, request any) (any, error) {
-		answer, err := (&queryService{router: r}).QueryMetadata(ctx, request.(*metastorev1.QueryMetadataRequest))
-		used, _, _ = memory.Used()
-		return answer, err
-	})
+	_, err := memory.Unary(t.Context(), &metastorev1.QueryMetadataRequest{TenantId: []string{"a"}, Query: "{}"}, nil,
+		func(ctx context.Context, request any) (any, error) {
+			answer, err := (&queryService{router: r}).QueryMetadata(ctx, request.(*metastorev1.QueryMetadataRequest))
+			used, _, _ = memory.Used()
+			return answer, err
+		})
 	// The first 128 KiB of a response are not counted.
 	if err != nil || used < 150_000 {
 		t.Errorf("an answer of 300 KB took %d bytes, %v", used, err)

@@ -60,7 +60,9 @@ func (s *queryService) QueryMetadata(ctx context.Context, request *metastorev1.Q
 }
 
 // QueryMetadataLabels returns the distinct label sets, reduced to the requested labels and sorted.
-func (s *queryService) QueryMetadataLabels(ctx context.Context, request *metastorev1.QueryMetadataLabelsRequest) (*metastorev1.QueryMetadataLabelsResponse, error) {
+func (s *queryService) QueryMetadataLabels(
+	ctx context.Context, request *metastorev1.QueryMetadataLabelsRequest,
+) (*metastorev1.QueryMetadataLabelsResponse, error) {
 	selection, err := s.router.options.selectBlocks(request)
 	if err != nil {
 		return nil, err

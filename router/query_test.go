@@ -35,7 +35,8 @@ func TestQueryAsksTenantsAndAllStreams(t *testing.T) {
 		}
 		groups[e.group] = true
 		asked := e.request.(*nodev1.QueryRequest)
-		if asked.GetStartTime() != 5 || asked.GetEndTime() != 9 || asked.GetSelector() != `{x="y"}` || !slices.Equal(asked.GetLabels(), []string{"l"}) || asked.GetMaxBytes() != MaxMessageBytes {
+		if asked.GetStartTime() != 5 || asked.GetEndTime() != 9 || asked.GetSelector() != `{x="y"}` ||
+			!slices.Equal(asked.GetLabels(), []string{"l"}) || asked.GetMaxBytes() != MaxMessageBytes {
 			t.Errorf("wrong request %v", asked)
 		}
 		hasStreams := false
@@ -121,7 +122,8 @@ func TestQueryValidation(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			_, blocks := service.QueryMetadata(t.Context(), &metastorev1.QueryMetadataRequest{TenantId: test.tenants, Query: test.query, Labels: test.labels})
-			_, labels := service.QueryMetadataLabels(t.Context(), &metastorev1.QueryMetadataLabelsRequest{TenantId: test.tenants, Query: test.query, Labels: test.labels})
+			_, labels := service.QueryMetadataLabels(t.Context(),
+				&metastorev1.QueryMetadataLabelsRequest{TenantId: test.tenants, Query: test.query, Labels: test.labels})
 			for _, err := range []error{blocks, labels} {
 				if test.want == "" {
 					if err != nil {
@@ -155,7 +157,8 @@ func TestLabelsAreMerged(t *testing.T) {
 	c.labels[3] = []*typesv1.Labels{one(""), one("b")}
 	c.labels[4] = []*typesv1.Labels{one("a"), one("c")}
 	r := c.start(t, Options{})
-	answer, err := (&queryService{router: r}).QueryMetadataLabels(t.Context(), &metastorev1.QueryMetadataLabelsRequest{TenantId: []string{"x"}, Query: "{}", Labels: []string{"l"}})
+	answer, err := (&queryService{router: r}).QueryMetadataLabels(t.Context(),
+		&metastorev1.QueryMetadataLabelsRequest{TenantId: []string{"x"}, Query: "{}", Labels: []string{"l"}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,7 +15,8 @@ import (
 )
 
 func readOf(t testing.TB, r *Router, n int) error {
-	_, err := (&indexService{router: r}).GetBlockMetadata(t.Context(), &metastorev1.GetBlockMetadataRequest{Blocks: &metastorev1.BlockList{Blocks: []string{blockID(n)}}})
+	_, err := (&indexService{router: r}).GetBlockMetadata(t.Context(),
+		&metastorev1.GetBlockMetadataRequest{Blocks: &metastorev1.BlockList{Blocks: []string{blockID(n)}}})
 	return err
 }
 

@@ -93,7 +93,8 @@ func (s *tenantService) DeleteTenant(ctx context.Context, request *metastorev1.D
 	tenant := request.GetTenantId()
 	switch {
 	case !s.router.options.AllowTenantDeletion:
-		return nil, status.Error(codes.InvalidArgument, "this router may not delete tenants, because deletion is irreversible: send the request to a router that runs with -tenants.allow-delete")
+		return nil, status.Error(codes.InvalidArgument,
+			"this router may not delete tenants, because deletion is irreversible: send the request to a router that runs with -tenants.allow-delete")
 	case tenant == "":
 		return nil, status.Error(codes.InvalidArgument, "tenant_id is required")
 	case !utf8.ValidString(tenant) || len(tenant) > metastorev1.MaxTenantBytes:

@@ -34,7 +34,8 @@ func TestSpansOfAQuery(t *testing.T) {
 	c.setBefore(failing("QueryBlocks", 1, routeFault(codes.Unavailable, clusterv1.RouteError_REASON_NOT_READY)))
 	const trace = "4bf92f3577b34da6a3ce929d0e0e4736"
 	ctx := metadata.AppendToOutgoingContext(t.Context(), "traceparent", "00-"+trace+"-00f067aa0ba902b7-01")
-	if _, err := metastorev1.NewMetadataQueryServiceClient(conn).QueryMetadata(ctx, &metastorev1.QueryMetadataRequest{TenantId: []string{"a"}, Query: "{}"}); err != nil {
+	if _, err := metastorev1.NewMetadataQueryServiceClient(conn).QueryMetadata(ctx,
+		&metastorev1.QueryMetadataRequest{TenantId: []string{"a"}, Query: "{}"}); err != nil {
 		t.Fatal(err)
 	}
 	// The server's span ends shortly after the client gets the response.
@@ -57,7 +58,8 @@ func TestSpansOfAQuery(t *testing.T) {
 		if call.Name() != "node QueryMetadata" || call.Parent().SpanID() != server.SpanContext().SpanID() || call.SpanContext().TraceID().String() != trace {
 			t.Errorf("call %d is %s under %s", i, call.Name(), call.Parent().SpanID())
 		}
-		if attributeOf(call, "skerry.group").AsInt64() != 2 || attributeOf(call, "skerry.node").AsString() != "n1" || attributeOf(call, "skerry.outcome").AsString() != outcome {
+		if attributeOf(call, "skerry.group").AsInt64() != 2 || attributeOf(call, "skerry.node").AsString() != "n1" ||
+			attributeOf(call, "skerry.outcome").AsString() != outcome {
 			t.Errorf("call %d has %v", i, call.Attributes())
 		}
 	}

@@ -23,8 +23,8 @@ type datum struct {
 	tenant  string
 }
 
-// turmoil is a cluster that makes random changes between any two reads. Callers of its methods hold its lock.
-type turmoil struct {
+// chaosCluster is a cluster that makes random changes between any two reads. Callers of its methods hold its lock.
+type chaosCluster struct {
 	*fakeCluster
 	random  *rand.Rand
 	lock    sync.Mutex
@@ -36,8 +36,8 @@ type turmoil struct {
 	retired map[datum]bool
 }
 
-func newTurmoil(t testing.TB, seed uint64) *turmoil {
-	u := &turmoil{
+func newTurmoil(t testing.TB, seed uint64) *chaosCluster {
+	u := &chaosCluster{
 		fakeCluster: newFakeCluster(t, 3, 2, 1), random: rand.New(rand.NewPCG(seed, 1)),
 		streams: []uint32{1, 2, 3}, tenants: []string{"a", "b"},
 		covers: map[string][]datum{}, stored: map[datum]bool{}, retired: map[datum]bool{},
@@ -50,14 +50,14 @@ func newTurmoil(t testing.TB, seed uint64) *turmoil {
 	return u
 }
 
-func (u *turmoil) pick(n int) int { return u.random.IntN(n) }
+func (u *chaosCluster) pick(n int) int { return u.random.IntN(n) }
 
-func (u *turmoil) pair() fakePair {
+func (u *chaosCluster) pair() fakePair {
 	return fakePair{u.streams[u.pick(len(u.streams))], u.tenants[u.pick(len(u.tenants))]}
 }
 
 // split splits a range that holds test data, and gives its parts to random groups.
-func (u *turmoil) split(t testing.TB) {
+func (u *chaosCluster) split(t testing.TB) {
 	pair := u.pair()
 	keyspace, point := clusterv1.BlockPoint(pair.tenant, pair.stream)
 	if u.pick(2) == 0 {
@@ -88,14 +88,14 @@ func (u *turmoil) split(t testing.TB) {
 	u.truth = newMap(t, source)
 }
 
-func (u *turmoil) block(tenant string, stream uint32, data []datum) *metastorev1.BlockMeta {
+func (u *chaosCluster) block(tenant string, stream uint32, data []datum) *metastorev1.BlockMeta {
 	u.serial++
 	block := newBlock(tenant, stream, u.serial)
 	u.covers[block.GetId()] = data
 	return block
 }
 
-func (u *turmoil) of(tenant string, stream uint32) (blocks []*metastorev1.BlockMeta) {
+func (u *chaosCluster) of(tenant string, stream uint32) (blocks []*metastorev1.BlockMeta) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	for _, key := range u.order {
@@ -106,7 +106,7 @@ func (u *turmoil) of(tenant string, stream uint32) (blocks []*metastorev1.BlockM
 	return blocks
 }
 
-func (u *turmoil) step(t testing.TB) {
+func (u *chaosCluster) step(t testing.TB) {
 	pair := u.pair()
 	switch u.pick(9) {
 	case 0, 1: // add a segment

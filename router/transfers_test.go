@@ -220,7 +220,8 @@ func TestTransfersThatNeverFit(t *testing.T) {
 	}
 	_, err = (&tenantService{router: r}).GetTenant(t.Context(), &metastorev1.GetTenantRequest{TenantId: pair.tenant})
 	wantCode(t, err, codes.Unavailable)
-	_, err = (&queryService{router: r}).QueryMetadataLabels(t.Context(), &metastorev1.QueryMetadataLabelsRequest{TenantId: []string{pair.tenant}, Query: "{}", Labels: []string{"l"}})
+	_, err = (&queryService{router: r}).QueryMetadataLabels(t.Context(),
+		&metastorev1.QueryMetadataLabelsRequest{TenantId: []string{pair.tenant}, Query: "{}", Labels: []string{"l"}})
 	wantCode(t, err, codes.Unavailable)
 	// Queries of other tenants are not affected.
 	if _, err := query(t.Context(), r, "somebody-else"); err != nil {
@@ -284,7 +285,8 @@ func TestLabelsAndBoundsReadTheTenantAgain(t *testing.T) {
 					})
 					switch call {
 					case "QueryLabels":
-						answer, err := (&queryService{router: r}).QueryMetadataLabels(t.Context(), &metastorev1.QueryMetadataLabelsRequest{TenantId: []string{pair.tenant}, Query: "{}", Labels: []string{"l"}})
+						answer, err := (&queryService{router: r}).QueryMetadataLabels(t.Context(),
+							&metastorev1.QueryMetadataLabelsRequest{TenantId: []string{pair.tenant}, Query: "{}", Labels: []string{"l"}})
 						if err != nil || len(answer.GetLabels()) != 1 || !proto.Equal(answer.GetLabels()[0], value) {
 							t.Errorf("got %v (%v)", answer, err)
 						}
@@ -469,7 +471,8 @@ func TestStrictQueriesStartAfresh(t *testing.T) {
 		}
 		c.labels[2] = []*typesv1.Labels{{Labels: []*typesv1.LabelPair{{Name: "l", Value: "old"}}}}
 		c.inOrder("QueryLabels", []uint64{c.groupOf(pair), 2}, compact)
-		answer, err := (&queryService{router: r}).QueryMetadataLabels(strictly(t.Context()), &metastorev1.QueryMetadataLabelsRequest{TenantId: []string{pair.tenant}, Query: "{}", Labels: []string{"l"}})
+		answer, err := (&queryService{router: r}).QueryMetadataLabels(strictly(t.Context()),
+			&metastorev1.QueryMetadataLabelsRequest{TenantId: []string{pair.tenant}, Query: "{}", Labels: []string{"l"}})
 		if err != nil || len(answer.GetLabels()) != 0 {
 			t.Errorf("got %v (%v)", answer, err)
 		}
@@ -491,7 +494,8 @@ func TestStrictQueriesReadNoMoreThanNeeded(t *testing.T) {
 			return err
 		},
 		func(ctx context.Context) error {
-			_, err := (&queryService{router: r}).QueryMetadataLabels(ctx, &metastorev1.QueryMetadataLabelsRequest{TenantId: []string{pair.tenant}, Query: "{}", Labels: []string{"l"}})
+			_, err := (&queryService{router: r}).QueryMetadataLabels(ctx,
+				&metastorev1.QueryMetadataLabelsRequest{TenantId: []string{pair.tenant}, Query: "{}", Labels: []string{"l"}})
 			return err
 		},
 		func(ctx context.Context) error {

@@ -78,9 +78,11 @@ func TestPlain(t *testing.T) {
 		"":                              "",
 		"the disk is full":              "the disk is full",
 		`connection error: desc = "odd`: `connection error: desc = "odd`,
-		"group 1: rpc error: code = Unavailable desc = " + refused + "; later":                                             "group 1: 127.0.0.5:97: connection refused; later",
-		`connection error: desc = "transport: Error while dialing: dial tcp: lookup nowhere: no such host"`:                "lookup nowhere: no such host",
-		"two: connect to b:9: dial tcp b:9: connect: connection refused; at a:9: " + refused:                               "two: connect to b:9: connection refused; at a:9: 127.0.0.5:97: connection refused",
+		"group 1: rpc error: code = Unavailable desc = " + refused + "; later": "group 1: " +
+			"127.0.0.5:97: connection refused; later",
+		`connection error: desc = "transport: Error while dialing: dial tcp: lookup nowhere: no such host"`: "lookup nowhere: no such host",
+		"two: connect to b:9: dial tcp b:9: connect: connection refused; at a:9: " + refused: "two: " +
+			"connect to b:9: connection refused; at a:9: 127.0.0.5:97: connection refused",
 		`connection error: desc = "transport: Error while dialing: dial tcp [::1]:97: i/o timeout"`:                        "[::1]:97: i/o timeout",
 		`connection error: desc = "transport: authentication handshake failed: the server's certificate \"a\" is of yore"`: `the server's certificate "a" is of yore`,
 	} {

@@ -168,7 +168,7 @@ func (p *Process) Kill() error {
 }
 
 // Terminate sends SIGTERM, waits for the process to exit, and returns its exit error or a timeout error.
-func (p *Process) Terminate(patience time.Duration) error {
+func (p *Process) Terminate(timeout time.Duration) error {
 	exited, err := p.signal(syscall.SIGTERM)
 	if err != nil {
 		return err
@@ -176,8 +176,8 @@ func (p *Process) Terminate(patience time.Duration) error {
 	select {
 	case <-exited:
 		return p.End()
-	case <-time.After(patience):
-		return fmt.Errorf("%s did not end within %v of SIGTERM", p.Name, patience)
+	case <-time.After(timeout):
+		return fmt.Errorf("%s did not end within %v of SIGTERM", p.Name, timeout)
 	}
 }
 

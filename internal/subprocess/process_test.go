@@ -111,7 +111,8 @@ func TestProcessThatIgnoresSIGTERM(t *testing.T) {
 func TestAwaitReady(t *testing.T) {
 	asked := 0
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		if asked++; asked < 3 {
+		asked++
+		if asked < 3 {
 			http.Error(w, "no leader", http.StatusServiceUnavailable)
 		}
 	}))
@@ -137,7 +138,8 @@ func TestAwaitReady(t *testing.T) {
 }
 
 func TestCrashes(t *testing.T) {
-	p := shell(t, `echo 'a panic: in the middle'; echo 'panic: at the begin'; echo; echo 'goroutine 1'; for i in $(seq 100); do echo line $i; done; echo 'WARNING: DATA RACE'; echo x`)
+	p := shell(t, `echo 'a panic: in the middle'; echo 'panic: at the begin'; echo; echo 'goroutine 1'; `+
+		`for i in $(seq 100); do echo line $i; done; echo 'WARNING: DATA RACE'; echo x`)
 	if crashes, err := p.Crashes(); crashes != nil || err != nil {
 		t.Errorf("before it was started: %q, %v", crashes, err)
 	}

@@ -68,7 +68,8 @@ func NewReader(r io.Reader) io.Reader {
 func Check(text []byte) error {
 	for number, rest := 1, text; len(rest) > 0; number++ {
 		var line []byte
-		if line, rest, _ = bytes.Cut(rest, []byte("\n")); !utf8.Valid(line) {
+		line, rest, _ = bytes.Cut(rest, []byte("\n"))
+		if !utf8.Valid(line) {
 			return fmt.Errorf("line %d is not in UTF-8: save the file in that encoding", number)
 		}
 	}

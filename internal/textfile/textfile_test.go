@@ -57,7 +57,8 @@ func TestReadRefuses(t *testing.T) {
 		strings.Repeat(secret, 100): "has more than 599 bytes",
 	} {
 		path := write(t, content)
-		if _, err := Read(path, 599); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), path) || strings.Contains(err.Error(), secret) {
+		if _, err := Read(path, 599); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), path) ||
+			strings.Contains(err.Error(), secret) {
 			t.Errorf("%q: got %v", content, err)
 		}
 	}

@@ -71,8 +71,9 @@ func TestFooterIsPyroscopes(t *testing.T) {
 		block  *metastorev1.BlockMeta
 		footer []byte
 	}{
-		"segment":  {segment, footerBytes(t)},
-		"smallest": {&metastorev1.BlockMeta{FormatVersion: 1, Id: "01JGJ6J3X8000000000000000A", StringTable: []string{""}}, unhex(t, "0801121a30314a474a364a335838303030303030303030303030303030415a0000000020a6820dd9")},
+		"segment": {segment, footerBytes(t)},
+		"smallest": {&metastorev1.BlockMeta{FormatVersion: 1, Id: "01JGJ6J3X8000000000000000A", StringTable: []string{""}},
+			unhex(t, "0801121a30314a474a364a335838303030303030303030303030303030415a0000000020a6820dd9")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			given := clone(test.block)
@@ -138,7 +139,8 @@ func FuzzDecode(f *testing.F) {
 			}
 			return
 		}
-		if block.Size = 0; proto.Size(block) == 0 {
+		block.Size = 0
+		if proto.Size(block) == 0 {
 			return // empty metadata does not make a valid footer
 		}
 		again, err := blockobject.Encode(block)
@@ -205,7 +207,8 @@ func TestRead(t *testing.T) {
 }
 
 func TestReadOfWhatHasNoFooter(t *testing.T) {
-	for _, content := range [][]byte{nil, []byte("short"), bytes.Repeat([]byte{0}, 1000), bytes.Repeat([]byte{0xff}, 1000), bytes.Repeat([]byte{0, 0, 0, 9}, 100)} {
+	for _, content := range [][]byte{nil, []byte("short"), bytes.Repeat([]byte{0}, 1000), bytes.Repeat([]byte{0xff}, 1000),
+		bytes.Repeat([]byte{0, 0, 0, 9}, 100)} {
 		if block, err := blockobject.Read(t.Context(), &memory{content: content}, "x"); !errors.Is(err, blockobject.ErrFooter) {
 			t.Errorf("%d bytes: %v, %v", len(content), block, err)
 		}

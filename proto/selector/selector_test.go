@@ -28,7 +28,8 @@ func TestCompiledBytes(t *testing.T) {
 func TestParse(t *testing.T) {
 	for text, matchers := range map[string]int{
 		`{}`: 0, `{a="b"}`: 1, `{a="b",c!="d",e=~"f|g",h!~"i.*"}`: 4, `{a="b",}`: 1,
-		"{a='b',c=`d`}": 2, `{a=~"[a-z0-9]{5,64}-.{10}",b!~"(?i)(\\pL|\\d){1,100}"}`: 2, `{a=~"` + strings.Repeat("abcdefg|", 8000) + `x"}`: 1, `{"utf-8.name"="x"}`: 1, `metric`: 1, `{"metric"}`: 1, `metric{a="b"}`: 2,
+		"{a='b',c=`d`}": 2, `{a=~"[a-z0-9]{5,64}-.{10}",b!~"(?i)(\\pL|\\d){1,100}"}`: 2, `{a=~"` + strings.Repeat("abcdefg|", 8000) + `x"}`: 1,
+		`{"utf-8.name"="x"}`: 1, `metric`: 1, `{"metric"}`: 1, `metric{a="b"}`: 2,
 	} {
 		parsed, err := selector.Parse(text)
 		if err != nil || len(parsed) != matchers {

@@ -38,7 +38,8 @@ func DecodedBytes(data []byte, message proto.Message) (int64, error) {
 type walk struct{ left int64 }
 
 func (w *walk) spend(bytes int64) error {
-	if w.left -= bytes; w.left < 0 {
+	w.left -= bytes
+	if w.left < 0 {
 		return fmt.Errorf("%w: more than %d bytes", ErrTooCostly, int64(MaxDecodedBytes))
 	}
 	return nil

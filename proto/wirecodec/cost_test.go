@@ -136,7 +136,8 @@ func TestEstimateIsTheCost(t *testing.T) {
 		"empty strings":  {record(11, nil), inBlock, &metastorev1.AddBlockRequest{}},
 		"strings":        {record(11, []byte("a service's name")), inBlock, &metastorev1.AddBlockRequest{}},
 		"packed numbers": {[]byte{1, 2, 0x80, 1}, func(b []byte) []byte { return inBlock(record(10, record(5, b))) }, &metastorev1.AddBlockRequest{}},
-		"numbers":        {protowire.AppendVarint(protowire.AppendTag(nil, 5, protowire.VarintType), 1), func(b []byte) []byte { return inBlock(record(10, b)) }, &metastorev1.AddBlockRequest{}},
+		"numbers": {protowire.AppendVarint(protowire.AppendTag(nil, 5, protowire.VarintType), 1),
+			func(b []byte) []byte { return inBlock(record(10, b)) }, &metastorev1.AddBlockRequest{}},
 		"labels":         {record(1, record(1, append(record(1, []byte("name")), record(2, []byte("value"))...))), whole, &metastorev1.QueryMetadataLabelsResponse{}},
 		"unknown fields": {record(99, nil), inBlock, &metastorev1.AddBlockRequest{}},
 	} {

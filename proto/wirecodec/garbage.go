@@ -7,11 +7,11 @@ import "runtime/metrics"
 type garbage struct {
 	cycle       uint64
 	older, last int64 // bytes released in the previous and in the current GC cycle
-	doomed      int64 // bytes that a forced GC is about to free
+	beingFreed  int64 // bytes that a forced GC is about to free
 }
 
-// doom marks all current garbage as about to be freed. The caller must then run a GC.
-func (g *garbage) doom() { g.doomed, g.older, g.last = g.bytes(), 0, 0 }
+// markCollecting marks all current garbage as about to be freed. The caller must then run a GC.
+func (g *garbage) markCollecting() { g.beingFreed, g.older, g.last = g.bytes(), 0, 0 }
 
 func (g *garbage) add(bytes int64) {
 	if bytes > 0 {
@@ -24,7 +24,7 @@ func (g *garbage) bytes() int64 {
 	if g.older+g.last > 0 {
 		g.age()
 	}
-	return g.older + g.last + g.doomed
+	return g.older + g.last + g.beingFreed
 }
 
 func (g *garbage) age() {

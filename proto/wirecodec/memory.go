@@ -104,14 +104,16 @@ type stopwatch struct {
 
 // start records that a goroutine starts waiting, and returns the time measured so far.
 func (w *stopwatch) start() time.Duration {
-	if w.parts++; w.parts == 1 {
+	w.parts++
+	if w.parts == 1 {
 		w.since = time.Now()
 	}
 	return w.before + time.Since(w.since)
 }
 
 func (w *stopwatch) stop() {
-	if w.parts--; w.parts == 0 {
+	w.parts--
+	if w.parts == 0 {
 		w.before += time.Since(w.since)
 	}
 }
@@ -156,7 +158,7 @@ func (w *waiter) wait(ctx context.Context) error {
 	w.ready = make(chan struct{})
 	m.waiting = append(m.waiting, w)
 	last := time.Now().Add(memoryWait - s.waits.start())
-	served := w.sleep(ctx, min(time.Until(last), w.patience()))
+	served := w.sleep(ctx, min(time.Until(last), w.maxWait()))
 	if !served && w.collects && m.used <= m.bound/2 { // only a GC is missing, so wait longer
 		served = w.sleep(ctx, time.Until(last))
 	}
@@ -193,8 +195,8 @@ func (w *waiter) sleep(ctx context.Context, longest time.Duration) bool {
 	return !slices.Contains(m.waiting, w)
 }
 
-// patience returns how long the call may wait for other calls to release memory. Waiting for a GC may take longer.
-func (w *waiter) patience() time.Duration {
+// maxWait returns how long the call may wait for other calls to release memory. Waiting for a GC may take longer.
+func (w *waiter) maxWait() time.Duration {
 	if s := w.share; w.grows && s.held+w.bytes <= beginningShare {
 		return max(leastWait, beginningAge-time.Since(s.begun))
 	}
@@ -333,13 +335,13 @@ func (m *Memory) collect() {
 		return
 	}
 	m.collecting = true
-	m.garbage.doom()
+	m.garbage.markCollecting()
 	go func() {
 		m.gc()
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		m.collecting, m.collected = false, time.Now()
-		m.garbage.doomed = 0
+		m.garbage.beingFreed = 0
 		m.serve()
 	}()
 }

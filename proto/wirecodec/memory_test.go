@@ -171,7 +171,7 @@ func TestCollectionsAreWaitedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMemory(10 << 20)
 		m.gc = func() { time.Sleep(3 * leastWait) }
-		m.garbage.doomed = m.bound
+		m.garbage.beingFreed = m.bound
 		s := m.Share()
 		time.Sleep(time.Minute)
 		if err := s.Take(t.Context(), 1<<20); err != nil {
@@ -230,17 +230,20 @@ func TestBuiltAnswersMakeWay(t *testing.T) {
 	if !other.TryTake(900<<10) || !large.TryTake(400<<10) {
 		t.Fatal("no room")
 	}
-	if large.keep(1 << 30); next.TryTake(500 << 10) {
+	large.keep(1 << 30)
+	if next.TryTake(500 << 10) {
 		t.Error("two went beyond the bound")
 	}
-	if other.Close(); m.beyond != nil {
+	other.Close()
+	if m.beyond != nil {
 		t.Error("the built one still stands in the way")
 	}
 	other = m.Share()
 	if err := other.Take(t.Context(), 800<<10); err != nil { // succeeds once the first response's garbage is collected
 		t.Fatal(err)
 	}
-	if other.keep(100 << 10); other.held != 100<<10 || m.used != 372<<10 {
+	other.keep(100 << 10)
+	if other.held != 100<<10 || m.used != 372<<10 {
 		t.Errorf("an answer of 100 KiB holds %d bytes, all hold %d", other.held, m.used)
 	}
 	if err := next.Take(t.Context(), 5000<<10); err != nil {

@@ -67,15 +67,18 @@ func (o *Objects) s3Settings() settings {
 			(*text)(&s3.Bucket), o.neededBy(BackendS3, &s3.Bucket, nil)},
 		{"storage.s3.region", "NAME", "region of the bucket; empty asks S3, which needs the permission s3:GetBucketLocation",
 			(*text)(&s3.Region), nil},
-		{"storage.s3.access-key-id", "ID", "access key; empty takes credentials from -storage.s3.credentials-file, the environment (AWS_ACCESS_KEY_ID …), ~/.aws/credentials, or the machine's role",
+		{"storage.s3.access-key-id", "ID", "access key; empty takes credentials from -storage.s3.credentials-file, " +
+			"the environment (AWS_ACCESS_KEY_ID …), ~/.aws/credentials, or the machine's role",
 			(*text)(&s3.AccessKeyID), together(&s3.AccessKeyID, &s3.SecretAccessKey, "storage.s3.secret-access-key")},
-		{"storage.s3.secret-access-key", "SECRET", "secret of the access key; other users of the machine can see flags, so write ${NAME} in the file of -config.file instead",
+		{"storage.s3.secret-access-key", "SECRET",
+			"secret of the access key; other users of the machine can see flags, so write ${NAME} in the file of -config.file instead",
 			(*secret)(&s3.SecretAccessKey), both(notHidden(&s3.SecretAccessKey), together(&s3.SecretAccessKey, &s3.AccessKeyID, "storage.s3.access-key-id"))},
 		{"storage.s3.credentials-file", "FILE", "credentials file in the format of AWS's tools, section default; read again when it changes",
 			(*text)(&s3.CredentialsFile), nil},
 		{"storage.s3.insecure", "BOOL", "speak HTTP to S3 instead of HTTPS",
 			(*toggle)(&s3.Insecure), nil},
-		{"storage.s3.bucket-lookup-type", "NAME", "where requests name the bucket: path-style, virtual-hosted-style (in the host's name; also virtual-hosted) or auto",
+		{"storage.s3.bucket-lookup-type", "NAME",
+			"where requests name the bucket: path-style, virtual-hosted-style (in the host's name; also virtual-hosted) or auto",
 			oneOf(&s3.Lookup, string(objects.S3LookupAuto), string(objects.S3LookupPath), string(objects.S3LookupVirtualHost), virtualHostedStyle), nil},
 		{"storage.s3.force-path-style", "BOOL", "the same as -storage.s3.bucket-lookup-type path-style",
 			(*toggle)(&s3.ForcePathStyle), nil},
@@ -102,7 +105,9 @@ func (o *Objects) gcsSettings() settings {
 	gcs := &o.GCS
 	return settings{
 		{"storage.gcs.bucket-name", "NAME", "bucket in Google Cloud Storage", (*text)(&gcs.Bucket), o.neededBy(BackendGCS, &gcs.Bucket, nil)},
-		concealed("storage.gcs.service-account", "content of a key file, not its path; empty takes credentials from GOOGLE_APPLICATION_CREDENTIALS, gcloud's login, or the identity of the pod or machine", &gcs.Service.ServiceAccount),
+		concealed("storage.gcs.service-account", "content of a key file, not its path; "+
+			"empty takes credentials from GOOGLE_APPLICATION_CREDENTIALS, gcloud's login, or the identity of the pod or machine",
+			&gcs.Service.ServiceAccount),
 		plain("storage.gcs.endpoint", "URL", "address of the service, such as a private endpoint; empty for Google's public one", &gcs.Service.Endpoint),
 		{"storage.gcs.http.insecure-skip-verify", "BOOL", skipVerifyDoc, (*toggle)(&gcs.SkipVerify), nil},
 	}
@@ -114,12 +119,14 @@ func (o *Objects) azureSettings() settings {
 		{"storage.azure.container-name", "NAME", "container in Azure Blob Storage", (*text)(&o.Azure.Bucket), o.neededBy(BackendAzure, &o.Azure.Bucket, nil)},
 		plain("storage.azure.account-name", "NAME", "storage account that has the container", &azure.AccountName),
 		plain("storage.azure.endpoint-suffix", "HOST", "what follows the account in the host's name; empty is blob.core.windows.net", &azure.EndpointSuffix),
-		concealed("storage.azure.connection-string", "account, address, and a key or a shared access signature in one; wins over the settings for each", &azure.ConnectionString),
+		concealed("storage.azure.connection-string",
+			"account, address, and a key or a shared access signature in one; wins over the settings for each", &azure.ConnectionString),
 		concealed("storage.azure.account-key", "key of the account; empty logs in as an application, or with the identity of the pod or machine", &azure.AccountKey),
 		plain("storage.azure.az-tenant-id", "ID", "Entra tenant of an application to log in as", &azure.TenantID),
 		plain("storage.azure.client-id", "ID", "client ID of the application to log in as", &azure.ClientID),
 		concealed("storage.azure.client-secret", "client secret of the application to log in as", &azure.ClientSecret),
-		plain("storage.azure.user-assigned-id", "ID", "client ID of one of the machine's managed identities; leave it empty with workload identity", &azure.UserAssignedID),
+		plain("storage.azure.user-assigned-id", "ID", "client ID of one of the machine's managed identities; leave it empty with workload identity",
+			&azure.UserAssignedID),
 	}
 }
 
@@ -127,8 +134,10 @@ func (o *Objects) swiftSettings() settings {
 	swift := &o.Swift.Service
 	return settings{
 		{"storage.swift.container-name", "NAME", "container in OpenStack Swift", (*text)(&o.Swift.Bucket), o.neededBy(BackendSwift, &o.Swift.Bucket, nil)},
-		{"storage.swift.auth-url", "URL", "where to log in, such as https://keystone.example.com/v3", (*text)(&swift.AuthURL), o.neededBy(BackendSwift, &swift.AuthURL, nil)},
-		{"storage.swift.auth-version", "N", "version of the login, 1 to 3; 0 takes it from the address", (*number)(&swift.AuthVersion), between(&swift.AuthVersion, 0, 3)},
+		{"storage.swift.auth-url", "URL", "where to log in, such as https://keystone.example.com/v3", (*text)(&swift.AuthURL),
+			o.neededBy(BackendSwift, &swift.AuthURL, nil)},
+		{"storage.swift.auth-version", "N", "version of the login, 1 to 3; 0 takes it from the address", (*number)(&swift.AuthVersion),
+			between(&swift.AuthVersion, 0, 3)},
 		plain("storage.swift.username", "NAME", "user to log in as", &swift.Username),
 		plain("storage.swift.user-id", "ID", "ID of the user to log in as", &swift.UserID),
 		concealed("storage.swift.password", "password or key of the user", &swift.Password),
@@ -150,7 +159,8 @@ func (o *Objects) cosSettings() settings {
 		{"storage.cos.bucket", "NAME", "bucket in Tencent's COS, without the app ID", (*text)(&o.COS.Bucket), o.meantFor(BackendCOS, &o.COS.Bucket)},
 		plain("storage.cos.app-id", "ID", "number that ends the bucket's full name", &cos.AppID),
 		plain("storage.cos.region", "NAME", "region of the bucket, such as ap-singapore", &cos.Region),
-		{"storage.cos.endpoint", "URL", "address of the bucket, instead of its name, app ID and region", (*text)(&cos.Endpoint), o.meantFor(BackendCOS, &cos.Endpoint)},
+		{"storage.cos.endpoint", "URL", "address of the bucket, instead of its name, app ID and region", (*text)(&cos.Endpoint),
+			o.meantFor(BackendCOS, &cos.Endpoint)},
 		plain("storage.cos.secret-id", "ID", "access key", &cos.SecretID),
 		concealed("storage.cos.secret-key", "secret of the access key", &cos.SecretKey),
 		{"storage.cos.http.insecure-skip-verify", "BOOL", skipVerifyDoc, (*toggle)(&o.COS.SkipVerify), nil},

@@ -33,7 +33,8 @@ func TestEveryCommandsConfig(t *testing.T) {
 				t.Error(diff)
 			}
 			var help strings.Builder
-			if _, err := Parse(command, []string{"-help"}, environment(), &help); !errors.Is(err, ErrPrinted) || !strings.HasPrefix(help.String(), "usage: skerry "+string(command)+" [flags]\n") {
+			if _, err := Parse(command, []string{"-help"}, environment(), &help); !errors.Is(err, ErrPrinted) ||
+				!strings.HasPrefix(help.String(), "usage: skerry "+string(command)+" [flags]\n") {
 				t.Errorf("%v, help is %q", err, help.String())
 			}
 		})
@@ -118,7 +119,8 @@ func TestClusterAddresses(t *testing.T) {
 	if s.RaftAdvertised() != s.RaftAddress {
 		t.Error(s.RaftAdvertised())
 	}
-	if s.RaftAdvertiseAddress = "n1:1"; s.RaftAdvertised() != "n1:1" {
+	s.RaftAdvertiseAddress = "n1:1"
+	if s.RaftAdvertised() != "n1:1" {
 		t.Error(s.RaftAdvertised())
 	}
 }

@@ -36,9 +36,11 @@ func (c Compaction) Schedule() schedule.Config {
 
 func (c *Compaction) settings() settings {
 	return settings{
-		{"metastore.compaction-job-lease-duration", "DURATION", "how long a compaction worker may go without reporting before its job is reassigned, 1s to 1h; workers report every 5s",
+		{"metastore.compaction-job-lease-duration", "DURATION",
+			"how long a compaction worker may go without reporting before its job is reassigned, 1s to 1h; workers report every 5s",
 			(*duration)(&c.JobLease), between(&c.JobLease, time.Second, time.Hour)},
-		{"metastore.compaction-max-failures", "N", "failures after which a compaction job is given up, up to 16; its blocks are tried again in smaller jobs; 0 for no limit",
+		{"metastore.compaction-max-failures", "N",
+			"failures after which a compaction job is given up, up to 16; its blocks are tried again in smaller jobs; 0 for no limit",
 			(*number)(&c.FailuresMax), between(&c.FailuresMax, 0, schedule.FailuresCap)},
 		{"metastore.compaction-max-job-queue-size", "N", "compaction jobs that a group may have at a time; 0 for no limit",
 			(*number)(&c.JobsMax), between(&c.JobsMax, 0, 1<<30)},
@@ -87,9 +89,11 @@ func (r *Retention) settings() settings {
 			(*period)(&r.Period), between(&r.Period, 0, century)},
 		{"metastore.index.cleanup-interval", "DURATION", "how often to delete data that is past its retention period, 1s or more; 0 for never",
 			(*duration)(&r.Interval), noneOrBetween(&r.Interval, time.Second, 24*time.Hour)},
-		{"metastore.index.cleanup-grace-period", "DURATION", "how long a partition is kept after all its data is past its retention period, for profiles that arrive late",
+		{"metastore.index.cleanup-grace-period", "DURATION",
+			"how long a partition is kept after all its data is past its retention period, for profiles that arrive late",
 			(*duration)(&r.Grace), between(&r.Grace, 0, century)},
-		{"runtime-config.file", "FILE", "YAML file with limits of single tenants (overrides: {TENANT: {retention_period: 31d}}), read again when it changes; of several, with commas between them, later ones win; empty for none",
+		{"runtime-config.file", "FILE", "YAML file with limits of single tenants (overrides: {TENANT: {retention_period: 31d}}), " +
+			"read again when it changes; of several, with commas between them, later ones win; empty for none",
 			(*fileList)(&r.OverridesFile), optional(&r.OverridesFile, localFiles)},
 		{"runtime-config.reload-period", "DURATION", "how often to check the file of -runtime-config.file for changes, 1s to 10m",
 			(*duration)(&r.OverridesReload), between(&r.OverridesReload, time.Second, 10*time.Minute)},

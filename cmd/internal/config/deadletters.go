@@ -12,7 +12,8 @@ func defaultDeadLetters() DeadLetters { return DeadLetters{Interval: 15 * time.S
 
 func (d *DeadLetters) settings() settings {
 	return settings{
-		{"metastore.index.dlq-recovery-check-interval", "DURATION", "how often to look below dlq/ in the object store for blocks that segment-writers could not add, 1s or more; 0 for never",
+		{"metastore.index.dlq-recovery-check-interval", "DURATION",
+			"how often to look below dlq/ in the object store for blocks that segment-writers could not add, 1s or more; 0 for never",
 			(*duration)(&d.Interval), noneOrBetween(&d.Interval, time.Second, 24*time.Hour)},
 	}
 }

@@ -129,7 +129,8 @@ func (n *Node) leaving() settings {
 	return settings{
 		{"rejoin-after", "DURATION", "if the cluster removed this node at least this long ago, set its old data aside and join as a new node; 0: end the process",
 			(*duration)(&n.RejoinAfter), between(&n.RejoinAfter, 0, 30*24*time.Hour)},
-		{"rejoin-unless", "FILE", "if the cluster removed this node and this file does not exist, join as a new node at once; the process creates the file when it is ready",
+		{"rejoin-unless", "FILE",
+			"if the cluster removed this node and this file does not exist, join as a new node at once; the process creates the file when it is ready",
 			(*text)(&n.RejoinUnless), nil},
 		{"shutdown.wait-for-quorum", "DURATION", "after SIGTERM, keep serving for up to this long while stopping would cost a group its quorum",
 			(*duration)(&n.QuorumWait), between(&n.QuorumWait, 0, 7*24*time.Hour)},
@@ -172,9 +173,11 @@ func lessThanLow(d *Disk) func() error {
 
 func (n *Node) node() settings {
 	return settings{
-		{"disk.low-bytes", "BYTES", "free bytes of the disk below which the node refuses new blocks and transfers its leaderships; 0 is automatic: 2% of the disk, from 256MiB to 5GiB",
+		{"disk.low-bytes", "BYTES", "free bytes of the disk below which the node refuses new blocks and transfers its leaderships; " +
+			"0 is automatic: 2% of the disk, from 256MiB to 5GiB",
 			(*byteCount)(&n.Disk.LowBytes), between(&n.Disk.LowBytes, 0, 1<<50)},
-		{"disk.full-bytes", "BYTES", "free bytes of the disk below which the node suspends its replicas, less than disk.low-bytes; 0 is automatic: a quarter of that, at least 64MiB",
+		{"disk.full-bytes", "BYTES", "free bytes of the disk below which the node suspends its replicas, less than disk.low-bytes; " +
+			"0 is automatic: a quarter of that, at least 64MiB",
 			(*byteCount)(&n.Disk.FullBytes), lessThanLow(&n.Disk)},
 		{"disk.stall-timeout", "DURATION", "how long a write to the disk may take before the process gives up and exits, 1s to 1h",
 			(*duration)(&n.Disk.StallTimeout), between(&n.Disk.StallTimeout, time.Second, time.Hour)},
@@ -182,7 +185,8 @@ func (n *Node) node() settings {
 			(*byteCount)(&n.CacheBytes), automaticOrBetween(&n.CacheBytes, 1<<20, 1<<50)},
 		{"store.memtable-bytes", "BYTES", "memory of one database memtable, 1MiB to 1GiB; 0 is automatic: 64MiB, less in a small container",
 			(*byteCount)(&n.MemtableBytes), automaticOrBetween(&n.MemtableBytes, 1<<20, 1<<30)},
-		{"store.index-cache-bytes", "BYTES", "memory for cached strings and label sets of the index, shared by all groups; 1MiB or more; 0 is automatic: 64MiB, less in a small container",
+		{"store.index-cache-bytes", "BYTES", "memory for cached strings and label sets of the index, shared by all groups; 1MiB or more; " +
+			"0 is automatic: 64MiB, less in a small container",
 			(*byteCount)(&n.IndexCacheBytes), automaticOrBetween(&n.IndexCacheBytes, 1<<20, 1<<50)},
 		{"raft.rtt", "DURATION", "round trip between nodes, in whole milliseconds; elections and heartbeats are multiples of it",
 			(*duration)(&n.RaftRTT), wholeMilliseconds(&n.RaftRTT, 10*time.Second)},

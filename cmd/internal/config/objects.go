@@ -88,7 +88,8 @@ func (o Objects) remoteStore() objects.Options {
 	case BackendCOS:
 		// Drop the bucket name if the endpoint already names the same bucket. The backend rejects any other name given with an endpoint.
 		same, _ := regexp.MatchString("://"+regexp.QuoteMeta(o.COS.Bucket)+`(-\d+)?\.`, o.COS.Service.Endpoint)
-		if options.Remote = o.COS.options(); same {
+		options.Remote = o.COS.options()
+		if same {
 			options.Remote.Bucket = ""
 		}
 	}

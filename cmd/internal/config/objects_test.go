@@ -27,7 +27,8 @@ func TestObjectStoreIsWhatTheSettingsSay(t *testing.T) {
 			},
 			objects.Options{
 				Prefix: "p", Retry: objects.RetryOptions{Timeout: 2 * time.Second, Attempts: 5},
-				S3: &objects.S3Options{Endpoint: "h:9000", Bucket: "b", Region: "r", Insecure: true, Lookup: objects.S3LookupPath, AccessKeyID: "id", SecretAccessKey: "shh"},
+				S3: &objects.S3Options{Endpoint: "h:9000", Bucket: "b", Region: "r", Insecure: true, Lookup: objects.S3LookupPath, AccessKeyID: "id",
+					SecretAccessKey: "shh"},
 			},
 		},
 	} {

@@ -60,13 +60,15 @@ func TestPyroscopesFile(t *testing.T) {
 	for _, u := range got.Unused {
 		unused = append(unused, u.Key)
 	}
-	if want := "server storage.s3.http.idle_conn_timeout metastore.data_dir metastore.raft metastore.levels limits.ingestion_rate_mb storage.gcs.bucket-name"; strings.Join(unused, " ") != want {
+	if want := "server storage.s3.http.idle_conn_timeout metastore.data_dir metastore.raft metastore.levels limits.ingestion_rate_mb " +
+		"storage.gcs.bucket-name"; strings.Join(unused, " ") != want {
 		t.Errorf("without effect: %s", unused)
 	}
 	if diff := cmp.Diff(with(func(s *Server) {
 		s.Backend, s.Prefix, s.GCS.Bucket, s.S3, s.Unused = BackendS3, "old", "former", got.S3, got.Unused
 		s.Compaction.FailuresMax, s.Spread.IngestionTenantShards, s.Spread.MaxShards = 5, 6, 7
-		s.Retention = Retention{Period: 7 * 24 * time.Hour, Interval: time.Minute, Grace: s.Retention.Grace, OverridesFile: "/a.yaml,/b.yaml", OverridesReload: time.Minute}
+		s.Retention = Retention{Period: 7 * 24 * time.Hour, Interval: time.Minute, Grace: s.Retention.Grace, OverridesFile: "/a.yaml,/b.yaml",
+			OverridesReload: time.Minute}
 	}), got); diff != "" {
 		t.Error(diff)
 	}

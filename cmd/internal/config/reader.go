@@ -54,7 +54,8 @@ func newYAMLReader(all settings, env func(string) (string, bool)) *yamlReader {
 
 // file reads the named file, unless the name is empty. It returns only read errors, and collects errors in the content in r.faults.
 func (r *yamlReader) file(name string) error {
-	if r.name = name; name == "" {
+	r.name = name
+	if name == "" {
 		return nil
 	}
 	source, err := textfile.Read(name, fileBytesMax)
@@ -88,7 +89,8 @@ func (r *yamlReader) document(source []byte) error {
 	if err := decoder.Decode(&second); !errors.Is(err, io.EOF) {
 		return fmt.Errorf("line %d: a second document; want one", second.Line)
 	}
-	if r.section("", document.Content[0], map[string]bool{}); r.keys > keysMax {
+	r.section("", document.Content[0], map[string]bool{})
+	if r.keys > keysMax {
 		return fmt.Errorf("with its aliases (*NAME) the file has more than %d keys: write fewer", keysMax)
 	}
 	return nil
@@ -117,7 +119,8 @@ func null(node *yaml.Node) bool { return node.Kind == yaml.ScalarNode && node.Ta
 
 // section reads a map, and then the maps that it merges in with <<. A key that an earlier map has set is skipped.
 func (r *yamlReader) section(prefix string, node *yaml.Node, taken map[string]bool) {
-	if r.keys++; null(node) || r.keys > keysMax {
+	r.keys++
+	if null(node) || r.keys > keysMax {
 		return
 	}
 	if node.Kind != yaml.MappingNode {

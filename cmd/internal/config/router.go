@@ -38,7 +38,8 @@ func (s *Server) publicPort() settings {
 }
 
 func (s *Server) joining() settings {
-	row := setting{"join", "HOST:PORT,...", "-node.address of some or all nodes of the cluster; a new node that is given none, or finds no cluster there, waits for: skerry init",
+	row := setting{"join", "HOST:PORT,...",
+		"-node.address of some or all nodes of the cluster; a new node that is given none, or finds no cluster there, waits for: skerry init",
 		(*list)(&s.Join), eachDialled(&s.Join)}
 	if s.Command == CommandRouter {
 		row.doc = "-node.address of some or all nodes of the cluster; the router discovers the others through them"
@@ -56,9 +57,11 @@ func (r *Router) router() settings {
 			(*toggle)(&r.AllowTenantDeletion), nil},
 		{"limits.max-inflight-requests", "N", "public calls served at a time, 1 to 1048576; four times as many wait, and more are refused",
 			(*number)(&r.InflightRequestsMax), between(&r.InflightRequestsMax, 1, 1<<20)},
-		{"limits.max-connections", "N", "connections to -grpc.address at a time, up to 1048576 and half the limit of open files; when all are in use, idle ones are closed to make room, else new ones are refused; 0 for a quarter of that limit, at most 4096",
+		{"limits.max-connections", "N", "connections to -grpc.address at a time, up to 1048576 and half the limit of open files; " +
+			"when all are in use, idle ones are closed to make room, else new ones are refused; 0 for a quarter of that limit, at most 4096",
 			(*number)(&r.ConnectionsMax), between(&r.ConnectionsMax, 0, 1<<20)},
-		{"limits.max-answers-bytes", "BYTES", "memory for all responses until clients have received them, 100MiB or more; large responses wait up to a second for it, then are refused; 0 is automatic: 512MiB, less in a small container",
+		{"limits.max-answers-bytes", "BYTES", "memory for all responses until clients have received them, 100MiB or more; " +
+			"large responses wait up to a second for it, then are refused; 0 is automatic: 512MiB, less in a small container",
 			(*byteCount)(&r.AnswersBytesMax), automaticOrBetween(&r.AnswersBytesMax, 100<<20, 1<<50)},
 		{"limits.max-requests-bytes", "BYTES", "memory for all requests on all gRPC ports, 128MiB or more; large requests may fill three quarters of it, " +
 			"and more are refused at once; 0 is automatic: 512MiB, less in a small container",

@@ -61,9 +61,11 @@ func (s *Server) settings() settings {
 	case CommandRouter:
 		return slices.Concat(s.publicPort(), s.joining(), s.zone(), s.process(), s.router())
 	case CommandNode:
-		return slices.Concat(s.storage(), s.publicPort(), s.joining(), s.cluster(), s.zone(), s.process(), s.node(), s.Objects.settings(), s.router(), s.Compaction.settings(), s.Retention.settings(), s.DeadLetters.settings(), s.Spread.settings())
+		return slices.Concat(s.storage(), s.publicPort(), s.joining(), s.cluster(), s.zone(), s.process(), s.node(), s.Objects.settings(), s.router(),
+			s.Compaction.settings(), s.Retention.settings(), s.DeadLetters.settings(), s.Spread.settings())
 	}
-	return slices.Concat(s.storage(), s.publicPort(), s.cluster(), s.zone(), s.founding(), s.process(), s.node(), s.Objects.settings(), s.router(), s.Compaction.settings(), s.Retention.settings(), s.DeadLetters.settings(), s.Spread.settings())
+	return slices.Concat(s.storage(), s.publicPort(), s.cluster(), s.zone(), s.founding(), s.process(), s.node(), s.Objects.settings(), s.router(),
+		s.Compaction.settings(), s.Retention.settings(), s.DeadLetters.settings(), s.Spread.settings())
 }
 
 // plaintextTokens rejects ports on which other machines would send tokens without TLS. The Raft port never receives tokens.
@@ -82,8 +84,9 @@ func (s Server) plaintextTokens() []error {
 	} {
 		_, _, malformed := splitAddress(port.address)
 		if all.find(port.name) != nil && malformed == nil && !OnLoopback(port.address) {
-			faults = append(faults, fmt.Errorf("%s with %s %q would send tokens over the network in the clear: set tls.cert-file and tls.key-file, or listen on 127.0.0.1",
-				setting, port.name, port.address))
+			faults = append(faults,
+				fmt.Errorf("%s with %s %q would send tokens over the network in the clear: set tls.cert-file and tls.key-file, or listen on 127.0.0.1",
+					setting, port.name, port.address))
 		}
 	}
 	return faults

@@ -63,7 +63,9 @@ func (s *Spread) settings() settings {
 	const day = 24 * time.Hour
 	const prefix = "adaptive-placement."
 	return settings{
-		{prefix + "enabled", "WORD", "write rules for Pyroscope's distributors into the object store: over how many shards to spread each dataset; auto does if a bucket or -storage.filesystem.dir is set; set false while Pyroscope's own metastore writes them",
+		{prefix + "enabled", "WORD", "write rules for Pyroscope's distributors into the object store: " +
+			"over how many shards to spread each dataset; auto does if a bucket or -storage.filesystem.dir is set; " +
+			"set false while Pyroscope's own metastore writes them",
 			oneOf(&s.Enabled, auto, "true", "false"), nil},
 		{prefix + "placement-rules-update-interval", "DURATION", "time between two updates of the rules, 1s to 10m",
 			(*duration)(&s.Interval), between(&s.Interval, time.Second, 10*time.Minute)},
@@ -75,7 +77,9 @@ func (s *Spread) settings() settings {
 			(*duration)(&s.Rules.Window), between(&s.Rules.Window, 0, day)},
 		{prefix + "stats-retention-period", "DURATION", "how long to keep the rate of a shard that no longer receives anything",
 			(*duration)(&s.Rules.StatsRetention), between(&s.Rules.StatsRetention, time.Second, day)},
-		{prefix + "std-dev", "WORD", "how dynamic load balancing measures the deviation between shards; pyroscope divides it by the update interval in seconds, as Pyroscope does, so hardly any dataset becomes round-robin; exact makes skewed datasets round-robin for ever",
+		{prefix + "std-dev", "WORD", "how dynamic load balancing measures the deviation between shards; " +
+			"pyroscope divides it by the update interval in seconds, as Pyroscope does, so hardly any dataset becomes round-robin; " +
+			"exact makes skewed datasets round-robin for ever",
 			oneOf(&s.StdDev, string(adaptive.AsPyroscope), string(adaptive.Exact)), nil},
 		{prefix + "tenant-shards", "N", "shards that a tenant may be spread over; 0 for no limit",
 			(*number)(&s.TenantShards), between(&s.TenantShards, 0, adaptive.MaxShards)},

@@ -33,7 +33,8 @@ func TestSpread(t *testing.T) {
 	}
 	s, err = parse(strings.Fields(`-adaptive-placement.placement-rules-update-interval 20s -adaptive-placement.placement-rules-retention-period 1m
 		-adaptive-placement.stats-confidence-period 2m -adaptive-placement.stats-aggregation-window 3s -adaptive-placement.stats-retention-period 4m
-		-adaptive-placement.std-dev exact -adaptive-placement.tenant-shards 5 -distributor.ingestion-tenant-shard-size 9 -adaptive-placement.load-balancing round-robin
+		-adaptive-placement.std-dev exact -adaptive-placement.tenant-shards 5 -distributor.ingestion-tenant-shard-size 9
+		-adaptive-placement.load-balancing round-robin
 		-adaptive-placement.min-dataset-shards 6 -adaptive-placement.max-dataset-shards 7 -adaptive-placement.unit-size-bytes 131073
 		-adaptive-placement.burst-window 8m -adaptive-placement.decay-window 9m -adaptive-placement.export-shard-limit-metrics=false
 		-adaptive-placement.export-shard-usage-metrics -adaptive-placement.export-shard-usage-breakdown-metrics`)...)

@@ -15,8 +15,10 @@ import (
 func TestValidateReportsEveryFault(t *testing.T) {
 	bad := Server{
 		Command: CommandServe,
-		Process: Process{HTTPAddress: "h:65536", PageDetails: "some", LogLevel: "loud", LogFormat: "xml", AdminAddress: "here", TLS: TLS{KeyFile: "k", RequireClientCert: true}},
-		Router:  Router{GRPCAddress: "nowhere", SlowQuery: -time.Second, AnswersBytesMax: 1 << 20, Clients: Clients{ConnectionAgeMax: time.Millisecond, RequestBytesMax: 1 << 20, AnswerBytesMax: 200 << 20}},
+		Process: Process{HTTPAddress: "h:65536", PageDetails: "some", LogLevel: "loud", LogFormat: "xml", AdminAddress: "here",
+			TLS: TLS{KeyFile: "k", RequireClientCert: true}},
+		Router: Router{GRPCAddress: "nowhere", SlowQuery: -time.Second, AnswersBytesMax: 1 << 20,
+			Clients: Clients{ConnectionAgeMax: time.Millisecond, RequestBytesMax: 1 << 20, AnswerBytesMax: 200 << 20}},
 		Node: Node{
 			NodeAddress: ":9097", RaftAddress: ":9099", RaftAdvertiseAddress: "", NodeAdvertiseAddress: "", Zone: "a b",
 			CacheBytes: 1, MemtableBytes: 2 << 30, IndexCacheBytes: 5, RaftRTT: 1500 * time.Microsecond,
@@ -98,12 +100,13 @@ func TestTokensNeedTLS(t *testing.T) {
 		change  func(*Server)
 		want    []string
 	}{
-		"on loopback":        {CommandServe, func(s *Server) { s.AccessFile = "f" }, nil},
-		"without tokens":     {CommandServe, func(s *Server) { s.GRPCAddress = ":9095" }, nil},
-		"with TLS":           {CommandServe, func(s *Server) { s.AccessFile, s.GRPCAddress, s.TLS = "f", ":9095", TLS{"c", "k", "a", false} }, nil},
-		"public":             {CommandServe, func(s *Server) { s.AccessFile, s.GRPCAddress = "f", ":9095" }, []string{`auth.file with grpc.address ":9095"`}},
-		"a name":             {CommandServe, func(s *Server) { s.AccessFile, s.HTTPAddress = "f", "box:9096" }, []string{`auth.file with http.address "box:9096"`}},
-		"inner":              {CommandNode, func(s *Server) { s.TokenFile, s.NodeAddress, s.AdminAddress = "f", "10.0.0.1:1", "10.0.0.1:2" }, []string{"auth.token-file with node.address", "auth.token-file with admin.address"}},
+		"on loopback":    {CommandServe, func(s *Server) { s.AccessFile = "f" }, nil},
+		"without tokens": {CommandServe, func(s *Server) { s.GRPCAddress = ":9095" }, nil},
+		"with TLS":       {CommandServe, func(s *Server) { s.AccessFile, s.GRPCAddress, s.TLS = "f", ":9095", TLS{"c", "k", "a", false} }, nil},
+		"public":         {CommandServe, func(s *Server) { s.AccessFile, s.GRPCAddress = "f", ":9095" }, []string{`auth.file with grpc.address ":9095"`}},
+		"a name":         {CommandServe, func(s *Server) { s.AccessFile, s.HTTPAddress = "f", "box:9096" }, []string{`auth.file with http.address "box:9096"`}},
+		"inner": {CommandNode, func(s *Server) { s.TokenFile, s.NodeAddress, s.AdminAddress = "f", "10.0.0.1:1", "10.0.0.1:2" },
+			[]string{"auth.token-file with node.address", "auth.token-file with admin.address"}},
 		"Raft has no tokens": {CommandNode, func(s *Server) { s.AccessFile, s.RaftAddress = "f", "10.0.0.1:1" }, nil},
 		"a router's own":     {CommandRouter, func(s *Server) { s.AccessFile, s.Join, s.NodeAddress = "f", []string{"a:1"}, "10.0.0.1:1" }, nil},
 	} {
@@ -145,7 +148,8 @@ func TestDerivedSettings(t *testing.T) {
 	if s.ObjectsPath() != "/o" || s.StreamGroupCount() != 1 {
 		t.Errorf("got %s, %d", s.ObjectsPath(), s.StreamGroupCount())
 	}
-	if s.StreamGroups = 5; s.StreamGroupCount() != 5 {
+	s.StreamGroups = 5
+	if s.StreamGroupCount() != 5 {
 		t.Errorf("got %d", s.StreamGroupCount())
 	}
 }

@@ -50,7 +50,8 @@ func (v *list) Set(s string) error {
 		return nil
 	}
 	for _, part := range strings.Split(s, ",") {
-		if part = strings.TrimSpace(part); part == "" {
+		part = strings.TrimSpace(part)
+		if part == "" {
 			return errors.New("there is an empty part between the commas")
 		}
 		*v = append(*v, part)

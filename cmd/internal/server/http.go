@@ -49,9 +49,9 @@ func (s *server) serveHTTP(failed chan<- error) error {
 	mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
 	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
 	s.http = &http.Server{
-		Handler: impatient(s.security.gate.HTTP(mux, statuspage.Paths()...)), ConnState: bounded.ConnState,
+		Handler: withBodyTimeout(s.security.gate.HTTP(mux, statuspage.Paths()...)), ConnState: bounded.ConnState,
 		// pprof extends the write timeout by the duration of the requested profile.
-		ReadHeaderTimeout: httpPatience, WriteTimeout: time.Minute, IdleTimeout: 2 * time.Minute,
+		ReadHeaderTimeout: httpReadTimeout, WriteTimeout: time.Minute, IdleTimeout: 2 * time.Minute,
 	}
 	if s.security.certs != nil {
 		s.http.ErrorLog = s.security.certs.HTTPErrorLog()
@@ -64,16 +64,16 @@ func (s *server) serveHTTP(failed chan<- error) error {
 	return nil
 }
 
-// httpPatience is the timeout for reading a request's headers, and for reading its body.
-const httpPatience = 10 * time.Second
+// httpReadTimeout is the timeout for reading a request's headers, and for reading its body.
+const httpReadTimeout = 10 * time.Second
 
-// impatient sets a read deadline on requests with a body, because the server waits for the announced body before it responds. A
+// withBodyTimeout sets a read deadline on requests with a body, because the server waits for the announced body before it responds. A
 // deadline on all requests would cut off long profiles.
-func impatient(next http.Handler) http.Handler {
+func withBodyTimeout(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ContentLength != 0 {
 			// This fails only in tests that have no real connection.
-			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(httpPatience))
+			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(httpReadTimeout))
 		}
 		next.ServeHTTP(w, r)
 	})

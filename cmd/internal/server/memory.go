@@ -43,7 +43,8 @@ func (s *server) boundAnswers(bytes int64) {
 			Name: "skerry_answers_waiting", Help: "Queries that are waiting for memory for their responses, for at most a second.",
 		}, func() float64 { _, waiting, _ := s.answers.Used(); return float64(waiting) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "skerry_answers_refused_total", Help: "Queries refused for lack of memory for responses. If this increases, raise -limits.max-answers-bytes or narrow the queries.",
+			Name: "skerry_answers_refused_total",
+			Help: "Queries refused for lack of memory for responses. If this increases, raise -limits.max-answers-bytes or narrow the queries.",
 		}, func() float64 { _, _, refused := s.answers.Used(); return float64(refused) }),
 	)
 }
@@ -61,7 +62,8 @@ func (s *server) boundMemory(limit cgroup.Limit, plan memory.Plan) {
 			zap.Int64("store.index-cache-bytes", plan.IndexCache), zap.Int64("limits.max-answers-bytes", plan.Answers))
 	}
 	if plan.Excess > 0 {
-		s.log.Warn("the memory limit is too low for the configured sizes, and the process may be killed: raise the limit, or lower store.cache-bytes and store.memtable-bytes, or set them to 0",
+		s.log.Warn("the memory limit is too low for the configured sizes, and the process may be killed: raise the limit, "+
+			"or lower store.cache-bytes and store.memtable-bytes, or set them to 0",
 			append(fields, zap.Int64("lacking", plan.Excess))...)
 	} else {
 		s.log.Info("memory is limited, and divided", fields...)

@@ -23,14 +23,14 @@ func (s *server) metricsHandler() http.Handler {
 	return promhttp.HandlerFor(s.gatherer(), promhttp.HandlerOpts{
 		ErrorHandling: promhttp.ContinueOnError, ErrorLog: scrapeLog{rarely(s.log)}, Registry: s.metrics,
 		// A hanging collector must not use up all connections of the HTTP port.
-		Timeout: scrapePatience, MaxRequestsInFlight: scrapesMax,
+		Timeout: scrapeTimeout, MaxRequestsInFlight: scrapesMax,
 	})
 }
 
 // These are the timeout of a scrape, and the limit of concurrent scrapes.
 const (
-	scrapePatience = 30 * time.Second
-	scrapesMax     = 8
+	scrapeTimeout = 30 * time.Second
+	scrapesMax    = 8
 )
 
 // rarely limits a logger to one line per message in ten minutes, because a failure repeats with every scrape.
@@ -73,13 +73,15 @@ func raftMetrics() (families []*dto.MetricFamily, err error) {
 // typed adds the help text and metric type, which the library's output lacks.
 func typed(family *dto.MetricFamily) *dto.MetricFamily {
 	counts := strings.HasSuffix(family.GetName(), "_total")
-	family.Help, family.Type = new("Internal metric of the Raft library, for bug reports: shardid is the group. Series of removed replicas stay until a restart."), dto.MetricType_GAUGE.Enum()
+	family.Help, family.Type = new("Internal metric of the Raft library, for bug reports: shardid is the group. "+
+		"Series of removed replicas stay until a restart."), dto.MetricType_GAUGE.Enum()
 	if counts {
 		family.Type = dto.MetricType_COUNTER.Enum()
 	}
 	for _, m := range family.GetMetric() {
 		value := m.GetUntyped().GetValue()
-		if m.Untyped = nil; counts {
+		m.Untyped = nil
+		if counts {
 			m.Counter = &dto.Counter{Value: &value}
 		} else {
 			m.Gauge = &dto.Gauge{Value: &value}

@@ -23,7 +23,7 @@ func (s *server) openPorts() []openPort {
 			open = append(open, openPort{setting, listener.Addr().String()})
 		}
 	}
-	if !s.security.strangersKnown(s.settings) {
+	if !s.security.requiresAuthentication(s.settings) {
 		add("grpc.address", s.ports.public)
 		add("node.address", s.ports.node)
 		add("admin.address", s.ports.admin)

@@ -101,7 +101,8 @@ func TestRouterOfAnotherProcess(t *testing.T) {
 	settings.Join = []string{nodeAddress}
 	router := startProcess(t, settings)
 	url := "http://" + router.ports.http.Addr().String() + "/readyz"
-	if code, body := getTest(t, http.DefaultClient, url); code != http.StatusServiceUnavailable || !strings.Contains(body, "no node of -join answered with one ("+nodeAddress+")") {
+	if code, body := getTest(t, http.DefaultClient, url); code != http.StatusServiceUnavailable ||
+		!strings.Contains(body, "no node of -join answered with one ("+nodeAddress+")") {
 		t.Errorf("%d %s", code, body)
 	}
 	conn := dialTest(t, router.ports.public.Addr().String(), insecure.NewCredentials())
@@ -219,7 +220,8 @@ func TestSecuredPorts(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	add := func(transport credentials.TransportCredentials) codes.Code {
-		_, err := metastorev1.NewIndexServiceClient(dialTest(t, router.ports.public.Addr().String(), transport)).AddBlock(ctx, &metastorev1.AddBlockRequest{Block: benchBlock(1)})
+		_, err := metastorev1.NewIndexServiceClient(dialTest(t, router.ports.public.Addr().String(), transport)).AddBlock(ctx,
+			&metastorev1.AddBlockRequest{Block: benchBlock(1)})
 		return status.Code(err)
 	}
 	hello := func(transport credentials.TransportCredentials) codes.Code {
@@ -362,11 +364,13 @@ func TestNodeThatWaits(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error)
 	go func() { ended <- s.serve(ctx, &said, nil) }()
-	if code, body := getTest(t, http.DefaultClient, "http://"+s.ports.http.Addr().String()+"/readyz"); code != http.StatusServiceUnavailable || body != "waiting for skerry init\n" {
+	if code, body := getTest(t, http.DefaultClient, "http://"+s.ports.http.Addr().String()+"/readyz"); code != http.StatusServiceUnavailable ||
+		body != "waiting for skerry init\n" {
 		t.Errorf("%d %q", code, body)
 	}
 	conn := dialTest(t, s.ports.nodeAdvertised, insecure.NewCredentials())
-	if answer, err := healthv1.NewHealthClient(conn).Check(t.Context(), &healthv1.HealthCheckRequest{}); err != nil || answer.GetStatus() != healthv1.HealthCheckResponse_NOT_SERVING {
+	if answer, err := healthv1.NewHealthClient(conn).Check(t.Context(), &healthv1.HealthCheckRequest{}); err != nil ||
+		answer.GetStatus() != healthv1.HealthCheckResponse_NOT_SERVING {
 		t.Errorf("health is %v, %v", answer, err)
 	}
 	// A health watch that the client keeps open does not block the shutdown.
@@ -385,7 +389,8 @@ func TestNodeThatWaits(t *testing.T) {
 	if took := time.Since(begun); took > s.settings.ShutdownTimeout/8 {
 		t.Errorf("the stop took %s", took)
 	}
-	if !strings.Contains(said.String(), "Skerry node broken.") || !strings.Contains(said.String(), "skerry init -nodes "+s.ports.nodeAdvertised+",...") || strings.Contains(said.String(), "Ready") {
+	if !strings.Contains(said.String(), "Skerry node broken.") ||
+		!strings.Contains(said.String(), "skerry init -nodes "+s.ports.nodeAdvertised+",...") || strings.Contains(said.String(), "Ready") {
 		t.Errorf("said %q", said.String())
 	}
 }

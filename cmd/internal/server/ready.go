@@ -12,8 +12,8 @@ import (
 	"github.com/skerrydb/skerry/router"
 )
 
-// sayInterval is the interval between log lines about why a starting process is not ready yet.
-const sayInterval = 15 * time.Second
+// notReadyLogInterval is the interval between log lines about why a starting process is not ready yet.
+const notReadyLogInterval = 15 * time.Second
 
 // readyWatch tracks the process's readiness, and updates the health service, the log and standard output.
 type readyWatch struct {
@@ -51,7 +51,7 @@ func (w *readyWatch) look(now time.Time, stdout io.Writer) error {
 	if w.said.IsZero() {
 		w.said = now // delay the first log line, so that a quick start logs none
 	}
-	if now.Sub(w.said) >= sayInterval && !w.greeted {
+	if now.Sub(w.said) >= notReadyLogInterval && !w.greeted {
 		w.said = now
 		s.log.Info("not ready yet", zap.Error(fault))
 	}

@@ -179,7 +179,7 @@ func (s security) close() {
 	}
 }
 
-// strangersKnown reports whether callers of the gRPC ports must authenticate. TLS without client certificates does not require that.
-func (s security) strangersKnown(settings config.Server) bool {
+// requiresAuthentication reports whether callers of the gRPC ports must authenticate. TLS without client certificates does not require that.
+func (s security) requiresAuthentication(settings config.Server) bool {
 	return s.gate != nil || s.certs != nil && settings.TLS.RequireClientCert
 }

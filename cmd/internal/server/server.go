@@ -96,7 +96,8 @@ func Run(ctx context.Context, settings config.Server, stdout io.Writer, log *zap
 		if fault != nil {
 			return fault
 		}
-		log.Warn("this node's data is set aside, and it waits for a new cluster. Delete the folder once that works", zap.String("cause", err.Error()), zap.String("folder", aside))
+		log.Warn("this node's data is set aside, and it waits for a new cluster. Delete the folder once that works", zap.String("cause", err.Error()),
+			zap.String("folder", aside))
 		return Run(ctx, settings, stdout, log)
 	}
 	if !errors.Is(err, shardgroup.ErrRemoved) {

@@ -85,8 +85,8 @@ func (s *server) stop() error {
 }
 
 // drainNode transfers the node's leaderships. Groups that it still leads afterwards will hold an election.
-func (s *server) drainNode(patience time.Duration) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+func (s *server) drainNode(timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	if err := s.node.Drain(ctx); err != nil {
 		s.log.Warn("some leaderships could not be transferred; those groups will hold elections after the shutdown", zap.Error(err))
@@ -94,12 +94,12 @@ func (s *server) drainNode(patience time.Duration) {
 }
 
 // stopAPIs stops the gRPC servers gracefully, and cancels any calls that remain after the timeout.
-func (s *server) stopAPIs(patience time.Duration) {
+func (s *server) stopAPIs(timeout time.Duration) {
 	var stopping sync.WaitGroup
 	for _, a := range s.apis {
 		stopping.Go(func() {
-			impatient := time.AfterFunc(patience, a.server.Stop)
-			defer impatient.Stop()
+			force := time.AfterFunc(timeout, a.server.Stop)
+			defer force.Stop()
 			a.server.GracefulStop()
 		})
 	}

@@ -79,7 +79,8 @@ func checkGroup(group *Group, seen map[uint64]bool) error {
 		if id == 0 || seen[id] {
 			return fmt.Errorf("has replica id %d, which is 0 or not unique", id)
 		}
-		if seen[id] = true; nodes[replica.GetNodeId()] {
+		seen[id] = true
+		if nodes[replica.GetNodeId()] {
 			return fmt.Errorf("has two replicas on node %q", replica.GetNodeId())
 		}
 		nodes[replica.GetNodeId()] = true

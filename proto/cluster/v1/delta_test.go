@@ -31,7 +31,8 @@ func drawMap(t *rapid.T) *clusterv1.RangeMap {
 	for _, id := range ids("ranges") {
 		// Make the points unique, so that the sort order is unambiguous.
 		lo := id<<8 | small.Draw(t, "lo")
-		m.Ranges = append(m.Ranges, &clusterv1.Range{RangeId: id, Keyspace: clusterv1.Keyspace(1 + small.Draw(t, "keyspace")%2), Lo: lo, Epoch: small.Draw(t, "epoch")})
+		m.Ranges = append(m.Ranges,
+			&clusterv1.Range{RangeId: id, Keyspace: clusterv1.Keyspace(1 + small.Draw(t, "keyspace")%2), Lo: lo, Epoch: small.Draw(t, "epoch")})
 	}
 	m, err := clusterv1.Apply(&clusterv1.RangeMap{Cluster: m.Cluster}, &clusterv1.MapDelta{Cluster: m.Cluster, Nodes: m.Nodes, Groups: m.Groups, Ranges: m.Ranges})
 	if err != nil {

@@ -23,7 +23,8 @@ func TestPointsArePinned(t *testing.T) {
 		shard  uint32
 		want   uint64
 	}{
-		{"acme", 0, 0xbb189bfb846f3aef}, {"acme", 1, 0xbb189bfb846f5b1b}, {"anonymous", 3, 0xab5bc715eb8af615}, {"", 1, 0x5b1bd2a964692595}, {"", math.MaxUint32, 0x7f78e4bda3addf93},
+		{"acme", 0, 0xbb189bfb846f3aef}, {"acme", 1, 0xbb189bfb846f5b1b}, {"anonymous", 3, 0xab5bc715eb8af615}, {"", 1, 0x5b1bd2a964692595},
+		{"", math.MaxUint32, 0x7f78e4bda3addf93},
 	} {
 		keyspace, point := clusterv1.BlockPoint(test.tenant, test.shard)
 		if point != test.want {

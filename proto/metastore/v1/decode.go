@@ -155,10 +155,12 @@ func (d *blockMemory) fill(data []byte) bool {
 	d.block = BlockMeta{}
 	b := &d.block
 	d.datasets = room(d.datasets, c.datasets)[:c.datasets]
-	if d.pointers = room(d.pointers, c.datasets); c.datasets > 0 {
+	d.pointers = room(d.pointers, c.datasets)
+	if c.datasets > 0 {
 		b.Datasets = d.pointers
 	}
-	if d.table = room(d.table, c.strings); c.strings > 0 {
+	d.table = room(d.table, c.strings)
+	if c.strings > 0 {
 		b.StringTable = d.table
 	}
 	d.labels, d.contents = room(d.labels, c.labels), room(d.contents, c.contents)
@@ -222,14 +224,16 @@ func (d *blockMemory) dataset(to *Dataset, data []byte) {
 			to.MaxTime = int64(r.number)
 		case datasetContents:
 			first := len(d.contents)
-			if d.contents = appendNumbers(d.contents, r.bytes()); len(d.contents) > first {
+			d.contents = appendNumbers(d.contents, r.bytes())
+			if len(d.contents) > first {
 				to.TableOfContents = d.contents[first:len(d.contents):len(d.contents)]
 			}
 		case 6<<3 | wireVarint:
 			to.Size = r.number
 		case datasetLabels:
 			first := len(d.labels)
-			if d.labels = appendNumbers(d.labels, r.bytes()); len(d.labels) > first {
+			d.labels = appendNumbers(d.labels, r.bytes())
+			if len(d.labels) > first {
 				to.Labels = d.labels[first:len(d.labels):len(d.labels)]
 			}
 		case 9<<3 | wireVarint:
@@ -298,7 +302,10 @@ func countNumbers(packed []byte) (n int, whole bool) {
 	for _, b := range packed {
 		if b < 0x80 {
 			n, long = n+1, 0
-		} else if long++; long == varintMax {
+			continue
+		}
+		long++
+		if long == varintMax {
 			return n, false
 		}
 	}

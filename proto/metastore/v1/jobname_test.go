@@ -30,7 +30,8 @@ func TestJobName(t *testing.T) {
 			t.Errorf("%s parsed as %q, %d, %d, %v", name, tenant, shard, level, err)
 		}
 	}
-	for _, name := range []string{"", "x", "x-L1", "x-S1-L1", "x-Ta-S1-L", "x-Ta-S-L1", "x-Ta-S1-L99999999999", "x-Ta%-S1-L1", "x-Ta%zz-S1-L1", "x-Ta%61-S1-L1", "x-Ta/b-S1-L1"} {
+	for _, name := range []string{"", "x", "x-L1", "x-S1-L1", "x-Ta-S1-L", "x-Ta-S-L1", "x-Ta-S1-L99999999999", "x-Ta%-S1-L1", "x-Ta%zz-S1-L1",
+		"x-Ta%61-S1-L1", "x-Ta/b-S1-L1"} {
 		if _, _, _, err := ParseJobName(name); err == nil {
 			t.Errorf("%q was parsed", name)
 		}

@@ -19,7 +19,8 @@ func CostItems() []CostItem {
 		{"blocks_decoded", "Blocks whose datasets were read.", func(c *QueryCost) *uint64 { return &c.BlocksDecoded }},
 		{"blocks_returned", "Blocks in the responses of groups.", func(c *QueryCost) *uint64 { return &c.BlocksReturned }},
 		{"bytes_returned", "Encoded size of the responses of groups.", func(c *QueryCost) *uint64 { return &c.BytesReturned }},
-		{"bytes_loaded", "Bytes of string tables and label sets read from the store because they were not cached.", func(c *QueryCost) *uint64 { return &c.BytesLoaded }},
+		{"bytes_loaded", "Bytes of string tables and label sets read from the store because they were not cached.",
+			func(c *QueryCost) *uint64 { return &c.BytesLoaded }},
 	}
 }
 

@@ -111,7 +111,8 @@ func TestOnlyWhoIsMeantAnswers(t *testing.T) {
 				if test.stranger {
 					code = codes.Unavailable
 				}
-				if got := status.Convert(err); got.Code() != code || test.stranger && (len(got.Details()) > 0 || !strings.Contains(got.Message(), "another node is at this address")) {
+				if got := status.Convert(err); got.Code() != code || test.stranger &&
+					(len(got.Details()) > 0 || !strings.Contains(got.Message(), "another node is at this address")) {
 					t.Errorf("%s: %v with %v", what, err, got.Details())
 				}
 			}
@@ -145,7 +146,8 @@ func TestOutcomesWithoutANode(t *testing.T) {
 	}
 	defer func() { _ = channel.Close() }()
 	client := nodev1.NamedClient(channel, nodev1.Names{ClusterID: "ours", NodeID: "a"}, true)
-	if _, err := client.GroupStatus(t.Context(), &nodev1.GroupStatusRequest{}); status.Code(err) != codes.Unavailable || strings.Contains(err.Error(), "another node") {
+	if _, err := client.GroupStatus(t.Context(), &nodev1.GroupStatusRequest{}); status.Code(err) != codes.Unavailable ||
+		strings.Contains(err.Error(), "another node") {
 		t.Errorf("a dead address: %v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())

@@ -45,7 +45,8 @@ func decodeEntry(data []byte) *Entry {
 			entry.LeaderEpoch, size = protowire.ConsumeVarint(data)
 		case number == entryCommands && kind == protowire.BytesType:
 			var encoded []byte
-			if encoded, size = protowire.ConsumeBytes(data); size < 0 {
+			encoded, size = protowire.ConsumeBytes(data)
+			if size < 0 {
 				return nil
 			}
 			command := decodeCommand(encoded)
@@ -82,7 +83,8 @@ func decodeCommand(data []byte) *Command {
 			field, size = protowire.ConsumeBytes(data)
 			command.RequestId = field
 		case number == commandRange && kind == protowire.BytesType && command.Range == nil:
-			if field, size = protowire.ConsumeBytes(data); size < 0 {
+			field, size = protowire.ConsumeBytes(data)
+			if size < 0 {
 				return nil
 			}
 			command.Range = &clusterv1.RangeRef{}

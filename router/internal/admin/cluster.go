@@ -78,10 +78,11 @@ func (s *Service) Operate(ctx context.Context, request *adminv1.OperateRequest) 
 		return nil, status.Errorf(codes.InvalidArgument, "the operation cannot be encoded: %v", err)
 	}
 	outcome := &nodev1.OperateResponse{}
-	err := s.fanout.Directory(ctx, fanout.OperateCall, operateBudget, func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (fanout.Take, error) {
-		answer, err := node.Operate(ctx, operation)
-		return func() error { outcome = answer; return nil }, err
-	})
+	err := s.fanout.Directory(ctx, fanout.OperateCall, operateBudget,
+		func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (fanout.Take, error) {
+			answer, err := node.Operate(ctx, operation)
+			return func() error { outcome = answer; return nil }, err
+		})
 	if err != nil {
 		return nil, err
 	}
@@ -91,10 +92,11 @@ func (s *Service) Operate(ctx context.Context, request *adminv1.OperateRequest) 
 // PlanRebalance asks the directory's leader for a plan that balances the groups.
 func (s *Service) PlanRebalance(ctx context.Context, request *nodev1.PlanRebalanceRequest) (*nodev1.PlanRebalanceResponse, error) {
 	var response *nodev1.PlanRebalanceResponse
-	err := s.fanout.Directory(ctx, fanout.RebalanceCall, operateBudget, func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (fanout.Take, error) {
-		answer, err := node.PlanRebalance(ctx, request)
-		return func() error { response = answer; return nil }, err
-	})
+	err := s.fanout.Directory(ctx, fanout.RebalanceCall, operateBudget,
+		func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (fanout.Take, error) {
+			answer, err := node.PlanRebalance(ctx, request)
+			return func() error { response = answer; return nil }, err
+		})
 	return response, err
 }
 
@@ -154,10 +156,11 @@ func (s *Service) DescribePlacement(ctx context.Context, request *adminv1.Descri
 		return nil, status.Error(codes.InvalidArgument, "page is required")
 	}
 	response := &adminv1.DescribePlacementResponse{}
-	err := s.fanout.Directory(ctx, fanout.PlacementCall, stateBudget, func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (fanout.Take, error) {
-		answer, err := node.DescribePlacement(ctx, page)
-		return func() error { response.Page = answer; return nil }, err
-	})
+	err := s.fanout.Directory(ctx, fanout.PlacementCall, stateBudget,
+		func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (fanout.Take, error) {
+			answer, err := node.DescribePlacement(ctx, page)
+			return func() error { response.Page = answer; return nil }, err
+		})
 	if err != nil {
 		return nil, err
 	}

@@ -153,7 +153,9 @@ func (s *Service) ControlCompaction(ctx context.Context, request *adminv1.Contro
 }
 
 // controlJob sends the request to the group that owns the job's point, routed like a write.
-func (s *Service) controlJob(ctx context.Context, job string, control groupCall[*nodev1.ControlCompactionResponse]) (*adminv1.ControlCompactionResponse, error) {
+func (s *Service) controlJob(
+	ctx context.Context, job string, control groupCall[*nodev1.ControlCompactionResponse],
+) (*adminv1.ControlCompactionResponse, error) {
 	tenant, shard, _, err := metastorev1.ParseJobName(job)
 	if err == nil && !utf8.ValidString(job) {
 		err = fmt.Errorf("job name %.128q: not UTF-8", job)

@@ -17,9 +17,10 @@ func (s *Service) GetDLQStatus(ctx context.Context, _ *adminv1.GetDLQStatusReque
 		return nil, err
 	}
 	response := &adminv1.GetDLQStatusResponse{}
-	for _, a := range everyNode(ctx, s, presentNodes(m), "GetDLQStatus", func(ctx context.Context, node nodev1.NodeServiceClient) (*nodev1.GetDLQStatusResponse, error) {
-		return node.GetDLQStatus(ctx, &nodev1.GetDLQStatusRequest{})
-	}) {
+	for _, a := range everyNode(ctx, s, presentNodes(m), "GetDLQStatus",
+		func(ctx context.Context, node nodev1.NodeServiceClient) (*nodev1.GetDLQStatusResponse, error) {
+			return node.GetDLQStatus(ctx, &nodev1.GetDLQStatusRequest{})
+		}) {
 		response.Nodes = append(response.Nodes, &adminv1.NodeDLQ{NodeId: a.node, Status: a.answer, Error: a.fault})
 	}
 	return response, nil
@@ -90,7 +91,8 @@ func (s *Service) takenOver(ctx context.Context) error {
 		m = s.fanout.Source.Map()
 	}
 	if err == nil && !m.Proto().GetCluster().TakenOver() {
-		err = status.Error(codes.FailedPrecondition, "dead letters are left to another metastore until a client adds a block here; to take over now: skerry dlq take-over")
+		err = status.Error(codes.FailedPrecondition,
+			"dead letters are left to another metastore until a client adds a block here; to take over now: skerry dlq take-over")
 	}
 	return err
 }

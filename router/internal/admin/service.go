@@ -73,7 +73,9 @@ func (s *Service) currentMap(ctx context.Context, name string) (*clusterv1.Map, 
 }
 
 // askNode makes one call to a node.
-func askNode[A any](ctx context.Context, s *Service, node *clusterv1.Node, name string, call func(context.Context, nodev1.NodeServiceClient) (A, error)) (answer A, err error) {
+func askNode[A any](
+	ctx context.Context, s *Service, node *clusterv1.Node, name string, call func(context.Context, nodev1.NodeServiceClient) (A, error),
+) (answer A, err error) {
 	err = s.fanout.Node(ctx, node, name, func(ctx context.Context, client nodev1.NodeServiceClient) error {
 		answer, err = call(ctx, client)
 		return err
@@ -135,7 +137,9 @@ type nodeAnswer[A any] struct {
 }
 
 // everyNode calls the nodes concurrently and returns their responses in the same order.
-func everyNode[A any](ctx context.Context, s *Service, nodes []*clusterv1.Node, name string, call func(context.Context, nodev1.NodeServiceClient) (A, error)) []nodeAnswer[A] {
+func everyNode[A any](
+	ctx context.Context, s *Service, nodes []*clusterv1.Node, name string, call func(context.Context, nodev1.NodeServiceClient) (A, error),
+) []nodeAnswer[A] {
 	var (
 		all     sync.WaitGroup
 		answers = make([]nodeAnswer[A], len(nodes))
@@ -222,7 +226,8 @@ func askGroups[A interface{ SizeVT() int }](
 		return nil, status.FromContextError(ctx.Err()).Err()
 	}
 	if n := size.Load(); n > int64(s.options.MaxAnswerBytes) {
-		return nil, status.Errorf(codes.InvalidArgument, "the response would have %d bytes, at most %d are allowed: ask for fewer groups, or with a lower limit", n, s.options.MaxAnswerBytes)
+		return nil, status.Errorf(codes.InvalidArgument,
+			"the response would have %d bytes, at most %d are allowed: ask for fewer groups, or with a lower limit", n, s.options.MaxAnswerBytes)
 	}
 	return answers, nil
 }

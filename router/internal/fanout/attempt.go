@@ -182,7 +182,8 @@ func (j *job) hedge(ctx context.Context, m *clusterv1.Map, p Part, first string,
 	for {
 		select {
 		case <-timer.C:
-			if second = j.second(m, p, first, a); second != "" {
+			second = j.second(m, p, first, a)
+			if second != "" {
 				flying++
 				launch(second, bound)
 			}
@@ -194,11 +195,12 @@ func (j *job) hedge(ctx context.Context, m *clusterv1.Map, p Part, first string,
 				return r
 			}
 			v := judge(r.err)
-			if flying == 0 || v.action != elsewhere && v.action != relieve {
+			if flying == 0 || v.action != elsewhere && v.action != backOffOverload {
 				return r
 			}
 			// The call that is still in flight may succeed.
-			if _ = j.judged(r.err); v.action == elsewhere {
+			_ = j.judged(r.err)
+			if v.action == elsewhere {
 				j.replicas.failed(m, j.call, p.Group, r.node, r.err)
 			}
 		}

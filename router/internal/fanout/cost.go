@@ -83,7 +83,7 @@ func (c *Cost) judged(a action) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch a {
-	case repeat, elsewhere, relieve:
+	case repeat, elsewhere, backOffOverload:
 		c.retries++
 	case reroute:
 		c.reroutes++

@@ -27,8 +27,8 @@ const (
 	repeat
 	// elsewhere retries on another replica of the same group after a backoff.
 	elsewhere
-	// relieve retries after a longer backoff, because the replica is overloaded. Reads instead try the other replicas at once, and then fail.
-	relieve
+	// backOffOverload retries after a longer backoff, because the replica is overloaded. Reads instead try the other replicas at once, and then fail.
+	backOffOverload
 	// surface returns the error to the client, because retrying cannot help.
 	surface
 )
@@ -64,7 +64,7 @@ func judge(err error) verdict {
 		case clusterv1.RouteError_REASON_NOT_READY:
 			return verdict{action: elsewhere, outcome: "not_ready"}
 		case clusterv1.RouteError_REASON_OVERLOADED:
-			return verdict{action: relieve, outcome: "overloaded"}
+			return verdict{action: backOffOverload, outcome: "overloaded"}
 		case clusterv1.RouteError_REASON_AMBIGUOUS:
 			// Try another replica, because one that is cut off from its group would keep returning this error.
 			return verdict{action: elsewhere, outcome: "ambiguous"}
@@ -76,7 +76,7 @@ func judge(err error) verdict {
 	case codes.Unavailable:
 		return verdict{action: elsewhere, outcome: "unreachable"}
 	case codes.ResourceExhausted:
-		return verdict{action: relieve, outcome: "overloaded"}
+		return verdict{action: backOffOverload, outcome: "overloaded"}
 	case codes.InvalidArgument:
 		return verdict{action: surface, outcome: "invalid"}
 	case codes.Canceled, codes.DeadlineExceeded:

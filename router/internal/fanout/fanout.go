@@ -31,8 +31,8 @@ import (
 // from sending the router into a busy loop.
 const immediateReroutes = 3
 
-// overloadPatience is how long a read keeps trying other replicas after one refused it because of overload.
-const overloadPatience = 500 * time.Millisecond
+// overloadRetryTimeout is how long a read keeps trying other replicas after one refused it because of overload.
+const overloadRetryTimeout = 500 * time.Millisecond
 
 // Span is a part of the hash space that a request touches.
 type Span struct {
@@ -93,7 +93,9 @@ type Fanout struct {
 
 // New returns a Fanout that makes at most limit concurrent calls for each request. Reads prefer replicas in the zone, unless it is
 // empty. The tracer may be nil.
-func New(source *rangemap.Source, nodes nodeclient.Nodes, background *tasks.Group, limit int, zone string, tracer trace.TracerProvider, log *zap.Logger) *Fanout {
+func New(
+	source *rangemap.Source, nodes nodeclient.Nodes, background *tasks.Group, limit int, zone string, tracer trace.TracerProvider, log *zap.Logger,
+) *Fanout {
 	return &Fanout{
 		Source: source, nodes: nodes, replicas: newReplicas(source, nodes, background, zone, log), background: background,
 		tracing: newTracing(tracer), hedges: newHedges(), limit: limit, log: log, metrics: newFanoutMetrics(),
@@ -187,14 +189,14 @@ func (j *job) serve(ctx context.Context, spans []Span, pauses backoff.Backoff) e
 			if ctx.Err() == nil && j.moved(spans, p) {
 				next, pauses, err = attempt{}, backoff.Backoff{}, nil
 			}
-		case relieve:
+		case backOffOverload:
 			if !j.call.hedged() {
 				err = j.pause(ctx, p, err, pauses.Overload)
 				break
 			}
 			// Another replica may have capacity. Try each once without a backoff, so that the client gets a refusal quickly.
 			next.tried = append(next.tried, node)
-			if len(next.tried) < len(askable(m.Group(p.Group))) && time.Since(begun) < overloadPatience {
+			if len(next.tried) < len(askable(m.Group(p.Group))) && time.Since(begun) < overloadRetryTimeout {
 				continue
 			}
 			return &overloadError{err}
@@ -204,7 +206,8 @@ func (j *job) serve(ctx context.Context, spans []Span, pauses backoff.Backoff) e
 			if v.outcome == timedOut {
 				next.timeouts++
 			}
-			if failures++; failures%max(1, len(askable(m.Group(p.Group)))) == 0 {
+			failures++
+			if failures%max(1, len(askable(m.Group(p.Group)))) == 0 {
 				next.tried = nil
 				// Every replica has failed, so the replicas may have moved. Refresh the map in the background only, because a leader
 				// election is the more likely cause.

@@ -85,14 +85,15 @@ func (j *job) lead(ctx context.Context, group uint64) error {
 			return nil
 		case surface:
 			return err
-		case relieve:
+		case backOffOverload:
 			pause = pauses.Overload
 		default:
 			j.replicas.failed(m, j.call, group, node, err)
 			if v.outcome == timedOut {
 				next.timeouts++
 			}
-			if next.tried = append(next.tried, node); len(next.tried) >= len(m.Group(group).GetReplicas()) {
+			next.tried = append(next.tried, node)
+			if len(next.tried) >= len(m.Group(group).GetReplicas()) {
 				next.tried = nil
 				j.Source.RefreshSoon()
 			}

@@ -49,11 +49,11 @@ type replicas struct {
 	hosts   map[string]*host // by node id
 	leaders map[uint64]leader
 	// rests holds the time until which each failed replica is avoided.
-	rests map[rested]time.Time
+	rests map[replicaKey]time.Time
 	turns int64
 	// fronts holds each group's applied index, and behind whether a replica lagged at its last status call.
 	fronts map[uint64]front
-	behind map[rested]bool
+	behind map[replicaKey]bool
 }
 
 // host is the router's view of one node, across all its groups.
@@ -66,8 +66,8 @@ type host struct {
 	askedAt time.Time
 }
 
-// rested identifies one replica by its group and node.
-type rested struct {
+// replicaKey identifies one replica by its group and node.
+type replicaKey struct {
 	group uint64
 	node  string
 }
@@ -85,7 +85,7 @@ func newReplicas(source *rangemap.Source, nodes nodeclient.Nodes, background *ta
 			Name: "skerry_router_suspect_nodes",
 			Help: "Nodes that the router avoids because they do not respond. If this is above 0 while all nodes are up, check the router's network.",
 		}),
-		hosts: map[string]*host{}, leaders: map[uint64]leader{}, rests: map[rested]time.Time{}, fronts: map[uint64]front{}, behind: map[rested]bool{},
+		hosts: map[string]*host{}, leaders: map[uint64]leader{}, rests: map[replicaKey]time.Time{}, fronts: map[uint64]front{}, behind: map[replicaKey]bool{},
 	}
 }
 
@@ -125,7 +125,7 @@ func (r *replicas) another(group *clusterv1.Group, first string, tried []string)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	node, ok := r.pick(group, append(slices.Clone(tried), first))
-	if !ok || node == first || !r.awake(group.GetGroupId(), node) {
+	if !ok || node == first || !r.isUsable(group.GetGroupId(), node) {
 		return ""
 	}
 	return node
@@ -201,15 +201,15 @@ func (r *replicas) host(node string) *host {
 	return h
 }
 
-// awake reports whether a replica is usable: it has not failed recently, and its node is not suspect.
-func (r *replicas) awake(group uint64, node string) bool {
-	return !r.host(node).suspect && !r.rests[rested{group, node}].After(time.Now())
+// isUsable reports whether a replica is usable: it has not failed recently, and its node is not suspect.
+func (r *replicas) isUsable(group uint64, node string) bool {
+	return !r.host(node).suspect && !r.rests[replicaKey{group, node}].After(time.Now())
 }
 
 // rest makes the router avoid a replica for restTime.
 func (r *replicas) rest(group uint64, node string) {
 	r.turns++ // breaks ties between failures at the same instant
-	r.rests[rested{group, node}] = time.Now().Add(restTime + time.Duration(r.turns))
+	r.rests[replicaKey{group, node}] = time.Now().Add(restTime + time.Duration(r.turns))
 }
 
 // pick chooses a replica. It prefers those that are untried, not suspect, and have not failed recently.
@@ -230,13 +230,13 @@ func (r *replicas) pick(group *clusterv1.Group, tried []string) (node string, ok
 		return members[rand.IntN(len(members))].GetNodeId(), true
 	}
 	id := group.GetGroupId()
-	awake := room[1][:0]
+	isUsable := room[1][:0]
 	for _, node := range fresh {
-		if r.awake(id, node) {
-			awake = append(awake, node)
+		if r.isUsable(id, node) {
+			isUsable = append(isUsable, node)
 		}
 	}
-	if len(awake) == 0 {
+	if len(isUsable) == 0 {
 		// No candidate is healthy. Prefer a node that is not suspect, and then the replica that failed longest ago.
 		return slices.MinFunc(fresh, func(a, b string) int {
 			if sa, sb := r.host(a).suspect, r.host(b).suspect; sa != sb {
@@ -245,10 +245,10 @@ func (r *replicas) pick(group *clusterv1.Group, tried []string) (node string, ok
 				}
 				return -1
 			}
-			return r.rests[rested{id, a}].Compare(r.rests[rested{id, b}])
+			return r.rests[replicaKey{id, a}].Compare(r.rests[replicaKey{id, b}])
 		}), true
 	}
-	a, b := awake[rand.IntN(len(awake))], awake[rand.IntN(len(awake))]
+	a, b := isUsable[rand.IntN(len(isUsable))], isUsable[rand.IntN(len(isUsable))]
 	if r.host(b).calls.Load() < r.host(a).calls.Load() {
 		return b, true
 	}
@@ -266,7 +266,7 @@ func (r *replicas) leader(m *clusterv1.Map, group *clusterv1.Group) string {
 	node := known.node
 	// Check that the node still has a replica. If not, it returns NOT_OWNER, and that error does not clear the cached leader.
 	member := slices.ContainsFunc(group.GetReplicas(), func(replica *clusterv1.Replica) bool { return replica.GetNodeId() == node })
-	if !member || !r.awake(id, node) {
+	if !member || !r.isUsable(id, node) {
 		node = ""
 	}
 	if node == "" {
@@ -314,7 +314,8 @@ func (r *replicas) suspect(m *clusterv1.Map, node string) {
 		}()
 		for r.dead(ctx, m, node) && backoff.Wait(ctx, backoff.Pace{First: suspectPace, Last: suspectPace}.Nth(1)) == nil {
 			// Reload the map, because the node may have a new address or may have been removed.
-			if m = r.source.Map(); m.Node(node) == nil || m.Node(node).GetState() == clusterv1.NodeState_NODE_STATE_REMOVED {
+			m = r.source.Map()
+			if m.Node(node) == nil || m.Node(node).GetState() == clusterv1.NodeState_NODE_STATE_REMOVED {
 				return
 			}
 			if m.Node(node).Gone() {
@@ -344,10 +345,11 @@ func (r *replicas) dead(ctx context.Context, m *clusterv1.Map, node string) bool
 func (r *replicas) learnLeaders(ctx context.Context, m *clusterv1.Map, node string) {
 	var answer *nodev1.GroupStatusResponse
 	// The error can be ignored: a failed call leaves the response nil, and the loop below does nothing.
-	_ = r.ask(ctx, m, node, leaderTimeout, "panic while asking for leaders", "GroupStatus", func(ctx context.Context, client nodev1.NodeServiceClient) (err error) {
-		answer, err = client.GroupStatus(ctx, &nodev1.GroupStatusRequest{})
-		return err
-	})
+	_ = r.ask(ctx, m, node, leaderTimeout, "panic while asking for leaders", "GroupStatus",
+		func(ctx context.Context, client nodev1.NodeServiceClient) (err error) {
+			answer, err = client.GroupStatus(ctx, &nodev1.GroupStatusRequest{})
+			return err
+		})
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.host(node).asked = false

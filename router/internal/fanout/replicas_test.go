@@ -51,7 +51,7 @@ func TestFrozenReplicasAreBehind(t *testing.T) {
 			r.applied("frozen", &nodev1.GroupReplica{LeaderReplicaId: 1}, at, at)
 			r.applied("other", &nodev1.GroupReplica{LeaderReplicaId: 1, AppliedIndex: uint64(round + 1)}, at.Add(later), at.Add(later))
 		}
-		if !r.behind[rested{node: "frozen"}] || r.behind[rested{node: "other"}] {
+		if !r.behind[replicaKey{node: "frozen"}] || r.behind[replicaKey{node: "other"}] {
 			t.Errorf("asked %s apart: %v", later, r.behind)
 		}
 	}

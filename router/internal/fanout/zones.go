@@ -34,11 +34,12 @@ type front struct {
 func (r *replicas) applied(node string, replica *nodev1.GroupReplica, asked, answered time.Time) {
 	id := replica.GetGroupId()
 	f := r.fronts[id]
-	if f.newest = max(f.newest, replica.GetAppliedIndex()); asked.Sub(f.at) >= behindAfter {
+	f.newest = max(f.newest, replica.GetAppliedIndex())
+	if asked.Sub(f.at) >= behindAfter {
 		f.due, f.next, f.at = f.next, f.newest, answered
 	}
 	r.fronts[id] = f
-	r.behind[rested{id, node}] = replica.GetAppliedIndex() < f.due || replica.GetLeaderReplicaId() == 0
+	r.behind[replicaKey{id, node}] = replica.GetAppliedIndex() < f.due || replica.GetLeaderReplicaId() == 0
 }
 
 // near chooses a replica for a read. It prefers one in the router's zone that is healthy, caught up and not too busy, and otherwise
@@ -55,7 +56,7 @@ func (r *replicas) near(m *clusterv1.Map, group *clusterv1.Group, tried []string
 		replica := members[(first+i)%len(members)]
 		node := replica.GetNodeId()
 		h := r.host(node)
-		behind := r.behind[rested{group.GetGroupId(), node}]
+		behind := r.behind[replicaKey{group.GetGroupId(), node}]
 		// Poll a lagging replica in the router's zone more often, so that it is used again as soon as it has caught up.
 		if since := now.Sub(h.askedAt); since >= age || behind && own(replica) && since >= progressAge {
 			r.learn(m, node)
@@ -64,7 +65,7 @@ func (r *replicas) near(m *clusterv1.Map, group *clusterv1.Group, tried []string
 		if !own(replica) {
 			calls += spillCalls
 		}
-		if !slices.Contains(tried, node) && r.awake(group.GetGroupId(), node) && !behind && (best == "" || calls < least) {
+		if !slices.Contains(tried, node) && r.isUsable(group.GetGroupId(), node) && !behind && (best == "" || calls < least) {
 			best, least = node, calls
 		}
 	}

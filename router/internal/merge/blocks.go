@@ -82,7 +82,8 @@ func (f *Blocks) visible() ([]*nodev1.EncodedBlock, error) {
 			pair := transferPair{block.GetShard(), block.GetTenant()}
 			row := issued[pair]
 			if block.GetTransfer() > row.GetIssued() {
-				fault = status.Errorf(codes.Internal, "block %s is in transfer %d of stream %d, but the stream has issued only %d transfers", block.GetId(), block.GetTransfer(), pair.stream, row.GetIssued())
+				fault = status.Errorf(codes.Internal, "block %s is in transfer %d of stream %d, but the stream has issued only %d transfers",
+					block.GetId(), block.GetTransfer(), pair.stream, row.GetIssued())
 			}
 			return !accepted[pair].less(watermark{row.GetIncarnation(), block.GetTransfer()})
 		})
@@ -146,7 +147,8 @@ func mergeBlocks(lists [][]*nodev1.EncodedBlock) []*nodev1.EncodedBlock {
 		if len(merged) == 0 || CompareBlocks(merged[len(merged)-1], block) != 0 {
 			merged = append(merged, block)
 		}
-		if heads[0] = heads[0][1:]; len(heads[0]) == 0 {
+		heads[0] = heads[0][1:]
+		if len(heads[0]) == 0 {
 			heap.Pop(&heads)
 		} else {
 			heap.Fix(&heads, 0)

@@ -75,7 +75,8 @@ func TestVisibleBlocksAgainstASimpleList(t *testing.T) {
 					if key := (at{keyspace, point}); slices.Contains(again, key) {
 						part := rapid.SampledFrom(parts).Draw(t, "part")
 						x := rapid.Uint64Range(0, 6).Draw(t, "accepted")
-						if accepted[transferPair{stream, tenant}] = x; x > 0 {
+						accepted[transferPair{stream, tenant}] = x
+						if x > 0 {
 							part.Watermarks.Accepted = append(part.Watermarks.Accepted, &nodev1.AcceptedWatermark{Stream: stream, Tenant: tenant, Incarnation: 1, Accepted: x})
 						}
 						for range rapid.IntRange(0, 3).Draw(t, "blocks") {

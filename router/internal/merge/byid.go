@@ -28,7 +28,8 @@ type ByID struct {
 func NewByID(list *metastorev1.BlockList, size *Size) *ByID {
 	f := &ByID{size: size, ids: list.GetBlocks(), rest: list.GetBlocks(), blocks: map[string][]byte{}}
 	home, stream := fanout.PointSpan(list.GetTenant(), list.GetShard()), fanout.PointSpan("", list.GetShard())
-	if f.places = []fanout.Span{home}; home != stream {
+	f.places = []fanout.Span{home}
+	if home != stream {
 		f.places = []fanout.Span{home, stream, home}
 	}
 	return f

@@ -17,13 +17,15 @@ func BenchmarkMerge(b *testing.B) {
 			for g := range lists {
 				lists[g] = &nodev1.QueryBlocksResponse{}
 				for n := range blocks / groups {
-					lists[g].Blocks = append(lists[g].Blocks, &nodev1.EncodedBlock{Shard: uint32(n * 16 * groups / blocks), Id: fmt.Sprintf("01JGJFGR48%010d%06d", n, g), Block: encoded})
+					lists[g].Blocks = append(lists[g].Blocks,
+						&nodev1.EncodedBlock{Shard: uint32(n * 16 * groups / blocks), Id: fmt.Sprintf("01JGJFGR48%010d%06d", n, g), Block: encoded})
 				}
 			}
 			b.ReportAllocs()
 			done := 0
 			for b.Loop() {
-				if done++; done%blocks != 1 {
+				done++
+				if done%blocks != 1 {
 					continue
 				}
 				found := &Blocks{size: NewSize(1 << 30)}

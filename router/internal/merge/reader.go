@@ -103,7 +103,8 @@ func (a *agreement) next() ([]fanout.Span, error) {
 // reread drops the results of the stale points and returns their spans. Other points are not read again.
 func (a *agreement) reread(behind stale) ([]fanout.Span, error) {
 	if a.rereads == maxRereads {
-		a.log.Warn("the transfer watermarks of streams and tenants are inconsistent", zap.String("call", a.call), zap.Int("streams_behind", len(behind.streams)), zap.Int("tenants_behind", len(behind.tenants)))
+		a.log.Warn("the transfer watermarks of streams and tenants are inconsistent", zap.String("call", a.call),
+			zap.Int("streams_behind", len(behind.streams)), zap.Int("tenants_behind", len(behind.tenants)))
 		return nil, a.exhausted("transfers", "transfers between groups overtook each of %d reads", maxRereads+1)
 	}
 	a.rereads++

@@ -35,7 +35,9 @@ type checkedBlocks interface {
 }
 
 // AddChecked is like AddBlock, but also takes the decoded and validated block, so that a node in this process need not validate it again.
-func AddChecked(ctx context.Context, node nodev1.NodeServiceClient, in *nodev1.AddBlockRequest, block *metastorev1.BlockMeta) (*nodev1.AddBlockResponse, error) {
+func AddChecked(
+	ctx context.Context, node nodev1.NodeServiceClient, in *nodev1.AddBlockRequest, block *metastorev1.BlockMeta,
+) (*nodev1.AddBlockResponse, error) {
 	if d, inside := node.(direct); inside {
 		if server, ok := d.server.(checkedBlocks); ok {
 			return call(ctx, in, func(ctx context.Context, in *nodev1.AddBlockRequest) (*nodev1.AddBlockResponse, error) {

@@ -42,14 +42,14 @@ func ByID(nodes Nodes, m *clusterv1.Map, id string) (nodev1.NodeServiceClient, e
 	return Of(nodes, m, node)
 }
 
-// membered is implemented by Nodes whose calls carry the ids of the intended cluster and node.
-type membered interface {
+// namedNodes is implemented by Nodes whose calls carry the ids of the intended cluster and node.
+type namedNodes interface {
 	nodeIn(cluster *clusterv1.Cluster, node *clusterv1.Node) (nodev1.NodeServiceClient, error)
 }
 
 // Of returns the client of a node in a map. Its calls carry the cluster and node ids if nodes supports that.
 func Of(nodes Nodes, m *clusterv1.Map, node *clusterv1.Node) (nodev1.NodeServiceClient, error) {
-	if n, ok := nodes.(membered); ok {
+	if n, ok := nodes.(namedNodes); ok {
 		return n.nodeIn(m.Proto().GetCluster(), node)
 	}
 	return nodes.NodeClient(node)
@@ -271,14 +271,18 @@ func (c *connection) unused(now time.Time) bool {
 	return c.calls.Load() == 0 && now.Sub(c.used) >= unusedTime
 }
 
-func (c *connection) unary(ctx context.Context, method string, in, out any, channel *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
+func (c *connection) unary(
+	ctx context.Context, method string, in, out any, channel *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption,
+) error {
 	c.called.Store(true)
 	c.calls.Add(1)
 	defer c.calls.Add(-1)
 	return invoke(ctx, method, in, out, channel, options...)
 }
 
-func (c *connection) stream(ctx context.Context, description *grpc.StreamDesc, channel *grpc.ClientConn, method string, open grpc.Streamer, options ...grpc.CallOption) (grpc.ClientStream, error) {
+func (c *connection) stream(
+	ctx context.Context, description *grpc.StreamDesc, channel *grpc.ClientConn, method string, open grpc.Streamer, options ...grpc.CallOption,
+) (grpc.ClientStream, error) {
 	c.called.Store(true)
 	stream, err := open(ctx, description, channel, method, options...)
 	if err == nil {
@@ -307,7 +311,7 @@ func (n pooledNodes) NodeClient(node *clusterv1.Node) (nodev1.NodeServiceClient,
 	return n.pool.Client(node.GetApiAddress())
 }
 
-// nodeIn implements membered.
+// nodeIn implements namedNodes.
 func (n pooledNodes) nodeIn(cluster *clusterv1.Cluster, node *clusterv1.Node) (nodev1.NodeServiceClient, error) {
 	if n.own != nil && node.GetNodeId() == n.ownID {
 		return n.own, nil

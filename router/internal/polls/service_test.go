@@ -12,7 +12,8 @@ import (
 // Malformed job names free their slots, once for each name. A SUCCESS frees none, because the worker has already counted it.
 func TestSlotsOfStrangeNames(t *testing.T) {
 	s := New(nil, Options{}, zap.NewNop())
-	names := []string{"", "x", "-T-S-L", "1-Tacme-S1", "1-Tacme-S1-L", "1-Tacme-S99999999999-L0", "1-T%zz-S1-L0", "1-T%4-S1-L0", "1-T%61-S1-L0", "\xff-Tacme-S1-L0", strings.Repeat("x", 1<<16)}
+	names := []string{"", "x", "-T-S-L", "1-Tacme-S1", "1-Tacme-S1-L", "1-Tacme-S99999999999-L0", "1-T%zz-S1-L0", "1-T%4-S1-L0", "1-T%61-S1-L0",
+		"\xff-Tacme-S1-L0", strings.Repeat("x", 1<<16)}
 	var updates []*metastorev1.CompactionJobStatusUpdate
 	for _, name := range names {
 		updates = append(updates, &metastorev1.CompactionJobStatusUpdate{Name: name, Token: 1, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_IN_PROGRESS})

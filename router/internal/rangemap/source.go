@@ -39,9 +39,9 @@ func (e *NoClusterError) Error() string {
 	return "no node that answers belongs to a cluster: " + e.told
 }
 
-// noClusterPatience is how long Await waits for unresponsive seeds to start, while the other seeds have no cluster. It is shorter than
+// noClusterTimeout is how long Await waits for unresponsive seeds to start, while the other seeds have no cluster. It is shorter than
 // the timeout of CLI commands.
-const noClusterPatience = 3 * time.Second
+const noClusterTimeout = 3 * time.Second
 
 // Source keeps the range map. It reads the map from nodes and applies corrections from groups, and never reverts to an older range
 // descriptor. It is safe for concurrent use.
@@ -162,8 +162,8 @@ func (s *Source) Await(ctx context.Context) (*clusterv1.Map, error) {
 			continue
 		}
 		var none *NoClusterError
-		lonely := errors.As(err, &none) && (none.certain || time.Since(begun) >= noClusterPatience)
-		if lonely || errors.Is(err, tasks.ErrClosed) || pauses.Retry(ctx) != nil {
+		giveUp := errors.As(err, &none) && (none.certain || time.Since(begun) >= noClusterTimeout)
+		if giveUp || errors.Is(err, tasks.ErrClosed) || pauses.Retry(ctx) != nil {
 			return nil, fmt.Errorf("%w: %w", ErrNoMap, err)
 		}
 	}

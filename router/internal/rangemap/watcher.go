@@ -31,8 +31,8 @@ const (
 	watchStable = 10 * time.Second
 	// While a watch is open, the map is also polled once in this many refresh intervals.
 	watchedPollTurns = 10
-	// watchShun is how long a node stays the last choice after its watch has failed.
-	watchShun = time.Minute
+	// watchAvoidFor is how long a node stays the last choice after its watch has failed.
+	watchAvoidFor = time.Minute
 	// watchLag is how long the watch may lag behind a map that was read elsewhere.
 	watchLag = 2 * time.Second
 )
@@ -222,13 +222,15 @@ func (w *Watcher) candidates(failed map[string]time.Time) []candidate {
 	for _, client := range w.source.seeds() {
 		add("", client)
 	}
-	maps.DeleteFunc(failed, func(node string, at time.Time) bool { return node == "" || time.Since(at) > watchShun })
+	maps.DeleteFunc(failed, func(node string, at time.Time) bool { return node == "" || time.Since(at) > watchAvoidFor })
 	slices.SortStableFunc(all, func(a, b candidate) int { return failed[a.node].Compare(failed[b.node]) })
 	return all
 }
 
 // watchNode applies one node's map updates until the stream ends. It returns the directory's latest map, as the base for the next watch.
-func (w *Watcher) watchNode(life context.Context, open func() (nodev1.NodeServiceClient, error), base *clusterv1.RangeMap) (last *clusterv1.RangeMap, err error) {
+func (w *Watcher) watchNode(
+	life context.Context, open func() (nodev1.NodeServiceClient, error), base *clusterv1.RangeMap,
+) (last *clusterv1.RangeMap, err error) {
 	last = base
 	defer w.recoverWatch(&err)
 	client, err := open()
@@ -243,7 +245,7 @@ func (w *Watcher) watchNode(life context.Context, open func() (nodev1.NodeServic
 	}
 	w.opened(end, base)
 	defer w.closed()
-	w.source.background.Start(func(context.Context) { w.attend(ctx, client, end) })
+	w.source.background.Start(func(context.Context) { w.checkHealth(ctx, client, end) })
 	for {
 		update, err := stream.Recv()
 		if cause := context.Cause(ctx); err != nil && cause != nil {
@@ -279,9 +281,9 @@ func updated(base *clusterv1.RangeMap, update *clusterv1.MapUpdate) (*clusterv1.
 	}
 }
 
-// attend checks the watched node's health periodically. It ends the watch if the node fails two checks in a row, belongs to another
+// checkHealth checks the watched node's health periodically. It ends the watch if the node fails two checks in a row, belongs to another
 // cluster, or has a newer map than it has sent.
-func (w *Watcher) attend(ctx context.Context, client nodev1.NodeServiceClient, end context.CancelCauseFunc) {
+func (w *Watcher) checkHealth(ctx context.Context, client nodev1.NodeServiceClient, end context.CancelCauseFunc) {
 	var err error
 	defer w.recoverWatch(&err)
 	misses, late := 0, false
@@ -293,7 +295,8 @@ func (w *Watcher) attend(ctx context.Context, client nodev1.NodeServiceClient, e
 		case code == codes.Unimplemented:
 			return
 		case err != nil:
-			if misses++; misses >= 2 {
+			misses++
+			if misses >= 2 {
 				end(errSilentWatch)
 				return
 			}

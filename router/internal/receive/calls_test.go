@@ -17,7 +17,8 @@ func TestLabelsOfCalls(t *testing.T) {
 	m.observe(t.Context(), add, status.Error(codes.Unavailable, "gave up"), 1)
 	m.observe(t.Context(), query, NewPublicGuard(Bounds{}, nil).limits.reads.enter(t.Context(), "a"), 1)
 	m.observe(t.Context(), "/grpc.health.v1.Health/Check", nil, 1)
-	for labels, want := range map[[2]string]bool{{"RestoreBlock", "OK"}: true, {"AddBlock", "Unavailable"}: true, {"QueryMetadata", "Overloaded"}: true, {"Check", "OK"}: false} {
+	for labels, want := range map[[2]string]bool{{"RestoreBlock", "OK"}: true, {"AddBlock", "Unavailable"}: true,
+		{"QueryMetadata", "Overloaded"}: true, {"Check", "OK"}: false} {
 		if counted := m.ended.DeleteLabelValues(labels[:]...); counted != want {
 			t.Errorf("%v: counted is %v", labels, counted)
 		}

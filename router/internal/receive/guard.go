@@ -99,7 +99,7 @@ func (g *guard) Unary(ctx context.Context, request any, info *grpc.UnaryServerIn
 	defer g.recover(info.FullMethod, &err)
 	describe(ctx, request)
 	if limiter := g.limits.of(info.FullMethod); limiter != nil {
-		tenant := payer(request)
+		tenant := tenantOf(request)
 		if err := limiter.enter(ctx, tenant); err != nil {
 			return nil, err
 		}
@@ -181,7 +181,8 @@ type held struct {
 
 func (h *held) add(tenant string, n int) {
 	h.all += n
-	if h.of[tenant] += n; h.of[tenant] == 0 {
+	h.of[tenant] += n
+	if h.of[tenant] == 0 {
 		delete(h.of, tenant)
 	}
 }
@@ -261,8 +262,8 @@ func (l *limiter) drop(at int) {
 	l.waiting = slices.Delete(l.waiting, at, at+1)
 }
 
-// payer returns the tenant whose share a request uses: the first tenant that it names, or "" if it names none.
-func payer(request any) string {
+// tenantOf returns the tenant whose share a request uses: the first tenant that it names, or "" if it names none.
+func tenantOf(request any) string {
 	switch r := request.(type) {
 	case interface{ GetTenantId() string }:
 		return r.GetTenantId()

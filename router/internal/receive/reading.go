@@ -216,7 +216,8 @@ type unpacking struct {
 func (u *unpacking) Read(into []byte) (int, error) {
 	n, err := u.from.Read(into)
 	u.size += int64(n)
-	if u.refusal = u.admit(); u.refusal != nil {
+	u.refusal = u.admit()
+	if u.refusal != nil {
 		return n, u.refusal
 	}
 	return n, err

@@ -25,7 +25,8 @@ func describe(ctx context.Context, request any) {
 		if tenant == "" || len(tenants) == tracedTenants {
 			return
 		}
-		if tenant = text(tenant); !slices.Contains(tenants, tenant) {
+		tenant = text(tenant)
+		if !slices.Contains(tenants, tenant) {
 			tenants = append(tenants, tenant)
 		}
 	}

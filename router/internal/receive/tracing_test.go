@@ -12,7 +12,8 @@ import (
 )
 
 func TestSpansNameTheirSubject(t *testing.T) {
-	segment := &metastorev1.BlockMeta{Id: "x", Shard: 7, StringTable: []string{"", "a", "b\xff"}, Datasets: []*metastorev1.Dataset{{Tenant: 1}, {Tenant: 1}, {Tenant: 2}, {Tenant: 3}, {Tenant: -1}}}
+	segment := &metastorev1.BlockMeta{Id: "x", Shard: 7, StringTable: []string{"", "a", "b\xff"},
+		Datasets: []*metastorev1.Dataset{{Tenant: 1}, {Tenant: 1}, {Tenant: 2}, {Tenant: 3}, {Tenant: -1}}}
 	for want, request := range map[string]any{
 		"block=x shard=7 tenant=a|b?":            &metastorev1.AddBlockRequest{Block: segment},
 		"block= shard=0":                         &metastorev1.AddBlockRequest{},

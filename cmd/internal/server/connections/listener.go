@@ -103,7 +103,8 @@ func (l *Listener) Accept() (net.Conn, error) {
 			return c, nil
 		}
 		l.turnedAway.Inc()
-		l.log.Error("a port has reached its connection limit: new connections are refused. Look for clients that open too many, or raise the limit of open files and, for grpc.address, -limits.max-connections",
+		l.log.Error("a port has reached its connection limit: new connections are refused. Look for clients that open too many, "+
+			"or raise the limit of open files and, for grpc.address, -limits.max-connections",
 			zap.String("port", l.options.Port), zap.Int("max", l.options.Max), zap.Stringer("from", c.peer))
 		_ = accepted.Close()
 	}
@@ -159,7 +160,8 @@ func (l *Listener) begin(peer net.Addr) {
 	if c == nil {
 		return // the connection has already been closed
 	}
-	if c.calls++; c.place != nil {
+	c.calls++
+	if c.place != nil {
 		l.idle.Remove(c.place)
 		c.place = nil
 	}
@@ -172,7 +174,8 @@ func (l *Listener) end(peer net.Addr) {
 	if c == nil || c.calls == 0 {
 		return
 	}
-	if c.calls--; c.calls == 0 {
+	c.calls--
+	if c.calls == 0 {
 		c.since, c.place = time.Now(), l.idle.PushBack(c)
 	}
 }

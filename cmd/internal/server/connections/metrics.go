@@ -23,10 +23,12 @@ func NewMetrics(registerer prometheus.Registerer) (*Metrics, error) {
 			Name: "skerry_connections_max", Help: "Limit of incoming connections, by port.",
 		}, port),
 		turnedAway: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_connections_turned_away_total", Help: "Connections refused because the port was at its limit. If this increases, raise the limit of open files, or -limits.max-connections.",
+			Name: "skerry_connections_turned_away_total", Help: "Connections refused because the port was at its limit. If this increases, " +
+				"raise the limit of open files, or -limits.max-connections.",
 		}, port),
 		closed: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_connections_displaced_total", Help: "Idle connections closed to make room because the port was at its limit. An increase means that a client leaks connections.",
+			Name: "skerry_connections_displaced_total",
+			Help: "Idle connections closed to make room because the port was at its limit. An increase means that a client leaks connections.",
 		}, port),
 	}
 	var err error

@@ -28,7 +28,8 @@ func collectUntil(t *testing.T, least, most uint64) {
 // The headroom is 64 MiB however large the heap is, and there is none under a low limit.
 func TestHeadroom(t *testing.T) {
 	before := gcPercent()
-	if memory.Divide(512*mib, memory.Sizes{}, true).KeepHeadroom(); gcPercent() != before {
+	memory.Divide(512*mib, memory.Sizes{}, true).KeepHeadroom()
+	if gcPercent() != before {
 		t.Errorf("GOGC went from %d to %d in 512 MiB", before, gcPercent())
 	}
 	memory.Plan{}.KeepHeadroom()

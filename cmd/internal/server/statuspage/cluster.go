@@ -201,7 +201,8 @@ func judgeBalance(f *frame, state *nodev1.ClusterStateResponse, groups []*groupV
 	case rebalance.GetRebalance().GetState() == clusterv1.Rebalance_STATE_RUNNING:
 		return verdict{"info", "A rebalance is running", reason, f.Command("rebalance status")}
 	case rebalance.GetAdvisedMoves() > 0:
-		return verdict{"warning", "The groups are uneven", fmt.Sprintf("%s %d moves would even them out.", reason, rebalance.GetAdvisedMoves()), f.Command("rebalance plan")}
+		return verdict{"warning", "The groups are uneven", fmt.Sprintf("%s %d moves would even them out.", reason, rebalance.GetAdvisedMoves()),
+			f.Command("rebalance plan")}
 	case busiest.Load == 0:
 		return verdict{Severity: "good", Headline: "There is no load", Reason: "No group has had adds or queries lately."}
 	case busiest.Load < lightLoad && busiest.Share*float64(len(groups)) >= warm:

@@ -78,7 +78,8 @@ func TestHistory(t *testing.T) {
 	for range 1000 {
 		look("third", 20, 0, 1)
 	}
-	if samples, _ = h.read(); len(samples) != int(historyLength/sampleInterval)+1 {
+	samples, _ = h.read()
+	if len(samples) != int(historyLength/sampleInterval)+1 {
 		t.Errorf("the history has %d samples", len(samples))
 	}
 }
