@@ -32,11 +32,14 @@ func TestSelect(t *testing.T) {
 		// want holds the labels of the matching datasets, by tenant.
 		want map[string][]int32
 	}{
-		"begins at the end":     {check.Query{Tenants: []string{"a", "b"}, From: 20, To: 50}, map[string][]int32{"a": nil, "b": nil}},
-		"ends at the begin":     {check.Query{Tenants: []string{"a", "b"}, From: 0, To: 10}, map[string][]int32{"a": nil}},
-		"too late":              {check.Query{Tenants: []string{"a"}, From: 21, To: 50}, nil},
-		"another tenant":        {check.Query{Tenants: []string{"c", ""}, From: 0, To: 50}, nil},
-		"one set matches":       {check.Query{Tenants: []string{"a", "b"}, From: 0, To: 50, Matchers: heap, Labels: []string{"type", "service"}}, map[string][]int32{"a": {2, 6, 8, 4, 5}}},
+		"begins at the end": {check.Query{Tenants: []string{"a", "b"}, From: 20, To: 50}, map[string][]int32{"a": nil, "b": nil}},
+		"ends at the begin": {check.Query{Tenants: []string{"a", "b"}, From: 0, To: 10}, map[string][]int32{"a": nil}},
+		"too late":          {check.Query{Tenants: []string{"a"}, From: 21, To: 50}, nil},
+		"another tenant":    {check.Query{Tenants: []string{"c", ""}, From: 0, To: 50}, nil},
+		"one set matches": {
+			check.Query{Tenants: []string{"a", "b"}, From: 0, To: 50, Matchers: heap, Labels: []string{"type", "service"}},
+			map[string][]int32{"a": {2, 6, 8, 4, 5}},
+		},
 		"sets lose what is not": {check.Query{Tenants: []string{"a"}, From: 0, To: 50, Labels: []string{"nothing"}}, map[string][]int32{"a": {0, 0}}},
 	} {
 		got := map[string][]int32{}
@@ -76,7 +79,8 @@ func TestHash(t *testing.T) {
 		"dataset size": func(b *metastorev1.BlockMeta) { b.Datasets[1].Size++ }, "dataset time": func(b *metastorev1.BlockMeta) { b.Datasets[1].MinTime++ },
 		"order":    func(b *metastorev1.BlockMeta) { b.Datasets[0], b.Datasets[1] = b.Datasets[1], b.Datasets[0] },
 		"contents": func(b *metastorev1.BlockMeta) { b.Datasets[0].TableOfContents[1]++ }, "format": func(b *metastorev1.BlockMeta) { b.Datasets[0].Format = 1 },
-		"label": func(b *metastorev1.BlockMeta) { b.Datasets[0].Labels[4] = 8 }, "sets": func(b *metastorev1.BlockMeta) { b.Datasets[0].Labels = b.Datasets[0].Labels[:5] },
+		"label": func(b *metastorev1.BlockMeta) { b.Datasets[0].Labels[4] = 8 },
+		"sets":  func(b *metastorev1.BlockMeta) { b.Datasets[0].Labels = b.Datasets[0].Labels[:5] },
 		// The hasher must cope with malformed labels, which a wrong response may contain.
 		"broken labels": func(b *metastorev1.BlockMeta) { b.Datasets[0].Labels = []int32{-5, 99, 3} },
 	} {

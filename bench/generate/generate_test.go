@@ -46,7 +46,8 @@ func TestSameBytesEverywhere(t *testing.T) {
 		generate.Standard: "5768f1b97233b941",
 		generate.Real:     "6f036eaad327446e",
 	} {
-		first, second := generator(t, generate.Settings{Seed: 7, Shape: shape, Blocks: 10_000_000}), generator(t, generate.Settings{Seed: 7, Shape: shape, Blocks: 10_000_000})
+		first := generator(t, generate.Settings{Seed: 7, Shape: shape, Blocks: 10_000_000})
+		second := generator(t, generate.Settings{Seed: 7, Shape: shape, Blocks: 10_000_000})
 		sum := sha256.New()
 		for i := uint64(0); i < 10_100_000; i += 99_991 {
 			content := encode(t, first.Block(i))
@@ -117,7 +118,10 @@ func TestConstantMemory(t *testing.T) {
 	}
 	before := heap()
 	// Calculating the expected response to a query must not use more memory either.
-	q := &check.Query{Tenants: g.Tenants()[:1], From: end - int64(time.Hour/time.Millisecond), To: end, Matchers: []check.Matcher{{Name: generate.LabelUnsymbolized, Value: "true"}}}
+	q := &check.Query{
+		Tenants: g.Tenants()[:1], From: end - int64(time.Hour/time.Millisecond), To: end,
+		Matchers: []check.Matcher{{Name: generate.LabelUnsymbolized, Value: "true"}},
+	}
 	digest := g.Blocks(q, 10_000_000)
 	for i := uint64(0); i < 10_000_000; i += 5_000 {
 		g.Block(i)
@@ -315,7 +319,8 @@ func TestExpectationsAreComplete(t *testing.T) {
 func TestSettingsAreChecked(t *testing.T) {
 	for name, s := range map[string]generate.Settings{
 		"shape": {Shape: "x", Blocks: 1}, "no blocks": {}, "days": {Blocks: 1, Days: 1000}, "shards": {Blocks: 1, Shards: -1},
-		"tenants": {Blocks: 1, Tenants: 1 << 30}, "end": {Blocks: 1, End: 5}, "large share": {Blocks: 1, LargeTenant: 1.1}, "large and alone": {Blocks: 1, LargeTenant: 0.5, Tenants: 1},
+		"tenants": {Blocks: 1, Tenants: 1 << 30}, "end": {Blocks: 1, End: 5}, "large share": {Blocks: 1, LargeTenant: 1.1},
+		"large and alone":      {Blocks: 1, LargeTenant: 0.5, Tenants: 1},
 		"more than all shards": {Blocks: 1, TenantShards: 17}, "empty shards": {Blocks: 1, Tenants: 3, TenantShards: 5},
 		"large on few shards": {Blocks: 1, LargeTenant: 0.5, TenantShards: 2},
 	} {

@@ -88,7 +88,8 @@ func (g *Generator) assign(p *plan, d *draw) {
 	all := p.datasets[:p.count]
 	for k := range all {
 		all[k].tenant = members[k%tenants]
-		if all[k].service = g.serviceOf.pick(d); g.form.inTurn && k > 0 {
+		all[k].service = g.serviceOf.pick(d)
+		if g.form.inTurn && k > 0 {
 			all[k].service = (all[k-1].service + 1) % len(g.services)
 		}
 		for slices.ContainsFunc(all[:k], func(o planned) bool { return o.tenant == all[k].tenant && o.service == all[k].service }) {

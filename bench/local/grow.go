@@ -25,7 +25,9 @@ func (c *Cluster) Grow(ctx context.Context, nodes, groups int) (even time.Time, 
 		return even, err
 	}
 	if groups > 0 {
-		if err := c.command(ctx, "groups", "create", "-count", strconv.Itoa(groups), "-fill", "-wait", "-wait-timeout", growthLimit.String(), "-addr", c.nodes[0].public); err != nil {
+		err := c.command(ctx, "groups", "create", "-count", strconv.Itoa(groups), "-fill",
+			"-wait", "-wait-timeout", growthLimit.String(), "-addr", c.nodes[0].public)
+		if err != nil {
 			return even, err
 		}
 	}

@@ -56,7 +56,8 @@ func TestProcessThatDoesNotStart(t *testing.T) {
 func TestProcess(t *testing.T) {
 	asked := 0
 	p := script(t, "exec sleep 100\n", func(w http.ResponseWriter, r *http.Request) {
-		if asked++; asked < 3 || r.URL.Path != "/readyz" {
+		asked++
+		if asked < 3 || r.URL.Path != "/readyz" {
 			never(w, r)
 		}
 	})
@@ -84,7 +85,8 @@ func TestCommandLines(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if line := strings.Join(one.Commands(), " "); !strings.HasPrefix(line, "skerry serve ") || !strings.Contains(line, "-groups 5") || !strings.HasSuffix(line, "-more 1") {
+	if line := strings.Join(one.Commands(), " "); !strings.HasPrefix(line, "skerry serve ") ||
+		!strings.Contains(line, "-groups 5") || !strings.HasSuffix(line, "-more 1") {
 		t.Error(line)
 	}
 	three, err := New(Options{Executable: "skerry", Dir: t.TempDir(), Nodes: 3, Groups: 5})

@@ -17,13 +17,14 @@ import (
 func TestJoin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		run := func(each time.Duration, code codes.Code) *pace.Measurement {
-			m, err := pace.Run(t.Context(), pace.Options{Callers: 1, Rate: 10, Duration: 10 * time.Second}, func(_ context.Context, _ int, n uint64) (func() error, error) {
-				time.Sleep(each)
-				if n%4 == 0 {
-					return nil, status.Error(code, "no")
-				}
-				return func() error { return errors.New("wrong") }, nil
-			})
+			m, err := pace.Run(t.Context(), pace.Options{Callers: 1, Rate: 10, Duration: 10 * time.Second},
+				func(_ context.Context, _ int, n uint64) (func() error, error) {
+					time.Sleep(each)
+					if n%4 == 0 {
+						return nil, status.Error(code, "no")
+					}
+					return func() error { return errors.New("wrong") }, nil
+				})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -35,7 +36,8 @@ func TestJoin(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if s.Answered != 150 || s.Failed != 50 || s.Errors["Internal"] != 25 || s.Errors["Unavailable"] != 25 || s.Wrong != 150 || len(s.WrongExamples) != 10 || len(s.ErrorExamples) != 10 {
+		if s.Answered != 150 || s.Failed != 50 || s.Errors["Internal"] != 25 || s.Errors["Unavailable"] != 25 ||
+			s.Wrong != 150 || len(s.WrongExamples) != 10 || len(s.ErrorExamples) != 10 {
 			t.Errorf("%+v", s)
 		}
 		if s.Latency.Count != 150 || s.Latency.At(0.4) > 2_000 || s.Latency.At(0.6) < 49_000 || s.Service.Count != 150 || s.Seconds < 19 {
@@ -51,9 +53,10 @@ func TestJoin(t *testing.T) {
 func TestStopEndsAnOpenLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		_, err := pace.Run(t.Context(), pace.Options{Callers: 100, Rate: 10, Stop: func() bool { return time.Since(began) >= time.Second }}, func(context.Context, int, uint64) (func() error, error) {
-			return nil, nil
-		})
+		_, err := pace.Run(t.Context(), pace.Options{Callers: 100, Rate: 10, Stop: func() bool { return time.Since(began) >= time.Second }},
+			func(context.Context, int, uint64) (func() error, error) {
+				return nil, nil
+			})
 		if took := time.Since(began); err != nil || took > 1200*time.Millisecond {
 			t.Errorf("it took %s, %v", took, err)
 		}

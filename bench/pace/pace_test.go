@@ -191,10 +191,11 @@ func TestOptionsAreChecked(t *testing.T) {
 func TestRefusedCallersPause(t *testing.T) {
 	for code, want := range map[codes.Code]uint64{codes.Unavailable: 4, codes.ResourceExhausted: 4, codes.Internal: 34} {
 		synctest.Test(t, func(t *testing.T) {
-			m, err := pace.Run(t.Context(), pace.Options{Callers: 1, Duration: time.Second, Pause: 290 * time.Millisecond}, func(context.Context, int, uint64) (func() error, error) {
-				time.Sleep(30 * time.Millisecond)
-				return nil, status.Error(code, "no")
-			})
+			m, err := pace.Run(t.Context(), pace.Options{Callers: 1, Duration: time.Second, Pause: 290 * time.Millisecond},
+				func(context.Context, int, uint64) (func() error, error) {
+					time.Sleep(30 * time.Millisecond)
+					return nil, status.Error(code, "no")
+				})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -93,7 +93,8 @@ func (m *Measurement) Summary() (Summary, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s := Summary{
-		Seconds: m.elapsed.Seconds(), Answered: m.answered, Failed: m.failed, Errors: map[string]uint64{}, ErrorLatency: map[string]Distribution{}, Unsent: m.notSent, Wrong: m.wrongs,
+		Seconds: m.elapsed.Seconds(), Answered: m.answered, Failed: m.failed, Errors: map[string]uint64{},
+		ErrorLatency: map[string]Distribution{}, Unsent: m.notSent, Wrong: m.wrongs,
 		Throughput: float64(m.answered) / max(m.elapsed, time.Microsecond).Seconds(), SeriesSeconds: m.series.interval.Seconds(), Series: m.series.points,
 		WrongExamples: m.wrongExamples, ErrorExamples: m.errorExamples,
 	}

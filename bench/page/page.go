@@ -19,20 +19,23 @@ import (
 
 const style = `body{font:15px/1.5 system-ui,sans-serif;max-width:1200px;margin:2em auto;padding:0 1em;color:#222;background:#fff}
 table{border-collapse:collapse;margin:1em 0}td,th{padding:.2em .8em;text-align:right;border-bottom:1px solid #ddd}
-td:first-child,th:first-child,td:nth-child(2),th:nth-child(2){text-align:left}.plots{display:grid;grid-template-columns:repeat(auto-fit,minmax(420px,1fr));gap:1em}
+td:first-child,th:first-child,td:nth-child(2),th:nth-child(2){text-align:left}
+.plots{display:grid;grid-template-columns:repeat(auto-fit,minmax(420px,1fr));gap:1em}
 svg{width:100%}.grid{stroke:#ddd;fill:none}.line{fill:none;stroke-width:1.8}.tick{font-size:11px;fill:#555}.title{font-size:13px;font-weight:600}
 .legend span{margin-right:1em;font-size:12px}.legend i{display:inline-block;width:.8em;height:.8em;margin-right:.3em}.bad{color:#b00}.ratio{font-weight:600}`
 
 // Write writes the HTML report. The first side is the baseline for the others.
 func Write(w io.Writer, sides []result.Side, rows []result.Row) error {
 	var b strings.Builder
-	b.WriteString("<!DOCTYPE html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><title>skerry bench</title><style>" + style + "</style></head><body>\n<h1>skerry bench</h1>\n")
+	b.WriteString("<!DOCTYPE html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><title>skerry bench</title><style>" +
+		style + "</style></head><body>\n<h1>skerry bench</h1>\n")
 	writeSides(&b, sides)
 	for _, warning := range result.Warnings(sides) {
 		b.WriteString("<p class=\"bad\">" + html.EscapeString(warning) + ".</p>\n")
 	}
 	writeRows(&b, sides, rows)
-	b.WriteString("<h2>Latency</h2>\n<p>Measured from the scheduled start of each call. Each line is the median of a side's repetitions.</p><div class=\"plots\">\n")
+	b.WriteString("<h2>Latency</h2>\n<p>Measured from the scheduled start of each call. Each line is the median of a side's repetitions.</p>" +
+		"<div class=\"plots\">\n")
 	for _, key := range result.Keys(sides) {
 		b.WriteString("<div>" + latency(sides, key).svg() + "</div>\n")
 	}
@@ -64,14 +67,16 @@ func writeSides(b *strings.Builder, sides []result.Side) {
 		cell(b, "%s", f.Began.UTC().Format(time.RFC3339))
 		cell(b, "%s", f.Version)
 		cell(b, "%s, %d × %s, %.1f GiB, load %.1f", m.Host, m.CPUs, m.CPU, float64(m.MemoryBytes)/(1<<30), m.Load)
-		cell(b, "%s blocks, %d, %g days, %d tenants, %d shards, seed %d", f.Workload.Shape, f.Workload.Blocks, f.Workload.Days, f.Workload.Tenants, f.Workload.Shards, f.Workload.Seed)
+		cell(b, "%s blocks, %d, %g days, %d tenants, %d shards, seed %d",
+			f.Workload.Shape, f.Workload.Blocks, f.Workload.Days, f.Workload.Tenants, f.Workload.Shards, f.Workload.Seed)
 		b.WriteString("</tr>\n")
 	}
 	b.WriteString("</table>\n")
 }
 
 func writeRows(b *strings.Builder, sides []result.Side, rows []result.Row) {
-	b.WriteString("<h2>Ratios</h2>\n<p>Medians over repetitions with 95 % intervals; × is the ratio to the first side. “?”: too few repetitions for an interval.</p>\n<table><tr><th>scenario</th><th>metric</th>")
+	b.WriteString("<h2>Ratios</h2>\n<p>Medians over repetitions with 95 % intervals; × is the ratio to the first side. " +
+		"“?” means too few repetitions for an interval.</p>\n<table><tr><th>scenario</th><th>metric</th>")
 	for n, s := range sides {
 		fmt.Fprintf(b, "<th>%s</th>", html.EscapeString(s.Name))
 		if n > 0 {
@@ -224,7 +229,8 @@ func servers(sides []result.Side) [][]result.Side {
 }
 
 func writeSteps(b *strings.Builder, sides []result.Side) {
-	b.WriteString("<table><tr><th>side</th><th>step</th><th>blocks</th><th>seconds</th><th>memory, MiB</th><th>peak, MiB</th><th>disk, MiB</th><th>CPU, s</th></tr>\n")
+	b.WriteString("<table><tr><th>side</th><th>step</th><th>blocks</th><th>seconds</th>" +
+		"<th>memory, MiB</th><th>peak, MiB</th><th>disk, MiB</th><th>CPU, s</th></tr>\n")
 	for _, s := range sides {
 		for _, step := range s.File.Steps {
 			if step.Target != s.Target {

@@ -47,7 +47,9 @@ func report(t *testing.T) string {
 			Steps:    []result.Step{{Name: "load", Target: "t", Blocks: 1000, DiskBytes: 1 << 20, MemoryBytes: 1 << 25}},
 		}
 		for repetition := range 4 {
-			f.Runs = append(f.Runs, result.Run{Scenario: "write", Target: "t", Callers: 2, Repetition: repetition, Blocks: 1000, Summary: measured(t, time.Duration(1+n)*time.Millisecond)})
+			f.Runs = append(f.Runs, result.Run{
+				Scenario: "write", Target: "t", Callers: 2, Repetition: repetition, Blocks: 1000, Summary: measured(t, time.Duration(1+n)*time.Millisecond),
+			})
 		}
 		// A run without any successful call has nothing to plot.
 		f.Runs = append(f.Runs, result.Run{Scenario: "poll", Target: "t", Callers: 1, Summary: pace.Summary{Failed: 3}})

@@ -62,11 +62,13 @@ func (p *plot) svg() string {
 			continue
 		}
 		at := left + x.place(t.at)*(width-left-right)
-		fmt.Fprintf(&b, `<path class="grid" d="M%.1f %gV%g"/><text class="tick" text-anchor="middle" x="%.1f" y="%g">%s</text>`, at, top, height-bottom, at, height-bottom+16, html.EscapeString(t.text))
+		fmt.Fprintf(&b, `<path class="grid" d="M%.1f %gV%g"/><text class="tick" text-anchor="middle" x="%.1f" y="%g">%s</text>`,
+			at, top, height-bottom, at, height-bottom+16, html.EscapeString(t.text))
 	}
 	for _, t := range y.ticks() {
 		at := height - bottom - y.place(t.at)*(height-top-bottom)
-		fmt.Fprintf(&b, `<path class="grid" d="M%g %.1fH%g"/><text class="tick" text-anchor="end" x="%g" y="%.1f">%s</text>`, left, at, width-right, left-6, at+4, html.EscapeString(t.text))
+		fmt.Fprintf(&b, `<path class="grid" d="M%g %.1fH%g"/><text class="tick" text-anchor="end" x="%g" y="%.1f">%s</text>`,
+			left, at, width-right, left-6, at+4, html.EscapeString(t.text))
 	}
 	fmt.Fprintf(&b, `<text class="tick" text-anchor="middle" x="%g" y="%g">%s</text>`, (left+width-right)/2, height-8, html.EscapeString(p.x))
 	fmt.Fprintf(&b, `<text class="tick" text-anchor="middle" transform="translate(14 %g) rotate(-90)">%s</text>`, (top+height-bottom)/2, html.EscapeString(p.y))

@@ -17,7 +17,8 @@ func TestEffects(t *testing.T) {
 	}
 	var runs []result.Run
 	for range 4 {
-		runs = append(runs, run("alone write", "", "a", 100), run("mixed tenant-24h", "", "a", 7), run("mixed write", "tenant-24h", "a", 50), run("mixed write", "tenants-6h", "a", 80))
+		runs = append(runs, run("alone write", "", "a", 100), run("mixed tenant-24h", "", "a", 7),
+			run("mixed write", "tenant-24h", "a", 50), run("mixed write", "tenants-6h", "a", 80))
 	}
 	runs = append(runs, run("alone write", "", "b", 10), run("mixed write", "tenant-24h", "b", 9), run("mixed write", "tenant-24h", "c", 9))
 	want := []result.Effect{

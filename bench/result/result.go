@@ -152,11 +152,13 @@ func (f *File) Err() error {
 	var faults []error
 	for _, r := range f.Runs {
 		if r.Wrong > 0 {
-			faults = append(faults, fmt.Errorf("%s of %s: %w: %d of %d, for example: %s", r.Scenario, r.Target, ErrWrong, r.Wrong, r.Answered, strings.Join(r.WrongExamples[:min(1, len(r.WrongExamples))], "")))
+			faults = append(faults, fmt.Errorf("%s of %s: %w: %d of %d, for example: %s",
+				r.Scenario, r.Target, ErrWrong, r.Wrong, r.Answered, strings.Join(r.WrongExamples[:min(1, len(r.WrongExamples))], "")))
 		}
 		refused := r.MayRefuse && r.Refused() == r.Failed && slices.ContainsFunc(f.Runs, func(o Run) bool { return o.Target == r.Target && o.Answered > 0 })
 		if r.Answered == 0 && r.Failed > 0 && !refused {
-			faults = append(faults, fmt.Errorf("%s of %s: all %d calls failed, for example: %s", r.Scenario, r.Target, r.Failed, strings.Join(r.ErrorExamples[:min(1, len(r.ErrorExamples))], "")))
+			faults = append(faults, fmt.Errorf("%s of %s: all %d calls failed, for example: %s",
+				r.Scenario, r.Target, r.Failed, strings.Join(r.ErrorExamples[:min(1, len(r.ErrorExamples))], "")))
 		}
 	}
 	return errors.Join(faults...)

@@ -48,7 +48,9 @@ func TestRatio(t *testing.T) {
 	if got := result.Ratio(a, a); !near(got.Estimate, 1) || got.Low > 1 || got.High < 1 {
 		t.Errorf("to itself %+v", got)
 	}
-	for name, got := range map[string]result.Interval{"three": result.Ratio(a[:3], a[:3]), "none": result.Ratio(a, nil), "zero": result.Ratio(a, []float64{0, 1, 2, 3})} {
+	for name, got := range map[string]result.Interval{
+		"three": result.Ratio(a[:3], a[:3]), "none": result.Ratio(a, nil), "zero": result.Ratio(a, []float64{0, 1, 2, 3}),
+	} {
 		if got.Known() {
 			t.Errorf("%s: %+v", name, got)
 		}
@@ -97,7 +99,9 @@ func file(t *testing.T, throughput ...float64) *result.File {
 	}
 	for i, rate := range throughput {
 		f.Runs = append(f.Runs, result.Run{Scenario: "write", Target: "a", Repetition: i, Callers: 4, Summary: pace.Summary{
-			Answered: 100, Throughput: rate, Latency: pace.Distribution{Count: 100, Quantiles: []pace.Quantile{{Share: 0.5, Micros: int64(1e6 / rate)}, {Share: 1, Micros: int64(2e6 / rate)}}},
+			Answered: 100, Throughput: rate, Latency: pace.Distribution{
+				Count: 100, Quantiles: []pace.Quantile{{Share: 0.5, Micros: int64(1e6 / rate)}, {Share: 1, Micros: int64(2e6 / rate)}},
+			},
 		}})
 	}
 	return f
@@ -182,7 +186,10 @@ func TestErr(t *testing.T) {
 
 // Rejected calls are not an error in a run with MayRefuse, unless the target served no call at all.
 func TestErrOfRefusals(t *testing.T) {
-	refused := result.Run{Scenario: "mixed tenant-24h", Target: "a", MayRefuse: true, Summary: pace.Summary{Failed: 7, Errors: map[string]uint64{"Unavailable": 5, "ResourceExhausted": 2}}}
+	refused := result.Run{
+		Scenario: "mixed tenant-24h", Target: "a", MayRefuse: true,
+		Summary: pace.Summary{Failed: 7, Errors: map[string]uint64{"Unavailable": 5, "ResourceExhausted": 2}},
+	}
 	answered := result.Run{Scenario: "mixed write", Target: "a", Summary: pace.Summary{Answered: 1}}
 	f := &result.File{Runs: []result.Run{refused, answered}}
 	if err := f.Err(); err != nil {

@@ -25,7 +25,8 @@ func Median(sample []float64) Interval {
 	// The k-th smallest and k-th largest values enclose the true median, unless fewer than k values lie on one side of it.
 	below, chance := 0.0, math.Pow(0.5, float64(n))
 	for k := 0; k < n/2; k++ {
-		if below += chance; below > tail {
+		below += chance
+		if below > tail {
 			break
 		}
 		found.Low, found.High = s[k], s[n-1-k]
@@ -59,7 +60,8 @@ func Ratio(first, second []float64) Interval {
 	found := Interval{math.Exp(middle(logs)), unknown, unknown}
 	below := 0.0
 	for k, chance := range rankChances(len(first), len(second)) {
-		if below += chance; below > tail || k >= len(logs)/2 {
+		below += chance
+		if below > tail || k >= len(logs)/2 {
 			break
 		}
 		found.Low, found.High = math.Exp(logs[k]), math.Exp(logs[len(logs)-1-k])

@@ -248,7 +248,8 @@ func explain(g *generate.Generator, q *check.Query, answer []hashedBlock, sure, 
 	for id := range got {
 		extra.add(id)
 	}
-	return fmt.Errorf("blocks %s of %v from %d to %d: wrong response with %d blocks: %s%s%s", q.Selector(), q.Tenants, q.From, q.To, len(answer), lost, other, extra)
+	return fmt.Errorf("blocks %s of %v from %d to %d: wrong response with %d blocks: %s%s%s",
+		q.Selector(), q.Tenants, q.From, q.To, len(answer), lost, other, extra)
 }
 
 // named counts the blocks that have one kind of problem, and keeps a few of their IDs as examples.
@@ -259,7 +260,8 @@ type named struct {
 }
 
 func (n *named) add(id string) {
-	if n.count++; len(n.some) < namedMax {
+	n.count++
+	if len(n.some) < namedMax {
 		n.some = append(n.some, id)
 	}
 }

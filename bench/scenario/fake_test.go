@@ -156,7 +156,8 @@ func (f *fake) PollCompactionJobs(_ context.Context, r *metastorev1.PollCompacti
 		byShard := map[uint32][]string{}
 		for _, block := range f.blocks {
 			ids := append(byShard[block.GetShard()], block.GetId())
-			if byShard[block.GetShard()] = ids; len(ids) == fakeJobBlocks {
+			byShard[block.GetShard()] = ids
+			if len(ids) == fakeJobBlocks {
 				f.jobs = append(f.jobs, &metastorev1.CompactionJob{Name: fmt.Sprintf("job %d", len(f.jobs)), Shard: block.GetShard(), SourceBlocks: ids})
 				byShard[block.GetShard()] = nil
 			}

@@ -81,7 +81,7 @@ func (s *Session) insist(ctx context.Context, caller int, request *metastorev1.A
 		limited, cancel := context.WithTimeout(ctx, min(s.timeout, insistAttempt))
 		_, err := s.index(caller+attempt).AddBlock(limited, request)
 		cancel()
-		if err == nil || time.Since(began) > patience {
+		if err == nil || time.Since(began) > retryTimeout {
 			return err
 		}
 		select {

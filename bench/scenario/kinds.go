@@ -33,7 +33,8 @@ func Kinds(g *generate.Generator) []Kind {
 		for n := range poolSize {
 			among := g.Tenants()
 			if g.Settings().LargeTenant > 0 {
-				if among = among[1:]; kinds[k].Name == "tenant-24h" {
+				among = among[1:]
+				if kinds[k].Name == "tenant-24h" {
 					among = g.Tenants()[:1]
 				}
 			}

@@ -226,7 +226,7 @@ type WrongError struct{ what string }
 func (e *WrongError) Error() string { return "wrong response: " + e.what }
 
 func (s *Session) bytesOf(ctx context.Context, tenant string) (map[string]uint64, error) {
-	limited, cancel := context.WithTimeout(ctx, patience)
+	limited, cancel := context.WithTimeout(ctx, retryTimeout)
 	defer cancel()
 	answer, err := s.queries(0).QueryMetadata(limited, &metastorev1.QueryMetadataRequest{
 		TenantId: []string{tenant}, StartTime: 0, EndTime: math.MaxInt64 / 2_000_000, Query: "{}",

@@ -72,7 +72,10 @@ func TestRightAnswers(t *testing.T) {
 
 func TestWrongAnswers(t *testing.T) {
 	slowtest.Skip(t)
-	for b, want := range map[bug]string{lose: "lost, such as [", twice: "1 unexpected, such as [", stray: "1 unexpected, such as [01M80E7JAR10CSPS1GYJMT6K45]", other: "1 different, such as [", noLabels: "digest"} {
+	for b, want := range map[bug]string{
+		lose: "lost, such as [", twice: "1 unexpected, such as [", stray: "1 unexpected, such as [01M80E7JAR10CSPS1GYJMT6K45]",
+		other: "1 different, such as [", noLabels: "digest",
+	} {
 		t.Run(string(b), func(t *testing.T) {
 			session, g := loaded(t, b, small)
 			for _, kind := range scenario.Kinds(g) {

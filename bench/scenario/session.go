@@ -155,14 +155,14 @@ func (s *Session) add(ctx context.Context, caller int, request *metastorev1.AddB
 
 const (
 	// The time limit for retrying an add that must succeed, and the pause between attempts.
-	patience   = time.Minute
-	retryPause = 100 * time.Millisecond
+	retryTimeout = time.Minute
+	retryPause   = 100 * time.Millisecond
 )
 
 func (s *Session) addAtLast(ctx context.Context, caller int, request *metastorev1.AddBlockRequest) error {
 	for began := time.Now(); ; {
 		err := s.add(ctx, caller, request)
-		if err == nil || time.Since(began) > patience {
+		if err == nil || time.Since(began) > retryTimeout {
 			return err
 		}
 		select {
@@ -203,7 +203,7 @@ func (s *Session) Load(ctx context.Context, last uint64, o pace.Options) (*pace.
 	return m, context.Cause(ctx)
 }
 
-const settlers = 16
+const settleCallers = 16
 
 // settle retries all adds that have started but have not been acknowledged.
 func (s *Session) settle(ctx context.Context) error {
@@ -211,9 +211,9 @@ func (s *Session) settle(ctx context.Context) error {
 		open    = s.ledger.open()
 		next    atomic.Int64
 		running sync.WaitGroup
-		faults  = make([]error, settlers)
+		faults  = make([]error, settleCallers)
 	)
-	for caller := range settlers {
+	for caller := range settleCallers {
 		running.Go(func() {
 			for faults[caller] == nil {
 				at := next.Add(1) - 1

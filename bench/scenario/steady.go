@@ -103,7 +103,7 @@ func (s *Session) Steady(ctx context.Context, o SteadyOptions) (SteadyResult, er
 			if n%(AddsPerQuery+1) == AddsPerQuery {
 				return s.smallQuery(ctx, caller, n/(AddsPerQuery+1))
 			}
-			limited, cancel := context.WithTimeout(ctx, patience)
+			limited, cancel := context.WithTimeout(ctx, retryTimeout)
 			defer cancel()
 			if err := s.tally.awaitRoom(limited, o.Workers*o.Slots); err != nil {
 				return nil, fmt.Errorf("the compaction backlog does not shrink: %w", err)

@@ -66,7 +66,8 @@ func (d *decoded) hash(answer *wireAnswer) ([]hashedBlock, error) {
 			return nil, protowire.ParseError(n)
 		}
 		value := rest[n:]
-		if n = protowire.ConsumeFieldValue(field, kind, value); n < 0 {
+		n = protowire.ConsumeFieldValue(field, kind, value)
+		if n < 0 {
 			return nil, protowire.ParseError(n)
 		}
 		rest = value[n:]

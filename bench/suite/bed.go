@@ -18,20 +18,20 @@ import (
 // bed is the test bed of a suite: the target and the results collected so far.
 type bed struct {
 	Options
-	ctx     context.Context
-	g       *generate.Generator
-	cluster *local.Cluster // nil if the suite did not start the target
-	taking  taking         // nil if the target's resource usage cannot be observed
-	conns   []*grpc.ClientConn
-	session *scenario.Session
+	ctx        context.Context
+	g          *generate.Generator
+	cluster    *local.Cluster // nil if the suite did not start the target
+	usageMeter usageMeter     // nil if the target's resource usage cannot be observed
+	conns      []*grpc.ClientConn
+	session    *scenario.Session
 
 	runs      []result.Run
 	steps     []result.Step
 	compacted bool
 }
 
-// taking reports a target's resource usage on this machine.
-type taking interface {
+// usageMeter reports a target's resource usage on this machine.
+type usageMeter interface {
 	Usage() (usage.Usage, error)
 	// CPU returns CPU seconds by process ID.
 	CPU() map[int]float64
@@ -76,9 +76,9 @@ func (b *bed) say(what string) {
 func (b *bed) step(name string, do func() (map[string]uint64, error)) error {
 	b.say(name)
 	var cpu map[int]float64
-	if b.taking != nil {
-		b.taking.ResetPeak()
-		cpu = b.taking.CPU()
+	if b.usageMeter != nil {
+		b.usageMeter.ResetPeak()
+		cpu = b.usageMeter.CPU()
 	}
 	before := uint64(0)
 	if b.session != nil {
@@ -90,14 +90,14 @@ func (b *bed) step(name string, do func() (map[string]uint64, error)) error {
 	if b.session != nil {
 		step.Blocks = b.session.Added()
 	}
-	if err == nil && b.taking != nil {
-		after, failed := b.taking.Usage()
+	if err == nil && b.usageMeter != nil {
+		after, failed := b.usageMeter.Usage()
 		if failed != nil {
 			return failed
 		}
 		step.MemoryBytes, step.PeakMemoryBytes, step.DiskBytes, step.CPUSeconds = after.Memory, after.Peak, after.Disk, after.CPU
 		// Subtract the CPU time used before the step. For a process that started during the step, that is 0.
-		for pid := range b.taking.CPU() {
+		for pid := range b.usageMeter.CPU() {
 			step.CPUSeconds -= cpu[pid]
 		}
 		if added := step.Blocks - before; added > 0 && b.cluster != nil && (name == Load || name == Write) {

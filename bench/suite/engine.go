@@ -56,7 +56,7 @@ func (b *bed) runEngine() (err error) {
 		return err
 	}
 	defer os.RemoveAll(e.dir)
-	b.taking = e
+	b.usageMeter = e
 	err = e.all()
 	return errors.Join(err, e.close())
 }

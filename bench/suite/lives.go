@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// insisters is the number of callers that add blocks in the crash and failover steps.
-	insisters = 16
+	// failoverWriters is the number of callers that add blocks in the crash and failover steps.
+	failoverWriters = 16
 	// answerLimit is how long to wait for a server's first successful response.
 	answerLimit = 2 * time.Minute
 )
@@ -34,8 +34,8 @@ func (b *bed) crashes() error {
 
 func (b *bed) crash(kind scenario.Kind, round int) (map[string]uint64, error) {
 	blocks := b.session.Added()
-	m, err := b.session.Write(b.ctx, b.paced(insisters))
-	if err := b.note(result.Run{Scenario: Write, Callers: insisters, Repetition: round, Blocks: blocks}, m, err); err != nil {
+	m, err := b.session.Write(b.ctx, b.paced(failoverWriters))
+	if err := b.note(result.Run{Scenario: Write, Callers: failoverWriters, Repetition: round, Blocks: blocks}, m, err); err != nil {
 		return nil, err
 	}
 	// Query once now, so that the expected response is calculated outside the measured time.
@@ -111,8 +111,8 @@ func (b *bed) failover(round int) (map[string]uint64, error) {
 		}
 	}()
 	blocks := b.session.Added()
-	m, gaps, err := b.session.Insist(b.ctx, b.paced(insisters))
-	if err = b.note(result.Run{Scenario: "failover write", Callers: insisters, Repetition: round, Blocks: blocks}, m, err); err != nil {
+	m, gaps, err := b.session.Insist(b.ctx, b.paced(failoverWriters))
+	if err = b.note(result.Run{Scenario: "failover write", Callers: failoverWriters, Repetition: round, Blocks: blocks}, m, err); err != nil {
 		cancel()
 		return nil, errors.Join(err, <-killed)
 	}

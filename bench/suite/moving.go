@@ -32,7 +32,8 @@ func (b *bed) newBeside(watched func(shard uint32) bool) (*beside, error) {
 	both := &beside{bed: b, still: make([]scenario.GroupDone, 2), moving: make([]scenario.GroupDone, 2)}
 	for _, rate := range []float64{b.AddRate, b.AskRate} {
 		o := b.paced(besideMoves)
-		if o.Rate, o.Grace = rate, b.Timeout; rate == 0 && len(b.Size.Writers) > 0 {
+		o.Rate, o.Grace = rate, b.Timeout
+		if rate == 0 && len(b.Size.Writers) > 0 {
 			o.Callers = b.Size.Writers[0]
 		}
 		both.groups = append(both.groups, scenario.Group{Options: o, Watched: watched})

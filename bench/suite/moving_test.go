@@ -71,7 +71,8 @@ func (o *operated) Operate(_ context.Context, request *adminv1.OperateRequest) (
 	after.RangeId, after.GroupId = before.RangeId+10, wanted.GetGroupId()
 	id := uint64(len(o.state.Operations) + 1)
 	o.state.Operations = append(o.state.Operations, &clusterv1.Operation{
-		OperationId: id, Kind: clusterv1.Operation_KIND_MOVE, State: clusterv1.Operation_STATE_RUNNING, Before: []*clusterv1.Range{before}, After: []*clusterv1.Range{after},
+		OperationId: id, Kind: clusterv1.Operation_KIND_MOVE, State: clusterv1.Operation_STATE_RUNNING,
+		Before: []*clusterv1.Range{before}, After: []*clusterv1.Range{after},
 	})
 	o.targets = append(o.targets, wanted.GetGroupId())
 	return &adminv1.OperateResponse{Outcome: &nodev1.OperateResponse{Changed: true, OperationId: id}}, nil
@@ -97,7 +98,9 @@ func TestMove(t *testing.T) {
 		}
 	}
 	rounds := result.AllRounds(steps)
-	for detail, least := range map[string]uint64{"rows": 7, "copied_bytes": 700, "add_pause_us": 1, "query_pause_us": 1, "still_add_pause_us": 1, "still_query_pause_us": 1} {
+	for detail, least := range map[string]uint64{
+		"rows": 7, "copied_bytes": 700, "add_pause_us": 1, "query_pause_us": 1, "still_add_pause_us": 1, "still_query_pause_us": 1,
+	} {
 		at := slices.IndexFunc(rounds, func(r result.Rounds) bool { return r.Step == Move && r.Detail == detail })
 		if at < 0 || rounds[at].Count != 3 || rounds[at].Least < least {
 			t.Errorf("%s: %+v", detail, rounds)

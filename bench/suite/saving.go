@@ -45,7 +45,8 @@ func (b *bed) backups() error {
 			began, details := time.Now(), map[string]uint64{}
 			saved.StoredBytes = 0
 			err := both.during(s.runs, details, s.do)
-			if details["per_second_bytes"] = uint64(float64(saved.Bytes) / time.Since(began).Seconds()); saved.StoredBytes > 0 {
+			details["per_second_bytes"] = uint64(float64(saved.Bytes) / time.Since(began).Seconds())
+			if saved.StoredBytes > 0 {
 				details["rows_bytes"], details["stored_bytes"], details["new_bytes"] = saved.Bytes, saved.StoredBytes, saved.NewBytes
 			}
 			return details, err

@@ -62,7 +62,8 @@ func (b *bed) compact() (map[string]uint64, error) {
 	if err := b.note(result.Run{Scenario: "poll", Callers: b.Size.Workers, Blocks: b.session.Added()}, m, err); err != nil {
 		return nil, err
 	}
-	return map[string]uint64{"jobs": done.Jobs, "sources": done.Sources, "results": done.Results, "working_ms": uint64(1000 * done.Seconds)}, b.session.CheckBytes(b.ctx)
+	return map[string]uint64{"jobs": done.Jobs, "sources": done.Sources, "results": done.Results, "working_ms": uint64(1000 * done.Seconds)},
+		b.session.CheckBytes(b.ctx)
 }
 
 // restart stops all processes, starts them again, and checks that no data was lost.

@@ -137,7 +137,7 @@ func (b *bed) runTarget(target *result.Target) (err error) {
 		if b.cluster, err = local.New(b.Local); err != nil {
 			return err
 		}
-		b.taking = b.cluster
+		b.usageMeter = b.cluster
 		target.Command = b.cluster.Commands()
 	}
 	err = b.all()

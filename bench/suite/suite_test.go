@@ -83,7 +83,8 @@ func TestWrongAnswersAreCounted(t *testing.T) {
 func TestTargetsOfOthersLive(t *testing.T) {
 	for _, step := range []string{Restart, Crash, Failover, Replica} {
 		g, o := options(t, noCluster, Load, step)
-		if _, _, target, err := Run(t.Context(), g, o); err == nil || !strings.Contains(err.Error(), "a target that the benchmark started itself") || target.Added != 50 {
+		if _, _, target, err := Run(t.Context(), g, o); err == nil || !strings.Contains(err.Error(), "a target that the benchmark started itself") ||
+			target.Added != 50 {
 			t.Errorf("%s: %v, %d blocks", step, err, target.Added)
 		}
 	}

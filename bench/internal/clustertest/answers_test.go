@@ -111,7 +111,8 @@ func rangesOf(ctx context.Context, t *testing.T, conn *grpc.ClientConn) []string
 	must(t, err)
 	var lines []string
 	for _, r := range answer.GetMap().GetRanges() {
-		lines = append(lines, fmt.Sprintf("range %d: %v from %x to %x, group %d, epoch %d", r.GetRangeId(), r.GetKeyspace(), r.GetLo(), r.GetHi(), r.GetGroupId(), r.GetEpoch()))
+		lines = append(lines, fmt.Sprintf("range %d: %v from %x to %x, group %d, epoch %d",
+			r.GetRangeId(), r.GetKeyspace(), r.GetLo(), r.GetHi(), r.GetGroupId(), r.GetEpoch()))
 	}
 	return lines
 }
@@ -130,7 +131,8 @@ func jobsOf(ctx context.Context, t *testing.T, conn *grpc.ClientConn) []string {
 		}
 		for _, job := range group.GetStatus().GetJobs() {
 			lines = append(lines, fmt.Sprintf("group %d: job %s of %q, shard %d, level %d, made at %d: %d sources, %d tombstones, token %d, %d failures",
-				group.GetGroupId(), job.GetName(), job.GetTenant(), job.GetShard(), job.GetLevel(), job.GetCreatedAt(), job.GetSources(), job.GetTombstones(), job.GetToken(), job.GetFailures()))
+				group.GetGroupId(), job.GetName(), job.GetTenant(), job.GetShard(), job.GetLevel(), job.GetCreatedAt(),
+				job.GetSources(), job.GetTombstones(), job.GetToken(), job.GetFailures()))
 		}
 		for _, key := range group.GetStatus().GetKeys() {
 			lines = append(lines, fmt.Sprintf("group %d: %d blocks of %q, shard %d, level %d wait for compaction",
@@ -153,7 +155,8 @@ func tombstonesOf(ctx context.Context, t *testing.T, conn *grpc.ClientConn) []st
 		for _, tombstone := range group.GetList().GetTombstones() {
 			stone := tombstone.GetTombstone()
 			lines = append(lines, fmt.Sprintf("group %d: tombstone %s of %d blocks since %d, job %q: %s", group.GetGroupId(),
-				cmp.Or(stone.GetBlocks().GetName(), stone.GetShard().GetName()), len(stone.GetBlocks().GetBlocks()), tombstone.GetSince(), tombstone.GetJob(), digest(t, stone)))
+				cmp.Or(stone.GetBlocks().GetName(), stone.GetShard().GetName()), len(stone.GetBlocks().GetBlocks()),
+				tombstone.GetSince(), tombstone.GetJob(), digest(t, stone)))
 		}
 	}
 	slices.Sort(lines)
@@ -170,7 +173,8 @@ func dataOf(t *testing.T, conn *grpc.ClientConn, until int64) map[string]int {
 	for _, tenant := range tenantsOf(ctx, t, conn) {
 		for _, block := range query(ctx, t, conn, tenant, until) {
 			for _, dataset := range block.GetDatasets() {
-				found[fmt.Sprintf("%s/%s from %d to %d:%s", tenant, block.StringAt(dataset.GetName()), dataset.GetMinTime(), dataset.GetMaxTime(), labelSets(block, dataset))]++
+				found[fmt.Sprintf("%s/%s from %d to %d:%s",
+					tenant, block.StringAt(dataset.GetName()), dataset.GetMinTime(), dataset.GetMaxTime(), labelSets(block, dataset))]++
 			}
 		}
 	}

@@ -25,7 +25,7 @@ import (
 const (
 	retriesMax            = 50
 	pauseLeast, pauseMost = 10 * time.Millisecond, 100 * time.Millisecond
-	addPatience           = 2 * time.Second
+	addTimeout            = 2 * time.Second
 	queryPatience         = 20 * time.Second
 )
 
@@ -55,8 +55,8 @@ func newPyroscope(t *testing.T, c *Cluster, addresses ...string) *pyroscope {
 }
 
 // call retries a call until it succeeds, fails permanently, or times out.
-func (p *pyroscope) call(ctx context.Context, patience time.Duration, do func(context.Context, *grpc.ClientConn) error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (p *pyroscope) call(ctx context.Context, maxWait time.Duration, do func(context.Context, *grpc.ClientConn) error) error {
+	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
 	first := rand.IntN(len(p.conns))
 	var faults []string
@@ -79,7 +79,7 @@ func (p *pyroscope) call(ctx context.Context, patience time.Duration, do func(co
 }
 
 func (p *pyroscope) add(ctx context.Context, block *metastorev1.BlockMeta) error {
-	return p.call(ctx, stretched(addPatience), func(ctx context.Context, conn *grpc.ClientConn) error {
+	return p.call(ctx, stretched(addTimeout), func(ctx context.Context, conn *grpc.ClientConn) error {
 		_, err := metastorev1.NewIndexServiceClient(conn).AddBlock(ctx, &metastorev1.AddBlockRequest{Block: block})
 		return err
 	})

@@ -137,7 +137,8 @@ func (c *Cluster) Found(ctx context.Context) error {
 	if err := c.startFounders(); err != nil {
 		return err
 	}
-	command := exec.CommandContext(ctx, c.options.Binary, "init", "-nodes", joinList(c.Nodes[:c.options.Founders], nil), "-groups", strconv.Itoa(c.options.Groups), "-timeout", "30s")
+	command := exec.CommandContext(ctx, c.options.Binary, "init", "-nodes", joinList(c.Nodes[:c.options.Founders], nil),
+		"-groups", strconv.Itoa(c.options.Groups), "-timeout", "30s")
 	if output, err := command.CombinedOutput(); err != nil {
 		return fmt.Errorf("create the cluster: %w: %s", err, output)
 	}
@@ -241,7 +242,9 @@ func (c *Cluster) Crashes() ([]string, error) {
 // ofDisk reports whether a disk fault explains a crash. rotateWAL is listed because Pebble hides the cause when it cannot create a WAL
 // file: while it panics, it releases a lock that it does not hold.
 func ofDisk(crash string) bool {
-	for _, cause := range []string{"no space left on device", "read-only file system", "input/output error", "structure needs cleaning", "pebble/v2.(*DB).rotateWAL("} {
+	for _, cause := range []string{
+		"no space left on device", "read-only file system", "input/output error", "structure needs cleaning", "pebble/v2.(*DB).rotateWAL(",
+	} {
 		if strings.Contains(crash, cause) {
 			return true
 		}

@@ -18,8 +18,8 @@ import (
 const quiet = time.Second
 
 // AwaitConverged waits until Converged succeeds and no more entries are applied. On a timeout it returns the last problem it saw.
-func (c *Cluster) AwaitConverged(ctx context.Context, patience time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (c *Cluster) AwaitConverged(ctx context.Context, maxWait time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
 	var last error
 	var before map[uint64]uint64
@@ -42,7 +42,7 @@ func (c *Cluster) AwaitConverged(ctx context.Context, patience time.Duration) er
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("the cluster did not converge within %v: %w", patience, last)
+			return fmt.Errorf("the cluster did not converge within %v: %w", maxWait, last)
 		case <-time.After(100 * time.Millisecond):
 		}
 	}
@@ -117,7 +117,8 @@ func wanted(m *clusterv1.RangeMap, group *clusterv1.Group, up int) error {
 		voters = 3
 	}
 	if group.GetGroupId() == clusterv1.DirectoryGroup {
-		if voters = m.GetCluster().GetSettings().GetDirectoryReplicas(); voters == 0 {
+		voters = m.GetCluster().GetSettings().GetDirectoryReplicas()
+		if voters == 0 {
 			voters = 5
 		}
 	}
@@ -172,7 +173,8 @@ func (c *Cluster) replicasAgree(ctx context.Context, m *clusterv1.RangeMap) (map
 			}
 			told[replica.GetGroupId()] = append(told[replica.GetGroupId()], replica)
 			if placed(m, replica.GetGroupId(), answer.GetNodeId()) != replica.GetReplicaId() {
-				return nil, fmt.Errorf("%s has replica %d of group %d, which the directory does not assign to that node", n.Name, replica.GetReplicaId(), replica.GetGroupId())
+				return nil, fmt.Errorf("%s has replica %d of group %d, which the directory does not assign to that node",
+					n.Name, replica.GetReplicaId(), replica.GetGroupId())
 			}
 		}
 	}
@@ -243,7 +245,8 @@ func groupAgrees(m *clusterv1.RangeMap, group *clusterv1.Group, told []*nodev1.G
 			fault("%s, initialised %v: %s", replica.GetState(), replica.GetInitialised(), replica.GetError())
 		}
 		if replica.GetLeaderReplicaId() == 0 || replica.GetLeaderReplicaId() != told[0].GetLeaderReplicaId() || replica.GetTerm() != told[0].GetTerm() {
-			fault("reports leader %d in term %d, but another replica reports leader %d in term %d", replica.GetLeaderReplicaId(), replica.GetTerm(), told[0].GetLeaderReplicaId(), told[0].GetTerm())
+			fault("reports leader %d in term %d, but another replica reports leader %d in term %d",
+				replica.GetLeaderReplicaId(), replica.GetTerm(), told[0].GetLeaderReplicaId(), told[0].GetTerm())
 		}
 		if replica.GetAppliedIndex() != told[0].GetAppliedIndex() {
 			fault("has applied index %d, but another replica has %d", replica.GetAppliedIndex(), told[0].GetAppliedIndex())

@@ -186,7 +186,8 @@ func wantLettersOnce(t *testing.T, client *pyroscope, now time.Time) {
 	wrong := 0
 	for n := range *deadLetters {
 		if id := letter(n, now).GetId(); times[id] != 1 {
-			if wrong++; wrong < 10 {
+			wrong++
+			if wrong < 10 {
 				t.Errorf("%s is found %d times", id, times[id])
 			}
 		}

@@ -23,7 +23,7 @@ type Disk struct {
 	mu      sync.Mutex
 	mounted bool
 	frozen  bool
-	quicken func() error // ends Slow; nil while the disk is not slow
+	endSlow func() error // ends Slow; nil while the disk is not slow
 }
 
 // ErrNoDisk means that this machine cannot create a Disk. NewDisk wraps it.
@@ -155,7 +155,7 @@ const slowGap = time.Millisecond
 func (d *Disk) Slow(by time.Duration) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.quicken != nil {
+	if d.endSlow != nil {
 		return nil
 	}
 	stop, ended := make(chan struct{}), make(chan error, 1)
@@ -178,7 +178,7 @@ func (d *Disk) Slow(by time.Duration) error {
 			}
 		}
 	}()
-	d.quicken = func() error {
+	d.endSlow = func() error {
 		close(stop)
 		return <-ended
 	}
@@ -188,13 +188,13 @@ func (d *Disk) Slow(by time.Duration) error {
 // Quicken ends Slow. It does nothing if the disk is not slow.
 func (d *Disk) Quicken() error {
 	d.mu.Lock()
-	quicken := d.quicken
-	d.quicken = nil
+	endSlow := d.endSlow
+	d.endSlow = nil
 	d.mu.Unlock()
-	if quicken == nil {
+	if endSlow == nil {
 		return nil
 	}
-	return quicken()
+	return endSlow()
 }
 
 // Free returns the number of bytes that can still be written.

@@ -89,7 +89,8 @@ func TestDiskFails(t *testing.T) {
 				if err != nil || syscall.Fdatasync(int(file.Fd())) != nil {
 					break
 				}
-				if size += int64(n); size == 80 {
+				size += int64(n)
+				if size == 80 {
 					close(enough)
 				}
 			}

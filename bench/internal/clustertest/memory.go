@@ -28,7 +28,8 @@ func NewMemory(bytes int64) (*Memory, error) {
 	fault := errors.New("no control groups")
 	for _, own := range cgroup.Groups(os.DirFS("/")) {
 		m := &Memory{filepath.Join("/", own, fmt.Sprintf("skerry-test-%d-%d", os.Getpid(), memories.Add(1)))}
-		if fault = os.Mkdir(m.folder, 0o755); fault != nil {
+		fault = os.Mkdir(m.folder, 0o755)
+		if fault != nil {
 			continue
 		}
 		for _, name := range []string{"memory.max", "memory.limit_in_bytes"} {
@@ -39,7 +40,8 @@ func NewMemory(bytes int64) (*Memory, error) {
 				continue
 			}
 			_, err = file.WriteString(strconv.FormatInt(bytes, 10))
-			if fault = errors.Join(err, file.Close()); fault == nil {
+			fault = errors.Join(err, file.Close())
+			if fault == nil {
 				return m, nil
 			}
 		}

@@ -18,14 +18,14 @@ import (
 
 var moves = flag.Int("moves", 6, "ranges that move in TestMovesAreInvisible")
 
-// movePatience is the client timeout while ranges move. It is generous, to allow for a busy machine.
-const movePatience = 30 * time.Second
+// moveTimeout is the client timeout while ranges move. It is generous, to allow for a busy machine.
+const moveTimeout = 30 * time.Second
 
 // Ranges move between groups while clients add, query and compact. The clients use only Pyroscope's API, and none of their calls may
 // fail.
 func TestMovesAreInvisible(t *testing.T) {
 	c := startCluster(t, ClusterOptions{Groups: 3, RTT: 50 * time.Millisecond})
-	w, err := workload.New(workload.Options{Routers: []string{c.RouterAddress}, Seed: *seed, Pace: 5 * time.Millisecond, Timeout: movePatience})
+	w, err := workload.New(workload.Options{Routers: []string{c.RouterAddress}, Seed: *seed, Pace: 5 * time.Millisecond, Timeout: moveTimeout})
 	must(t, err)
 	defer w.Close()
 	ctx, stop := context.WithCancel(t.Context())
@@ -90,7 +90,8 @@ func nextGroup(m *clusterv1.RangeMap, group uint64) uint64 {
 // moveRange runs skerry ranges move, waits for the move, and returns the command's output.
 func moveRange(t *testing.T, binary, address string, r *clusterv1.Range, to uint64) (string, error) {
 	t.Helper()
-	command := exec.CommandContext(t.Context(), binary, "ranges", "move", fmt.Sprint(r.GetRangeId()), "-to", fmt.Sprint(to), "-wait", "-wait-timeout", "1m", "-addr", address)
+	command := exec.CommandContext(t.Context(), binary, "ranges", "move", fmt.Sprint(r.GetRangeId()),
+		"-to", fmt.Sprint(to), "-wait", "-wait-timeout", "1m", "-addr", address)
 	output, err := command.CombinedOutput()
 	return string(output), err
 }

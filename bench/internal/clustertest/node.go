@@ -145,12 +145,12 @@ func (n *Node) Start() error {
 	return n.Process.Start()
 }
 
-// stopPatience is the timeout for a graceful stop: the node's own shutdown limit plus a margin.
-const stopPatience = 20 * time.Second
+// stopTimeout is the timeout for a graceful stop: the node's own shutdown limit plus a margin.
+const stopTimeout = 20 * time.Second
 
 // Stop stops the process gracefully. It returns an error unless the process exits cleanly.
 func (n *Node) Stop() error {
-	err := n.Process.Terminate(stopPatience)
+	err := n.Process.Terminate(stopTimeout)
 	if errors.Is(err, os.ErrProcessDone) {
 		return nil
 	}

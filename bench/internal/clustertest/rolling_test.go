@@ -142,7 +142,7 @@ func TestRollingUpgrade(t *testing.T) {
 			}
 			return strings.Contains(output, host)
 		})
-		must(t, c.Router.Terminate(stopPatience))
+		must(t, c.Router.Terminate(stopTimeout))
 		c.Router.Path = today
 		must(t, c.Router.Start())
 		// -force is needed because the cluster still remembers the old process that has just exited.

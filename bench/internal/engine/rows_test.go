@@ -49,7 +49,8 @@ func (c rowCounts) add(what int) {
 		var frame runtime.Frame
 		frame, more = from.Next()
 		if _, within, found := strings.Cut(frame.Function, "/skerry/statemachine"); found {
-			if name = "statemachine"; within[0] == '/' {
+			name = "statemachine"
+			if within[0] == '/' {
 				name, _, _ = strings.Cut(within[1:], ".")
 			}
 			break

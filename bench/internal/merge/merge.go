@@ -51,7 +51,9 @@ type joined struct {
 
 func newMerging(job *metastorev1.CompactionJob, token uint64, tenant, first string) *merging {
 	m := &merging{refs: map[string]int32{}, named: map[int32]*joined{}}
-	m.block = &metastorev1.BlockMeta{FormatVersion: 1, Id: resultID(job.GetName(), token, tenant, first), Shard: job.GetShard(), CompactionLevel: job.GetCompactionLevel() + 1}
+	m.block = &metastorev1.BlockMeta{
+		FormatVersion: 1, Id: resultID(job.GetName(), token, tenant, first), Shard: job.GetShard(), CompactionLevel: job.GetCompactionLevel() + 1,
+	}
 	m.ref("")
 	m.block.Tenant = m.ref(tenant)
 	return m
@@ -85,7 +87,10 @@ func (m *merging) put(source *metastorev1.BlockMeta, from *metastorev1.Dataset, 
 	name := m.ref(source.StringAt(from.GetName()))
 	to := m.named[name]
 	if to == nil || !join {
-		to = &joined{Dataset: &metastorev1.Dataset{Tenant: b.Tenant, Name: name, MinTime: from.GetMinTime(), MaxTime: from.GetMaxTime(), Format: from.GetFormat(), TableOfContents: []uint64{b.Size}}}
+		to = &joined{Dataset: &metastorev1.Dataset{
+			Tenant: b.Tenant, Name: name, MinTime: from.GetMinTime(), MaxTime: from.GetMaxTime(),
+			Format: from.GetFormat(), TableOfContents: []uint64{b.Size},
+		}}
 		m.named[name] = to
 		b.Datasets = append(b.Datasets, to.Dataset)
 	}

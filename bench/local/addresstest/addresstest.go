@@ -29,7 +29,8 @@ func Free(t testing.TB, ip string) string {
 			continue
 		}
 		listener, err := net.Listen("tcp", address)
-		if failure = err; err != nil {
+		failure = err
+		if err != nil {
 			continue
 		}
 		if err := listener.Close(); err != nil {

@@ -39,7 +39,8 @@ func TestFind(t *testing.T) {
 			"sys/fs/cgroup/a/memory.max": "1000\n", "sys/fs/cgroup/a/memory.high": "900\n", "sys/fs/cgroup/a/memory.current": "300\n",
 		}, 900, "sys/fs/cgroup/a", 0},
 		{"more than the machine has", map[string]string{
-			"proc/meminfo": "MemFree: 1 kB\nMemTotal:       4 kB\n", "proc/self/cgroup": "0::/\n", "proc/self/mountinfo": ofVersion2, "sys/fs/cgroup/memory.max": "4097\n",
+			"proc/meminfo": "MemFree: 1 kB\nMemTotal:       4 kB\n", "proc/self/cgroup": "0::/\n",
+			"proc/self/mountinfo": ofVersion2, "sys/fs/cgroup/memory.max": "4097\n",
 		}, 0, "", 0},
 		{"version 1, no limit", map[string]string{
 			"proc/self/cgroup": "5:cpu,cpuacct:/a\n4:memory:/a\n", "proc/self/mountinfo": ofVersion1, "sys/fs/cgroup/memory/a/memory.limit_in_bytes": unlimited1,

@@ -49,7 +49,8 @@ func newQuota(root string, pid int, cpus float64) (*Quota, error) {
 	parent, name, limit := g.folder, "cpu.cfs_quota_us", strconv.Itoa(int(cpus*periodMicros))
 	if !g.isVersion1() {
 		name, limit = "cpu.max", limit+" "+strconv.Itoa(periodMicros)
-		if parent = cpuParent(files, g); parent == "" {
+		parent = cpuParent(files, g)
+		if parent == "" {
 			return nil, fmt.Errorf("no control group above /%s has the cpu controller in its cgroup.subtree_control", g.folder)
 		}
 	}

@@ -122,7 +122,8 @@ func TestReferences(t *testing.T) {
 				}
 			}
 			for _, o := range all[*appsv1.StatefulSet](r) {
-				if governing := services[o.Spec.ServiceName]; governing == nil || governing.Spec.ClusterIP != corev1.ClusterIPNone || !governing.Spec.PublishNotReadyAddresses {
+				if governing := services[o.Spec.ServiceName]; governing == nil || governing.Spec.ClusterIP != corev1.ClusterIPNone ||
+					!governing.Spec.PublishNotReadyAddresses {
 					t.Errorf("service %q does not give the pods their names before they are ready", o.Spec.ServiceName)
 				}
 				r.selected(t, "stateful set", o.Spec.Selector)
@@ -138,7 +139,8 @@ func TestReferences(t *testing.T) {
 			for _, o := range all[*networkingv1.NetworkPolicy](r) {
 				for _, rule := range o.Spec.Ingress {
 					for _, port := range rule.Ports {
-						if !slices.ContainsFunc(r.selected(t, "network policy", &o.Spec.PodSelector), func(pod corev1.PodTemplateSpec) bool { return portOf(pod, port.Port.StrVal) > 0 }) {
+						if !slices.ContainsFunc(r.selected(t, "network policy", &o.Spec.PodSelector),
+							func(pod corev1.PodTemplateSpec) bool { return portOf(pod, port.Port.StrVal) > 0 }) {
 							t.Errorf("network policy: no pod has port %s", port.Port)
 						}
 					}
@@ -213,7 +215,8 @@ func checkVolumes(t *testing.T, owner string, pod corev1.PodTemplateSpec, there 
 		// Every absolute path in a flag must be in a mounted volume.
 		for _, arg := range container.Args {
 			_, file, _ := strings.Cut(arg, "=")
-			if strings.HasPrefix(file, "/") && !slices.ContainsFunc(container.VolumeMounts, func(m corev1.VolumeMount) bool { return strings.HasPrefix(file, m.MountPath+"/") }) {
+			if strings.HasPrefix(file, "/") &&
+				!slices.ContainsFunc(container.VolumeMounts, func(m corev1.VolumeMount) bool { return strings.HasPrefix(file, m.MountPath+"/") }) {
 				t.Errorf("%s: %s is in no volume", owner, arg)
 			}
 		}

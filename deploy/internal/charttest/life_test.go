@@ -72,7 +72,8 @@ func (m machine) command(ctx context.Context, t *testing.T, r release, pod int, 
 	for i := range m.pods {
 		everybody = append(everybody, m.host(i)+":9097")
 	}
-	replacer := strings.NewReplacer(append(replace, "-join="+domain+":9097", "-join="+strings.Join(everybody, ","), domain, m.host(0), "address=:", "address="+m.host(pod)+":",
+	replacer := strings.NewReplacer(append(replace, "-join="+domain+":9097", "-join="+strings.Join(everybody, ","),
+		domain, m.host(0), "address=:", "address="+m.host(pod)+":",
 		"/data/", fmt.Sprintf("%s/data-%d/", m.dir, pod), "/etc/skerry/config/", filepath.Join(m.dir, config)+"/",
 		"/etc/skerry/overrides/", m.dir+"/skerry-overrides/", "/etc/skerry/tls/", m.dir+"/", "/etc/skerry/auth/", m.dir+"/")...)
 	var args []string

@@ -39,7 +39,8 @@ prometheusRule: {enabled: true, labels: {release: stack}, alertLabels: {team: sr
 			t.Errorf("there is %s with %v", rule.Alert, rule.Labels)
 		}
 	}
-	if _, err := render(chartDir, "skerry", "prometheusRule: {enabled: true, disabled: [SkerryDwon]}", nil); err == nil || !strings.Contains(err.Error(), "no alert SkerryDwon") {
+	if _, err := render(chartDir, "skerry", "prometheusRule: {enabled: true, disabled: [SkerryDwon]}", nil); err == nil ||
+		!strings.Contains(err.Error(), "no alert SkerryDwon") {
 		t.Errorf("an alert that does not exist is disabled: %v", err)
 	}
 }

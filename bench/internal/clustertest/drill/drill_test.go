@@ -77,7 +77,8 @@ func TestAlerts(t *testing.T) {
 			if got := d.fired(); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
 				t.Errorf("%v fired, want %v", got, want)
 			}
-			if log, err := os.ReadFile(filepath.Join(d.dir, "prometheus.log")); err != nil || strings.Contains(string(log), "rule failed") || strings.Contains(string(log), "template failed") {
+			if log, err := os.ReadFile(filepath.Join(d.dir, "prometheus.log")); err != nil ||
+				strings.Contains(string(log), "rule failed") || strings.Contains(string(log), "template failed") {
 				t.Errorf("Prometheus: %v\n%s", err, log)
 			}
 		})

@@ -72,7 +72,9 @@ var faults = []fault{
 		d.write(leader+".target.yaml", "[]")
 		return func() { d.watch(d.Nodes[slices.Index(nodes, leader)].Process, "drill") }
 	}},
-	{name: "majority killed", fires: "GroupUnavailable ProcessDown", verdict: broken, strike: func(d *drill) func() { return d.kill(d.Nodes[0].Process, d.Nodes[1].Process) }},
+	{name: "majority killed", fires: "GroupUnavailable ProcessDown", verdict: broken, strike: func(d *drill) func() {
+		return d.kill(d.Nodes[0].Process, d.Nodes[1].Process)
+	}},
 	{name: "all nodes killed", fires: "Down", verdict: broken, strike: func(d *drill) func() { return d.kill(d.Processes()[1:]...) }},
 	{name: "crash loop", fires: "ProcessRestarting", verdict: degraded, strike: func(d *drill) func() {
 		p := d.Nodes[0].Process
@@ -140,22 +142,25 @@ var faults = []fault{
 	}},
 	// CompactionLate fires too: a failed job is overdue for a minute until it is given up, and the drill's speed-up makes that look
 	// long.
-	{name: "workers die", fires: "CompactionFailing CompactionLate", verdict: degraded, args: "-metastore.compaction-max-failures 1", strike: func(d *drill) func() {
-		worker := metastorev1.NewCompactionServiceClient(d.dial(d.RouterAddress))
-		stop := d.again(100*time.Millisecond, func(int) {
-			_, _ = worker.PollCompactionJobs(d.t.Context(), &metastorev1.PollCompactionJobsRequest{JobCapacity: 2}) // take jobs, and never report them
-		})
-		d.await("a job to be given up", func() bool { return len(d.query(`increase(skerry_compaction_given_up_jobs_total[1h]) > 0`)) > 0 })
-		stop()
-		return nil
-	}},
+	{name: "workers die", fires: "CompactionFailing CompactionLate", verdict: degraded,
+		args: "-metastore.compaction-max-failures 1", strike: func(d *drill) func() {
+			worker := metastorev1.NewCompactionServiceClient(d.dial(d.RouterAddress))
+			stop := d.again(100*time.Millisecond, func(int) {
+				_, _ = worker.PollCompactionJobs(d.t.Context(), &metastorev1.PollCompactionJobsRequest{JobCapacity: 2}) // take jobs, and never report them
+			})
+			d.await("a job to be given up", func() bool { return len(d.query(`increase(skerry_compaction_given_up_jobs_total[1h]) > 0`)) > 0 })
+			stop()
+			return nil
+		}},
 	{name: "bucket of another cluster", fires: "BucketNotOwned", verdict: degraded, strike: func(d *drill) func() {
 		d.write("bucket/skerry-owner.json", `{"cluster_id":"7d0c4a1e-52f6-4b0e-9c55-0f3a6f1d2b88"}`)
 		return d.skerry("dlq take-over")
 	}},
 	{name: "dead letters left", fires: "DeadLettersLeft", verdict: degraded, clients: noWriters, strike: func(d *drill) func() {
 		id := ulid.Make()
-		block, err := (&metastorev1.BlockMeta{FormatVersion: 1, Id: id.String(), Shard: 1, MinTime: int64(id.Time()), MaxTime: int64(id.Time()), StringTable: []string{""}}).MarshalVT()
+		block, err := (&metastorev1.BlockMeta{
+			FormatVersion: 1, Id: id.String(), Shard: 1, MinTime: int64(id.Time()), MaxTime: int64(id.Time()), StringTable: []string{""},
+		}).MarshalVT()
 		d.must(err)
 		d.write("bucket/"+blockobject.DeadLetterOf("", 1, 0, id).Name(), string(block))
 		return d.skerry("dlq take-over")
@@ -179,7 +184,9 @@ var faults = []fault{
 		return d.restartWith("-storage.backend s3 -storage.filesystem.dir= -storage.s3.insecure -storage.s3.bucket-name profiles -storage.s3.region r " +
 			"-storage.s3.access-key-id id -storage.s3.secret-access-key secret -storage.s3.endpoint " + s3.Listener.Addr().String())
 	}},
-	{name: "retention off", fires: "SettingWrong", verdict: degraded, strike: func(d *drill) func() { return d.restartWith("-metastore.index.cleanup-interval 0") }},
+	{name: "retention off", fires: "SettingWrong", verdict: degraded, strike: func(d *drill) func() {
+		return d.restartWith("-metastore.index.cleanup-interval 0")
+	}},
 	{name: "overrides wrong", fires: "RetentionStopped", verdict: degraded, strike: func(d *drill) func() {
 		d.write("overrides.yaml", "overrides: {a: {retention_period: soon}}")
 		return func() { d.write("overrides.yaml", "overrides: {}") }
@@ -206,7 +213,8 @@ var faults = []fault{
 	{name: "certificate ends", fires: "CertificateExpiring CertificateExpired", verdict: well, strike: func(d *drill) func() {
 		file := d.certificate(20*time.Second + scaled(longestWait))
 		d.extra("https", "secured", "serve", "-data-dir", filepath.Join(d.Nodes[0].Disk.Path, "extra"), "-storage.filesystem.dir", d.t.TempDir(),
-			"-node.address", d.address(extraNodePort), "-raft.address", d.address(extraRaftPort), "-tls.cert-file", file, "-tls.key-file", filepath.Join(d.dir, "key.pem"), "-tls.ca-file", file)
+			"-node.address", d.address(extraNodePort), "-raft.address", d.address(extraRaftPort),
+			"-tls.cert-file", file, "-tls.key-file", filepath.Join(d.dir, "key.pem"), "-tls.ca-file", file)
 		return func() { d.certificate(24 * time.Hour) }
 	}},
 }

@@ -83,7 +83,8 @@ func (d *drill) query(query string) model.Vector {
 		Error string
 		Data  struct{ Result model.Vector }
 	}
-	if d.must(json.NewDecoder(response.Body).Decode(&answer)); answer.Error != "" {
+	d.must(json.NewDecoder(response.Body).Decode(&answer))
+	if answer.Error != "" {
 		d.t.Fatalf("%s: %s", query, answer.Error)
 	}
 	return answer.Data.Result

@@ -17,7 +17,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-const patience = 10 * time.Second
+const testTimeout = 10 * time.Second
 
 // world is a test network with the client hosts a and b, and the server host c.
 type world struct {
@@ -61,7 +61,7 @@ func newWorld(t *testing.T) *world {
 
 func (w *world) dial(host string) *net.TCPConn {
 	w.t.Helper()
-	dialer := net.Dialer{Timeout: patience, LocalAddr: &net.TCPAddr{IP: net.ParseIP(hosts[host])}}
+	dialer := net.Dialer{Timeout: testTimeout, LocalAddr: &net.TCPAddr{IP: net.ParseIP(hosts[host])}}
 	conn, err := dialer.Dial("tcp", w.address)
 	if err != nil {
 		w.t.Fatal(err)
@@ -71,7 +71,7 @@ func (w *world) dial(host string) *net.TCPConn {
 
 func (w *world) owned(conn *net.TCPConn) *net.TCPConn {
 	w.t.Cleanup(func() { conn.Close() })
-	if err := conn.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(testTimeout)); err != nil {
 		w.t.Fatal(err)
 	}
 	return conn
@@ -82,7 +82,7 @@ func (w *world) accept() *net.TCPConn {
 	select {
 	case conn := <-w.accepted:
 		return w.owned(conn)
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		w.t.Fatal("nobody was connected")
 		return nil
 	}
@@ -125,7 +125,7 @@ func (w *world) wantHeld(flow Flow, held int) {
 
 func (w *world) eventually(what string, want int, get func() int) {
 	w.t.Helper()
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(testTimeout)
 	for get() != want {
 		if time.Now().After(deadline) {
 			w.t.Fatalf("%s: %d, want %d", what, get(), want)
@@ -144,7 +144,7 @@ func (w *world) wantReset(conn *net.TCPConn) {
 // wantRefused checks that a new connection is reset immediately, possibly already during the dial.
 func (w *world) wantRefused(host string) {
 	w.t.Helper()
-	dialer := net.Dialer{Timeout: patience, LocalAddr: &net.TCPAddr{IP: net.ParseIP(hosts[host])}}
+	dialer := net.Dialer{Timeout: testTimeout, LocalAddr: &net.TCPAddr{IP: net.ParseIP(hosts[host])}}
 	conn, err := dialer.Dial("tcp", w.address)
 	if err == nil {
 		w.wantReset(w.owned(conn.(*net.TCPConn)))
@@ -165,7 +165,8 @@ func TestPass(t *testing.T) {
 			direction[0].CloseWrite()   //nolint:errcheck // the reader tells
 		})
 		got, err := io.ReadAll(direction[1])
-		if sender.Wait(); err != nil || !bytes.Equal(got, payload) {
+		sender.Wait()
+		if err != nil || !bytes.Equal(got, payload) {
 			t.Errorf("got %d bytes, %v", len(got), err)
 		}
 	}

@@ -55,7 +55,8 @@ func (v *Violations) add(rule, format string, args ...any) {
 		v.byRule = map[string]int{}
 	}
 	v.Count++
-	if v.byRule[rule]++; v.byRule[rule] <= shownViolations {
+	v.byRule[rule]++
+	if v.byRule[rule] <= shownViolations {
 		v.First = append(v.First, Violation{rule, fmt.Sprintf(format, args...)})
 	}
 }

@@ -84,18 +84,29 @@ func TestJobRules(t *testing.T) {
 		"given again, the late result was refused": {
 			[]Grant{grant(1, 1, 2), grant(4, 10, 11)}, []Completion{complete(1, 12, 13), complete(4, 14, 15)}, []Sighting{see(4, 16, 17)}, nil,
 		},
-		"the token twice":                   {[]Grant{grant(1, 1, 9), grant(1, 2, 8)}, nil, nil, []string{RuleTokenTwice}},
-		"an old token later":                {[]Grant{grant(4, 1, 2), grant(3, 5, 6)}, nil, nil, []string{RuleTokenOrder, RuleTokenOrder}},
-		"an old token at the same time":     {[]Grant{grant(4, 1, 5), grant(3, 5, 6)}, nil, nil, nil},
-		"an old token, another job":         {[]Grant{grant(4, 1, 2), other(3, 5, 6)}, nil, nil, []string{RuleTokenOrder}},
-		"a known token, another job":        {[]Grant{grant(4, 1, 2), other(4, 5, 6)}, nil, nil, []string{RuleTokenOrder}},
-		"an old token, of another counter":  {[]Grant{grant(4, 1, 2), {"k", 3, "3", 5, 6}}, nil, nil, nil},
-		"two owners finished it":            {[]Grant{grant(1, 1, 2), grant(4, 3, 11)}, []Completion{complete(1, 10, 13), complete(4, 12, 15)}, []Sighting{see(1, 16, 17), see(4, 18, 19)}, []string{RuleFenced, RuleTwoResults}},
-		"the result of a lost job":          {[]Grant{grant(1, 1, 2), grant(4, 10, 11)}, []Completion{complete(1, 12, 13)}, []Sighting{see(1, 14, 15)}, []string{RuleFenced}},
-		"given after it was done":           {[]Grant{grant(1, 1, 2), grant(4, 10, 11)}, []Completion{complete(1, 5, 6)}, []Sighting{see(1, 14, 15)}, []string{RuleGivenAgain}},
-		"given after its result was seen":   {[]Grant{grant(1, 1, 2), grant(4, 10, 11)}, []Completion{complete(1, 5, Unknown)}, []Sighting{see(1, 8, 9)}, []string{RuleGivenAgain}},
-		"given, unclear whether it is done": {[]Grant{grant(1, 1, 2), grant(4, 10, 11)}, []Completion{complete(1, 5, 6), complete(4, 13, 14)}, []Sighting{see(4, 20, 21)}, nil},
-		"nobody reported it":                {[]Grant{grant(1, 1, 2)}, []Completion{complete(1, 5, 6)}, []Sighting{see(1, 3, 4)}, []string{RuleResultUnborn}},
+		"the token twice":                  {[]Grant{grant(1, 1, 9), grant(1, 2, 8)}, nil, nil, []string{RuleTokenTwice}},
+		"an old token later":               {[]Grant{grant(4, 1, 2), grant(3, 5, 6)}, nil, nil, []string{RuleTokenOrder, RuleTokenOrder}},
+		"an old token at the same time":    {[]Grant{grant(4, 1, 5), grant(3, 5, 6)}, nil, nil, nil},
+		"an old token, another job":        {[]Grant{grant(4, 1, 2), other(3, 5, 6)}, nil, nil, []string{RuleTokenOrder}},
+		"a known token, another job":       {[]Grant{grant(4, 1, 2), other(4, 5, 6)}, nil, nil, []string{RuleTokenOrder}},
+		"an old token, of another counter": {[]Grant{grant(4, 1, 2), {"k", 3, "3", 5, 6}}, nil, nil, nil},
+		"two owners finished it": {
+			[]Grant{grant(1, 1, 2), grant(4, 3, 11)}, []Completion{complete(1, 10, 13), complete(4, 12, 15)},
+			[]Sighting{see(1, 16, 17), see(4, 18, 19)}, []string{RuleFenced, RuleTwoResults},
+		},
+		"the result of a lost job": {
+			[]Grant{grant(1, 1, 2), grant(4, 10, 11)}, []Completion{complete(1, 12, 13)}, []Sighting{see(1, 14, 15)}, []string{RuleFenced},
+		},
+		"given after it was done": {
+			[]Grant{grant(1, 1, 2), grant(4, 10, 11)}, []Completion{complete(1, 5, 6)}, []Sighting{see(1, 14, 15)}, []string{RuleGivenAgain},
+		},
+		"given after its result was seen": {
+			[]Grant{grant(1, 1, 2), grant(4, 10, 11)}, []Completion{complete(1, 5, Unknown)}, []Sighting{see(1, 8, 9)}, []string{RuleGivenAgain},
+		},
+		"given, unclear whether it is done": {
+			[]Grant{grant(1, 1, 2), grant(4, 10, 11)}, []Completion{complete(1, 5, 6), complete(4, 13, 14)}, []Sighting{see(4, 20, 21)}, nil,
+		},
+		"nobody reported it": {[]Grant{grant(1, 1, 2)}, []Completion{complete(1, 5, 6)}, []Sighting{see(1, 3, 4)}, []string{RuleResultUnborn}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var j Jobs

@@ -35,7 +35,8 @@ func judgeBackups(t *testing.T, c *clustertest.Cluster, binary, place string) {
 			}
 		}
 	}
-	if t.Logf("%d comparisons, %d backups restored", comparisons, len(manifests)); comparisons == 0 || len(manifests) == 0 {
+	t.Logf("%d comparisons, %d backups restored", comparisons, len(manifests))
+	if comparisons == 0 || len(manifests) == 0 {
 		t.Error("that is too little to tell anything")
 	}
 }

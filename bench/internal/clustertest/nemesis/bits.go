@@ -114,13 +114,13 @@ func (n *Nemesis) repairDamage(ctx context.Context, node *clustertest.Node, id s
 	}
 	n.count("flipped bit, node replaced")
 	n.write(event{Fault: "replaced", On: node.Name, Result: why})
-	n.owed[id], n.ids[node] = clusterv1.NodeState_NODE_STATE_LOST, ""
-	return errors.Join(node.Wipe(), node.Start(), n.pay(ctx))
+	n.pendingStates[id], n.ids[node] = clusterv1.NodeState_NODE_STATE_LOST, ""
+	return errors.Join(node.Wipe(), node.Start(), n.sendPendingStates(ctx))
 }
 
 // failedReplica returns the error of a replica of the node that has failed, or "".
 func (n *Nemesis) failedReplica(ctx context.Context, node *clustertest.Node) string {
-	ctx, cancel := context.WithTimeout(ctx, operatePatience)
+	ctx, cancel := context.WithTimeout(ctx, operateTimeout)
 	defer cancel()
 	client, err := n.cluster.NodeClient(node)
 	if err != nil {

@@ -205,8 +205,8 @@ func resetConnections(_ context.Context, n *Nemesis) (string, func() error, erro
 	return "all", nil, nil
 }
 
-// readyPatience is how long a restarted node may take to become ready while all other nodes are healthy.
-const readyPatience = 30 * second
+// readyTimeout is how long a restarted node may take to become ready while all other nodes are healthy.
+const readyTimeout = 30 * second
 
 // restartAll restarts all nodes one at a time, as a rolling upgrade does.
 func restartAll(ctx context.Context, n *Nemesis) (string, func() error, error) {
@@ -221,7 +221,7 @@ func restartAll(ctx context.Context, n *Nemesis) (string, func() error, error) {
 		if err := node.Start(); err != nil {
 			return names(hit), nil, err
 		}
-		ready, cancel := context.WithTimeout(ctx, readyPatience)
+		ready, cancel := context.WithTimeout(ctx, readyTimeout)
 		err := node.Process.AwaitReady(ready)
 		cancel()
 		if err != nil && ctx.Err() == nil && !n.left(ctx, node) {
@@ -252,7 +252,7 @@ func visit(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	if err != nil {
 		return hit.Name, nil, err
 	}
-	ready, cancel := context.WithTimeout(ctx, readyPatience)
+	ready, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	if err := stranger.Process.AwaitReady(ready); err != nil && ctx.Err() == nil {
 		n.fault("another cluster failed to start at the address of %s: %v\n%s", hit.Name, err, stranger.Process.Tail(20))

@@ -56,7 +56,8 @@ func (n *Nemesis) startMove(ctx context.Context) (operation uint64, on string, e
 	}
 	target := targets[n.random.IntN(len(targets))]
 	outcome, err := n.ask(ctx, &nodev1.OperateRequest{Action: &nodev1.OperateRequest_Move{Move: &nodev1.MoveAction{RangeId: r.GetRangeId(), GroupId: target}}})
-	return outcome.GetOperationId(), fmt.Sprintf("operation %d: range %d from group %d to %d", outcome.GetOperationId(), r.GetRangeId(), r.GetGroupId(), target), err
+	return outcome.GetOperationId(), fmt.Sprintf("operation %d: range %d from group %d to %d",
+		outcome.GetOperationId(), r.GetRangeId(), r.GetGroupId(), target), err
 }
 
 func (n *Nemesis) control(ctx context.Context, operation uint64, action nodev1.ControlOperationAction_Action) error {
@@ -95,7 +96,7 @@ func (n *Nemesis) resume(ctx context.Context) error {
 			err = n.control(ctx, operation.GetOperationId(), nodev1.ControlOperationAction_ACTION_RESUME)
 		}
 	}
-	var nothing *nothingError
+	var nothing *noEffectError
 	if errors.As(err, &nothing) {
 		return nil
 	}

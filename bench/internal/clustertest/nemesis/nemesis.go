@@ -59,14 +59,14 @@ type Options struct {
 
 // Nemesis injects faults into a cluster. Only Counts and Faults are safe for concurrent use.
 type Nemesis struct {
-	cluster *clustertest.Cluster
-	options Options
-	random  *rand.Rand
-	begun   time.Time
-	deck    []kind
-	ids     map[*clustertest.Node]string   // the current members and their node IDs
-	owed    map[string]clusterv1.NodeState // node state changes that the directory has not accepted yet, by node ID
-	scaling scaling
+	cluster       *clustertest.Cluster
+	options       Options
+	random        *rand.Rand
+	begun         time.Time
+	deck          []kind
+	ids           map[*clustertest.Node]string   // the current members and their node IDs
+	pendingStates map[string]clusterv1.NodeState // node state changes that the directory has not accepted yet, by node ID
+	scaling       scaling
 
 	mu     sync.Mutex
 	counts map[string]int
@@ -83,7 +83,7 @@ func New(cluster *clustertest.Cluster, founders int, options Options) (*Nemesis,
 	}
 	n := &Nemesis{
 		cluster: cluster, options: options, random: rand.New(rand.NewPCG(options.Seed, 1)), begun: time.Now(),
-		ids: map[*clustertest.Node]string{}, owed: map[string]clusterv1.NodeState{}, counts: map[string]int{},
+		ids: map[*clustertest.Node]string{}, pendingStates: map[string]clusterv1.NodeState{}, counts: map[string]int{},
 		scaling: scaling{since: time.Now()},
 	}
 	for _, name := range options.Kinds {
@@ -244,7 +244,7 @@ func (n *Nemesis) begin(ctx context.Context, k kind) (func() error, error) {
 	on, undo, err := k.strike(ctx, n)
 	e := event{Fault: k.name, On: on}
 	name := k.name
-	var nothing *nothingError
+	var nothing *noEffectError
 	switch {
 	case errors.As(err, &nothing):
 		e.Result, err, undo, name = nothing.why, nil, nil, k.name+", to no effect"
@@ -265,12 +265,12 @@ func (n *Nemesis) count(name string) {
 	n.counts[name]++
 }
 
-// nothingError explains why a fault had no effect.
-type nothingError struct{ why string }
+// noEffectError explains why a fault had no effect.
+type noEffectError struct{ why string }
 
-func (e *nothingError) Error() string { return e.why }
+func (e *noEffectError) Error() string { return e.why }
 
-func nothing(format string, args ...any) error { return &nothingError{fmt.Sprintf(format, args...)} }
+func nothing(format string, args ...any) error { return &noEffectError{fmt.Sprintf(format, args...)} }
 
 // Heal undoes all remaining faults. Afterwards every member is running, and removed nodes have been cleaned up.
 func (n *Nemesis) Heal(ctx context.Context) error {

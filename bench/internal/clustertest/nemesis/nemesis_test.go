@@ -41,9 +41,9 @@ var (
 const (
 	diskBytes = 512 << 20
 	// How long a healed cluster may take to serve all calls again, and to converge.
-	settlePatience, convergePatience = 30 * time.Second, 60 * time.Second
-	// historyPatience is how much longer faults continue if the history is still too small for a meaningful check.
-	historyPatience = 60 * time.Second
+	settleTimeout, convergeTimeout = 30 * time.Second, 60 * time.Second
+	// historyTimeout is how much longer faults continue if the history is still too small for a meaningful check.
+	historyTimeout = 60 * time.Second
 )
 
 func TestNemesis(t *testing.T) {
@@ -122,7 +122,7 @@ func TestNemesis(t *testing.T) {
 		t.Error(err)
 	}
 	// All faults are healed, so the cluster must now work fully.
-	if err := w.Settle(t.Context(), settlePatience); err != nil {
+	if err := w.Settle(t.Context(), settleTimeout); err != nil {
 		t.Errorf("after all was healed: %v", err)
 	}
 	stopLoad()
@@ -150,7 +150,7 @@ func TestNemesis(t *testing.T) {
 // for that.
 func awaitHistory(ctx context.Context, w *workload.Workload) {
 	wait := *strikes
-	for deadline := time.Now().Add(*strikes + historyPatience); ; wait = 100 * time.Millisecond {
+	for deadline := time.Now().Add(*strikes + historyTimeout); ; wait = 100 * time.Millisecond {
 		select {
 		case <-ctx.Done():
 			return
@@ -169,7 +169,7 @@ func thin(data history.Report) bool {
 
 // converge waits until the cluster has converged, and keeps cleaning up removed nodes in the meantime.
 func converge(t *testing.T, c *clustertest.Cluster, n *nemesis.Nemesis) error {
-	deadline := time.Now().Add(convergePatience)
+	deadline := time.Now().Add(convergeTimeout)
 	for {
 		if err := n.Heal(t.Context()); err != nil {
 			return err

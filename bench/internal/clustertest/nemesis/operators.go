@@ -16,15 +16,15 @@ import (
 )
 
 const (
-	// operatePatience is how long an admin call is retried.
-	operatePatience = 4 * second
+	// operateTimeout is how long an admin call is retried.
+	operateTimeout = 4 * second
 	// These limits on new groups and ranges keep the load on the single test machine low.
 	groupsMax, rangesMax = 7, 24
 	// membersMin is the size below which the cluster is never shrunk.
 	membersMin = 3
 )
 
-// operate sends an admin operation. If the cluster refuses or is unavailable, it returns a nothingError.
+// operate sends an admin operation. If the cluster refuses or is unavailable, it returns a noEffectError.
 func (n *Nemesis) operate(ctx context.Context, request *nodev1.OperateRequest) error {
 	_, err := n.ask(ctx, request)
 	return err
@@ -32,7 +32,7 @@ func (n *Nemesis) operate(ctx context.Context, request *nodev1.OperateRequest) e
 
 // ask is like operate, and also returns the response.
 func (n *Nemesis) ask(ctx context.Context, request *nodev1.OperateRequest) (*nodev1.OperateResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, operatePatience)
+	ctx, cancel := context.WithTimeout(ctx, operateTimeout)
 	defer cancel()
 	request.Actor, request.Reason = "nemesis", "fault test"
 	outcome, err := n.cluster.Operate(ctx, request)
@@ -46,9 +46,9 @@ func (n *Nemesis) ask(ctx context.Context, request *nodev1.OperateRequest) (*nod
 	return nil, nothing("%v", err)
 }
 
-// state returns the cluster state. If the state is unavailable it returns a nothingError, so that the fault is skipped.
+// state returns the cluster state. If the state is unavailable it returns a noEffectError, so that the fault is skipped.
 func (n *Nemesis) state(ctx context.Context) (*nodev1.ClusterStateResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, operatePatience)
+	ctx, cancel := context.WithTimeout(ctx, operateTimeout)
 	defer cancel()
 	state, err := n.cluster.State(ctx)
 	if err != nil {
@@ -118,16 +118,16 @@ func drain(ctx context.Context, n *Nemesis) (string, func() error, error) {
 		return "", nil, err
 	}
 	// The drain may take effect even if the call fails, so always schedule its reversal.
-	n.owed[id] = clusterv1.NodeState_NODE_STATE_UP
-	undo := func() error { return n.pay(ctx) }
+	n.pendingStates[id] = clusterv1.NodeState_NODE_STATE_UP
+	undo := func() error { return n.sendPendingStates(ctx) }
 	return node.Name, undo, n.setState(ctx, id, clusterv1.NodeState_NODE_STATE_DRAINING)
 }
 
-// pay sends the pending node state changes to the directory. A change that fails stays pending.
-func (n *Nemesis) pay(ctx context.Context) error {
-	for id, state := range n.owed {
+// sendPendingStates sends the pending node state changes to the directory. A change that fails stays pending.
+func (n *Nemesis) sendPendingStates(ctx context.Context) error {
+	for id, state := range n.pendingStates {
 		err := n.setState(ctx, id, state)
-		var nothing *nothingError
+		var nothing *noEffectError
 		if errors.As(err, &nothing) {
 			n.write(event{Fault: "owed", On: id, Result: err.Error()})
 			continue
@@ -135,7 +135,7 @@ func (n *Nemesis) pay(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		delete(n.owed, id)
+		delete(n.pendingStates, id)
 	}
 	return nil
 }
@@ -174,9 +174,9 @@ func replace(ctx context.Context, n *Nemesis) (string, func() error, error) {
 		return node.Name, nil, err
 	}
 	delete(n.ids, node)
-	n.owed[id] = clusterv1.NodeState_NODE_STATE_LOST
+	n.pendingStates[id] = clusterv1.NodeState_NODE_STATE_LOST
 	undo := func() error {
-		if err := n.pay(ctx); err != nil || n.owed[id] != 0 {
+		if err := n.sendPendingStates(ctx); err != nil || n.pendingStates[id] != 0 {
 			return err // the directory has not accepted the loss yet; a later fault may add a node
 		}
 		_, _, err := join(ctx, n)
@@ -188,7 +188,7 @@ func replace(ctx context.Context, n *Nemesis) (string, func() error, error) {
 // expendable picks a member whose disk can be destroyed safely: every group must have all its replicas, and no earlier loss may be
 // pending. Two of three copies then remain. At least one has each acknowledged write, and together they can elect a leader.
 func (n *Nemesis) expendable(ctx context.Context) (*clustertest.Node, string, error) {
-	if len(n.owed) > 0 {
+	if len(n.pendingStates) > 0 {
 		return nil, "", nothing("some node state changes are still pending")
 	}
 	state, err := n.state(ctx)
@@ -212,7 +212,8 @@ func whole(state *nodev1.ClusterStateResponse) error {
 		}
 	}
 	nodes := state.GetMap().GetNodes()
-	if up, removed := countOf(state, clusterv1.NodeState_NODE_STATE_UP), countOf(state, clusterv1.NodeState_NODE_STATE_REMOVED); up < membersMin || up+removed < len(nodes) {
+	up, removed := countOf(state, clusterv1.NodeState_NODE_STATE_UP), countOf(state, clusterv1.NodeState_NODE_STATE_REMOVED)
+	if up < membersMin || up+removed < len(nodes) {
 		return nothing("%d nodes of %d are UP", up, len(nodes)-removed)
 	}
 	for _, group := range state.GetMap().GetGroups() {

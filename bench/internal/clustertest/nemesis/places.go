@@ -28,7 +28,7 @@ func emptyDisk(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	if err != nil {
 		return "", nil, err
 	}
-	n.owed[id] = clusterv1.NodeState_NODE_STATE_LOST
+	n.pendingStates[id] = clusterv1.NodeState_NODE_STATE_LOST
 	n.ids[node] = ""
-	return node.Name, func() error { return errors.Join(node.Start(), n.pay(ctx)) }, errors.Join(kill(node), node.Wipe())
+	return node.Name, func() error { return errors.Join(node.Start(), n.sendPendingStates(ctx)) }, errors.Join(kill(node), node.Wipe())
 }

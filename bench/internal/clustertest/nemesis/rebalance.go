@@ -11,8 +11,8 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// tide is the interval at which the group-adds setting alternates between a low and a high value.
-const tide = 30 * time.Second
+// capacityPeriod is the interval at which the group-adds setting alternates between a low and a high value.
+const capacityPeriod = 30 * time.Second
 
 // rebalancing turns automatic rebalancing on or off. The load is constant, so it varies the groups' capacity instead, which makes the
 // cluster spread the streams and gather them again. If the request fails, the next call repeats it.
@@ -23,7 +23,8 @@ func (n *Nemesis) rebalancing(ctx context.Context, on bool) error {
 	settings := &clusterv1.Settings{}
 	if on {
 		settings = &clusterv1.Settings{
-			Rebalance: clusterv1.RebalanceMode_REBALANCE_MODE_AUTO, RebalanceAfter: int64(time.Second), GroupAdds: []uint32{5, 1000}[time.Since(n.begun)/tide%2],
+			Rebalance: clusterv1.RebalanceMode_REBALANCE_MODE_AUTO, RebalanceAfter: int64(time.Second),
+			GroupAdds: []uint32{5, 1000}[time.Since(n.begun)/capacityPeriod%2],
 		}
 	}
 	if n.options.Scale {
@@ -40,7 +41,7 @@ func (n *Nemesis) rebalancing(ctx context.Context, on bool) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.counts["rebalances"] = max(n.counts["rebalances"], int(state.GetRebalance().GetRebalance().GetId()))
-	if nothing := (*nothingError)(nil); errors.As(err, &nothing) {
+	if nothing := (*noEffectError)(nil); errors.As(err, &nothing) {
 		return nil
 	}
 	return err

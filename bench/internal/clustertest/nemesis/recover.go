@@ -32,7 +32,7 @@ func loseMajority(ctx context.Context, n *Nemesis) (string, func() error, error)
 		return "", nil, err
 	}
 	lost, left := n.majority(ctx, state.GetMap())
-	if len(left) == 0 || len(n.owed) > 0 {
+	if len(left) == 0 || len(n.pendingStates) > 0 {
 		return "", nil, nothing("no replica of the directory would be left, or some node state changes are still pending")
 	}
 	on := fmt.Sprintf("%s lost, %s left", names(lost), names(left))
@@ -107,7 +107,7 @@ func (n *Nemesis) awaitSuperseded(p *clustertest.Process) {
 		if log := p.Tail(5); p.End() == nil || !strings.Contains(log, "superseded") {
 			n.fault("%s of the old cluster exited with %v, but did not log that it was superseded:\n%s", p.Name, p.End(), log)
 		}
-	case <-time.After(readyPatience):
-		n.fault("%s of the old cluster still runs %v after the recovery:\n%s", p.Name, readyPatience, p.Tail(20))
+	case <-time.After(readyTimeout):
+		n.fault("%s of the old cluster still runs %v after the recovery:\n%s", p.Name, readyTimeout, p.Tail(20))
 	}
 }

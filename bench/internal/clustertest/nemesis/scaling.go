@@ -50,7 +50,7 @@ func (n *Nemesis) scale(ctx context.Context) error {
 	}
 	for range n.cluster.Nodes {
 		on, _, err := step(ctx, n)
-		var refused *nothingError
+		var refused *noEffectError
 		if errors.As(err, &refused) {
 			return nil
 		}

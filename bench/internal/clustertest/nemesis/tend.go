@@ -16,7 +16,7 @@ func (n *Nemesis) tend(ctx context.Context) error {
 	for _, node := range n.members() {
 		n.id(ctx, node)
 	}
-	if err := errors.Join(n.pay(ctx), n.resume(ctx)); err != nil {
+	if err := errors.Join(n.sendPendingStates(ctx), n.resume(ctx)); err != nil {
 		return err
 	}
 	state, err := n.state(ctx)
@@ -73,15 +73,15 @@ func ofDisk(log string) bool {
 	return false
 }
 
-// exitPatience is how long to wait for a process that may be about to exit.
-const exitPatience = 500 * time.Millisecond
+// exitTimeout is how long to wait for a process that may be about to exit.
+const exitTimeout = 500 * time.Millisecond
 
 // settleExit restarts a node if it exits shortly after its disk hung.
 func (n *Nemesis) settleExit(node *clustertest.Node) error {
 	select {
 	case <-node.Process.Exited():
 		return node.Start()
-	case <-time.After(exitPatience):
+	case <-time.After(exitTimeout):
 		return nil // if the node exits later, tend restarts it
 	}
 }

@@ -42,7 +42,7 @@ const (
 
 	callTimeout = 10 * time.Second
 	// How long a call is retried. The soak injects no faults, but the machine may be busy.
-	patience = 2 * time.Minute
+	retryTimeout = 2 * time.Minute
 )
 
 func tenantOf(kind string, n int) string { return fmt.Sprintf("%s-%d", kind, n) }
@@ -133,7 +133,7 @@ func (c *clients) approveRetention(ctx context.Context, _ int) error {
 
 // call retries a call at one address after another.
 func (c *clients) call(ctx context.Context, kind string, do func(context.Context, *grpc.ClientConn) error) error {
-	patient, cancel := context.WithTimeout(ctx, patience)
+	patient, cancel := context.WithTimeout(ctx, retryTimeout)
 	defer cancel()
 	for {
 		limited, cancel := context.WithTimeout(patient, callTimeout)
@@ -152,7 +152,7 @@ func (c *clients) call(ctx context.Context, kind string, do func(context.Context
 		}
 		select {
 		case <-patient.Done():
-			return fmt.Errorf("%s failed for %v: %w", kind, patience, err)
+			return fmt.Errorf("%s failed for %v: %w", kind, retryTimeout, err)
 		case <-time.After(200 * time.Millisecond):
 		}
 	}

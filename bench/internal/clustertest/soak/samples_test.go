@@ -170,7 +170,8 @@ func (s *sampler) wantWork(t *testing.T) {
 		for _, p := range s.processes {
 			total += p.work[name]
 		}
-		if t.Logf("%s: %.0f", name, total); total == 0 {
+		t.Logf("%s: %.0f", name, total)
+		if total == 0 {
 			t.Errorf("%s is 0: the cluster had nothing to do", name)
 		}
 	}

@@ -58,7 +58,7 @@ func (w *worker) turn(ctx context.Context) error {
 		}
 		w.jobs[job.GetName()] = held
 		for _, tombstone := range job.GetTombstones() {
-			if err := w.bury(tombstone); err != nil {
+			if err := w.deleteObjects(tombstone); err != nil {
 				return err
 			}
 		}
@@ -95,8 +95,8 @@ func (w *worker) compact(ctx context.Context, job *heldJob) error {
 	return nil
 }
 
-// bury deletes the objects that a tombstone names.
-func (w *worker) bury(tombstone *metastorev1.Tombstones) error {
+// deleteObjects deletes the objects that a tombstone names.
+func (w *worker) deleteObjects(tombstone *metastorev1.Tombstones) error {
 	var faults []error
 	if blocks := tombstone.GetBlocks(); blocks != nil {
 		for _, id := range blocks.GetBlocks() {

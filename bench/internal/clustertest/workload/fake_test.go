@@ -184,7 +184,8 @@ func (f *fake) PollCompactionJobs(_ context.Context, request *metastorev1.PollCo
 		answer.CompactionJobs = append(answer.CompactionJobs, job.job)
 		answer.Assignments = append(answer.Assignments, &metastorev1.CompactionJobAssignment{Name: job.job.GetName(), Token: job.token})
 	}
-	if f.calls++; f.calls%11 == 0 {
+	f.calls++
+	if f.calls%11 == 0 {
 		return nil, status.Error(codes.Unavailable, "the answer is lost")
 	}
 	return answer, nil
@@ -215,7 +216,8 @@ func (f *fake) plan() {
 			continue
 		}
 		ids := append(byShard[block.GetShard()], block.GetId())
-		if byShard[block.GetShard()] = ids; len(ids) == fakeJobBlocks {
+		byShard[block.GetShard()] = ids
+		if len(ids) == fakeJobBlocks {
 			f.jobs = append(f.jobs, &fakeJob{job: &metastorev1.CompactionJob{Name: fmt.Sprintf("job %d", len(f.jobs)), Shard: block.GetShard(), SourceBlocks: ids}})
 			byShard[block.GetShard()] = nil
 		}

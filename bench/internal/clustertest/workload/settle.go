@@ -10,8 +10,8 @@ import (
 
 // Settle checks that a healed cluster works: adds to every tenant and shard, and queries for all data, must succeed within the
 // timeout. Its calls are recorded in the history, so check the history afterwards.
-func (w *Workload) Settle(ctx context.Context, patience time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (w *Workload) Settle(ctx context.Context, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var additions []*addition
 	for range w.options.Shards {

@@ -41,7 +41,8 @@ func (c *client) work(ctx context.Context) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.jobs)) {
 		if job := c.jobs[name]; job.result == nil {
-			if job.rounds--; job.rounds <= 0 && c.compact(ctx, job) != nil {
+			job.rounds--
+			if job.rounds <= 0 && c.compact(ctx, job) != nil {
 				return
 			}
 		}

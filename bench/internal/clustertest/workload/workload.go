@@ -110,7 +110,10 @@ type Workload struct {
 
 // New connects to the routers. Close must be called.
 func New(options Options) (*Workload, error) {
-	w := &Workload{options: options.withDefaults(), clock: history.NewClock(), counts: map[string]int{}, errors: map[string]error{}, slowest: map[string]time.Duration{}}
+	w := &Workload{
+		options: options.withDefaults(), clock: history.NewClock(), counts: map[string]int{}, errors: map[string]error{},
+		slowest: map[string]time.Duration{},
+	}
 	if len(w.options.Routers) == 0 {
 		return nil, errors.New("no routers")
 	}
@@ -198,7 +201,8 @@ func (w *Workload) call(ctx context.Context, kind string, fn func(context.Contex
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	outcome := kind + " " + code.String()
-	if w.counts[outcome]++; w.counts[outcome] == 1 && err != nil {
+	w.counts[outcome]++
+	if w.counts[outcome] == 1 && err != nil {
 		w.errors[outcome] = err
 	}
 	w.slowest[kind] = max(w.slowest[kind], took)

@@ -55,7 +55,8 @@ const benchSmallKind = "tenant-1h-service"
 func benchMixedCommand() cli.Command {
 	f := &benchMixed{benchRun: &benchRun{name: "mixed"}}
 	f.validate = f.checkMixed
-	return f.command("measure how block queries affect adds and small queries", `First the -writers and -small callers run alone, and then together with the -readers. The ratios
+	return f.command("measure how block queries affect adds and small queries",
+		`First the -writers and -small callers run alone, and then together with the -readers. The ratios
 show the readers' effect on the others. Without -kind, the readers also send tenant-1h-service.
 `, f.declareMixed, f.measure)
 }
@@ -76,7 +77,8 @@ func (f *benchMixed) declareMixed(set *flag.FlagSet) {
 func (f *benchMixed) checkMixed() error {
 	readers, writers := f.readers.or(f.callers), f.writers.or(f.callers)
 	if min(readers, writers, f.small, f.slow) < 0 || readers+f.slow == 0 {
-		return flags.Usagef("-readers is %d, -slow %d, -writers %d, -small %d: none may be negative, and -readers or -slow must be above 0", readers, f.slow, writers, f.small)
+		return flags.Usagef("-readers is %d, -slow %d, -writers %d, -small %d: none may be negative, and -readers or -slow must be above 0",
+			readers, f.slow, writers, f.small)
 	}
 	if f.slowRate < 1 {
 		return flags.Usagef("-slow-rate is %d: want 1 or more", f.slowRate)
@@ -84,7 +86,9 @@ func (f *benchMixed) checkMixed() error {
 	if alone := f.alone.or(f.duration); alone < 0 {
 		return flags.Usagef("-alone is %s: want 0 or more", alone)
 	}
-	for _, o := range []pace.Options{f.group(max(1, writers), f.writeRate), f.group(max(1, f.small), f.smallRate), f.group(max(1, readers), f.rate), f.group(max(1, f.slow), 0)} {
+	for _, o := range []pace.Options{
+		f.group(max(1, writers), f.writeRate), f.group(max(1, f.small), f.smallRate), f.group(max(1, readers), f.rate), f.group(max(1, f.slow), 0),
+	} {
 		if err := o.Validate(); err != nil {
 			return flags.Usage(err)
 		}

@@ -185,8 +185,10 @@ func writeBench(w io.Writer, f *result.File) error {
 		if r.BytesPerAnswer > 0 {
 			size = output.Size(uint64(r.BytesPerAnswer))
 		}
-		runs.Row(r.Scenario, r.Target, callers, output.Thousands(r.Blocks), output.Thousands(r.Answered), failed, output.Thousands(r.Wrong), fmt.Sprintf("%.1f/s", r.Throughput),
-			fmt.Sprintf("%.1f", r.ItemsPerAnswer), size, milliseconds(&r.Latency, 0.5), milliseconds(&r.Latency, 0.99), milliseconds(&r.Latency, 0.999), milliseconds(&r.Latency, 1))
+		runs.Row(r.Scenario, r.Target, callers, output.Thousands(r.Blocks), output.Thousands(r.Answered), failed,
+			output.Thousands(r.Wrong), fmt.Sprintf("%.1f/s", r.Throughput),
+			fmt.Sprintf("%.1f", r.ItemsPerAnswer), size, milliseconds(&r.Latency, 0.5), milliseconds(&r.Latency, 0.99),
+			milliseconds(&r.Latency, 0.999), milliseconds(&r.Latency, 1))
 	}
 	if err := errors.Join(runs.Write(w), writeFailures(w, f.Runs), writeEffects(w, f.Effects)); err != nil || len(f.Steps) == 0 {
 		return err
@@ -197,7 +199,8 @@ func writeBench(w io.Writer, f *result.File) error {
 		for _, name := range detailNames(s.Details) {
 			details = append(details, benchDetail(name, s.Details[name]))
 		}
-		steps.Row(s.Name, s.Target, output.Thousands(s.Blocks), fmt.Sprintf("%.2f", s.Seconds), output.Size(uint64(s.MemoryBytes)), output.Size(uint64(s.PeakMemoryBytes)),
+		steps.Row(s.Name, s.Target, output.Thousands(s.Blocks), fmt.Sprintf("%.2f", s.Seconds),
+			output.Size(uint64(s.MemoryBytes)), output.Size(uint64(s.PeakMemoryBytes)),
 			output.Size(uint64(s.DiskBytes)), fmt.Sprintf("%.2f s", s.CPUSeconds), strings.Join(details, ", "))
 	}
 	if _, err := fmt.Fprintln(w); err != nil {

@@ -333,26 +333,27 @@ func benchPollCommand() cli.Command {
 		set.DurationVar(&r.quiet, "quiet", 10*time.Second, "`DURATION` stop once no worker has had a job for this long")
 		slotsVar(set, &r.slots)
 	}
-	return r.command("compact everything, without objects, and measure polls", `The workers report results whose objects do not exist, so use this only on a disposable
+	return r.command("compact everything, without objects, and measure polls",
+		`The workers report results whose objects do not exist, so use this only on a disposable
 metastore. At the end the command checks the stored data.
 `, more, func(ctx context.Context, m *benchMeasured) error {
-		o := m.paced(m.progress)
-		o.Rate, o.Duration = 0, math.MaxInt64
-		m.target.Compacted = true
-		watched := m.pids.watch(result.Step{Name: "compact", Target: m.target.Name, Blocks: m.session.Added()})
-		p, done, err := m.session.Compact(ctx, scenario.CompactOptions{Slots: m.slots, Quiet: m.quiet}, o)
-		step := watched()
-		if err := m.note(result.Run{Scenario: "poll", Blocks: m.session.Added()}, p, err); err != nil {
-			return err
-		}
-		step.Seconds = done.Seconds
-		maps.Copy(step.Details, map[string]uint64{"jobs": done.Jobs, "sources": done.Sources, "results": done.Results})
-		m.noteStep(step)
-		if err := m.session.CheckBytes(ctx); err != nil {
-			return fmt.Errorf("%s, after compaction: %w", m.target.Name, err)
-		}
-		return nil
-	})
+			o := m.paced(m.progress)
+			o.Rate, o.Duration = 0, math.MaxInt64
+			m.target.Compacted = true
+			watched := m.pids.watch(result.Step{Name: "compact", Target: m.target.Name, Blocks: m.session.Added()})
+			p, done, err := m.session.Compact(ctx, scenario.CompactOptions{Slots: m.slots, Quiet: m.quiet}, o)
+			step := watched()
+			if err := m.note(result.Run{Scenario: "poll", Blocks: m.session.Added()}, p, err); err != nil {
+				return err
+			}
+			step.Seconds = done.Seconds
+			maps.Copy(step.Details, map[string]uint64{"jobs": done.Jobs, "sources": done.Sources, "results": done.Results})
+			m.noteStep(step)
+			if err := m.session.CheckBytes(ctx); err != nil {
+				return fmt.Errorf("%s, after compaction: %w", m.target.Name, err)
+			}
+			return nil
+		})
 }
 
 // slotsVar declares -slots.

@@ -80,7 +80,11 @@ func NewCluster() *Cluster {
 	replica := func(id uint64, node string, role clusterv1.ReplicaRole) *clusterv1.Replica {
 		return &clusterv1.Replica{ReplicaId: id, NodeId: node, Role: role}
 	}
-	const voter, learner, leaving = clusterv1.ReplicaRole_REPLICA_ROLE_VOTER, clusterv1.ReplicaRole_REPLICA_ROLE_LEARNER, clusterv1.ReplicaRole_REPLICA_ROLE_LEAVING
+	const (
+		voter   = clusterv1.ReplicaRole_REPLICA_ROLE_VOTER
+		learner = clusterv1.ReplicaRole_REPLICA_ROLE_LEARNER
+		leaving = clusterv1.ReplicaRole_REPLICA_ROLE_LEAVING
+	)
 	const up, removed = clusterv1.NodeState_NODE_STATE_UP, clusterv1.NodeState_NODE_STATE_REMOVED
 	tenant, stream := clusterv1.Keyspace_KEYSPACE_TENANT, clusterv1.Keyspace_KEYSPACE_STREAM
 	ranges := []*clusterv1.Range{
@@ -111,8 +115,13 @@ func NewCluster() *Cluster {
 			Cluster: &clusterv1.Cluster{ClusterId: "c0ffee", MapVersion: 7, ActiveVersion: 1, Settings: &clusterv1.Settings{DirectoryReplicas: 3}},
 			Nodes:   nodes, Ranges: ranges,
 			Groups: []*clusterv1.Group{
-				{GroupId: 1, State: clusterv1.GroupState_GROUP_STATE_ACTIVE, Replicas: []*clusterv1.Replica{replica(1, NodeA, voter), replica(2, NodeB, voter), replica(3, NodeC, voter)}},
-				{GroupId: 2, State: clusterv1.GroupState_GROUP_STATE_ACTIVE, Replicas: []*clusterv1.Replica{replica(4, NodeA, voter), replica(5, NodeB, leaving), replica(6, NodeC, voter), replica(7, NodeD, learner)}},
+				{
+					GroupId: 1, State: clusterv1.GroupState_GROUP_STATE_ACTIVE,
+					Replicas: []*clusterv1.Replica{replica(1, NodeA, voter), replica(2, NodeB, voter), replica(3, NodeC, voter)},
+				},
+				{GroupId: 2, State: clusterv1.GroupState_GROUP_STATE_ACTIVE, Replicas: []*clusterv1.Replica{
+					replica(4, NodeA, voter), replica(5, NodeB, leaving), replica(6, NodeC, voter), replica(7, NodeD, learner),
+				}},
 				{GroupId: 3, State: clusterv1.GroupState_GROUP_STATE_CREATING, Replicas: []*clusterv1.Replica{replica(13, NodeC, voter)}},
 			},
 		},
@@ -132,15 +141,25 @@ func NewCluster() *Cluster {
 			{NodeId: NodeD, Alive: true, SilentFor: -1},
 		},
 		Operations: []*clusterv1.Operation{
-			{OperationId: 7, Kind: clusterv1.Operation_KIND_SPLIT, State: clusterv1.Operation_STATE_RUNNING, GroupId: 3, Before: ranges[1:2], Actor: "ops@box", StartedAt: Ago(time.Minute), After: []*clusterv1.Range{
-				{RangeId: 4, Keyspace: tenant, Lo: 0x8000 << 48, Hi: 0xc000 << 48}, {RangeId: 5, Keyspace: tenant, Lo: 0xc000 << 48},
-			}},
-			{OperationId: 6, Kind: clusterv1.Operation_KIND_MERGE, State: clusterv1.Operation_STATE_FAILED, GroupId: 2, Actor: "x", Reason: "tidy\x1b up", Error: "refused:\n\x1b[2J", StartedAt: Ago(time.Hour), EndedAt: Ago(time.Hour - 3*time.Second)},
+			{OperationId: 7, Kind: clusterv1.Operation_KIND_SPLIT, State: clusterv1.Operation_STATE_RUNNING,
+				GroupId: 3, Before: ranges[1:2], Actor: "ops@box", StartedAt: Ago(time.Minute), After: []*clusterv1.Range{
+					{RangeId: 4, Keyspace: tenant, Lo: 0x8000 << 48, Hi: 0xc000 << 48}, {RangeId: 5, Keyspace: tenant, Lo: 0xc000 << 48},
+				}},
+			{
+				OperationId: 6, Kind: clusterv1.Operation_KIND_MERGE, State: clusterv1.Operation_STATE_FAILED, GroupId: 2,
+				Actor: "x", Reason: "tidy\x1b up", Error: "refused:\n\x1b[2J", StartedAt: Ago(time.Hour), EndedAt: Ago(time.Hour - 3*time.Second),
+			},
 		},
 		Findings: []*nodev1.Finding{
 			{Severity: nodev1.Finding_SEVERITY_INFO, Code: "leaders-uneven", Subject: "cluster", Cause: "node aaaaaaaa leads 2 groups", Consequence: "none"},
-			{Severity: nodev1.Finding_SEVERITY_WARNING, Code: "node-silent", Subject: "node " + NodeB, Cause: "silent for 1m30s\x1b[2J", Consequence: "its replicas are made anew in 3m30s", Command: "start it, or: skerry replace bbbbbbbb"},
-			{Severity: nodev1.Finding_SEVERITY_CRITICAL, Code: "no-quorum", Subject: "group 3", Cause: "no voter works", Consequence: "half of the tenants", Command: "look at node cccccccc-3333"},
+			{
+				Severity: nodev1.Finding_SEVERITY_WARNING, Code: "node-silent", Subject: "node " + NodeB,
+				Cause: "silent for 1m30s\x1b[2J", Consequence: "its replicas are made anew in 3m30s", Command: "start it, or: skerry replace bbbbbbbb",
+			},
+			{
+				Severity: nodev1.Finding_SEVERITY_CRITICAL, Code: "no-quorum", Subject: "group 3",
+				Cause: "no voter works", Consequence: "half of the tenants", Command: "look at node cccccccc-3333",
+			},
 		},
 		Plan: []string{"group 2: remove replica 5", "group 3:\n\x1b[2Jwaits"},
 	}}
@@ -208,7 +227,8 @@ func (f *Cluster) operate(request *nodev1.OperateRequest, outcome *nodev1.Operat
 		if id == NodeA && state == clusterv1.NodeState_NODE_STATE_DECOMMISSIONING && !request.GetForce() {
 			return status.Error(codes.FailedPrecondition, "group 2 would have 2 of 3 voters:\n\x1b[2Jadd a node first, or use -force")
 		}
-		if outcome.Changed = node.GetState() != state; !outcome.Changed || request.GetDryRun() {
+		outcome.Changed = node.GetState() != state
+		if !outcome.Changed || request.GetDryRun() {
 			return nil
 		}
 		node.State = state
@@ -244,8 +264,10 @@ func (f *Cluster) operate(request *nodev1.OperateRequest, outcome *nodev1.Operat
 		target := f.replicaOf(id, action.TransferLeader.GetNodeId())
 		f.Steps = append(f.Steps, func() {}, func() { f.lead(id, target) })
 	case *nodev1.OperateRequest_ChangeSettings:
-		outcome.Steps = append(outcome.Steps, fmt.Sprintf("voters %d and %d, repair after %d, balance off %v", action.ChangeSettings.GetSettings().GetReplicationFactor(),
-			action.ChangeSettings.GetSettings().GetDirectoryReplicas(), action.ChangeSettings.GetSettings().GetRepairAfter(), action.ChangeSettings.GetSettings().GetLeaderBalanceOff()))
+		outcome.Steps = append(outcome.Steps, fmt.Sprintf("voters %d and %d, repair after %d, balance off %v",
+			action.ChangeSettings.GetSettings().GetReplicationFactor(),
+			action.ChangeSettings.GetSettings().GetDirectoryReplicas(), action.ChangeSettings.GetSettings().GetRepairAfter(),
+			action.ChangeSettings.GetSettings().GetLeaderBalanceOff()))
 		if !request.GetDryRun() {
 			f.State.Map.Cluster.Settings = action.ChangeSettings.GetSettings()
 		}

@@ -91,7 +91,8 @@ func (f *Cluster) control(want *nodev1.ControlOperationAction, dryRun bool, outc
 	}
 	o := f.State.Operations[i]
 	outcome.Steps = append(outcome.Steps, fmt.Sprintf("%s operation %d", want.GetAction(), o.OperationId))
-	outcome.Changed = want.GetAction() == nodev1.ControlOperationAction_ACTION_CANCEL || o.Paused != (want.GetAction() == nodev1.ControlOperationAction_ACTION_PAUSE)
+	outcome.Changed = want.GetAction() == nodev1.ControlOperationAction_ACTION_CANCEL ||
+		o.Paused != (want.GetAction() == nodev1.ControlOperationAction_ACTION_PAUSE)
 	if dryRun || !outcome.Changed {
 		return nil
 	}
@@ -116,11 +117,13 @@ func (f *Cluster) removeGroup(want *nodev1.RemoveGroupAction, dryRun bool, outco
 	if want.GetKeep() {
 		state = clusterv1.GroupState_GROUP_STATE_ACTIVE
 	}
-	if outcome.Changed = group.State != state; dryRun || !outcome.Changed {
+	outcome.Changed = group.State != state
+	if dryRun || !outcome.Changed {
 		return
 	}
 	group.State = state
-	if f.Steps = nil; want.GetKeep() {
+	f.Steps = nil
+	if want.GetKeep() {
 		return
 	}
 	f.Steps = []func(){

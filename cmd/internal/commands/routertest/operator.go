@@ -42,9 +42,18 @@ func (f *Router) CompactionStatus(_ context.Context, request *adminv1.Compaction
 				{Tenant: "acme\x1b[2J", Shard: 1, Level: 2, Blocks: 10, Oldest: Ago(26 * time.Hour), Reason: "failed 3 times,\nis tried again in 2h"},
 			},
 			Jobs: []*nodev1.JobInfo{
-				{Name: "72de16b5c00e7f76-T-S3-L0", Shard: 3, Sources: 20, Tombstones: 2, InProgress: true, Token: 17, LeaseExpiresAt: Now + 9e9, CreatedAt: Ago(time.Minute)},
-				{Name: "4648c461f0c7e331-T-S3-L0", Shard: 3, Sources: 20, Failures: 1, CreatedAt: Ago(2 * time.Minute), LeaseExpiresAt: Ago(75 * time.Second), Reason: "waits for a poll of a worker"},
-				{Name: "8002ef2e40f85368-Tacme-S1-L2", Tenant: "acme", Shard: 1, Level: 2, Sources: 10, Failures: 3, CreatedAt: Ago(3 * time.Hour), Reason: "failed 3 times"},
+				{
+					Name: "72de16b5c00e7f76-T-S3-L0", Shard: 3, Sources: 20, Tombstones: 2, InProgress: true,
+					Token: 17, LeaseExpiresAt: Now + 9e9, CreatedAt: Ago(time.Minute),
+				},
+				{
+					Name: "4648c461f0c7e331-T-S3-L0", Shard: 3, Sources: 20, Failures: 1, CreatedAt: Ago(2 * time.Minute),
+					LeaseExpiresAt: Ago(75 * time.Second), Reason: "waits for a poll of a worker",
+				},
+				{
+					Name: "8002ef2e40f85368-Tacme-S1-L2", Tenant: "acme", Shard: 1, Level: 2, Sources: 10,
+					Failures: 3, CreatedAt: Ago(3 * time.Hour), Reason: "failed 3 times",
+				},
 			},
 		}})
 	}
@@ -120,7 +129,9 @@ func (f *Router) PlanRetention(_ context.Context, request *adminv1.PlanRetention
 				{Partition: 1_733_000_400, Tenant: "acme", Shard: 1, Blocks: 12, ObjectBytes: 3 << 20, Reason: "past its period of 31d"},
 				{Partition: 1_732_978_800, Tenant: "acme", Shard: 2, Blocks: 1, ObjectBytes: 1 << 10, Reason: "past its period of 31d"},
 			},
-			Keep:      []*nodev1.RetentionVerdict{{Partition: 1_735_776_000, Shard: 3, Blocks: 40, ObjectBytes: 9 << 20, Reason: "tenant globex keeps\x1b data for ever"}},
+			Keep: []*nodev1.RetentionVerdict{{
+				Partition: 1_735_776_000, Shard: 3, Blocks: 40, ObjectBytes: 9 << 20, Reason: "tenant globex keeps\x1b data for ever",
+			}},
 			Questions: []*nodev1.RetentionQuestion{fakeQuestion(2, 7, Now), fakeQuestion(2, 1, Now+int64(time.Second))},
 		}})
 	}
@@ -148,7 +159,8 @@ func (f *Router) ApproveRetention(_ context.Context, request *adminv1.ApproveRet
 		switch {
 		case group == 4:
 			approved.Outcome, approved.Error = nil, GroupFault
-		case group == 2 && approval.GetPeriod() == int64(7*24*time.Hour) && approval.GetUntil() == Now/int64(time.Second)*int64(time.Second) && approval.GetTenant() == "acme":
+		case group == 2 && approval.GetPeriod() == int64(7*24*time.Hour) && approval.GetUntil() == Now/int64(time.Second)*int64(time.Second) &&
+			approval.GetTenant() == "acme":
 			approved.Outcome.Approved = []*nodev1.RetentionQuestion{fakeQuestion(2, 7, approval.GetUntil())}
 		}
 		answer.Groups = append(answer.Groups, approved)

@@ -19,10 +19,14 @@ func (f *Router) DescribePlacement(_ context.Context, request *adminv1.DescribeP
 	all := []*nodev1.PlacedDataset{
 		{
 			Tenant: "acme", Name: "checkout\x1b[2J", StdDev: 2184, Deviation: 32768,
-			Rule:   &adaptiveplacement.DatasetPlacement{DatasetShardLimit: 3, TenantShardLimit: 16, LoadBalancing: adaptiveplacement.LoadBalancing_LOAD_BALANCING_ROUND_ROBIN},
+			Rule: &adaptiveplacement.DatasetPlacement{
+				DatasetShardLimit: 3, TenantShardLimit: 16, LoadBalancing: adaptiveplacement.LoadBalancing_LOAD_BALANCING_ROUND_ROBIN,
+			},
 			Shards: []*nodev1.PlacedShard{{Id: 4, Owner: "writer-1", Usage: 163840}, {Id: 9, Owner: "writer-2", Usage: 98304}},
 		},
-		{Tenant: "acme", Name: "quiet", Rule: &adaptiveplacement.DatasetPlacement{DatasetShardLimit: 1, LoadBalancing: adaptiveplacement.LoadBalancing_LOAD_BALANCING_FINGERPRINT}},
+		{Tenant: "acme", Name: "quiet", Rule: &adaptiveplacement.DatasetPlacement{
+			DatasetShardLimit: 1, LoadBalancing: adaptiveplacement.LoadBalancing_LOAD_BALANCING_FINGERPRINT,
+		}},
 	}
 	for i := range 2500 {
 		all = append(all, &nodev1.PlacedDataset{

@@ -83,7 +83,8 @@ func TestRunbooks(t *testing.T) {
 		covered += findings
 		for _, codes := range regexp.MustCompile(`\bcode=~?"([a-z|-]+)"`).FindAllStringSubmatch(r.Expr, -1) {
 			for code := range strings.SplitSeq(codes[1], "|") {
-				if code = "`" + code + "`"; !strings.Contains(findings, code) || !strings.Contains(page("troubleshooting.md"), code) {
+				code = "`" + code + "`"
+				if !strings.Contains(findings, code) || !strings.Contains(page("troubleshooting.md"), code) {
 					t.Errorf("%s asks for %s, which its runbook does not list, or doctor does not find", r.Alert, code)
 				}
 			}

@@ -43,7 +43,8 @@ func TestRules(t *testing.T) {
 	var tests []object
 	for minutes := range input {
 		tests = append(tests, object{"interval": "1m", "input_series": input[minutes], "promql_expr_test": []object{{
-			"expr": `group by (alertname, namespace) (max_over_time(ALERTS{alertstate="firing"}[1d]))`, "eval_time": fmt.Sprint(minutes, "m"), "exp_samples": want[minutes],
+			"expr":      `group by (alertname, namespace) (max_over_time(ALERTS{alertstate="firing"}[1d]))`,
+			"eval_time": fmt.Sprint(minutes, "m"), "exp_samples": want[minutes],
 		}}})
 	}
 	tests = append(tests, object{"name": "nothing is scraped", "interval": "1m", "promql_expr_test": []object{{
