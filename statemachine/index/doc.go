@@ -13,6 +13,7 @@
 //	    'o' tenant                           streams only: bounds of one owner's
 //	                                         datasets
 //	    'p' level, number                    postings: series → children that hold it
+//	    'q' level, number                    postings: the masks of those children
 //	    'r'                                  Record: bounds, counts, versions
 //	    's' first                            strings, from number first on
 //	    't' first                            series, from number first on

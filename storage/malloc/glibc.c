@@ -3,7 +3,7 @@
 #include <malloc.h>
 #include <stdlib.h>
 
-// Runs before the first thread begins: one that has an arena keeps it, and shares it.
+// one_arena runs before any thread starts, because an arena that already exists would stay in use.
 __attribute__((constructor)) static void one_arena(void) {
 #ifdef __GLIBC__
 	if (getenv("MALLOC_ARENA_MAX") == NULL) {

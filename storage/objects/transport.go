@@ -14,7 +14,7 @@ import (
 const (
 	// tokenTimeout limits requests for credentials, because some libraries do not pass the context to them.
 	tokenTimeout = 10 * time.Second
-	// skewTolerated is the clock skew from which rejected credentials are blamed on the clock. Stores tolerate 15 minutes, and
+	// skewTolerated is the clock skew at which rejected credentials are blamed on the clock. Stores tolerate 15 minutes, and
 	// token issuers less.
 	skewTolerated = 5 * time.Minute
 )

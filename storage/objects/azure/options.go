@@ -1,5 +1,8 @@
 // Package azure stores objects as block blobs in a container of Azure Blob Storage. Other programs may import it, to use with
 // package objects.
+//
+// The client follows https://learn.microsoft.com/rest/api/storageservices/enumerating-blob-resources and
+// https://learn.microsoft.com/rest/api/storageservices/specifying-the-range-header-for-blob-service-operations.
 package azure
 
 // Options configures the connection to Azure. The first credential that is set is used, in this order: ConnectionString,

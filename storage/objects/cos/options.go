@@ -1,4 +1,7 @@
 // Package cos stores objects in Tencent Cloud Object Storage. Other programs may import it, to use with package objects.
+//
+// The client follows https://www.tencentcloud.com/document/product/436/30614 (listings) and
+// https://www.tencentcloud.com/document/product/436/7749 (writes).
 package cos
 
 // Options configures the connection to COS.

@@ -34,7 +34,7 @@ type mock struct {
 	mu       sync.Mutex
 	answer   http.HandlerFunc
 	requests []*http.Request
-	// logins records the token requests. The next field is the lifetime of new tokens, where 0 rejects the requests.
+	// logins records the token requests. lifetime is how long new tokens are valid; 0 rejects the requests.
 	logins   []string
 	lifetime time.Duration
 }
