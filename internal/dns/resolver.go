@@ -91,14 +91,14 @@ func splitName(address string) (host, port string, named bool) {
 // has failed or is still running.
 func (r *Resolver) resolve(ctx context.Context, host string) (addresses []netip.Addr, unconfirmed *query, err error) {
 	q, before := r.start(host)
-	var impatient <-chan time.Time
+	var useCached <-chan time.Time
 	if before.last != nil {
-		impatient = time.After(time.Until(q.started.Add(freshWait)))
+		useCached = time.After(time.Until(q.started.Add(freshWait)))
 	}
 	select {
 	case <-ctx.Done():
 		return nil, nil, &net.DNSError{Name: host, Err: "no response from the nameservers yet", UnwrapErr: ctx.Err(), IsTimeout: true}
-	case <-impatient:
+	case <-useCached:
 		err = before.last.err
 	case <-q.done:
 		if q.err == nil {

@@ -114,7 +114,7 @@ func TestFileFaults(t *testing.T) {
 		{"not YAML", "groups: 'x\n", []string{"yaml:"}},
 		{"unset variable", "log:\n  level: ${NOPE}\n", []string{"line 2: log.level: environment variable NOPE is not set"}},
 		{"bad variables", "storage.filesystem.dir: ${A-B}\ndata-dir: ${X\n",
-			[]string{`line 1: storage.filesystem.dir: ${A-B}: "A-B" is no name`, "line 2: data-dir: ${ has no }"}},
+			[]string{`line 1: storage.filesystem.dir: ${A-B}: "A-B" is not a valid name`, "line 2: data-dir: ${ has no }"}},
 		{"other forms of variables", "zone: ${A:?name the rack}\ndata-dir: ${A:+x}\n",
 			[]string{"line 1: zone: environment variable A is not set, or empty: name the rack", "line 2: data-dir: ${A:+x}: the form with :+"}},
 		{"a list of maps", "runtime-config.file:\n- a\n- b: c\n", []string{"the item on line 3: want one value"}},
