@@ -131,10 +131,10 @@ func TestCompare(t *testing.T) {
 		t.Errorf("warns %q", found)
 	}
 	for want, change := range map[string]func(f *result.File){
-		"the difference in size":   func(f *result.File) { f.Workload.Blocks++ },
-		"different seed":           func(f *result.File) { f.Workload.Seed++ },
-		"different machine":        func(f *result.File) { f.Machine.Host = "x" },
-		"load 2.5 of 2 processors": func(f *result.File) { f.Machine.Load = 2.5 },
+		"the difference in size":     func(f *result.File) { f.Workload.Blocks++ },
+		"different seed":             func(f *result.File) { f.Workload.Seed++ },
+		"different machine":          func(f *result.File) { f.Machine.Host = "x" },
+		"load average 2.5 on 2 CPUs": func(f *result.File) { f.Machine.Load = 2.5 },
 	} {
 		changed := *second
 		change(&changed)
