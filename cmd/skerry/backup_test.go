@@ -96,7 +96,7 @@ func TestBackupsAreConsistent(t *testing.T) {
 					s.awaitTransfers()
 				}
 			}})
-			if err != nil || holds == strings.Contains(fmt.Sprint(retries), "went on while groups were pinned") {
+			if err != nil || holds == strings.Contains(fmt.Sprint(retries), "were delivered while groups were being pinned") {
 				t.Fatalf("group %d first, transfers held: %t: %v, after %q", first, holds, err, retries)
 			}
 			s.wantRestored(b.Name())
@@ -167,7 +167,7 @@ func TestBadBackups(t *testing.T) {
 		{manifest, half, "cut short"},
 		{manifest, replaced(`"group_id"`, `"group_ie"`), "was changed"},
 		{manifest, replaced("skerry-backup 1", "skerry-backup 2"), "has format 2"},
-		{manifest, func([]byte) []byte { return []byte("PK\x03\x04") }, "is no manifest"},
+		{manifest, func([]byte) []byte { return []byte("PK\x03\x04") }, "not a manifest"},
 		{table, half, "cut short"},
 		{table, func([]byte) []byte {
 			return must(os.ReadFile(filepath.Join(filepath.Dir(table), b.Tables()[0].GetName())))
@@ -227,7 +227,7 @@ func TestScheduledBackups(t *testing.T) {
 		return strings.Contains(text, "\nskerry_cluster_backup_age_seconds ")
 	})
 	s.nodes[0].kill()
-	wantExit(t, 0, "is whole.* 1 block", append([]string{"backup", "verify", listed[0].Name}, storage...)...)
+	wantExit(t, 0, "is intact.* 1 block", append([]string{"backup", "verify", listed[0].Name}, storage...)...)
 	s.wantRestored(append([]string{place}, storage...)...)
 	// The same storage flags describe both the backup location and the bucket.
 	takeOver := []string{"restore", "-from", place, "-data-dir", s.path("new"), "-take-over", "-storage.backend", "s3", "-storage.s3.bucket-name", bucket.Bucket}
@@ -240,7 +240,7 @@ func TestScheduledBackupsToAFolder(t *testing.T) {
 	place := s.path("volume/skerry")
 	s.push(1)
 	s.says(0, "done|nothing to do", "settings", "set", "backup-to="+place, "backup-every=1s")
-	s.says(-1, "(?s)backup-failed.*does not create its folder.*backup-folder", "doctor")
+	s.says(-1, "(?s)backup-failed.*create it, because scheduled backups do not.*backup-folder", "doctor")
 	must(0, os.MkdirAll(place, 0o755))
 	soon(t, "a backup is recorded", func() bool { return s.layout().GetCluster().GetBackup().GetPlace() == place })
 

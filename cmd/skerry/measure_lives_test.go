@@ -31,7 +31,7 @@ func TestBenchRestartOfData(t *testing.T) {
 	}
 	// The first result file does not cover the blocks that the second run added, and the command must detect that.
 	if code, said := skerry(t, "bench", "restart", "-data-dir", data, "-blocks", "200", "-days", "0.05", "-rounds", "1", "-duration", "100ms",
-		"-rtt", "10ms", "-work-dir", dir); code != 1 || !strings.Contains(said, "wrong answer") && !strings.Contains(said, "too many") {
+		"-rtt", "10ms", "-work-dir", dir); code != 1 || !strings.Contains(said, "wrong response") && !strings.Contains(said, "too many") {
 		t.Errorf("exit %d: %s", code, said)
 	}
 }

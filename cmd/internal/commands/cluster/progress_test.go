@@ -102,7 +102,7 @@ func TestWaitForMoves(t *testing.T) {
 		move         *clusterv1.Operation
 		done, cancel outcome
 	}{
-		"running": {moveIn(running, false, "", nil), outcome{left: "operation 9: no progress reported"}, outcome{left: "operation 9: not heard"}},
+		"running": {moveIn(running, false, "", nil), outcome{left: "operation 9: no progress reported"}, outcome{left: "operation 9: no progress reported"}},
 		"moved": {
 			moveIn(moved, false, "", nil), outcome{left: "the range is in its new group"},
 			outcome{fault: "is decided, and the range is in group 3, as range 11: to bring it back, once the operation has ended: skerry ranges move 11 -to 2"},
