@@ -82,7 +82,7 @@ func (r *boundsReader) of(ctx context.Context, tenant string) (Bounds, bool, err
 // extremes returns the exact bounds of the data behind the timeline rows. The rows give only approximate bounds, so extremes
 // reads the shards that could hold the minimum or the maximum.
 func (r *boundsReader) extremes(rows []timelineRow, tenant string) (Bounds, error) {
-	bounds := nothing
+	bounds := emptyBounds
 	slices.SortFunc(rows, func(a, b timelineRow) int { return cmp.Compare(a.start, b.start) })
 	for _, row := range rows {
 		if row.start > bounds.Min {
@@ -150,7 +150,7 @@ func (r *boundsReader) segments(s *shardView, owner string) (*segmentBounds, err
 	if s.record.Settled == s.record.Next {
 		return found, nil
 	}
-	if _, err := r.learn(s); err != nil {
+	if _, err := r.loadTerms(s); err != nil {
 		return nil, err
 	}
 	pending, err := unsettled(s.bucket, s.terms, s.record)

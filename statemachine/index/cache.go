@@ -156,7 +156,7 @@ func (c *Cache) shrink() {
 	for c.writerBytes > c.limit/writersPart && c.writers.Len() > 0 {
 		oldest := c.writers.Back().Value.(*cachedShard)
 		c.forgetWriter(oldest)
-		oldest.dictionary.shed()
+		oldest.dictionary.dropWriterIndex()
 	}
 	for c.bytes+c.writerBytes > c.limit && c.recent.Len() > 0 {
 		c.remove(c.recent.Back())

@@ -93,16 +93,16 @@ func (c *checker) blocks(s *shardView) {
 			continue
 		}
 		if number >= s.record.Next {
-			c.fault(s.key, "counts", "block %d, the record says that the next is %d", number, s.record.Next)
+			c.fault(s.key, "counts", "block number %d is not below the record's next number %d", number, s.record.Next)
 		}
 		if !bytes.Equal(s.bucket.Get(idKey(h.id)), k[1:]) {
-			c.fault(s.key, "ids", "block %d is %s, whose id row says %x", number, h.id, s.bucket.Get(idKey(h.id)))
+			c.fault(s.key, "ids", "block %d is %s, but its ID row has the number %x", number, h.id, s.bucket.Get(idKey(h.id)))
 		}
 		if PartitionOf(h.id) != s.key.Partition {
-			c.fault(s.key, "ids", "block %s belongs elsewhere", h.id)
+			c.fault(s.key, "ids", "block %s belongs to another partition", h.id)
 		}
 		if h.Min < s.record.Min || h.Max > s.record.Max {
-			c.fault(s.key, "bounds", "block %s of %d..%d, the shard has %d..%d", h.id, h.Min, h.Max, s.record.Min, s.record.Max)
+			c.fault(s.key, "bounds", "block %s has the time range %d..%d, outside the shard's %d..%d", h.id, h.Min, h.Max, s.record.Min, s.record.Max)
 		}
 		c.postings(s, h, number)
 	}
@@ -110,7 +110,7 @@ func (c *checker) blocks(s *shardView) {
 		ids++
 	}
 	if blocks != s.record.Blocks || ids != blocks {
-		c.fault(s.key, "counts", "%d blocks and %d ids, the record says %d", blocks, ids, s.record.Blocks)
+		c.fault(s.key, "counts", "found %d blocks and %d IDs, but the record counts %d", blocks, ids, s.record.Blocks)
 	}
 }
 
@@ -172,7 +172,7 @@ func (c *checker) listed(tx *kv.Tx, s *shardView) {
 		return
 	}
 	if list := tx.Bucket(partitionsName); list == nil || list.Get(partitionKey(s.key)) == nil {
-		c.fault(s.key, "partitions", "it is not in the list of its partition")
+		c.fault(s.key, "partitions", "the shard is missing from the partition list")
 	}
 }
 
@@ -192,7 +192,7 @@ func (c *checker) timeline(ctx context.Context, tx *kv.Tx) error {
 	}
 	for _, key := range slices.Sorted(maps.Keys(c.places)) {
 		text, shard, _ := describeTimeline(c.keyspace, []byte(key))
-		c.report(fmt.Errorf("timeline: no row %x (%s, %s)", key, text, shard))
+		c.report(fmt.Errorf("timeline: missing row %x (%s, %s)", key, text, shard))
 	}
 	return nil
 }

@@ -65,7 +65,7 @@ func (s *openShard) disown(tx *kv.Tx, tenant string, entry uint64) (bool, error)
 	}
 	from := placeOf(before, s.live)
 	s.record.Revision, s.dirty = entry, true
-	if after == nothing {
+	if after == emptyBounds {
 		delete(s.writing.tenants, tenant)
 		if err := s.bucket.Delete(tenantKey(tenant)); err != nil {
 			return false, err
@@ -82,7 +82,7 @@ func (s *openShard) disown(tx *kv.Tx, tenant string, entry uint64) (bool, error)
 
 // seen returns the bounds of a tenant's visible datasets in the shard, or the empty bounds if there are none.
 func (s *openShard) seen(tenant string) (Bounds, error) {
-	bounds, until := nothing, s.hidden[tenant]
+	bounds, until := emptyBounds, s.hidden[tenant]
 	if until >= (s.key.Partition+PartitionSeconds)*1000 {
 		return bounds, nil // every segment of this partition was created before the deletion
 	}
@@ -200,7 +200,7 @@ func (s *openShard) exportAll() ([][]byte, error) {
 		blocks = append(blocks, block)
 	}
 	if uint64(len(blocks)) != s.record.Blocks {
-		return nil, fmt.Errorf("%w: %d blocks, the record says %d", errRecord, len(blocks), s.record.Blocks)
+		return nil, fmt.Errorf("%w: found %d blocks, but the record counts %d", errRecord, len(blocks), s.record.Blocks)
 	}
 	return blocks, nil
 }

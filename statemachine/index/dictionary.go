@@ -72,7 +72,7 @@ func (l *loader) chunks(tag byte, count func() uint32, want uint32, fn func([]by
 		key := numberedKey(tag, count())
 		row := l.rows.get(key)
 		if row == nil {
-			return fmt.Errorf("%w: rows %q end at number %d, the record says %d", errDictionary, tag, count(), want)
+			return fmt.Errorf("%w: rows %q end at number %d, but the record expects %d", errDictionary, tag, count(), want)
 		}
 		if err := fn(row); err != nil {
 			return err
@@ -80,7 +80,7 @@ func (l *loader) chunks(tag byte, count func() uint32, want uint32, fn func([]by
 		l.read += len(key) + len(row)
 	}
 	if count() > want {
-		return fmt.Errorf("%w: rows %q go on to number %d, the record says %d", errDictionary, tag, count(), want)
+		return fmt.Errorf("%w: rows %q continue to number %d, but the record expects %d", errDictionary, tag, count(), want)
 	}
 	return nil
 }
@@ -180,12 +180,12 @@ func (d *dictionary) indexTenants() {
 
 func (d *dictionary) indexSeries() {
 	if d.bySeries == nil {
-		d.bySeries = newSeriesNumbers(&d.series, usualSeries)
+		d.bySeries = newSeriesNumbers(&d.series, typicalSeries)
 	}
 }
 
-// usualSeries is the typical number of series in a tenant's block.
-const usualSeries = 40
+// typicalSeries is the typical number of series in a tenant's block.
+const typicalSeries = 40
 
 // cost estimates the dictionary's memory in bytes: the shared part, and the part that only the writer needs.
 func (d *dictionary) cost() (shared, writers int) {
@@ -198,8 +198,8 @@ func (d *dictionary) cost() (shared, writers int) {
 	return shared, d.bySeries.bytes()
 }
 
-// shed frees the lookup table that only the writer needs.
-func (d *dictionary) shed() {
+// dropWriterIndex frees the lookup table that only the writer needs.
+func (d *dictionary) dropWriterIndex() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.bySeries = nil

@@ -39,7 +39,7 @@ func TestSeriesNumbersAgainstMap(t *testing.T) {
 	d, want := newDictionary(1), map[string]int32{}
 	for range 20_000 {
 		if random.IntN(2000) == 0 {
-			d.shed()
+			d.dropWriterIndex()
 		}
 		d.indexSeries()
 		s := series{tenant: random.Int32N(4)}

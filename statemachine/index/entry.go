@@ -31,7 +31,7 @@ const (
 
 var (
 	errEntry         = errors.New("index: malformed block entry")
-	errUnknownSeries = fmt.Errorf("%w: a series outside the dictionary", errEntry)
+	errUnknownSeries = fmt.Errorf("%w: series number is not in the dictionary", errEntry)
 )
 
 // head is the first part of an entry, which is enough to decide whether a query needs the block.
@@ -53,7 +53,8 @@ func readHead(stored []byte) (head, error) {
 	}
 	h := head{Bounds: bounds, id: ulid.ULID(stored[1+boundsSize : entryFixed])}
 	r := reader{rest: stored[entryFixed:]}
-	if h.series = r.bytes(); r.failed {
+	h.series = r.bytes()
+	if r.failed {
 		return head{}, fmt.Errorf("%w %s", errEntry, h.id)
 	}
 	h.body = r.rest
@@ -67,7 +68,7 @@ func (h *head) list() ([]int32, error) {
 	for len(r.rest) > 0 {
 		last += r.uvarint()
 		if r.failed || last > math.MaxInt32 {
-			return nil, fmt.Errorf("%w %s: the series", errEntry, h.id)
+			return nil, fmt.Errorf("%w %s: invalid series list", errEntry, h.id)
 		}
 		numbers = append(numbers, int32(last))
 	}
@@ -169,7 +170,8 @@ func (b *body) next(h head) (dataset, bool, error) {
 func readDataset(h head, tenant int32, r reader) (dataset, bool, error) {
 	d := dataset{tenant: tenant, name: r.number()}
 	d.Bounds = Bounds{h.Min + r.varint(), h.Max + r.varint()}
-	if d.series = r.bytes(); r.failed {
+	d.series = r.bytes()
+	if r.failed {
 		return dataset{}, false, fmt.Errorf("%w %s", errEntry, h.id)
 	}
 	d.other = r.rest

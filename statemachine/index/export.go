@@ -45,7 +45,7 @@ func newExporter(t terms) *exporter { return &exporter{terms: t, own: make([]int
 // that is out of range means that the store is corrupt.
 func (x *exporter) ref(shared int32) uint64 {
 	if int(shared) >= len(x.own) || shared < 0 {
-		x.err = fmt.Errorf("%w: string %d of %d", errEntry, shared, len(x.own))
+		x.err = fmt.Errorf("%w: string number %d is out of range (%d strings)", errEntry, shared, len(x.own))
 		return 0
 	}
 	if shared == 0 {

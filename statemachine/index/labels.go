@@ -48,7 +48,8 @@ func compile(t terms, matchers []*labels.Matcher) ([]compiledMatcher, bool) {
 		}
 		switch matcher.Type {
 		case labels.MatchEqual, labels.MatchNotEqual:
-			if c.value = t.number(matcher.Value); c.value == absent {
+			c.value = t.number(matcher.Value)
+			if c.value == absent {
 				if c.needsPresence {
 					return nil, false
 				}
@@ -161,7 +162,8 @@ func (k *keeper) dataset(d dataset) error {
 	first := len(k.labels)
 	fits, known := true, true
 	d.each(func(number int32) bool {
-		if known = int(number) < k.terms.series.len(); !known {
+		known = int(number) < k.terms.series.len()
+		if !known {
 			return false
 		}
 		if !k.selected.has(uint64(number)) {

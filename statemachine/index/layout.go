@@ -84,8 +84,8 @@ func decodeShardKey(keyspace clusterv1.Keyspace, key []byte) (ShardKey, error) {
 	}, nil
 }
 
-// compareAnswers orders shards as responses require: by tenant and data shard. Ties are ordered as they are on disk.
-func compareAnswers(a, b ShardKey) int {
+// compareShardKeys orders shards as responses require: by tenant and data shard. Ties are ordered as they are on disk.
+func compareShardKeys(a, b ShardKey) int {
 	return cmp.Or(
 		cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Shard, b.Shard),
 		cmp.Compare(a.Keyspace, b.Keyspace), cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Point, b.Point),
@@ -128,8 +128,8 @@ func tenantKey(tenant string) []byte { return append([]byte{tagTenant}, tenant..
 // Bounds is an inclusive range of data time, in Unix milliseconds. A shard's bounds never shrink.
 type Bounds struct{ Min, Max int64 }
 
-// nothing is the empty Bounds. Widening it by other bounds gives those bounds, and it overlaps no query.
-var nothing = Bounds{math.MaxInt64, math.MinInt64}
+// emptyBounds contains no time. Widening it by other bounds gives those bounds, and it overlaps no query.
+var emptyBounds = Bounds{math.MaxInt64, math.MinInt64}
 
 func (b *Bounds) widen(other Bounds) {
 	b.Min = min(b.Min, other.Min)

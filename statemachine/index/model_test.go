@@ -209,7 +209,10 @@ func (w *workload) block() *metastorev1.BlockMeta {
 }
 
 func (w *workload) query(t *testing.T) index.Query {
-	text := []string{`{}`, `{service_name="svc-1"}`, `{service_name!="svc-1"}`, fmt.Sprintf(`{rare="v%d"}`, w.random.Uint64N(w.serial/300+2)), `{service_name=~"svc-[12]",rare!~"v1.*"}`, `{nowhere="x"}`}[w.random.IntN(6)]
+	text := []string{
+		`{}`, `{service_name="svc-1"}`, `{service_name!="svc-1"}`, fmt.Sprintf(`{rare="v%d"}`, w.random.Uint64N(w.serial/300+2)),
+		`{service_name=~"svc-[12]",rare!~"v1.*"}`, `{nowhere="x"}`,
+	}[w.random.IntN(6)]
 	matchers, err := selector.Parse(text)
 	if err != nil {
 		t.Fatal(err)
@@ -459,7 +462,8 @@ func compareBlocks(t *testing.T, m *model, q index.Query, r index.Reader) {
 	if want := m.query(q, nil); !slices.Equal(texts(blocks), want) {
 		t.Fatalf("%+v: got\n%s\nwant\n%s", q, strings.Join(texts(blocks), "\n"), strings.Join(want, "\n"))
 	}
-	if c := answer.Cost; c.BlocksReturned != uint64(len(blocks)) || c.BlocksDecoded < c.BlocksReturned || c.BlocksTested < c.BlocksDecoded || c.Shards < c.ShardsSkipped {
+	if c := answer.Cost; c.BlocksReturned != uint64(len(blocks)) || c.BlocksDecoded < c.BlocksReturned ||
+		c.BlocksTested < c.BlocksDecoded || c.Shards < c.ShardsSkipped {
 		t.Fatalf("the cost does not add up: %v", c)
 	}
 }
@@ -584,7 +588,8 @@ func compareSortedEntries(t *testing.T, m *model, r index.Reader) {
 			for range 1 + i%3/2 {
 				ids, want = append(ids, id), append(want, text(block))
 			}
-			if id[6] ^= 0x55; i%7 == 5 {
+			id[6] ^= 0x55
+			if i%7 == 5 {
 				ids = append(ids, id)
 			}
 		}

@@ -30,7 +30,8 @@ func (s series) hash() uint64 {
 	for {
 		p := piece{before: h}
 		rest = rest[copy(p.refs[:], rest):]
-		if h = maphash.Comparable(seriesSeed, p); len(rest) == 0 {
+		h = maphash.Comparable(seriesSeed, p)
+		if len(rest) == 0 {
 			return h
 		}
 	}

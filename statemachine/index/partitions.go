@@ -50,7 +50,7 @@ func decodePartitionKey(row []byte) (ShardKey, error) {
 	}
 	tenant, rest, ok := ordered.Cut(row[8:])
 	if !ok || len(rest) != 4 {
-		return ShardKey{}, fmt.Errorf("%w: row %x of the partitions", errShardKey, row)
+		return ShardKey{}, fmt.Errorf("%w: row %x of the partition list", errShardKey, row)
 	}
 	key := ShardKey{Partition: binary.BigEndian.Uint64(row), Tenant: tenant, Shard: binary.BigEndian.Uint32(rest)}
 	key.Keyspace, key.Point = clusterv1.BlockPoint(tenant, key.Shard)
@@ -74,7 +74,8 @@ func (r Reader) Partitions(after ShardKey, fn func(ShardInfo) (bool, error)) err
 	row, _ := cursor.First()
 	if after != (ShardKey{}) {
 		first := partitionKey(after)
-		if row, _ = cursor.Seek(first); string(row) == string(first) {
+		row, _ = cursor.Seek(first)
+		if string(row) == string(first) {
 			row, _ = cursor.Next()
 		}
 	}
@@ -105,7 +106,7 @@ func (r Reader) TenantsIn(key ShardKey, fn func(tenant string, bounds Bounds) bo
 		return err
 	}
 	if shard.record.Settled < shard.record.Next {
-		if _, err := r.learn(shard); err != nil {
+		if _, err := r.loadTerms(shard); err != nil {
 			return err
 		}
 	}

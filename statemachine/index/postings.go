@@ -97,7 +97,7 @@ type child struct {
 
 // encodeNode encodes the two rows of a node with up to 64 children, and returns the node's summary for its parent.
 func encodeNode(children []child) (row, masks []byte, all child) {
-	all = child{Bounds: nothing}
+	all = child{Bounds: emptyBounds}
 	present := uint64(0)
 	for i, c := range children {
 		if len(c.series) > 0 { // skip children without series, which no query can match
@@ -153,7 +153,8 @@ func eachWord(children []child, words map[int32]*word, fn func(w *word, number i
 		for _, number := range c.series {
 			if number/64 != at {
 				at = number / 64
-				if w = words[at]; w == nil {
+				w = words[at]
+				if w == nil {
 					w = &word{}
 					words[at] = w
 				}
@@ -305,7 +306,7 @@ func readAll(row []byte) (child, error) {
 func childOf(shard *kv.Bucket, level int, number uint32) (child, error) {
 	row := shard.Get(postingsKey(tagPostings, level, number))
 	if row == nil {
-		return child{Bounds: nothing}, nil
+		return child{Bounds: emptyBounds}, nil
 	}
 	return readAll(row)
 }
@@ -362,7 +363,7 @@ func (s *openShard) loadTail() error {
 			return err
 		}
 		if len(k) != 5 || binary.BigEndian.Uint32(k[1:]) >= s.record.Next {
-			return fmt.Errorf("%w: row %x, the next block is %d", errRecord, k, s.record.Next)
+			return fmt.Errorf("%w: unexpected block row %x; the record's next block number is %d", errRecord, k, s.record.Next)
 		}
 		series, err := h.list()
 		if err != nil {

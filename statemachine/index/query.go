@@ -86,7 +86,8 @@ func (r Reader) shards(ctx context.Context, q *Query) ([]ShardKey, error) {
 				continue
 			}
 			err := owned(r.tx, keyspace, tenant, q.Time, func(key ShardKey) error {
-				if rows++; rows%contextInterval == 0 {
+				rows++
+				if rows%contextInterval == 0 {
 					if err := turn.Await(ctx); err != nil {
 						return err
 					}
@@ -108,7 +109,7 @@ func (r Reader) shards(ctx context.Context, q *Query) ([]ShardKey, error) {
 			}
 		}
 	}
-	slices.SortFunc(found, compareAnswers)
+	slices.SortFunc(found, compareShardKeys)
 	return slices.Compact(found), nil
 }
 
@@ -137,7 +138,7 @@ func (r Reader) scan(ctx context.Context, q *Query, cost *nodev1.QueryCost, fn f
 		}
 		cost.Shards++
 		q.worked(key, shardWork)
-		loaded, err := r.learn(shard)
+		loaded, err := r.loadTerms(shard)
 		cost.BytesLoaded += uint64(loaded)
 		if err != nil {
 			return err
@@ -281,7 +282,9 @@ func (r Reader) LabelSets(ctx context.Context, q Query) (*nodev1.QueryLabelsResp
 
 // projections adds the shard's projections to found. It does not search for series whose projection is already known, and it
 // stops as soon as no series is left to search for.
-func (s *shardView) projections(ctx context.Context, q *Query, tenants *tenantNumbers, selected *seriesSet, found *distinctProjections, cost *nodev1.QueryCost) error {
+func (s *shardView) projections(
+	ctx context.Context, q *Query, tenants *tenantNumbers, selected *seriesSet, found *distinctProjections, cost *nodev1.QueryCost,
+) error {
 	names := make([]int32, len(q.Labels))
 	for i, name := range q.Labels {
 		names[i] = s.terms.number(name)

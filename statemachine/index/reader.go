@@ -28,7 +28,7 @@ func NewReader(tx *kv.Tx, cache *GroupCache) Reader { return Reader{tx, cache} }
 const contextInterval = 16
 
 // ErrTooLarge means that a response exceeds the size that the caller allows.
-var ErrTooLarge = errors.New("the answer is too large")
+var ErrTooLarge = errors.New("the response is too large")
 
 // shardView is one index shard as seen by the reader's transaction.
 type shardView struct {
@@ -56,8 +56,8 @@ func (r Reader) open(key ShardKey) (*shardView, error) {
 	return shard, shard.wrap(err)
 }
 
-// learn loads the shard's strings and series into s.terms, and returns the number of bytes read from the store.
-func (r Reader) learn(s *shardView) (int, error) {
+// loadTerms loads the shard's strings and series into s.terms, and returns the number of bytes read from the store.
+func (r Reader) loadTerms(s *shardView) (int, error) {
 	name := shardName(s.key)
 	d := r.cache.dictionary(name, s.record.Born)
 	rows := newRowCursor(s.bucket)
@@ -73,7 +73,7 @@ func (r Reader) learn(s *shardView) (int, error) {
 	return read, nil
 }
 
-// begin loads the shard's frontier, and returns the number of bytes read from the store. The caller must have called learn.
+// begin loads the shard's frontier, and returns the number of bytes read from the store. The caller must have called loadTerms.
 func (r Reader) begin(s *shardView) (read int, err error) {
 	if s.frontier, read, err = s.readFrontier(); err != nil {
 		return read, s.wrap(err)
@@ -114,7 +114,8 @@ func (r Reader) entries(ctx context.Context, ids []ulid.ULID, hidden map[string]
 			if shard, err = r.openExport(key, hidden); err != nil {
 				return err
 			}
-			if opened[key.Partition] = shard; shard != nil && neighbours {
+			opened[key.Partition] = shard
+			if shard != nil && neighbours {
 				leave() // the IDs are sorted, so the previous shard's cursors are no longer needed
 				leave = shard.walk()
 			}
@@ -171,7 +172,7 @@ func (r Reader) openExport(key ShardKey, until map[string]uint64) (*exportView, 
 	if shard == nil || err != nil {
 		return nil, err
 	}
-	if _, err := r.learn(shard); err != nil {
+	if _, err := r.loadTerms(shard); err != nil {
 		return nil, err
 	}
 	return &exportView{shard, newExporter(shard.terms), shard.hide(until), shard.bucket.Get, shard.bucket.Get}, nil
@@ -184,15 +185,15 @@ func (s *exportView) byID(id ulid.ULID) ([]byte, error) {
 		return nil, nil
 	}
 	if len(number) != 4 {
-		return nil, fmt.Errorf("%w %s: the number", errEntry, id)
+		return nil, fmt.Errorf("%w %s: invalid block number in the ID row", errEntry, id)
 	}
 	stored := s.entry(numberedKey(tagBlock, binary.BigEndian.Uint32(number)))
 	if stored == nil {
-		return nil, fmt.Errorf("%w %s: no block has its number", errEntry, id)
+		return nil, fmt.Errorf("%w %s: the ID row refers to a missing block", errEntry, id)
 	}
 	h, err := readHead(stored)
 	if err == nil && h.id != id {
-		err = fmt.Errorf("%w %s: its number is that of %s", errEntry, id, h.id)
+		err = fmt.Errorf("%w %s: the ID row refers to block %s", errEntry, id, h.id)
 	}
 	if err != nil {
 		return nil, err

@@ -54,7 +54,8 @@ func (r Reader) saveShard(shard ShardInfo, yield func(*raftlogv1.Saved, error) b
 			rows.Blocks = shard.Blocks
 		}
 		item := shard.saved()
-		if item.Item = (&raftlogv1.Saved_Rows{Rows: rows}); !yield(item, nil) {
+		item.Item = (&raftlogv1.Saved_Rows{Rows: rows})
+		if !yield(item, nil) {
 			return false
 		}
 	}
@@ -74,7 +75,8 @@ func (r Reader) saveTimeline(keyspace clusterv1.Keyspace, at func(clusterv1.Keys
 			continue
 		}
 		item := row.shard.saved()
-		if item.Item = (&raftlogv1.Saved_Timeline{Timeline: bytes.Clone(k)}); !yield(item, err) || err != nil {
+		item.Item = (&raftlogv1.Saved_Timeline{Timeline: bytes.Clone(k)})
+		if !yield(item, err) || err != nil {
 			return false
 		}
 	}
@@ -93,7 +95,8 @@ func CheckSaved(item *raftlogv1.Saved) error {
 		_, err := decodeTimelineKey(item.GetKeyspace(), item.GetTimeline())
 		return err
 	}
-	if keyspace, _ := clusterv1.BlockPoint(string(item.GetTenant()), item.GetShard()); keyspace != item.GetKeyspace() || len(rows.GetKeys()) != len(rows.GetValues()) {
+	keyspace, _ := clusterv1.BlockPoint(string(item.GetTenant()), item.GetShard())
+	if keyspace != item.GetKeyspace() || len(rows.GetKeys()) != len(rows.GetValues()) {
 		return errSaved
 	}
 	for i, key := range rows.GetKeys() {

@@ -96,7 +96,8 @@ func (s *search) node(level int, number uint32) error {
 			return err
 		}
 		// Skip the children that hold only series which are no longer wanted.
-		if children &^= 1 << bit; s.shrinks {
+		children &^= 1 << bit
+		if s.shrinks {
 			children &= n.mask(s.wanted)
 		}
 	}
@@ -113,7 +114,8 @@ func (s *search) candidate(number uint32) error {
 }
 
 func (s *search) test(stored []byte) error {
-	if s.cost.BlocksTested++; s.cost.BlocksTested%contextInterval == 0 {
+	s.cost.BlocksTested++
+	if s.cost.BlocksTested%contextInterval == 0 {
 		if err := turn.Await(s.ctx); err != nil {
 			return err
 		}
@@ -234,7 +236,7 @@ func (s *shardView) readRoots(f, known *frontier) (read int, err error) {
 	defer rows.cursor.Release()
 	for level, done := postingsLevels-1, uint32(0); level >= 0; level-- {
 		for size := span(level); f.next-done >= size; done += size {
-			at := root{level: level, number: done / size, Bounds: nothing}
+			at := root{level: level, number: done / size, Bounds: emptyBounds}
 			if i := known.find(at.level, at.number); i >= 0 {
 				f.roots = append(f.roots, known.roots[i])
 				continue
@@ -271,7 +273,7 @@ func (s *shardView) readTail(f *frontier) (read int, err error) {
 	defer cursor.Release()
 	for k, v := cursor.Seek(numberedKey(tagBlock, from)); len(k) > 0 && k[0] == tagBlock; k, v = cursor.Next() {
 		if len(k) != 5 || binary.BigEndian.Uint32(k[1:]) >= f.next {
-			return read, fmt.Errorf("%w: row %x, the next block is %d", errRecord, k, f.next)
+			return read, fmt.Errorf("%w: unexpected block row %x; the record's next block number is %d", errRecord, k, f.next)
 		}
 		h, err := readHead(v)
 		if err != nil {

@@ -37,7 +37,9 @@ func wideSegment(n, of int) *metastorev1.BlockMeta {
 	if random.IntN(100) == 0 {
 		begin -= random.Int64N(12 * 3600_000)
 	}
-	b := &metastorev1.BlockMeta{Id: id.String(), Shard: uint32(1 + random.IntN(segmentShards)), MinTime: begin, MaxTime: begin + 272, Size: 80_000, StringTable: []string{""}}
+	b := &metastorev1.BlockMeta{
+		Id: id.String(), Shard: uint32(1 + random.IntN(segmentShards)), MinTime: begin, MaxTime: begin + 272, Size: 80_000, StringTable: []string{""},
+	}
 	ref := func(text string) int32 {
 		for i, known := range b.StringTable {
 			if known == text {

@@ -42,8 +42,11 @@ func (l *seriesList) decode(chunk []byte, strings int) bool {
 			var ref uint64
 			if len(r.rest) > 0 && r.rest[0] < 0x80 { // the one-byte case of uvarint, inlined for speed
 				ref, r.rest = uint64(r.rest[0]), r.rest[1:]
-			} else if ref = r.uvarint(); r.failed {
-				return false
+			} else {
+				ref = r.uvarint()
+				if r.failed {
+					return false
+				}
 			}
 			if ref >= uint64(strings) {
 				return false

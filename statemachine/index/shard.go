@@ -66,7 +66,7 @@ func (s *openShard) wrap(err error) error { return wrap(s.key, err) }
 
 // begin initializes a new, empty shard.
 func (s *openShard) begin(entry uint64) {
-	s.record = Record{Bounds: nothing, Born: entry, Revision: entry}
+	s.record = Record{Bounds: emptyBounds, Born: entry, Revision: entry}
 	s.moved = map[string]*place{}
 	s.writing = newWriting()
 	s.restart(entry)
@@ -83,7 +83,8 @@ func (s *openShard) restart(entry uint64) {
 
 // load prepares an existing shard for writing. It uses the cached writer state if there is any, and otherwise reads the store.
 func (s *openShard) load(cache *GroupCache) error {
-	if s.dictionary, s.writing = cache.take(s.name); s.writing != nil {
+	s.dictionary, s.writing = cache.take(s.name)
+	if s.writing != nil {
 		s.begun(s.writing.record)
 		return nil
 	}
@@ -103,7 +104,7 @@ func (s *openShard) load(cache *GroupCache) error {
 		s.writing.ids = recent.After(ulid.ULID(last[1:]))
 	}
 	if len(s.dictionary.strings) != int(s.record.Strings)+1 || s.dictionary.series.len() != int(s.record.Series) {
-		return fmt.Errorf("%w: %d strings and %d series, the record says %d and %d", errDictionary,
+		return fmt.Errorf("%w: found %d strings and %d series, but the record counts %d and %d", errDictionary,
 			len(s.dictionary.strings)-1, s.dictionary.series.len(), s.record.Strings, s.record.Series)
 	}
 	return s.loadUnsettled()
@@ -198,7 +199,7 @@ func (s *openShard) add(id ulid.ULID, block *metastorev1.BlockMeta, entry uint64
 // remove deletes a block and returns the size of its object. idRow is the value of the block's ID row.
 func (s *openShard) remove(id ulid.ULID, idRow []byte, entry uint64) (uint64, error) {
 	if len(idRow) != 4 {
-		return 0, fmt.Errorf("%w %s: the number", errEntry, id)
+		return 0, fmt.Errorf("%w %s: invalid block number in the ID row", errEntry, id)
 	}
 	number := binary.BigEndian.Uint32(idRow)
 	if number >= s.record.Settled {
@@ -208,7 +209,7 @@ func (s *openShard) remove(id ulid.ULID, idRow []byte, entry uint64) (uint64, er
 	}
 	stored := s.bucket.Get(numberedKey(tagBlock, number))
 	if stored == nil {
-		return 0, fmt.Errorf("%w %s: no block has its number", errEntry, id)
+		return 0, fmt.Errorf("%w %s: the ID row refers to a missing block", errEntry, id)
 	}
 	h, err := readHead(stored)
 	if err != nil {

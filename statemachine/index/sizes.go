@@ -33,7 +33,8 @@ func (r Reader) Sizes(of *clusterv1.Range, from []byte, shards int, fn func(poin
 		if err != nil || !of.Contains(key.Point) {
 			return nil, err
 		}
-		if shards--; shards < 0 {
+		shards--
+		if shards < 0 {
 			return slices.Clone(name), nil
 		}
 		shard, err := r.open(key)

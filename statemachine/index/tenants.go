@@ -149,7 +149,7 @@ func unsettled(shard *kv.Bucket, t terms, record Record) ([]tenantBounds, error)
 			case seen:
 				found[i].widen(d.Bounds)
 			case int(d.tenant) >= len(t.strings):
-				return nil, fmt.Errorf("%w %s: string %d of %d", errEntry, h.id, d.tenant, len(t.strings))
+				return nil, fmt.Errorf("%w %s: string number %d is out of range (%d strings)", errEntry, h.id, d.tenant, len(t.strings))
 			case d.tenant != 0:
 				at[d.tenant] = len(found)
 				found = append(found, tenantBounds{t.strings[d.tenant], d.Bounds})

@@ -95,7 +95,8 @@ func TestTimelineFindsWhatOverlaps(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			if slices.Sort(found); len(slices.Compact(slices.Clone(found))) != len(found) {
+			slices.Sort(found)
+			if len(slices.Compact(slices.Clone(found))) != len(found) {
 				t.Errorf("%v: something was found twice", found)
 			}
 			return owned(tx, keyspace, "b", query, func(key ShardKey) error {

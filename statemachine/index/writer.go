@@ -84,7 +84,7 @@ func (w *Writer) Remove(key ShardKey, id ulid.ULID, entry uint64) (objectBytes u
 
 // Revision returns a shard's revision, or false if the shard does not exist.
 func (w *Writer) Revision(key ShardKey) (uint64, bool, error) {
-	shard, err := w.glance(key)
+	shard, err := w.openRecord(key)
 	if shard == nil || err != nil {
 		return 0, false, err
 	}
@@ -102,7 +102,7 @@ func (w *Writer) OldestLive(tenant string, shardNumber uint32) (partition uint64
 // Drop removes a whole shard, and returns the number of its blocks and the total size of their objects. A missing shard counts
 // as empty.
 func (w *Writer) Drop(key ShardKey) (blocks, objectBytes uint64, err error) {
-	shard, err := w.glance(key)
+	shard, err := w.openRecord(key)
 	if shard != nil && err == nil && shard.record.Settled < shard.record.Next {
 		shard, err = w.open(key, shard.record.Revision)
 	}
@@ -122,7 +122,7 @@ func (w *Writer) Drop(key ShardKey) (blocks, objectBytes uint64, err error) {
 
 // Tidy drops a shard if it has no blocks.
 func (w *Writer) Tidy(key ShardKey) error {
-	shard, err := w.glance(key)
+	shard, err := w.openRecord(key)
 	if shard == nil || err != nil || shard.record.Blocks > 0 {
 		return err
 	}
@@ -130,8 +130,8 @@ func (w *Writer) Tidy(key ShardKey) error {
 	return err
 }
 
-// glance returns a shard without loading more than its record, or nil if the shard does not exist.
-func (w *Writer) glance(key ShardKey) (*openShard, error) {
+// openRecord returns a shard without loading more than its record, or nil if the shard does not exist.
+func (w *Writer) openRecord(key ShardKey) (*openShard, error) {
 	if shard, open := w.shards[key]; open {
 		return shard, nil
 	}
@@ -167,7 +167,8 @@ func (w *Writer) open(key ShardKey, entry uint64) (*openShard, error) {
 		return nil, err
 	}
 	shard := &openShard{key: key, name: shardName(key), hidden: w.hidden}
-	if shard.bucket = root.Bucket(key.encode()); shard.bucket == nil {
+	shard.bucket = root.Bucket(key.encode())
+	if shard.bucket == nil {
 		if shard.bucket, err = root.CreateBucket(key.encode()); err != nil {
 			return nil, err
 		}

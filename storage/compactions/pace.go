@@ -22,8 +22,8 @@ const (
 	gatherMax = 6
 	// restMax is the longest pause, because deleted rows take up disk space.
 	restMax = 3 * time.Minute
-	// lookResting is how often the scheduler checks whether a pause is over or a waiting compaction has become required.
-	lookResting = time.Second
+	// pausedPollInterval is how often the scheduler checks whether a pause is over or a waiting compaction has become required.
+	pausedPollInterval = time.Second
 	// denseReason is Pebble's name for the compaction of a table with many deleted rows.
 	denseReason = "tombstone-density"
 )
@@ -36,7 +36,8 @@ func (s *Scheduler) flushed(info pebble.FlushInfo) {
 	switch {
 	case info.Err != nil || s.pace.Gather == 0 || s.closed:
 	case s.gathered > 0:
-		if s.gathered++; s.gathered == gatherMax {
+		s.gathered++
+		if s.gathered == gatherMax {
 			s.begin.Reset(0)
 		}
 	case !s.held && s.running == 0:

@@ -49,7 +49,7 @@ func TestTablesAreGathered(t *testing.T) {
 
 		s.scheduler.flushed(pebble.FlushInfo{})
 		s.ask(1)
-		s.scheduler.pressed()
+		s.scheduler.endDelay()
 		pass(time.Millisecond)
 		s.is(t, 1, 0)
 	})
@@ -67,13 +67,13 @@ func TestOnlyOptionalCompactionsRest(t *testing.T) {
 			pass(time.Second)
 			s.is(t, 0, 2)
 			s.optional.Store(false) // the scheduler is not notified, and must find out by polling
-			pass(lookResting)
+			pass(pausedPollInterval)
 			s.is(t, 1, 1)
 			s.optional.Store(true)
 			s.end()
 			pass(rest - 3*time.Second)
 			s.is(t, 0, 1)
-			pass(time.Second + lookResting)
+			pass(time.Second + pausedPollInterval)
 			s.is(t, 1, 0)
 		})
 	}

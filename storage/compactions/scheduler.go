@@ -19,11 +19,11 @@ import (
 //
 // A Scheduler serves a single store and cannot be reused. It is safe for concurrent use.
 type Scheduler struct {
-	db    pebble.DBForCompaction
-	after time.Duration
-	look  *time.Timer // polls for compactions that have become allowed
-	begin *time.Timer // ends the period in which compactions are held back
-	pace  Pace
+	db        pebble.DBForCompaction
+	after     time.Duration
+	pollTimer *time.Timer // polls for compactions that have become allowed
+	begin     *time.Timer // ends the period in which compactions are held back
+	pace      Pace
 
 	mu       sync.Mutex
 	held     bool // no compaction may start yet
@@ -43,15 +43,15 @@ var (
 	_ pebble.CompactionGrantHandle = (*Scheduler)(nil)
 )
 
-// lookEvery is how often the scheduler checks, while compactions are running, whether more are allowed.
-const lookEvery = 100 * time.Millisecond
+// pollInterval is how often the scheduler checks, while compactions are running, whether more are allowed.
+const pollInterval = 100 * time.Millisecond
 
 // New returns a scheduler for one store. It starts no compaction until the store has been open for the given duration.
 func New(after time.Duration) *Scheduler {
 	s := &Scheduler{after: after}
 	s.settled.L = &s.mu
-	s.look = time.AfterFunc(time.Hour, s.grant)
-	s.look.Stop()
+	s.pollTimer = time.AfterFunc(time.Hour, s.grant)
+	s.pollTimer.Stop()
 	s.begin = time.AfterFunc(time.Hour, s.release)
 	s.begin.Stop()
 	return s
@@ -70,13 +70,13 @@ func OpenPaced(dir string, options *pebble.Options, after time.Duration, pace Pa
 	options.Experimental.CompactionScheduler = s
 	// Avoid AddEventListener, because it disables Pebble's default handling of events that have no listener.
 	listener := *options.EventListener
-	listener.WriteStallBegin = both(func(pebble.WriteStallBeginInfo) { s.pressed() }, listener.WriteStallBegin)
+	listener.WriteStallBegin = both(func(pebble.WriteStallBeginInfo) { s.endDelay() }, listener.WriteStallBegin)
 	listener.FlushEnd = both(s.flushed, listener.FlushEnd)
 	listener.CompactionEnd = both(s.compacted, listener.CompactionEnd)
 	options.EventListener = &listener
 	db, err := pebble.Open(dir, options)
 	if err == nil && after > 0 && int(db.Metrics().Levels[0].Sublevels) >= options.L0StopWritesThreshold/2 {
-		s.pressed()
+		s.endDelay()
 	}
 	return db, err
 }
@@ -111,8 +111,8 @@ func (s *Scheduler) release() {
 	s.grant()
 }
 
-// pressed ends the delay early, because writes are stalled or about to stall. Pebble may call it with its lock held.
-func (s *Scheduler) pressed() {
+// endDelay ends the delay early, because writes are stalled or about to stall. Pebble may call it with its lock held.
+func (s *Scheduler) endDelay() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.held && !s.closed {
@@ -125,7 +125,7 @@ func (s *Scheduler) Unregister() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true
-	s.look.Stop()
+	s.pollTimer.Stop()
 	s.begin.Stop()
 	for s.granting {
 		s.settled.Wait()
@@ -146,11 +146,11 @@ func (s *Scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 	}
 	if s.rests() { // only offer can find out whether the compaction is optional
 		s.again = true
-		s.look.Reset(0)
+		s.pollTimer.Reset(0)
 		return false, nil
 	}
 	s.running++
-	s.look.Reset(lookEvery)
+	s.pollTimer.Reset(pollInterval)
 	return true, s
 }
 
@@ -161,7 +161,7 @@ func (s *Scheduler) UpdateGetAllowedWithoutPermission() {
 	defer s.mu.Unlock()
 	s.again = true
 	if (s.running > 0 || s.deferred) && !s.closed {
-		s.look.Reset(0)
+		s.pollTimer.Reset(0)
 	}
 }
 
@@ -200,11 +200,11 @@ func (s *Scheduler) grant() {
 	s.settled.Broadcast()
 	switch {
 	case s.closed || s.running == 0 && !s.deferred:
-		s.look.Stop()
+		s.pollTimer.Stop()
 	case s.running > 0:
-		s.look.Reset(lookEvery)
+		s.pollTimer.Reset(pollInterval)
 	default:
-		s.look.Reset(lookResting)
+		s.pollTimer.Reset(pausedPollInterval)
 	}
 }
 

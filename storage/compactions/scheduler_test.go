@@ -115,18 +115,18 @@ func TestMoreBecomeAllowed(t *testing.T) {
 		s.ask(5)
 		s.is(t, 1, 4)
 		s.allowed.Store(3) // the scheduler is not notified, but polls while compactions run
-		<-time.After(lookEvery)
+		<-time.After(pollInterval)
 		synctest.Wait()
 		s.is(t, 3, 2)
 		s.allowed.Store(4)
 		s.mu.Lock() // Pebble also holds its lock during this call
 		s.scheduler.UpdateGetAllowedWithoutPermission()
 		s.mu.Unlock()
-		<-time.After(lookEvery / 2) // less than the polling interval, so only the notification can have an effect
+		<-time.After(pollInterval / 2) // less than the polling interval, so only the notification can have an effect
 		synctest.Wait()
 		s.is(t, 4, 1)
 		s.allowed.Store(5) // the scheduler must still be polling
-		<-time.After(lookEvery)
+		<-time.After(pollInterval)
 		synctest.Wait()
 		s.is(t, 5, 0)
 	})
@@ -157,19 +157,19 @@ func TestRefusedDuringAnOffer(t *testing.T) {
 func TestRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // fake time, so that the test sees every timer that fires
 		s := newStore(2)
-		if s.scheduler.look.Stop() {
+		if s.scheduler.pollTimer.Stop() {
 			t.Fatal("a timer is set before anything was compacted")
 		}
 		s.ask(3)
-		if !s.scheduler.look.Stop() {
+		if !s.scheduler.pollTimer.Stop() {
 			t.Fatal("nothing looks while compactions run")
 		}
-		s.scheduler.look.Reset(lookEvery)
+		s.scheduler.pollTimer.Reset(pollInterval)
 		for range 3 {
 			s.end()
 		}
 		s.is(t, 0, 0)
-		if s.scheduler.look.Stop() {
+		if s.scheduler.pollTimer.Stop() {
 			t.Fatal("a timer is set though nothing is compacted")
 		}
 	})
@@ -183,7 +183,7 @@ func TestNothingIsGrantedAfterTheEnd(t *testing.T) {
 	s.is(t, 0, 1)
 	s.ask(1)
 	s.is(t, 0, 2)
-	if s.scheduler.look.Stop() {
+	if s.scheduler.pollTimer.Stop() {
 		t.Fatal("a timer is set after the end")
 	}
 }
@@ -267,7 +267,7 @@ func TestPebble(t *testing.T) {
 	if err := db.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if scheduler.look.Stop() {
+	if scheduler.pollTimer.Stop() {
 		t.Fatal("a timer is set after the end")
 	}
 	mu.Lock()

@@ -44,7 +44,7 @@ func BenchmarkTx(b *testing.B) {
 			b.Fatal("row missing")
 		}
 		s.tx.arena.copy(v)
-		letGo(held)
+		closeHeld(held)
 	}
 	seek := func(s *state, n int) {
 		if k, _ := s.cursor.Seek(row(s, n)); k == nil {

@@ -14,10 +14,10 @@ type Bucket struct {
 	tx *Tx
 	span
 
-	// row and alive cache the bucket's own row. They are current while shape equals tx.shape.
-	row   bucketRow
-	alive bool
-	shape uint64
+	// row and alive cache the bucket's own row. They are current while bucketVersion equals tx.bucketVersion.
+	row           bucketRow
+	alive         bool
+	bucketVersion uint64
 
 	// fresh is set if this transaction created the bucket and all writes to it went through this handle. A name greater than top
 	// then cannot exist, which saves a lookup.
@@ -85,7 +85,7 @@ func (b *Bucket) exists() bool {
 	if b.isRoot() {
 		return true
 	}
-	if b.shape != b.tx.shape {
+	if b.bucketVersion != b.tx.bucketVersion {
 		b.reload()
 	}
 	return b.alive
@@ -93,7 +93,7 @@ func (b *Bucket) exists() bool {
 
 func (b *Bucket) reload() {
 	b.row, b.alive = b.tx.getBucketRow(b.prefix)
-	b.shape = b.tx.shape
+	b.bucketVersion = b.tx.bucketVersion
 	b.fresh = b.fresh && b.removed == b.tx.removed
 }
 
@@ -129,7 +129,7 @@ func (b *Bucket) Peek(key []byte, fn func(value []byte)) bool {
 	value, held, found := b.tx.lookup(b.child(key, endKey))
 	if found {
 		fn(value)
-		letGo(held)
+		closeHeld(held)
 	}
 	return found
 }
@@ -226,7 +226,7 @@ func (b *Bucket) setRow(row bucketRow) error {
 		return err
 	}
 	b.row = row
-	b.shape = b.tx.shape
+	b.bucketVersion = b.tx.bucketVersion
 	return nil
 }
 

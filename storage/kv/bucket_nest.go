@@ -55,7 +55,7 @@ func (b *Bucket) create(name []byte) (*Bucket, error) {
 	if err := b.tx.addBucketRow(key, bucketRow{}); err != nil {
 		return nil, err
 	}
-	b.shape = b.tx.shape
+	b.bucketVersion = b.tx.bucketVersion
 	b.wrote(name)
 	known := b.tx.handles.find(key)
 	if known != nil {
@@ -127,15 +127,15 @@ func (tx *Tx) removeSpan(s span) error {
 		return ErrTxTooLarge
 	}
 	tx.writes++
-	tx.shape++
+	tx.bucketVersion++
 	tx.removed++
 	tx.changed.span(s.prefix)
 	if tx.follower != nil {
-		defer func() { tx.shape++ }() // the follower may open handles of the buckets being deleted
+		defer func() { tx.bucketVersion++ }() // the follower may open handles of the buckets being deleted
 	}
 	if !all {
 		if tx.follower != nil {
-			tx.tell(s.prefix, nil, true)
+			tx.notifyFollower(s.prefix, nil, true)
 		}
 		return tx.writer.DeleteRange(s.prefix, s.upper)
 	}
@@ -272,7 +272,7 @@ func (tx *Tx) copySpan(from span, prefix []byte) error {
 	if err := it.Error(); err != nil {
 		panic(fmt.Errorf("%w: %w", ErrRead, err))
 	}
-	tx.shape++
+	tx.bucketVersion++
 	tx.removed++
 	tx.changed.span(prefix)
 	return nil

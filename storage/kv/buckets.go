@@ -17,11 +17,11 @@ type bucketCache struct {
 
 	mu   sync.RWMutex
 	of   uint64 // the version for which rows is valid
-	rows map[string]soughtRow
+	rows map[string]bucketLookup
 }
 
-// soughtRow is the result of a bucket lookup.
-type soughtRow struct {
+// bucketLookup is the result of a bucket lookup.
+type bucketLookup struct {
 	bucketRow
 	exists bool
 }
@@ -65,18 +65,18 @@ func (c *bucketCache) during(take func()) uint64 {
 	return before
 }
 
-func (c *bucketCache) get(version uint64, key []byte) (row soughtRow, found bool) {
+func (c *bucketCache) get(version uint64, key []byte) (row bucketLookup, found bool) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	if c.of != version {
-		return soughtRow{}, false
+		return bucketLookup{}, false
 	}
 	row, found = c.rows[string(key)]
 	return row, found
 }
 
 // put caches a row that was read at the given version.
-func (c *bucketCache) put(version uint64, key []byte, row soughtRow) {
+func (c *bucketCache) put(version uint64, key []byte, row bucketLookup) {
 	if version == noVersion || len(key) > maxCachedRowBytes {
 		return
 	}
@@ -86,7 +86,7 @@ func (c *bucketCache) put(version uint64, key []byte, row soughtRow) {
 	case version < c.of:
 		return
 	case version > c.of || len(c.rows) >= maxCachedBuckets || c.rows == nil:
-		c.of, c.rows = version, map[string]soughtRow{}
+		c.of, c.rows = version, map[string]bucketLookup{}
 	}
 	c.rows[string(key)] = row
 }
@@ -133,7 +133,7 @@ func (c *bucketChanges) has(key []byte) bool {
 	return false
 }
 
-func (c *bucketChanges) dropFrom(rows map[string]soughtRow) {
+func (c *bucketChanges) dropFrom(rows map[string]bucketLookup) {
 	for key := range c.rows {
 		delete(rows, key)
 	}
@@ -215,7 +215,7 @@ func (tx *Tx) openBucket(key []byte) *Bucket {
 		}
 		return nil
 	}
-	row, found := tx.passed.get(key, tx.shape)
+	row, found := tx.passed.get(key, tx.bucketVersion)
 	if !found {
 		row, found = tx.getBucketRow(key)
 	}
@@ -228,12 +228,12 @@ func (tx *Tx) openBucket(key []byte) *Bucket {
 // newBucket creates and caches the handle of a bucket that is known to exist.
 func (tx *Tx) newBucket(key []byte, row bucketRow) *Bucket {
 	b := &Bucket{
-		FillPercent: DefaultFillPercent,
-		tx:          tx,
-		span:        newSpan(key),
-		row:         row,
-		alive:       true,
-		shape:       tx.shape,
+		FillPercent:   DefaultFillPercent,
+		tx:            tx,
+		span:          newSpan(key),
+		row:           row,
+		alive:         true,
+		bucketVersion: tx.bucketVersion,
 	}
 	tx.handles.add(b)
 	return b
@@ -273,18 +273,18 @@ func (h *handles) add(b *Bucket) {
 	h.next = (h.next + 1) % maxHandles
 }
 
-// passedBucket caches the row of the last bucket that a cursor visited. A tree traversal usually opens that bucket next, and
+// visitedBucket caches the row of the last bucket that a cursor visited. A tree traversal usually opens that bucket next, and
 // then need not read the row again.
-type passedBucket struct {
-	key   []byte
-	row   bucketRow
-	shape uint64 // value of tx.shape when the row was read
+type visitedBucket struct {
+	key           []byte
+	row           bucketRow
+	bucketVersion uint64 // value of tx.bucketVersion when the row was read
 }
 
-func (p *passedBucket) set(key []byte, row bucketRow, shape uint64) {
-	p.key, p.row, p.shape = append(p.key[:0], key...), row, shape
+func (p *visitedBucket) set(key []byte, row bucketRow, bucketVersion uint64) {
+	p.key, p.row, p.bucketVersion = append(p.key[:0], key...), row, bucketVersion
 }
 
-func (p *passedBucket) get(key []byte, shape uint64) (row bucketRow, found bool) {
-	return p.row, p.shape == shape && bytes.Equal(p.key, key)
+func (p *visitedBucket) get(key []byte, bucketVersion uint64) (row bucketRow, found bool) {
+	return p.row, p.bucketVersion == bucketVersion && bytes.Equal(p.key, key)
 }

@@ -103,7 +103,8 @@ func TestBucketCacheAgainstModel(t *testing.T) {
 		now = next
 		tx, err := db.Begin(false)
 		must(t, err)
-		if readers = append(readers, reader{tx, now}); len(readers) > 5 {
+		readers = append(readers, reader{tx, now})
+		if len(readers) > 5 {
 			must(t, readers[0].tx.Rollback())
 			readers = readers[1:]
 		}
@@ -131,15 +132,16 @@ func TestDropFromRows(t *testing.T) {
 			changes.span([]byte(prefix))
 			prefixes = append(prefixes, prefix)
 		}
-		rows, want := map[string]soughtRow{}, map[string]soughtRow{}
+		rows, want := map[string]bucketLookup{}, map[string]bucketLookup{}
 		for range 60 {
 			key := word(6)
-			rows[key] = soughtRow{}
+			rows[key] = bucketLookup{}
 			if !slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(key, p) }) {
-				want[key] = soughtRow{}
+				want[key] = bucketLookup{}
 			}
 		}
-		if changes.dropFrom(rows); !slices.Equal(slices.Sorted(maps.Keys(rows)), slices.Sorted(maps.Keys(want))) {
+		changes.dropFrom(rows)
+		if !slices.Equal(slices.Sorted(maps.Keys(rows)), slices.Sorted(maps.Keys(want))) {
 			t.Fatalf("%q leave %q, want %q", prefixes, slices.Sorted(maps.Keys(rows)), slices.Sorted(maps.Keys(want)))
 		}
 	}

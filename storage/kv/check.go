@@ -108,12 +108,12 @@ func (c *checker) row(key, value []byte) {
 		if meta, err := decodeMetaRow(value); err != nil {
 			c.fault(key, "%w", err)
 		} else if meta.txID <= firstTxID {
-			c.fault(key, "commit number %d was never given", meta.txID)
+			c.fault(key, "invalid commit ID %d in the meta row", meta.txID)
 		}
 		return
 	}
 	if !c.rows && !c.meta {
-		c.fault(c.ns.meta, "the row that counts commits is missing")
+		c.fault(c.ns.meta, "the meta row is missing")
 	}
 	c.rows = true
 	switch {
@@ -139,17 +139,17 @@ func (c *checker) element(key, value []byte) {
 		return
 	}
 	if len(c.walk.name) > MaxKeySize {
-		c.fault(key, "a name of %d bytes", len(c.walk.name))
+		c.fault(key, "name too long: %d bytes", len(c.walk.name))
 	}
 	if c.walk.kind == kindKey {
 		return
 	}
 	if holder := len(c.marks) - 1; !c.marks[holder] {
-		c.fault(c.walk.parent(), "holds buckets and is not marked so")
+		c.fault(c.walk.parent(), "bucket has nested buckets but lacks the flag for them")
 		c.marks[holder] = true // report this only once per bucket
 	}
 	if holder := c.walk.parent(); len(holder) > maxHolderBytes {
-		c.fault(holder, "holds buckets below a path of %d bytes", len(holder))
+		c.fault(holder, "bucket has nested buckets but its path is too long: %d bytes", len(holder))
 	}
 	row, err := decodeBucketRow(value)
 	if err != nil {

@@ -48,7 +48,7 @@ func TestCheckFinds(t *testing.T) {
 	}{
 		"meta row gone": {
 			func(b *pebble.Batch) error { return b.Delete(metaKey(id), nil) },
-			"counts commits is missing"},
+			"the meta row is missing"},
 		"meta row cut": {
 			func(b *pebble.Batch) error { return b.Set(metaKey(id), []byte{layoutVersion}, nil) },
 			"malformed meta row"},
@@ -60,7 +60,7 @@ func TestCheckFinds(t *testing.T) {
 				row := metaRow{txID: firstTxID}.encode()
 				return b.Set(metaKey(id), row[:], nil)
 			},
-			"never given"},
+			"invalid commit ID"},
 		"bucket row gone": {
 			func(b *pebble.Batch) error { return b.Delete(bucket("a\x00b", "plain"), nil) },
 			`inside the missing bucket "plain"`},
@@ -74,7 +74,7 @@ func TestCheckFinds(t *testing.T) {
 			"malformed bucket row of 9"},
 		"mark lost": {
 			func(b *pebble.Batch) error { return b.Set(bucket("a\x00b"), plain[:], nil) },
-			"not marked so"},
+			"lacks the flag"},
 		"root row cut": {
 			func(b *pebble.Batch) error { return b.Set(root, nil, nil) },
 			"malformed bucket row of 0"},
@@ -103,7 +103,7 @@ func TestCheckFinds(t *testing.T) {
 			func(b *pebble.Batch) error {
 				return b.Set(key(strings.Repeat("x", MaxKeySize+1), "a\x00b"), nil, nil)
 			},
-			"a name of 32769 bytes"},
+			"name too long: 32769 bytes"},
 		"no area": {
 			func(b *pebble.Batch) error { return b.Set(append(lower, areaRoot+1), nil, nil) },
 			"outside of all buckets"},

@@ -295,7 +295,7 @@ func (c *Cursor) passBucket() {
 	if err != nil {
 		panic(fmt.Errorf("%w: %w", ErrRead, err))
 	}
-	tx.passed.set(key, row, tx.shape)
+	tx.passed.set(key, row, tx.bucketVersion)
 }
 
 // release returns the iterator to the transaction. The cursor keeps its position.

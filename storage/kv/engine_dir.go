@@ -47,7 +47,7 @@ func openDir(vfsys vfs.FS, path string, readOnly bool) (*engineDir, error) {
 	}
 	if !found {
 		if readOnly {
-			return nil, fmt.Errorf("kv: open %s read-only: no store here: %w", path, fs.ErrNotExist)
+			return nil, fmt.Errorf("kv: open %s read-only: no store found: %w", path, fs.ErrNotExist)
 		}
 		if err := vfsys.MkdirAll(path, 0o755); err != nil {
 			return nil, fmt.Errorf("kv: create %s: %w", path, err)
@@ -118,7 +118,7 @@ func (d *engineDir) inspect() (found bool, err error) {
 		}
 	}
 	if foreign != "" {
-		return false, fmt.Errorf("kv: %s contains %q: %w; give a new or empty directory",
+		return false, fmt.Errorf("kv: %s contains %q: %w; use a new or empty directory",
 			d.path, foreign, ErrForeignDirectory)
 	}
 	return false, nil
@@ -155,7 +155,7 @@ func (d *engineDir) prepare() error {
 	}
 	if !found {
 		if err := d.writeFormat(); err != nil {
-			return fmt.Errorf("kv: mark %s: %w", d.path, err)
+			return fmt.Errorf("kv: write the FORMAT file in %s: %w", d.path, err)
 		}
 	}
 	if err := d.fs.RemoveAll(d.join(dirScratch)); err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -55,8 +55,8 @@ func (e *engineEvents) Errorf(format string, args ...any) {
 // returning would silently lose the commit.
 func (e *engineEvents) Fatalf(format string, args ...any) {
 	msg := fmt.Sprintf(format, args...)
-	e.log.Error("storage engine cannot go on", zap.String("message", msg))
-	panic("kv: storage engine cannot go on: " + msg)
+	e.log.Error("fatal storage engine error", zap.String("message", msg))
+	panic("kv: fatal storage engine error: " + msg)
 }
 
 func (e *engineEvents) listener() *pebble.EventListener {

@@ -22,8 +22,8 @@ func newStoreFS(inner vfs.FS, slowAfter time.Duration, events *engineEvents) sto
 	return s
 }
 
-// hurry cancels the backoff delays, so that Pebble can close promptly.
-func (s storeFS) hurry() { s.paced.Hurry() }
+// cancelBackoff cancels the backoff delays, so that Pebble can close promptly.
+func (s storeFS) cancelBackoff() { s.paced.Hurry() }
 
 // free stops the disk health checks. Call it after the last use of the file system.
 func (s storeFS) free() error { return s.watch.Close() }

@@ -66,11 +66,11 @@ func (h *health) reason() string {
 	defer h.mu.Unlock()
 	switch {
 	case h.flush != nil:
-		return fmt.Sprintf("flush fails: %v", h.flush)
+		return fmt.Sprintf("flush is failing: %v", h.flush)
 	case h.compaction != nil:
-		return fmt.Sprintf("compaction fails: %v", h.compaction)
+		return fmt.Sprintf("compaction is failing: %v", h.compaction)
 	case h.stall != "":
-		return "writes stopped: " + h.stall
+		return "writes stalled: " + h.stall
 	case h.slow != "" && time.Now().Before(h.slowUntil):
 		return "disk is slow: " + h.slow
 	}

@@ -23,75 +23,83 @@ type engineMetrics struct {
 // registry. It collects nothing after Close, or if the store is not Pebble.
 func (e *Engine) Metrics() prometheus.Collector {
 	return &engineMetrics{engine: e, metrics: []metric{
-		gauge("disk_usage_bytes", "Bytes of all files of the store.", func(m *pebble.Metrics, _ *engineEvents) float64 {
+		gauge("disk_usage_bytes", "Total size of the store's files.", func(m *pebble.Metrics, _ *engineEvents) float64 {
 			return float64(m.DiskSpaceUsage())
 		}),
-		gauge("memtable_bytes", "Bytes of tables in memory.", func(m *pebble.Metrics, _ *engineEvents) float64 {
+		gauge("memtable_bytes", "Total size of the memtables.", func(m *pebble.Metrics, _ *engineEvents) float64 {
 			return float64(m.MemTable.Size)
 		}),
-		gauge("memtables", "Tables in memory.", func(m *pebble.Metrics, _ *engineEvents) float64 {
+		gauge("memtables", "Number of memtables.", func(m *pebble.Metrics, _ *engineEvents) float64 {
 			return float64(m.MemTable.Count)
 		}),
-		gauge("tables", "Tables on disk.", func(m *pebble.Metrics, _ *engineEvents) float64 {
+		gauge("tables", "Number of sstables on disk.", func(m *pebble.Metrics, _ *engineEvents) float64 {
 			return float64(m.Total().TablesCount)
 		}),
-		gauge("l0_files", "Tables in the level that is written to first.", func(m *pebble.Metrics, _ *engineEvents) float64 {
+		gauge("l0_files", "Number of sstables in level 0.", func(m *pebble.Metrics, _ *engineEvents) float64 {
 			return float64(m.Levels[0].TablesCount)
 		}),
-		gauge("l0_sublevels", "Tables a read may have to look into in level 0. When they become too many, writes stall.", func(m *pebble.Metrics, _ *engineEvents) float64 {
+		gauge("l0_sublevels", "Number of sublevels in level 0. Writes stall if there are too many.", func(m *pebble.Metrics, _ *engineEvents) float64 {
 			return float64(m.Levels[0].Sublevels)
 		}),
-		gauge("read_amplification", "Tables a read may have to look into in all levels. Above 20 the store is behind, and reads are slow.", func(m *pebble.Metrics, _ *engineEvents) float64 {
-			return float64(m.ReadAmp())
-		}),
-		gauge("compaction_debt_bytes", "Estimated bytes still to be compacted. Steady growth: the disk or the processors do not keep up.", func(m *pebble.Metrics, _ *engineEvents) float64 {
-			return float64(m.Compact.EstimatedDebt)
-		}),
-		gauge("compactions_running", "Compactions under way.", func(m *pebble.Metrics, _ *engineEvents) float64 {
+		gauge("read_amplification", "Number of sstables that a read may have to search. Above 20, compaction is behind and reads are slow.",
+			func(m *pebble.Metrics, _ *engineEvents) float64 {
+				return float64(m.ReadAmp())
+			}),
+		gauge("compaction_debt_bytes", "Estimated bytes still to be compacted. Steady growth means that the disk or the CPU cannot keep up.",
+			func(m *pebble.Metrics, _ *engineEvents) float64 {
+				return float64(m.Compact.EstimatedDebt)
+			}),
+		gauge("compactions_running", "Number of running compactions.", func(m *pebble.Metrics, _ *engineEvents) float64 {
 			return float64(m.Compact.NumInProgress)
 		}),
-		counter("compactions_total", "Compactions done.", func(m *pebble.Metrics, _ *engineEvents) float64 {
+		counter("compactions_total", "Completed compactions.", func(m *pebble.Metrics, _ *engineEvents) float64 {
 			return float64(m.Compact.Count)
 		}),
-		counter("flushes_total", "Tables in memory written out.", func(m *pebble.Metrics, _ *engineEvents) float64 {
+		counter("flushes_total", "Completed memtable flushes.", func(m *pebble.Metrics, _ *engineEvents) float64 {
 			return float64(m.Flush.Count)
 		}),
-		counter("ingests_total", "Restores ingested.", func(m *pebble.Metrics, _ *engineEvents) float64 {
+		counter("ingests_total", "Ingestions of sstables, one per restore.", func(m *pebble.Metrics, _ *engineEvents) float64 {
 			return float64(m.Ingest.Count)
 		}),
 		gauge("cache_bytes", "Bytes in the block cache.", func(m *pebble.Metrics, _ *engineEvents) float64 {
 			return float64(m.BlockCache.Size)
 		}),
-		counter("cache_hits_total", "Blocks found in the cache.", func(m *pebble.Metrics, _ *engineEvents) float64 {
+		counter("cache_hits_total", "Block cache hits.", func(m *pebble.Metrics, _ *engineEvents) float64 {
 			return float64(m.BlockCache.Hits)
 		}),
-		counter("cache_misses_total", "Blocks read from disk. Many beside the hits: raise -store.cache-bytes.", func(m *pebble.Metrics, _ *engineEvents) float64 {
-			return float64(m.BlockCache.Misses)
-		}),
-		gauge("snapshots", "Reading transactions open. While one is open, the space of deleted rows does not come back.", func(m *pebble.Metrics, _ *engineEvents) float64 {
-			return float64(m.Snapshots.Count)
-		}),
+		counter("cache_misses_total", "Block cache misses. If the miss ratio is high, raise -store.cache-bytes.",
+			func(m *pebble.Metrics, _ *engineEvents) float64 {
+				return float64(m.BlockCache.Misses)
+			}),
+		gauge("snapshots", "Open read transactions. They keep the space of deleted rows from being reclaimed.",
+			func(m *pebble.Metrics, _ *engineEvents) float64 {
+				return float64(m.Snapshots.Count)
+			}),
 		counter("wal_written_bytes_total", "Bytes written to the write-ahead log.", func(m *pebble.Metrics, _ *engineEvents) float64 {
 			return float64(m.WAL.BytesWritten)
 		}),
-		gauge("stalled", "1 while writing does not get on, for whatever reason. Adds wait meanwhile.", func(_ *pebble.Metrics, e *engineEvents) float64 {
-			if e.health.reason() != "" {
-				return 1
-			}
-			return 0
-		}),
-		counter("write_stalls_total", "Times writes were stopped until compaction caught up.", func(_ *pebble.Metrics, e *engineEvents) float64 {
+		gauge("stalled", "1 while writes are stalled, flushes or compactions fail, or the disk hangs. Adds may block.",
+			func(_ *pebble.Metrics, e *engineEvents) float64 {
+				if e.health.reason() != "" {
+					return 1
+				}
+				return 0
+			}),
+		counter("write_stalls_total", "Write stalls, in which writes waited for a flush or a compaction.", func(_ *pebble.Metrics, e *engineEvents) float64 {
 			return float64(e.stalls.Load())
 		}),
-		counter("write_stall_seconds_total", "Time writes were stopped. Adds wait meanwhile: the disk is too slow for the load.", func(_ *pebble.Metrics, e *engineEvents) float64 {
-			return time.Duration(e.stallNanos.Load()).Seconds()
-		}),
-		counter("slow_disk_total", "File operations that took very long. Growth: the disk is overloaded, or failing.", func(_ *pebble.Metrics, e *engineEvents) float64 {
-			return float64(e.diskSlow.Load())
-		}),
-		counter("background_failures_total", "Failures of flushes, compactions and checks. Any growth: look at the disk and the log.", func(_ *pebble.Metrics, e *engineEvents) float64 {
-			return float64(e.failures.Load())
-		}),
+		counter("write_stall_seconds_total", "Time spent in write stalls, which block adds. Growth means that the disk is too slow for the load.",
+			func(_ *pebble.Metrics, e *engineEvents) float64 {
+				return time.Duration(e.stallNanos.Load()).Seconds()
+			}),
+		counter("slow_disk_total", "Reports of very slow file operations. Growth means that the disk is overloaded or failing.",
+			func(_ *pebble.Metrics, e *engineEvents) float64 {
+				return float64(e.diskSlow.Load())
+			}),
+		counter("background_failures_total", "Failed flushes, compactions and checksum checks. If this grows, check the disk and the log.",
+			func(_ *pebble.Metrics, e *engineEvents) float64 {
+				return float64(e.failures.Load())
+			}),
 	}}
 }
 

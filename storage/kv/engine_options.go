@@ -101,19 +101,20 @@ func (o EngineOptions) Validate() error {
 		fault("unknown durability %d", int(o.Durability))
 	}
 	if o.CacheBytes < 0 {
-		fault("cache bytes %d below zero", o.CacheBytes)
+		fault("cache bytes %d must not be negative", o.CacheBytes)
 	}
 	if o.MemTableBytes != 0 && (o.MemTableBytes < minMemTableBytes || o.MemTableBytes > maxMemTableBytes) {
-		fault("mem table bytes %d outside %d to %d", o.MemTableBytes, minMemTableBytes, maxMemTableBytes)
+		fault("mem table bytes %d must be between %d and %d", o.MemTableBytes, minMemTableBytes, maxMemTableBytes)
 	}
 	if o.CompactAfter < 0 || o.CompactAfter > maxCompactAfter {
-		fault("compact after %v outside 0 to %v", o.CompactAfter, maxCompactAfter)
+		fault("compact after %v must be between 0 and %v", o.CompactAfter, maxCompactAfter)
 	}
 	if p := o.CompactPace; p.Gather < 0 || p.Gather > maxCompactAfter || p.Rest < 0 || p.Rest > maxCompactRest {
-		fault("compact pace gathers for %v outside 0 to %v, or rests %d times outside 0 to %d", p.Gather, maxCompactAfter, p.Rest, maxCompactRest)
+		fault("compact pace: Gather (%v) must be between 0 and %v, and Rest (%d) between 0 and %d",
+			p.Gather, maxCompactAfter, p.Rest, maxCompactRest)
 	}
 	if o.MaxOpenFiles != 0 && o.MaxOpenFiles < minOpenFiles {
-		fault("max open files %d below %d", o.MaxOpenFiles, minOpenFiles)
+		fault("max open files %d must be at least %d", o.MaxOpenFiles, minOpenFiles)
 	}
 	return errors.Join(faults...)
 }

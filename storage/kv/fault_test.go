@@ -63,7 +63,7 @@ func TestFullDisk(t *testing.T) {
 			must(t, crashCommit(db, n))
 		}
 		want := dump(t, db)
-		if reason := e.Stalled(); !strings.Contains(reason, "flush fails") {
+		if reason := e.Stalled(); !strings.Contains(reason, "flush is failing") {
 			t.Errorf("stalled: %q", reason)
 		}
 		if got := stalledMetric(t, e); got != 1 {
@@ -298,18 +298,18 @@ func TestHealth(t *testing.T) {
 		time.Sleep(slowDiskMemory)
 		expect("", 0)
 		h.stalled("memory")
-		expect("writes stopped: memory", 0)
+		expect("writes stalled: memory", 0)
 		broken := errors.New("broken")
 		h.failed(&h.compaction, broken)
-		expect("compaction fails: broken", paced.DelayMin)
+		expect("compaction is failing: broken", paced.DelayMin)
 		h.failed(&h.flush, broken)
-		expect("flush fails: broken", 2*paced.DelayMin)
+		expect("flush is failing: broken", 2*paced.DelayMin)
 		for range 100 {
 			h.failed(&h.flush, broken)
 		}
-		expect("flush fails", paced.DelayMax)
+		expect("flush is failing", paced.DelayMax)
 		h.succeeded(&h.flush)
-		expect("compaction fails", 0)
+		expect("compaction is failing", 0)
 		h.succeeded(&h.compaction)
 		h.stalled("")
 		expect("", 0)
@@ -385,7 +385,8 @@ func TestReadErrors(t *testing.T) {
 func viewCatching(db *DB, fn func(*Tx) error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			if err, _ = p.(error); !errors.Is(err, ErrRead) {
+			err, _ = p.(error)
+			if !errors.Is(err, ErrRead) {
 				panic(p)
 			}
 		}

@@ -182,7 +182,8 @@ func (w *headWrites) set(row []byte) {
 // index. Writes to a head created after the transaction started were not tracked, so least returns that head's lower bound.
 func (w *headWrites) least(i int, one *head) []byte {
 	if i >= len(w.list) || w.list[i] != one {
-		if i = place(w.list, one.lower); i < 0 || w.list[i] != one {
+		i = place(w.list, one.lower)
+		if i < 0 || w.list[i] != one {
 			return one.lower
 		}
 	}

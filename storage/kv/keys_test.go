@@ -20,7 +20,9 @@ func encodePath(path [][]byte, end byte) []byte {
 // FuzzKeys checks the row keys of two names anywhere in a tree. The names must round-trip, the keys must sort like the names,
 // and a bucket's span must contain only its own rows.
 func FuzzKeys(f *testing.F) {
-	for _, names := range [][2]string{{"a", "b"}, {"a", "a\x00"}, {"\x00", "\x00\x00"}, {"a\x00\xff", "a\x00\x01"}, {"\xff", "\xff\xff"}, {"a", "a\x02"}, {"a\x00", "a\x01"}} {
+	for _, names := range [][2]string{
+		{"a", "b"}, {"a", "a\x00"}, {"\x00", "\x00\x00"}, {"a\x00\xff", "a\x00\x01"}, {"\xff", "\xff\xff"}, {"a", "a\x02"}, {"a\x00", "a\x01"},
+	} {
 		f.Add([]byte(names[0]), []byte(names[1]), []byte("in"))
 	}
 	f.Fuzz(func(t *testing.T, a, b, inner []byte) {

@@ -130,7 +130,8 @@ func runAndKill(t *testing.T, dir string, mode Durability, lines int, before [ki
 			}
 			done[id] = n
 		}
-		if read++; read == lines || lines < read {
+		read++
+		if read == lines || lines < read {
 			must(t, cmd.Process.Kill())
 		}
 	}

@@ -75,7 +75,7 @@ func (s pebbleStore) Replace(n rowstore.Namespace, fill func(add func(key, value
 		return err
 	}
 	// Flush first. An ingest blocks all commits while it waits for overlapping memtables to be flushed.
-	if err := s.flushSoon(); err != nil {
+	if err := s.flushWithTimeout(); err != nil {
 		return fmt.Errorf("kv: restore: %w", err)
 	}
 	if err := swap(func() error { return s.pebble.Ingest(context.Background(), tables.paths) }); err != nil {
@@ -84,20 +84,20 @@ func (s pebbleStore) Replace(n rowstore.Namespace, fill func(add func(key, value
 	return nil
 }
 
-// flushPatience is how long a restore waits for a write stall to end.
-const flushPatience = time.Minute
+// flushTimeout is how long a restore waits for a write stall to end.
+const flushTimeout = time.Minute
 
-// flushSoon is flush with a timeout, for callers that hold a lock. During a write stall even starting a flush blocks, and on a
+// flushWithTimeout is flush with a timeout, for callers that hold a lock. During a write stall even starting a flush blocks, and on a
 // full disk it would block forever.
-func (s pebbleStore) flushSoon() error {
-	for deadline := time.Now().Add(flushPatience); ; time.Sleep(10 * time.Millisecond) {
+func (s pebbleStore) flushWithTimeout() error {
+	for deadline := time.Now().Add(flushTimeout); ; time.Sleep(10 * time.Millisecond) {
 		switch stalled, failing := s.events.health.writesWait(); {
 		case failing != nil:
-			return fmt.Errorf("tables in memory cannot be written out: %w", failing)
+			return fmt.Errorf("memtables cannot be flushed: %w", failing)
 		case !stalled:
 			return s.flush()
 		case time.Now().After(deadline):
-			return fmt.Errorf("tables in memory were not written out within %s", flushPatience)
+			return fmt.Errorf("memtables were not flushed within %s", flushTimeout)
 		}
 	}
 }
@@ -144,7 +144,7 @@ func (s pebbleStore) Size(n rowstore.Namespace) (uint64, error) {
 
 // Close closes Pebble. Without a WAL, unflushed commits are lost.
 func (s pebbleStore) Close() error {
-	s.fs.hurry()
+	s.fs.cancelBackoff()
 	return errors.Join(s.pebble.Close(), s.fs.free())
 }
 
@@ -167,7 +167,8 @@ func (v *pebbleView) Get(key []byte) (value []byte, held io.Closer, found bool, 
 		return lookupIn(v.rows, key)
 	}
 	// With Pebble's default comparer the prefix is the whole key, so SeekPrefixGE finds only an exact match.
-	if found = it.SeekPrefixGE(key); found {
+	found = it.SeekPrefixGE(key)
+	if found {
 		value, err = it.ValueAndErr()
 	} else {
 		err = it.Error()

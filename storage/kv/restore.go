@@ -85,7 +85,7 @@ func (stream *streamReader) fill(namespace, txID uint64, add func(key, value []b
 			err = add(appendElement(prefix, stream.key, endKey), stream.value)
 		case recordBucket:
 			if len(prefix) > maxHolderBytes {
-				return corrupt("buckets nest too deep: a path of %d bytes", len(prefix))
+				return corrupt("buckets are nested too deep: the path has %d bytes", len(prefix))
 			}
 			row := stream.row.encode()
 			prefix = appendElement(prefix, stream.key, endBucket)

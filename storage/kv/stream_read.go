@@ -50,7 +50,7 @@ func newStreamReader(r io.Reader) (*streamReader, error) {
 	}
 	magic, rest := head[:len(streamMagic)], head[len(streamMagic):]
 	if string(magic) != streamMagic {
-		return nil, corrupt("not a stream of a database")
+		return nil, corrupt("not a database stream")
 	}
 	if rest[0] > streamVersion {
 		return nil, fmt.Errorf("kv: stream of version %d, this binary reads up to %d: %w",
@@ -74,14 +74,14 @@ func (s *streamReader) next() error {
 		return s.readBucket()
 	case recordUp:
 		if len(s.levels) == 1 {
-			return corrupt("record %d leaves the root", s.records)
+			return corrupt("record %d closes the root bucket", s.records)
 		}
 		s.levels = s.levels[:len(s.levels)-1]
 		return nil
 	case recordEnd:
 		return s.readEnd()
 	}
-	return corrupt("unknown record %#x after %d", s.kind, s.records)
+	return corrupt("unknown record type %#x after %d records", s.kind, s.records)
 }
 
 func (s *streamReader) readKey() error {
@@ -96,7 +96,7 @@ func (s *streamReader) readKey() error {
 		return err
 	}
 	if n > MaxValueSize {
-		return corrupt("record %d has a value of %d bytes", s.records, n)
+		return corrupt("record %d has a value that is too large: %d bytes", s.records, n)
 	}
 	s.value, err = s.readBytes(s.value[:0], int(n))
 	s.records++
@@ -105,7 +105,7 @@ func (s *streamReader) readKey() error {
 
 func (s *streamReader) readBucket() error {
 	if !s.levels[len(s.levels)-1].nests {
-		return corrupt("record %d is a bucket in a bucket of keys", s.records)
+		return corrupt("record %d is a nested bucket, but its parent lacks the flag for that", s.records)
 	}
 	err := s.readName()
 	if err != nil {
@@ -119,7 +119,7 @@ func (s *streamReader) readBucket() error {
 		return err
 	}
 	if nests > 1 {
-		return corrupt("record %d has an unknown mark", s.records)
+		return corrupt("record %d has an unknown flag", s.records)
 	}
 	s.row.nests = nests == 1
 	s.levels = append(s.levels, streamLevel{nests: s.row.nests})
@@ -134,7 +134,7 @@ func (s *streamReader) readName() error {
 		return err
 	}
 	if n == 0 || n > MaxKeySize {
-		return corrupt("record %d has a name of %d bytes", s.records, n)
+		return corrupt("record %d has an invalid name length of %d bytes", s.records, n)
 	}
 	if s.key, err = s.readBytes(s.key[:0], int(n)); err != nil {
 		return err
@@ -158,17 +158,17 @@ func (s *streamReader) readEnd() error {
 	}
 	switch {
 	case binary.BigEndian.Uint32(sum[:4]) != want:
-		return corrupt("checksum differs")
+		return corrupt("checksum mismatch")
 	case binary.BigEndian.Uint64(count[:]) != s.records:
-		return corrupt("%d records where %d were written", s.records, binary.BigEndian.Uint64(count[:]))
+		return corrupt("found %d records, expected %d", s.records, binary.BigEndian.Uint64(count[:]))
 	case len(s.levels) > 1:
-		return corrupt("ends inside a bucket")
+		return corrupt("stream ends inside a bucket")
 	}
 	if _, err := s.in.ReadByte(); !errors.Is(err, io.EOF) {
 		if err != nil {
 			return fmt.Errorf("kv: read stream: %w", err)
 		}
-		return corrupt("goes on after its end")
+		return corrupt("unexpected data after the end of the stream")
 	}
 	return io.EOF
 }

@@ -29,13 +29,13 @@ type Tx struct {
 	commits uint64
 	heads   headWrites
 
-	root    Bucket
-	handles handles // recently opened buckets
-	passed  passedBucket
-	writes  uint64 // incremented on each write
-	shape   uint64 // incremented when a bucket row that a handle may have cached changes
-	changed bucketChanges
-	removed uint64 // incremented when a bucket is removed, after which stale handles may exist
+	root          Bucket
+	handles       handles // recently opened buckets
+	passed        visitedBucket
+	writes        uint64 // incremented on each write
+	bucketVersion uint64 // incremented when a bucket row that a handle may have cached changes
+	changed       bucketChanges
+	removed       uint64 // incremented when a bucket is removed, after which stale handles may exist
 
 	arena    arena
 	keyBuf   []byte // reusable buffer for building row keys
@@ -173,7 +173,7 @@ func (tx *Tx) Rollback() error {
 
 func (tx *Tx) refuseManaged(what string) {
 	if tx.managed {
-		panic("kv: " + what + " of a transaction that Update, View or Batch will end")
+		panic("kv: " + what + " is not allowed inside Update, View or Batch")
 	}
 }
 
@@ -224,7 +224,7 @@ func (tx *Tx) set(key, value []byte) error {
 		return ErrTxTooLarge
 	}
 	if tx.follower != nil {
-		tx.tell(key, value, false)
+		tx.notifyFollower(key, value, false)
 	}
 	tx.writes++
 	if len(tx.heads.list) > 0 {
@@ -239,7 +239,7 @@ func (tx *Tx) remove(key []byte) error {
 		return ErrTxTooLarge
 	}
 	if tx.follower != nil {
-		tx.tell(key, nil, true)
+		tx.notifyFollower(key, nil, true)
 	}
 	tx.writes++
 	return tx.writer.Delete(key)
@@ -250,7 +250,7 @@ func (tx *Tx) setBucketRow(key []byte, row bucketRow) error {
 	if err := tx.addBucketRow(key, row); err != nil {
 		return err
 	}
-	tx.shape++
+	tx.bucketVersion++
 	return nil
 }
 
@@ -263,7 +263,7 @@ func (tx *Tx) addBucketRow(key []byte, row bucketRow) error {
 	}
 	tx.changed.row(key)
 	if tx.removed > 0 {
-		tx.shape++
+		tx.bucketVersion++
 	}
 	return nil
 }
@@ -292,7 +292,7 @@ func (tx *Tx) lookup(key []byte) (value []byte, held io.Closer, found bool) {
 	return value, held, found
 }
 
-func letGo(held io.Closer) {
+func closeHeld(held io.Closer) {
 	if held == nil {
 		return
 	}
@@ -306,7 +306,7 @@ func (tx *Tx) get(key []byte) (value []byte, found bool) {
 	v, held, found := tx.lookup(key)
 	if found {
 		value = tx.arena.copy(v)
-		letGo(held)
+		closeHeld(held)
 	}
 	return value, found
 }
@@ -314,7 +314,7 @@ func (tx *Tx) get(key []byte) (value []byte, found bool) {
 // has reports whether a row exists.
 func (tx *Tx) has(key []byte) bool {
 	_, held, found := tx.lookup(key)
-	letGo(held)
+	closeHeld(held)
 	return found
 }
 
@@ -331,13 +331,13 @@ func (tx *Tx) getBucketRow(key []byte) (row bucketRow, found bool) {
 	if found {
 		var err error
 		row, err = decodeBucketRow(v)
-		letGo(held)
+		closeHeld(held)
 		if err != nil {
 			panic(fmt.Errorf("%w: %w", ErrRead, err))
 		}
 	}
 	if cached {
-		cache.put(tx.version, key, soughtRow{row, found})
+		cache.put(tx.version, key, bucketLookup{row, found})
 	}
 	return row, found
 }

@@ -19,8 +19,8 @@ type Change struct {
 // write, and must not retain its argument.
 func (tx *Tx) Follow(fn func(Change)) { tx.follower = fn }
 
-// tell reports a write to the follower. It saves and restores key, because the follower's reads may overwrite that buffer.
-func (tx *Tx) tell(key, value []byte, gone bool) {
+// notifyFollower reports a write to the follower. It saves and restores key, because the follower's reads may overwrite that buffer.
+func (tx *Tx) notifyFollower(key, value []byte, gone bool) {
 	kept := bytes.Clone(key)
 	defer copy(key, kept)
 	change := Change{Gone: gone}

@@ -12,7 +12,7 @@ import (
 // cleanUpTimeout limits the deletion of a check's test object.
 const cleanUpTimeout = 10 * time.Second
 
-var errOtherContent = errors.New("it does not hold what was written")
+var errOtherContent = errors.New("the test object differs from what was written")
 
 // check writes, reads and deletes a small object. It uses a random name, so that it cannot collide with a real object or with
 // another process's check.
@@ -28,7 +28,7 @@ func checkAs(ctx context.Context, bucket Bucket, name string) (err error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanUpTimeout)
 		defer cancel()
 		if removed := bucket.Delete(ctx, name); err == nil && removed != nil {
-			err = fmt.Errorf("in the object store %s nothing can be deleted: %w", bucket, removed)
+			err = fmt.Errorf("cannot delete from the object store %s: %w", bucket, removed)
 		}
 	}()
 	want := []byte("skerry")

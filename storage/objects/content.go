@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// answered is the body of a response to a read, with its position in the object.
-type answered struct {
+// objectBody is the body of a response to a read, with its position in the object.
+type objectBody struct {
 	io.ReadCloser
 	from     int64 // offset in the object at which the body starts
 	to       int64 // offset in the object at which the body ends
@@ -20,25 +20,25 @@ type answered struct {
 }
 
 // errNoLength is returned for a response without a length, because truncation could not be detected.
-var errNoLength = fmt.Errorf("%w: the answer does not say how long the object is: is there a proxy that passes it on in pieces?", ErrUnsupported)
+var errNoLength = fmt.Errorf("%w: the response has no Content-Length: is a proxy using chunked encoding?", ErrUnsupported)
 
-// newAnswered takes ownership of a response body. length is -1 if it is unknown.
-func newAnswered(body io.ReadCloser, length int64, header http.Header) (answer answered, err error) {
-	answer = answered{ReadCloser: body, to: length, size: length}
+// newObjectBody takes ownership of a response body. length is -1 if it is unknown.
+func newObjectBody(body io.ReadCloser, length int64, header http.Header) (answer objectBody, err error) {
+	answer = objectBody{ReadCloser: body, to: length, size: length}
 	// For an empty object, some services send a Content-Range that ends before it starts.
 	if said := header.Get("Content-Range"); said != "" && said != "bytes 0--1/0" {
 		if answer.from, answer.to, answer.size, err = contentRange(header); err != nil {
-			return answered{}, errors.Join(err, body.Close())
+			return objectBody{}, errors.Join(err, body.Close())
 		}
 	}
 	if answer.size < 0 {
-		return answered{}, errors.Join(errNoLength, body.Close())
+		return objectBody{}, errors.Join(errNoLength, body.Close())
 	}
 	return answer, nil
 }
 
 // read returns the object's bytes in [from, to).
-func (a answered) read(from, to int64) ([]byte, error) {
+func (a objectBody) read(from, to int64) ([]byte, error) {
 	if from < a.from || to > a.to {
 		return nil, errRangeAnswer
 	}
@@ -57,7 +57,7 @@ func cutShort(err error) error {
 	if err == io.EOF {
 		err = io.ErrUnexpectedEOF
 	}
-	return fmt.Errorf("the content is cut short: %w", err)
+	return fmt.Errorf("the response body is truncated: %w", err)
 }
 
 // contentRange parses a Content-Range header of the form "bytes FROM-LAST/SIZE".
@@ -68,14 +68,14 @@ func contentRange(header http.Header) (from, to, size int64, err error) {
 	numbers := [3]int64{}
 	for i, text := range []string{first, last, whole} {
 		if numbers[i], err = strconv.ParseInt(text, 10, 63); err != nil || numbers[i] < 0 {
-			return 0, 0, 0, fmt.Errorf("the answer is about a range %q", said)
+			return 0, 0, 0, fmt.Errorf("the response has an invalid Content-Range %q", said)
 		}
 	}
 	from, to, size = numbers[0], numbers[1]+1, numbers[2]
 	if from > to || to > size {
-		return 0, 0, 0, fmt.Errorf("the answer is about a range %q", said)
+		return 0, 0, 0, fmt.Errorf("the response has an invalid Content-Range %q", said)
 	}
 	return from, to, size, nil
 }
 
-var errRangeAnswer = errors.New("the answer is about another range than the one that was asked for")
+var errRangeAnswer = errors.New("the response has a different byte range than was requested")

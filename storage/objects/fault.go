@@ -26,13 +26,13 @@ const (
 )
 
 var remedies = map[Cause]string{
-	CauseDenied:      "grant the permission; if it is granted, look for a policy, a lock or a firewall of the bucket that forbids the request",
-	CauseCredentials: "correct or renew the credentials; those in the settings take a restart",
-	CauseClock:       "set the machine's clock, and keep it right with NTP",
+	CauseDenied:      "grant the permission; if it is already granted, look for a bucket policy, object lock or firewall that blocks the request",
+	CauseCredentials: "correct or renew the credentials; credentials in the settings need a restart",
+	CauseClock:       "correct the machine's clock, and keep it synchronized with NTP",
 	CauseRegion:      "set the region and the endpoint of the bucket",
 	CauseMissing:     "create the bucket, or correct its name in the settings",
-	CauseThrottled:   "see who else loads the bucket, or have its limits raised; to wait longer for it, raise -objects.max-attempts",
-	CauseSlow:        "look at the store's load and the network; if it cannot be faster, raise -objects.timeout",
+	CauseThrottled:   "check what else uses the bucket, or have its rate limits raised; to retry for longer, raise -objects.max-attempts",
+	CauseSlow:        "check the store's load and the network; if the latency is expected, raise -objects.timeout",
 	CauseFailing:     "check the endpoint, the network, the certificates, and whether the store is up",
 }
 
@@ -101,8 +101,8 @@ func refusal(status int) bool {
 // Permissions holds a service's names for the permission that each operation needs.
 type Permissions struct{ List, Read, Write, Delete string }
 
-// lacking adds the name of the required permission to an access-denied error.
-func (p Permissions) lacking(err error, doing string) error {
+// withPermission adds the name of the required permission to an access-denied error.
+func (p Permissions) withPermission(err error, doing string) error {
 	needed := p.Read
 	switch doing {
 	case operationList:

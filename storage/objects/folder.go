@@ -53,7 +53,7 @@ func existingFolder(root string) (*Folder, error) {
 	}
 	info, err := os.Stat(absolute)
 	if err == nil && !info.IsDir() {
-		err = fmt.Errorf("%s is no folder", absolute)
+		err = fmt.Errorf("%s is not a directory", absolute)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("object folder: %w", err)
@@ -178,7 +178,7 @@ func missing(err error) bool {
 func (f *Folder) present() error {
 	info, err := os.Stat(f.root)
 	if err != nil || !info.IsDir() {
-		return fmt.Errorf("the object folder %s is gone: is it mounted?", f.root)
+		return fmt.Errorf("the object folder %s is missing: is it mounted?", f.root)
 	}
 	before := f.known.Load()
 	if before != nil && os.SameFile(*before, info) {
@@ -190,7 +190,7 @@ func (f *Folder) present() error {
 			return err
 		}
 		if len(holds) == 0 {
-			return fmt.Errorf("the object folder %s is another one than before, and empty: is it mounted? If it is to be empty, start the process again", f.root)
+			return fmt.Errorf("the object folder %s was replaced by an empty directory: is it mounted? If it should be empty, restart the process", f.root)
 		}
 	}
 	f.known.Store(&info)

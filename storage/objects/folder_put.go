@@ -32,7 +32,7 @@ func (f *Folder) PutIfAbsent(ctx context.Context, name string, content []byte) e
 	case errors.Is(err, fs.ErrExist):
 		return fmt.Errorf("%w: %s", ErrExists, name)
 	case errors.Is(err, syscall.EPERM), errors.Is(err, syscall.ENOTSUP), errors.Is(err, syscall.ENOSYS):
-		return fmt.Errorf("%w: the file system of %s has no links: %w", ErrUnsupported, f.root, err)
+		return fmt.Errorf("%w: the file system of %s does not support hard links: %w", ErrUnsupported, f.root, err)
 	}
 	return err
 }

@@ -47,15 +47,17 @@ func Metered(bucket Bucket, metrics prometheus.Registerer) (Bucket, error) {
 			Name: "skerry_objects_operations_total", Help: "Operations on the object store, by operation.",
 		}, labels),
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_objects_operation_failures_total", Help: "Operations on the object store that failed; objects that exist or do not are no failure. Steady growth: dead letters are not recovered; the log says why.",
+			Name: "skerry_objects_operation_failures_total",
+			Help: "Object store failures, excluding not-found and already-exists. They block dead letter recovery; see the log.",
 		}, labels),
 		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "skerry_objects_operation_duration_seconds", Help: "How long operations on the object store took, attempts and waits included; lists without what is done with their entries.",
+			Name:    "skerry_objects_operation_duration_seconds",
+			Help:    "Duration of object store operations, including retries and backoff. For listings, it excludes the time spent processing entries.",
 			Buckets: prometheus.ExponentialBuckets(0.001, 2, 16),
 		}, labels),
 		read:    prometheus.NewCounter(prometheus.CounterOpts{Name: "skerry_objects_read_bytes_total", Help: "Bytes of objects read from the object store."}),
 		written: prometheus.NewCounter(prometheus.CounterOpts{Name: "skerry_objects_written_bytes_total", Help: "Bytes of objects written to the object store."}),
-		listed:  prometheus.NewCounter(prometheus.CounterOpts{Name: "skerry_objects_listed_entries_total", Help: "Entries that lists of the object store yielded."}),
+		listed:  prometheus.NewCounter(prometheus.CounterOpts{Name: "skerry_objects_listed_entries_total", Help: "Entries returned by object store listings."}),
 	}
 	for _, operation := range operations {
 		m.operations.WithLabelValues(operation)
@@ -139,7 +141,8 @@ func (m *metered) List(ctx context.Context, options ListOptions) iter.Seq2[Entry
 		started := time.Now()
 		for entry, err := range m.inner.List(ctx, options) {
 			took += time.Since(started)
-			if failure = err; err == nil {
+			failure = err
+			if err == nil {
 				m.listed.Inc()
 			}
 			if !yield(entry, err) {

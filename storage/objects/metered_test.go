@@ -56,7 +56,7 @@ skerry_objects_operations_total{operation="get_range"} 1
 skerry_objects_operations_total{operation="list"} 1
 skerry_objects_operations_total{operation="put"} 2
 skerry_objects_operations_total{operation="put_if_absent"} 1
-# HELP skerry_objects_operation_failures_total Operations on the object store that failed; objects that exist or do not are no failure. Steady growth: dead letters are not recovered; the log says why.
+# HELP skerry_objects_operation_failures_total Object store failures, excluding not-found and already-exists. They block dead letter recovery; see the log.
 # TYPE skerry_objects_operation_failures_total counter
 skerry_objects_operation_failures_total{operation="attributes"} 0
 skerry_objects_operation_failures_total{operation="check"} 0
@@ -72,7 +72,7 @@ skerry_objects_read_bytes_total 3
 # HELP skerry_objects_written_bytes_total Bytes of objects written to the object store.
 # TYPE skerry_objects_written_bytes_total counter
 skerry_objects_written_bytes_total 8
-# HELP skerry_objects_listed_entries_total Entries that lists of the object store yielded.
+# HELP skerry_objects_listed_entries_total Entries returned by object store listings.
 # TYPE skerry_objects_listed_entries_total counter
 skerry_objects_listed_entries_total 2
 # HELP objstore_bucket_operations_total skerry_objects_operations_total, for Pyroscope's dashboards.
@@ -86,7 +86,8 @@ objstore_bucket_operations_total{bucket="storage",operation="iter"} 1
 objstore_bucket_operations_total{bucket="storage",operation="upload"} 3
 `
 	if err := testutil.GatherAndCompare(metrics, strings.NewReader(want), "skerry_objects_operations_total", "skerry_objects_operation_failures_total",
-		"skerry_objects_read_bytes_total", "skerry_objects_written_bytes_total", "skerry_objects_listed_entries_total", "objstore_bucket_operations_total"); err != nil {
+		"skerry_objects_read_bytes_total", "skerry_objects_written_bytes_total", "skerry_objects_listed_entries_total",
+		"objstore_bucket_operations_total"); err != nil {
 		t.Error(err)
 	}
 }

@@ -38,7 +38,8 @@ func checkLength(length int64) error {
 
 // bounds resolves an offset and a length to the range [from, to) in an object of the given size.
 func bounds(size, offset, length int64) (from, to int64) {
-	if from = offset; offset < 0 {
+	from = offset
+	if offset < 0 {
 		from = max(0, size+offset)
 	}
 	from = min(from, size)

@@ -43,7 +43,7 @@ func (o Options) backend(metrics prometheus.Registerer) (Bucket, error) {
 		}
 		return Retrying(bucket, o.Retry, metrics)
 	case o.Remote != nil, (o.Folder == "") == (o.S3 == nil):
-		return nil, errors.New("an object store is either a folder, or in S3, or in another service")
+		return nil, errors.New("configure exactly one object store: a folder, S3, or another service")
 	case o.S3 == nil && o.Existing:
 		return existingFolder(o.Folder)
 	case o.S3 == nil:

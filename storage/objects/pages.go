@@ -59,7 +59,7 @@ func yieldPages(ctx context.Context, options ListOptions, fetch pageFunc, yield 
 		reportListProgress(ctx, 0)
 		for _, entry := range sortedEntries(page, options.After) {
 			if entry.Name < last {
-				return fmt.Errorf("%w: it lists %q after %q: entries would be lost", ErrUnsupported, entry.Name, last)
+				return fmt.Errorf("%w: the listing is not sorted (%q comes after %q), so entries would be lost", ErrUnsupported, entry.Name, last)
 			}
 			// A common prefix may appear on several pages.
 			if entry.Name != last && !yield(entry, nil) {
@@ -72,7 +72,7 @@ func yieldPages(ctx context.Context, options ListOptions, fetch pageFunc, yield 
 		}
 		// Remembering the tokens of pages 1, 2, 4, 8, ... finds a cycle of any length.
 		if next == token || next == earlierToken {
-			return fmt.Errorf("%w: it returns the same pages of a list again and again", ErrUnsupported)
+			return fmt.Errorf("%w: the listing repeats the same pages in a loop", ErrUnsupported)
 		}
 		if number&(number-1) == 0 {
 			earlierToken = next

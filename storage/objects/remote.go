@@ -28,10 +28,10 @@ func openRemote(options RemoteOptions) (*remote, error) {
 	r := &remote{page: cmp.Or(options.PageEntries, pageEntries)}
 	service, err := options.Connector.Connect(options.Bucket, Clients{
 		Objects: &http.Client{
-			Transport:     dated{&r.skew, newTransport(options.InsecureSkipVerify)},
+			Transport:     timeRecorder{&r.skew, newTransport(options.InsecureSkipVerify)},
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		},
-		Tokens: &http.Client{Transport: dated{&r.skew, newTransport(false)}, Timeout: tokenTimeout},
+		Tokens: &http.Client{Transport: timeRecorder{&r.skew, newTransport(false)}, Timeout: tokenTimeout},
 	})
 	if err != nil {
 		return nil, err
@@ -50,7 +50,7 @@ func (r *remote) do(ctx context.Context, doing, name string, operation func() er
 		return err
 	}
 	if strings.ContainsAny(name, r.about.Reserved) {
-		return fmt.Errorf("%w: %q: this store keeps no %s in a name", ErrName, name, r.about.Reserved)
+		return fmt.Errorf("%w: %q: this store does not allow %s in a name", ErrName, name, r.about.Reserved)
 	}
 	return r.translate(ctx, operation(), doing, name)
 }
@@ -73,7 +73,7 @@ func (r *remote) translate(ctx context.Context, err error, doing, name string) e
 		case answer.Status == http.StatusNotImplemented:
 			err = fmt.Errorf("%w: %w", ErrUnsupported, err)
 		case cause == CauseDenied:
-			err = fmt.Errorf("%w: %w", ErrRefused, r.about.Permissions.lacking(err, doing))
+			err = fmt.Errorf("%w: %w", ErrRefused, r.about.Permissions.withPermission(err, doing))
 		case refusal(answer.Status) && !answer.Passing && cause != CauseThrottled:
 			err = fmt.Errorf("%w: %w", ErrRefused, err)
 		}
@@ -99,7 +99,7 @@ func (r *remote) Delete(ctx context.Context, name string) error {
 }
 
 func (r *remote) Attributes(ctx context.Context, name string) (found Attributes, err error) {
-	err = r.do(ctx, "look at", name, func() error {
+	err = r.do(ctx, "stat", name, func() error {
 		if found, err = r.service.Stat(ctx, name); err == nil && found.Size < 0 {
 			return errNoLength
 		}
@@ -165,12 +165,12 @@ func (r *remote) getRange(ctx context.Context, name string, offset, length int64
 	return content, answer.size, err
 }
 
-func (r *remote) read(ctx context.Context, name string, wanted Span) (answered, error) {
+func (r *remote) read(ctx context.Context, name string, wanted Span) (objectBody, error) {
 	response, err := r.service.Read(ctx, name, wanted)
 	if err != nil {
-		return answered{}, err
+		return objectBody{}, err
 	}
-	return newAnswered(response.Body, response.ContentLength, response.Header)
+	return newObjectBody(response.Body, response.ContentLength, response.Header)
 }
 
 func (r *remote) List(ctx context.Context, options ListOptions) iter.Seq2[Entry, error] {

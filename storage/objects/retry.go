@@ -29,7 +29,7 @@ type RetryOptions struct {
 const longestWait = 2 * time.Second
 
 // errTimeout means that one attempt timed out. Unlike the caller's own deadline, it counts as a failure of the store.
-var errTimeout = errors.New("no answer in time")
+var errTimeout = errors.New("request timed out")
 
 // retrying wraps a bucket and retries transient failures.
 type retrying struct {
@@ -55,13 +55,13 @@ func Retrying(bucket Bucket, options RetryOptions, metrics prometheus.Registerer
 		options.ThrottleLimit = 4 * time.Duration(options.Attempts) * options.Timeout
 	}
 	retries := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "skerry_objects_retries_total", Help: "Attempts at operations on the object store after one that failed, by operation.",
+		Name: "skerry_objects_retries_total", Help: "Retries of object store operations, by operation.",
 	}, []string{"operation"})
 	return &retrying{bucket, options, retries}, metrics.Register(retries)
 }
 
-// passes reports whether err is transient, so that a retry may succeed.
-func passes(err error) bool {
+// isTransient reports whether err is transient, so that a retry may succeed.
+func isTransient(err error) bool {
 	for _, lasting := range []error{ErrNotFound, ErrExists, ErrTooLarge, ErrName, ErrRange, ErrRefused, ErrUnsupported} {
 		if errors.Is(err, lasting) {
 			return false
@@ -94,7 +94,7 @@ func (r *retrying) do(ctx context.Context, name string, operation func(ctx conte
 	for {
 		var header retryAfter
 		err := r.once(context.WithValue(ctx, retryAfterKey{}, &header), operation)
-		if !passes(err) || ctx.Err() != nil {
+		if !isTransient(err) || ctx.Err() != nil {
 			return err
 		}
 		asked := time.Duration(header.wait.Load())

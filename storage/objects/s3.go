@@ -82,11 +82,11 @@ func OpenS3(options S3Options, metrics prometheus.Registerer) (*S3, error) {
 	case options.Bucket == "" || strings.ContainsAny(options.Bucket, "/ "):
 		return nil, fmt.Errorf("the bucket's name is %q: want the name of a bucket", options.Bucket)
 	case !known:
-		return nil, fmt.Errorf("no such lookup: %q", options.Lookup)
+		return nil, fmt.Errorf("unknown bucket lookup type %q", options.Lookup)
 	case (options.AccessKeyID == "") != (options.SecretAccessKey == ""):
 		return nil, errors.New("an access key needs its ID and its secret: one of them is missing")
 	case options.SignatureV2 && options.AccessKeyID == "":
-		return nil, errors.New("signatures of version 2 need an access key in the settings: set one, or use version 4")
+		return nil, errors.New("signature version 2 needs an access key in the settings: set one, or use version 4")
 	}
 	encryption, err := options.Encryption.headers()
 	if err != nil {
@@ -103,7 +103,7 @@ func OpenS3(options S3Options, metrics prometheus.Registerer) (*S3, error) {
 		// Disable the library's retries. They repeat conditional puts that may already have succeeded, and they do not cover truncated
 		// bodies.
 		MaxRetries: 1,
-		Transport:  singlePage{dated{skew, transport}},
+		Transport:  singlePage{timeRecorder{skew, transport}},
 	})
 	if err != nil {
 		return nil, err
@@ -127,12 +127,12 @@ func s3Transport(options S3Options, metrics prometheus.Registerer) (http.RoundTr
 		transport.TLSClientConfig.InsecureSkipVerify = options.InsecureSkipVerify
 	}
 	requests := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "skerry_objects_s3_requests_total", Help: "Requests to S3 that were answered, by HTTP method and status.",
+		Name: "skerry_objects_s3_requests_total", Help: "Requests to S3 that got a response, by HTTP method and status.",
 	}, []string{"method", "code"})
 	if err := metrics.Register(requests); err != nil {
 		return nil, err
 	}
-	return genuine{options.Bucket, promhttp.InstrumentRoundTripperCounter(requests, transport)}, nil
+	return s3Validator{options.Bucket, promhttp.InstrumentRoundTripperCounter(requests, transport)}, nil
 }
 
 // String returns the bucket's name and endpoint.

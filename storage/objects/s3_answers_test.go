@@ -30,7 +30,7 @@ func TestAnswersWithoutLength(t *testing.T) {
 	_, _, ranged := bucket.GetRange(ctx, "a", -3, 3)
 	_, looked := bucket.Attributes(ctx, "a")
 	for operation, err := range map[string]error{"get": gotten, "range": ranged, "attributes": looked} {
-		if !errors.Is(err, objects.ErrUnsupported) || !strings.Contains(err.Error(), "how long") {
+		if !errors.Is(err, objects.ErrUnsupported) || !strings.Contains(err.Error(), "no Content-Length") {
 			t.Errorf("%s: %v", operation, err)
 		}
 	}

@@ -20,7 +20,8 @@ func recordingS3(t *testing.T) (objects.S3Options, *atomic.Pointer[http.Header])
 	last := &atomic.Pointer[http.Header]{}
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		last.Store(&r.Header)
-		if w.Header().Set("ETag", `"e"`); r.Header.Get("Authorization") == "" {
+		w.Header().Set("ETag", `"e"`)
+		if r.Header.Get("Authorization") == "" {
 			w.WriteHeader(http.StatusForbidden)
 		}
 	}))

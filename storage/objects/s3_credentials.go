@@ -66,7 +66,7 @@ func (f *credentialsFile) explain(info os.FileInfo, err error) error {
 	if info.Mode().IsRegular() && info.Size() <= 1<<20 {
 		content, readErr := os.ReadFile(f.Filename)
 		if readErr == nil && bytes.IndexByte(content, 0) >= 0 {
-			return fmt.Errorf("credentials file %s is in UTF-16, or no text: save it as UTF-8", f.Filename)
+			return fmt.Errorf("credentials file %s is in UTF-16 or is not text: save it as UTF-8", f.Filename)
 		}
 	}
 	if problem := quotesLine.FindString(err.Error()); problem != "" {

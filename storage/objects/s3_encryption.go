@@ -30,7 +30,7 @@ func (e S3Encryption) headers() (encrypt.ServerSide, error) {
 	}
 	var pairs map[string]string
 	if err := json.Unmarshal([]byte(e.KMSContext), &pairs); err != nil {
-		return nil, errors.New(`the KMS encryption context is no JSON object of strings: want one such as {"team": "a"}`)
+		return nil, errors.New(`the KMS encryption context is not a JSON object of strings: want something like {"team": "a"}`)
 	}
 	return encrypt.NewSSEKMS(e.KMSKeyID, pairs)
 }

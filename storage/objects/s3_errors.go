@@ -30,7 +30,7 @@ func (s *S3) s3Error(ctx context.Context, err error, doing, name string) error {
 	case keyErrors[answer.Code]:
 		// Make the next attempt reload the credentials.
 		s.keys.Expire()
-	case passingErrors[answer.Code]:
+	case transientErrors[answer.Code]:
 	case refusal(status):
 		err = fmt.Errorf("%w: %s (%s, status %d)", ErrRefused, answer.Message, answer.Code, status)
 	}
@@ -46,15 +46,16 @@ func (s *S3) explain(err error, answer minio.ErrorResponse, doing string) error 
 	malformed := answer.Code == "AuthorizationHeaderMalformed"
 	switch noKeys := s.role.fault.Load(); {
 	case cause == CauseRegion, answer.StatusCode == http.StatusMovedPermanently, malformed && strings.Contains(answer.Message, "region"):
-		if cause = CauseRegion; answer.Region != "" {
+		cause = CauseRegion
+		if answer.Region != "" {
 			err = fmt.Errorf("%w; the bucket is in the region %.64s", err, answer.Region)
 		}
 	case keyErrors[answer.Code], malformed:
 		cause = CauseCredentials
 	case cause == CauseDenied && noKeys != nil && s.keys.IsExpired():
-		cause, err = CauseCredentials, fmt.Errorf("%w; no access key is set, and no role can be had: %.300v", err, *noKeys)
+		cause, err = CauseCredentials, fmt.Errorf("%w; no access key is set, and no IAM role credentials are available: %.300v", err, *noKeys)
 	case cause == CauseDenied:
-		err = s.permissions.lacking(err, doing)
+		err = s.permissions.withPermission(err, doing)
 	}
 	return s.skew.explain(cause, err)
 }
@@ -62,7 +63,8 @@ func (s *S3) explain(err error, answer minio.ErrorResponse, doing string) error 
 var s3Causes = map[string]Cause{
 	"NoSuchBucket": CauseMissing, "SignatureDoesNotMatch": CauseCredentials, "RequestTimeTooSkewed": CauseClock,
 	"PermanentRedirect": CauseRegion, "InvalidRegion": CauseRegion, "IllegalLocationConstraintException": CauseRegion,
-	"SlowDown": CauseThrottled, "Throttling": CauseThrottled, "ThrottlingException": CauseThrottled, "RequestThrottled": CauseThrottled, "RequestLimitExceeded": CauseThrottled,
+	"SlowDown": CauseThrottled, "Throttling": CauseThrottled, "ThrottlingException": CauseThrottled,
+	"RequestThrottled": CauseThrottled, "RequestLimitExceeded": CauseThrottled,
 	"SlowDownRead": CauseThrottled, "SlowDownWrite": CauseThrottled, // MinIO uses these two codes
 }
 
@@ -71,9 +73,9 @@ var keyErrors = map[string]bool{
 	"ExpiredToken": true, "ExpiredTokenException": true, "TokenRefreshRequired": true, "InvalidToken": true, "InvalidAccessKeyId": true,
 }
 
-// passingErrors are error codes that are transient, even with a 4xx status: timeouts, throttling and corruption in transit.
+// transientErrors are error codes that are transient, even with a 4xx status: timeouts, throttling and corruption in transit.
 // AuthorizationHeaderMalformed is included because the client library learns the right region from it.
-var passingErrors = map[string]bool{
+var transientErrors = map[string]bool{
 	"RequestTimeout": true, "RequestExpired": true, "IncompleteBody": true, "BadDigest": true, "XAmzContentSHA256Mismatch": true,
 	"Throttling": true, "ThrottlingException": true, "RequestThrottled": true, "RequestLimitExceeded": true, "SlowDown": true,
 	"InternalError": true, "ServiceUnavailable": true, "OperationAborted": true, "AuthorizationHeaderMalformed": true,

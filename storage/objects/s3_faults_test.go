@@ -78,7 +78,8 @@ func TestFaultyS3IsABucket(t *testing.T) {
 		kinds := []objectstest.Fault{{Status: 503}, {Cut: true}, {Status: 500}, {Lost: true}, {Status: 429}, {Status: 408}}
 		seen := 0
 		f.faults.Inject(func(r *http.Request) objectstest.Fault {
-			if seen++; seen%3 != 0 || r.Header.Get("If-None-Match") != "" {
+			seen++
+			if seen%3 != 0 || r.Header.Get("If-None-Match") != "" {
 				return objectstest.Fault{}
 			}
 			return kinds[seen/3%len(kinds)]
@@ -132,9 +133,11 @@ func TestWhatPassesIsTriedAgain(t *testing.T) {
 	does := f.operations(content)
 	faults := map[string]objectstest.Fault{
 		"500": {Status: 500}, "503": {Status: 503}, "408": {Status: 408}, "409": {Status: 409}, "lost": {Lost: true},
-		"old keys": {Status: 400, Page: "<Error><Code>ExpiredToken</Code></Error>"}, "new keys": {Status: 403, Page: "<Error><Code>InvalidAccessKeyId</Code></Error>"},
+		"old keys":     {Status: 400, Page: "<Error><Code>ExpiredToken</Code></Error>"},
+		"new keys":     {Status: 403, Page: "<Error><Code>InvalidAccessKeyId</Code></Error>"},
 		"slow request": {Status: 400, Page: "<Error><Code>RequestTimeout</Code></Error>"},
-		"no route":     {Status: 404, Page: page}, "no words": {Status: 404}, "other XML": {Status: 404, Page: "<?xml version='1.0'?><html><Code>NoSuchKey</Code></html>"},
+		"no route":     {Status: 404, Page: page}, "no words": {Status: 404},
+		"other XML":  {Status: 404, Page: "<?xml version='1.0'?><html><Code>NoSuchKey</Code></html>"},
 		"no backend": {Status: 502, Page: page}, "login": {Page: page}, "JSON": {Status: 404, Page: `{"code": "NoSuchKey"}`},
 	}
 	for name, do := range does {
@@ -228,7 +231,8 @@ func TestMissingBucketIsNoMissingObject(t *testing.T) {
 // A hanging attempt must time out. When the caller's own context ends, that is not a store failure and is not retried.
 func TestHangingS3(t *testing.T) {
 	f := openFaulty(t, objectstest.StartS3(t))
-	bucket, err := objects.Retrying(f.raw, objects.RetryOptions{Timeout: 200 * time.Millisecond, Attempts: 2, FirstWait: time.Millisecond}, prometheus.NewRegistry())
+	bucket, err := objects.Retrying(f.raw, objects.RetryOptions{Timeout: 200 * time.Millisecond, Attempts: 2, FirstWait: time.Millisecond},
+		prometheus.NewRegistry())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,7 +13,7 @@ import (
 
 // errForeign means that something other than S3 responded, such as an ingress without a backend or a login page. Such a
 // response proves nothing about any object.
-var errForeign = errors.New("this is no answer of S3: is there a proxy, or another service, at the endpoint?")
+var errForeign = errors.New("the response did not come from S3: is there a proxy, or another service, at the endpoint?")
 
 const (
 	// errorBytesMax limits an error body. S3's errors are a few hundred bytes long.
@@ -22,15 +22,15 @@ const (
 	listHeadBytes = 1 << 10
 )
 
-// genuine is a transport that rejects responses that do not look like S3's. The client library treats any 404 as a missing
+// s3Validator is a transport that rejects responses that do not look like S3's. The client library treats any 404 as a missing
 // object, any page as an empty listing, and any 200 as success. Callers could then delete data that they wrongly consider
 // unneeded.
-type genuine struct {
+type s3Validator struct {
 	bucket string
 	next   http.RoundTripper
 }
 
-func (g genuine) RoundTrip(request *http.Request) (*http.Response, error) {
+func (g s3Validator) RoundTrip(request *http.Request) (*http.Response, error) {
 	response, err := g.next.RoundTrip(request)
 	// Do not check requests for credentials, which use the same transport but go to other services.
 	if err != nil || !g.about(request) {
@@ -43,33 +43,33 @@ func (g genuine) RoundTrip(request *http.Request) (*http.Response, error) {
 }
 
 // about reports whether a request addresses the bucket or one of its objects.
-func (g genuine) about(request *http.Request) bool {
+func (g s3Validator) about(request *http.Request) bool {
 	return strings.HasPrefix(request.URL.Path+"/", "/"+g.bucket+"/") || strings.HasPrefix(request.URL.Host, g.bucket+".")
 }
 
-func (g genuine) check(request *http.Request, response *http.Response) error {
+func (g s3Validator) check(request *http.Request, response *http.Response) error {
 	header := response.Header
 	fails := func(lacks string) error {
 		return fmt.Errorf("%w It has status %d, type %.64q, and %s", errForeign, response.StatusCode, header.Get("Content-Type"), lacks)
 	}
 	switch success := response.StatusCode/100 == 2; {
 	case response.StatusCode == http.StatusNotFound:
-		if said, err := errorSaid(response); err != nil {
+		if said, err := s3ErrorCode(response); err != nil {
 			return err
 		} else if said == "" {
-			return fails("no error code of S3")
+			return fails("no S3 error code")
 		}
 	case !success:
 	case request.URL.Query().Has("list-type"):
 		body := bufio.NewReaderSize(response.Body, listHeadBytes)
 		response.Body = rest{body, response.Body}
 		if begin, _ := body.Peek(listHeadBytes); !bytes.Contains(begin, []byte("<ListBucketResult")) {
-			return fails("no list")
+			return fails("no object listing")
 		}
 	case request.URL.Query().Has("location"):
 	case request.Method == http.MethodDelete:
 		if response.StatusCode != http.StatusNoContent && response.ContentLength != 0 {
-			return fails("a page, where S3 has nothing to say")
+			return fails("a body, which S3 does not send for a delete")
 		}
 	case header.Get("ETag") == "":
 		return fails("no ETag")
@@ -79,9 +79,9 @@ func (g genuine) check(request *http.Request, response *http.Response) error {
 	return nil
 }
 
-// errorSaid returns the S3 error code in a response, or "" if the body is not an S3 error. The body can still be read
+// s3ErrorCode returns the S3 error code in a response, or "" if the body is not an S3 error. The body can still be read
 // afterwards.
-func errorSaid(response *http.Response) (string, error) {
+func s3ErrorCode(response *http.Response) (string, error) {
 	content, err := io.ReadAll(io.LimitReader(response.Body, errorBytesMax))
 	if err != nil {
 		return "", err

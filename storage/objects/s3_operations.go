@@ -86,12 +86,12 @@ func (s *S3) Attributes(ctx context.Context, name string) (Attributes, error) {
 		return s.whole(ctx, name)
 	}
 	if err != nil {
-		return Attributes{}, s.s3Error(ctx, err, "look at", name)
+		return Attributes{}, s.s3Error(ctx, err, "stat", name)
 	}
 	defer answer.Close()
 	// Read the body to its end, so that the connection can be reused.
 	_, err = answer.read(0, min(1, answer.size))
-	return Attributes{Size: answer.size, Modified: answer.modified}, s.s3Error(ctx, err, "look at", name)
+	return Attributes{Size: answer.size, Modified: answer.modified}, s.s3Error(ctx, err, "stat", name)
 }
 
 // whole gets an object's attributes after a range request was rejected, usually because the object is empty. It does not read
@@ -99,9 +99,9 @@ func (s *S3) Attributes(ctx context.Context, name string) (Attributes, error) {
 func (s *S3) whole(ctx context.Context, name string) (Attributes, error) {
 	answer, err := s.get(ctx, name, "")
 	if err != nil {
-		return Attributes{}, s.s3Error(ctx, err, "look at", name)
+		return Attributes{}, s.s3Error(ctx, err, "stat", name)
 	}
-	return Attributes{Size: answer.size, Modified: answer.modified}, s.s3Error(ctx, answer.Close(), "look at", name)
+	return Attributes{Size: answer.size, Modified: answer.modified}, s.s3Error(ctx, answer.Close(), "stat", name)
 }
 
 // Delete implements Bucket. It returns nil for a missing object, because S3 does not report whether the object existed.
@@ -114,9 +114,9 @@ func (s *S3) Delete(ctx context.Context, name string) error {
 }
 
 // get requests the range wanted, or the whole object if wanted is empty. It returns the library's errors unconverted.
-func (s *S3) get(ctx context.Context, name, wanted string) (answered, error) {
+func (s *S3) get(ctx context.Context, name, wanted string) (objectBody, error) {
 	if err := checkName(name); err != nil {
-		return answered{}, err
+		return objectBody{}, err
 	}
 	var options minio.GetObjectOptions
 	if wanted != "" {
@@ -124,9 +124,9 @@ func (s *S3) get(ctx context.Context, name, wanted string) (answered, error) {
 	}
 	body, found, header, err := s.core.GetObject(ctx, s.bucket, name, options)
 	if err != nil {
-		return answered{}, err
+		return objectBody{}, err
 	}
-	answer, err := newAnswered(body, found.Size, header)
+	answer, err := newObjectBody(body, found.Size, header)
 	answer.modified = found.LastModified
 	return answer, err
 }

@@ -53,13 +53,13 @@ func (s *skew) explain(cause Cause, err error) error {
 	return CauseClock.Mark(fmt.Errorf("%w; this machine's clock is %s %s the store's", err, ahead.Abs(), way))
 }
 
-// dated is a transport that records the Date and Retry-After headers of responses.
-type dated struct {
+// timeRecorder is a transport that records the Date and Retry-After headers of responses.
+type timeRecorder struct {
 	skew *skew
 	next http.RoundTripper
 }
 
-func (d dated) RoundTrip(request *http.Request) (*http.Response, error) {
+func (d timeRecorder) RoundTrip(request *http.Request) (*http.Response, error) {
 	response, err := d.next.RoundTrip(request)
 	if err != nil {
 		return nil, err

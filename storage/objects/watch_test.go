@@ -12,21 +12,22 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// moody is a folder that can delay writes and reject deletes.
-type moody struct {
+// flakyFolder is a folder that can delay writes and reject deletes.
+type flakyFolder struct {
 	objects.Bucket
 	slow, keeps atomic.Bool
 	puts        atomic.Int32
 }
 
-func (m *moody) Put(ctx context.Context, name string, content []byte) error {
-	if m.puts.Add(1); m.slow.Load() {
+func (m *flakyFolder) Put(ctx context.Context, name string, content []byte) error {
+	m.puts.Add(1)
+	if m.slow.Load() {
 		time.Sleep(10 * time.Second)
 	}
 	return m.Bucket.Put(ctx, name, content)
 }
 
-func (m *moody) Delete(ctx context.Context, name string) error {
+func (m *flakyFolder) Delete(ctx context.Context, name string) error {
 	if m.keeps.Load() {
 		return fs.ErrPermission
 	}
@@ -45,7 +46,7 @@ func TestWatch(t *testing.T) {
 			}
 			return objects.CauseOf(err)
 		}
-		store := &moody{Bucket: folder}
+		store := &flakyFolder{Bucket: folder}
 		var changes []objects.Cause
 		watched := objects.Watch(t.Context(), store, func(err error) { changes = append(changes, cause(err)) })
 		ask := func(want objects.Cause) {
@@ -58,7 +59,8 @@ func TestWatch(t *testing.T) {
 		}
 		ask("")
 		ask("")
-		if time.Sleep(time.Hour); store.puts.Load() != 1 {
+		time.Sleep(time.Hour)
+		if store.puts.Load() != 1 {
 			t.Errorf("a bucket that works was checked %d times", store.puts.Load())
 		}
 		store.keeps.Store(true)

@@ -77,7 +77,8 @@ func (w *filler) add(key, value []byte) (err error) {
 	if err := put(w.bucket, key, value); err != nil {
 		return err
 	}
-	if w.bytes += len(key) + len(value); w.bytes > w.limit {
+	w.bytes += len(key) + len(value)
+	if w.bytes > w.limit {
 		return w.commit()
 	}
 	return nil
@@ -100,7 +101,7 @@ func (w *filler) end() error {
 // put writes a row. It copies the value, because bbolt references it until the transaction ends.
 func put(b *bolt.Bucket, key, value []byte) error {
 	if err := b.Put(key, append(make([]byte, 0, len(value)), value...)); err != nil {
-		return fmt.Errorf("boltrows: a row key of %d bytes and a value of %d: %w", len(key), len(value), err)
+		return fmt.Errorf("boltrows: put a key of %d bytes with a value of %d bytes: %w", len(key), len(value), err)
 	}
 	return nil
 }

@@ -159,7 +159,7 @@ func (s *Store) use(id uint64) (*file, error) {
 	return f, nil
 }
 
-func (s *Store) letGo(f *file) error {
+func (s *Store) releaseFile(f *file) error {
 	s.mu.Lock()
 	f.users--
 	last := f.users == 0 && f.replaced
@@ -208,7 +208,7 @@ func (s *Store) Drop(n rowstore.Namespace) error {
 		_, err := tx.CreateBucket(rowsName)
 		return err
 	})
-	return errors.Join(err, s.letGo(f))
+	return errors.Join(err, s.releaseFile(f))
 }
 
 // Sync syncs all files.
@@ -222,7 +222,7 @@ func (s *Store) Sync() error {
 	s.mu.Unlock()
 	var faults []error
 	for _, f := range all {
-		faults = append(faults, f.db.Sync(), s.letGo(f))
+		faults = append(faults, f.db.Sync(), s.releaseFile(f))
 	}
 	return errors.Join(faults...)
 }

@@ -30,7 +30,7 @@ func (s *Store) begin(id uint64, writable bool) (*view, error) {
 	}
 	tx, err := f.db.Begin(writable)
 	if err != nil {
-		return nil, errors.Join(err, s.letGo(f))
+		return nil, errors.Join(err, s.releaseFile(f))
 	}
 	return &view{store: s, file: f, tx: tx, bucket: tx.Bucket(rowsName)}, nil
 }
@@ -73,7 +73,7 @@ func (v *view) Close() error {
 	if v.tx != nil {
 		err = v.tx.Rollback()
 	}
-	return errors.Join(err, v.store.letGo(v.file))
+	return errors.Join(err, v.store.releaseFile(v.file))
 }
 
 // Set writes a row.

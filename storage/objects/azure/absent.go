@@ -10,5 +10,5 @@ import (
 
 // Connect always fails, because this build leaves out Azure.
 func (Options) Connect(string, objects.Clients) (objects.Service, error) {
-	return nil, errors.New("this program was built with the tag noazure: use one that was built without it")
+	return nil, errors.New("this program was built with the tag noazure: use a build without that tag")
 }

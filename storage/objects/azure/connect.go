@@ -30,7 +30,7 @@ func (o Options) Connect(bucket string, clients objects.Clients) (objects.Servic
 		return nil, err
 	}
 	address, _, _ := strings.Cut(client.URL(), "?")
-	where, err := rest.Address("what storage.azure.account-name and endpoint-suffix, or connection-string, name", address)
+	where, err := rest.Address("the URL from storage.azure.account-name and endpoint-suffix, or from connection-string,", address)
 	if err != nil {
 		return nil, err
 	}
@@ -38,7 +38,9 @@ func (o Options) Connect(bucket string, clients objects.Clients) (objects.Servic
 }
 
 func (o Options) client(bucket string, clients objects.Clients) (*container.Client, error) {
-	options := &container.ClientOptions{ClientOptions: azcore.ClientOptions{Retry: once, Transport: genuine{clients.Objects}, PerCallPolicies: []policy.Policy{listStart{}}}}
+	options := &container.ClientOptions{ClientOptions: azcore.ClientOptions{
+		Retry: once, Transport: validatingClient{clients.Objects}, PerCallPolicies: []policy.Policy{listStart{}},
+	}}
 	address := "https://" + o.AccountName + "." + cmp.Or(o.EndpointSuffix, "blob.core.windows.net") + rest.Segment(bucket)
 	switch {
 	case o.ConnectionString != "":
@@ -47,17 +49,18 @@ func (o Options) client(bucket string, clients objects.Clients) (*container.Clie
 			_, err = url.Parse(client.URL())
 		}
 		if err != nil {
-			return nil, errors.New("storage.azure.connection-string cannot be read: want AccountName=…;AccountKey=… or BlobEndpoint=…;SharedAccessSignature=…, as Azure shows it")
+			return nil, errors.New("storage.azure.connection-string cannot be parsed: " +
+				"want AccountName=…;AccountKey=… or BlobEndpoint=…;SharedAccessSignature=…, as Azure shows it")
 		}
 		return client, nil
 	case o.AccountName == "":
 		return nil, errors.New("set storage.azure.account-name or storage.azure.connection-string")
 	case strings.Contains(o.AccountName+o.EndpointSuffix, "/"):
-		return nil, errors.New("storage.azure.account-name and storage.azure.endpoint-suffix are parts of a host's name: leave out https:// and slashes")
+		return nil, errors.New("storage.azure.account-name and storage.azure.endpoint-suffix are parts of a host name: leave out https:// and slashes")
 	case o.AccountKey != "":
 		key, err := container.NewSharedKeyCredential(o.AccountName, o.AccountKey)
 		if err != nil {
-			return nil, errors.New("storage.azure.account-key is not in base64: want it as Azure shows it")
+			return nil, errors.New("storage.azure.account-key is not valid base64: copy it exactly as Azure shows it")
 		}
 		return container.NewClientWithSharedKeyCredential(address, key, options)
 	}
@@ -65,7 +68,7 @@ func (o Options) client(bucket string, clients objects.Clients) (*container.Clie
 	if err != nil {
 		return nil, err
 	}
-	return container.NewClient(address, marked{identity}, options)
+	return container.NewClient(address, markedCredential{identity}, options)
 }
 
 func (o Options) identity(options azcore.ClientOptions) (azcore.TokenCredential, error) {
@@ -75,15 +78,17 @@ func (o Options) identity(options azcore.ClientOptions) (azcore.TokenCredential,
 	case o.ClientSecret != "":
 		return azidentity.NewClientSecretCredential(o.TenantID, o.ClientID, o.ClientSecret, &azidentity.ClientSecretCredentialOptions{ClientOptions: options})
 	case o.UserAssignedID != "":
-		return azidentity.NewManagedIdentityCredential(&azidentity.ManagedIdentityCredentialOptions{ClientOptions: options, ID: azidentity.ClientID(o.UserAssignedID)})
+		return azidentity.NewManagedIdentityCredential(&azidentity.ManagedIdentityCredentialOptions{
+			ClientOptions: options, ID: azidentity.ClientID(o.UserAssignedID),
+		})
 	}
 	return azidentity.NewDefaultAzureCredential(&azidentity.DefaultAzureCredentialOptions{ClientOptions: options})
 }
 
-// marked wraps a credential so that its errors have the cause CauseCredentials. The library caches and renews the tokens.
-type marked struct{ identity azcore.TokenCredential }
+// markedCredential wraps a credential so that its errors have the cause CauseCredentials. The library caches and renews the tokens.
+type markedCredential struct{ identity azcore.TokenCredential }
 
-func (m marked) GetToken(ctx context.Context, options policy.TokenRequestOptions) (azcore.AccessToken, error) {
+func (m markedCredential) GetToken(ctx context.Context, options policy.TokenRequestOptions) (azcore.AccessToken, error) {
 	token, err := m.identity.GetToken(ctx, options)
 	if err != nil {
 		return token, rest.NoToken(err)
@@ -91,10 +96,10 @@ func (m marked) GetToken(ctx context.Context, options policy.TokenRequestOptions
 	return token, nil
 }
 
-// genuine rejects responses that lack Azure's request ID, so that the library does not mistake a proxy's page for an object or
+// validatingClient rejects responses that lack Azure's request ID, so that the library does not mistake a proxy's page for an object or
 // an empty list.
-type genuine struct{ client *http.Client }
+type validatingClient struct{ client *http.Client }
 
-func (g genuine) Do(request *http.Request) (*http.Response, error) {
+func (g validatingClient) Do(request *http.Request) (*http.Response, error) {
 	return rest.Send(g.client, request, "X-Ms-Request-Id")
 }

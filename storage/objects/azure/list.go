@@ -16,7 +16,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects/internal/rest"
 )
 
-var errNoList = errors.New("the answer holds no list")
+var errNoList = errors.New("the response contains no listing")
 
 func (s *service) Page(ctx context.Context, options objects.ListOptions, token string, entries int) ([]objects.Entry, string, error) {
 	include := container.ListBlobsInclude{Metadata: true}
@@ -60,7 +60,8 @@ func startFrom(options objects.ListOptions) string {
 	if low := strings.IndexFunc(below, func(r rune) bool { return r < '/' }); low >= 0 {
 		below = below[:low]
 	}
-	if below = strings.TrimRight(below, "/"); !within || below == "" {
+	below = strings.TrimRight(below, "/")
+	if !within || below == "" {
 		return ""
 	}
 	return options.Prefix + below

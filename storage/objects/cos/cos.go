@@ -34,7 +34,7 @@ func (o Options) Connect(bucket string, clients objects.Clients) (objects.Servic
 	case o.SecretID == "" || o.SecretKey == "":
 		return nil, errors.New("set storage.cos.secret-id and storage.cos.secret-key")
 	case o.Endpoint != "" && bucket != "":
-		return nil, fmt.Errorf("storage.cos.endpoint is not the address of the bucket %q: set either the endpoint, or storage.cos.bucket, app-id and region", bucket)
+		return nil, fmt.Errorf("storage.cos.endpoint conflicts with the bucket %q: set either the endpoint, or storage.cos.bucket, app-id and region", bucket)
 	case o.Endpoint == "" && (bucket == "" || o.AppID == "" || o.Region == ""):
 		return nil, errors.New("set storage.cos.bucket, storage.cos.app-id and storage.cos.region, or else storage.cos.endpoint")
 	}
@@ -138,7 +138,7 @@ func (s *service) Page(ctx context.Context, options objects.ListOptions, token s
 	case !list.IsTruncated:
 		return page, "", nil
 	case list.NextMarker == "":
-		return nil, "", errors.New("a page of the list does not say where the next one begins")
+		return nil, "", errors.New("a truncated listing has no NextMarker")
 	}
 	return page, list.NextMarker, nil
 }

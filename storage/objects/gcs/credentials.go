@@ -75,11 +75,12 @@ func parseCredentials(ctx context.Context, content []byte) (*google.Credentials,
 func machineToken(ctx context.Context, client *http.Client) (rest.Token, error) {
 	answer, err := metadata.NewClient(client).GetWithContext(ctx, "instance/service-accounts/default/token")
 	if err != nil {
-		return rest.Token{}, fmt.Errorf("neither storage.gcs.service-account nor GOOGLE_APPLICATION_CREDENTIALS is set, and the metadata server fails: %w", err)
+		return rest.Token{}, fmt.Errorf(
+			"neither storage.gcs.service-account nor GOOGLE_APPLICATION_CREDENTIALS is set, and the metadata server request failed: %w", err)
 	}
 	var token oauth2.Token
 	if json.Unmarshal([]byte(answer), &token) != nil || token.AccessToken == "" {
-		return rest.Token{}, errors.New("the answer of the metadata server holds none")
+		return rest.Token{}, errors.New("the metadata server's response contains no token")
 	}
 	return rest.Token{Value: token.AccessToken, Expires: time.Now().Add(time.Duration(token.ExpiresIn) * time.Second)}, nil
 }

@@ -59,7 +59,7 @@ func (s *service) Describe() objects.Description {
 func (s *service) objects() string { return "/storage/v1/b" + rest.Segment(s.bucket) + "/o" }
 
 // errUnexplained is a 404 response without a GCS error in JSON. Both a failed download and a proxy can produce it.
-var errUnexplained = errors.New("status 404 without an error of the store: is there a proxy, or another service, at the endpoint?")
+var errUnexplained = errors.New("status 404 without a GCS error body: is there a proxy, or another service, at the endpoint?")
 
 func (s *service) call(ctx context.Context, call rest.Call) (*http.Response, error) {
 	request, err := call.Request(ctx, s.endpoint)
@@ -135,7 +135,9 @@ func (s *service) Stat(ctx context.Context, name string) (objects.Attributes, er
 }
 
 func (s *service) Read(ctx context.Context, name string, wanted objects.Span) (*http.Response, error) {
-	response, err := s.call(ctx, rest.Call{Method: http.MethodGet, Path: s.objects() + rest.Segment(name), Query: url.Values{"alt": {"media"}}, Header: wanted.Header()})
+	response, err := s.call(ctx, rest.Call{
+		Method: http.MethodGet, Path: s.objects() + rest.Segment(name), Query: url.Values{"alt": {"media"}}, Header: wanted.Header(),
+	})
 	switch {
 	case errors.Is(err, errUnexplained):
 		_, explained := s.Stat(ctx, name)
@@ -156,7 +158,8 @@ func (s *service) Write(ctx context.Context, name string, content []byte, ifAbse
 		return err
 	}
 	boundary := rand.Text()
-	head := fmt.Appendf(nil, "--%s\r\nContent-Type: application/json; charset=UTF-8\r\n\r\n%s\r\n--%[1]s\r\nContent-Type: application/octet-stream\r\n\r\n", boundary, about)
+	head := fmt.Appendf(nil, "--%s\r\nContent-Type: application/json; charset=UTF-8\r\n\r\n%s\r\n--%[1]s\r\nContent-Type: application/octet-stream\r\n\r\n",
+		boundary, about)
 	call := rest.Call{
 		Method: http.MethodPost, Path: "/upload" + s.objects(), Query: url.Values{"uploadType": {"multipart"}},
 		Header: http.Header{"Content-Type": {"multipart/related; boundary=" + boundary}},

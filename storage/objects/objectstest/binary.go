@@ -27,7 +27,7 @@ const (
 )
 
 // errNotThere means that the S3 server is unavailable, so tests that need it are skipped.
-var errNotThere = errors.New("the S3 server's source cannot be had")
+var errNotThere = errors.New("the S3 server is not available")
 
 // Binary returns the path of the S3 server's binary. It is built once per version and kept in the user's cache directory. The
 // test is skipped if the source cannot be downloaded, and in short mode. With the race detector, short mode skips the test
@@ -68,11 +68,11 @@ func buildBinary(short bool) (string, error) {
 	module := filepath.Join(filepath.Dir(here), serverModule)
 	cache, err := os.UserCacheDir()
 	if err != nil {
-		return "", fmt.Errorf("%w: no folder to keep it in: %w", errNotThere, err)
+		return "", fmt.Errorf("%w: no cache directory: %w", errNotThere, err)
 	}
 	folder := filepath.Join(cache, "skerry-test")
 	if err := os.MkdirAll(folder, 0o755); err != nil {
-		return "", fmt.Errorf("%w: no folder to keep it in: %w", errNotThere, err)
+		return "", fmt.Errorf("%w: no cache directory: %w", errNotThere, err)
 	}
 	key, err := versionKey(module)
 	if err != nil {

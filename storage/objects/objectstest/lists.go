@@ -100,7 +100,8 @@ func listsEnd(t *testing.T, bucket objects.Bucket) {
 			if want := fmt.Sprintf("x/%02d", seen); err != nil || entry.Name != want {
 				t.Fatalf("%+v, %v, want %s", entry, err, want)
 			}
-			if seen++; seen > stop {
+			seen++
+			if seen > stop {
 				break
 			}
 		}
@@ -111,13 +112,14 @@ func listsEnd(t *testing.T, bucket objects.Bucket) {
 	seen := 0
 	var failure error
 	for _, err := range bucket.List(ctx, objects.ListOptions{}) {
-		if failure = err; err == nil {
+		failure = err
+		if err == nil {
 			seen++
 		}
 		cancel()
 	}
 	if failure == nil && seen < 12 {
-		t.Errorf("%d entries, and no word of those that were left out", seen)
+		t.Errorf("the cancelled listing ended after %d entries without an error", seen)
 	}
 }
 

@@ -88,7 +88,7 @@ func start(t testing.TB, binary string) *Server {
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
-	t.Logf("the S3 server does not answer: %v", err)
+	t.Logf("the S3 server does not respond: %v", err)
 	return nil
 }
 

@@ -217,7 +217,7 @@ func oneOfMany(t *testing.T, bucket objects.Bucket) {
 	}
 	all.Wait()
 	if len(won) != 1 {
-		t.Fatalf("%d writers were told that they wrote it", len(won))
+		t.Fatalf("%d writers succeeded, want 1", len(won))
 	}
 	holds(t, bucket, someName, <-won)
 }
@@ -237,7 +237,7 @@ func checkLeavesNothing(t *testing.T, bucket objects.Bucket) {
 	}
 	wantNames(t, bucket, objects.ListOptions{})
 	if bucket.String() == "" {
-		t.Error("it does not say where it is")
+		t.Error("String returned an empty location")
 	}
 }
 

@@ -62,9 +62,9 @@ func (o Options) logIn(ctx context.Context, client *http.Client) (rest.Token, er
 	err := c.Authenticate(ctx)
 	if refused, ok := errors.AsType[*swift.Error](err); ok && refused.StatusCode != 0 {
 		// Drop the library's message. It quotes the response, which may echo the password.
-		err = fmt.Errorf("the login is answered with status %d", refused.StatusCode)
+		err = fmt.Errorf("the login failed with status %d", refused.StatusCode)
 	} else if err != nil && c.AuthToken != "" {
-		err = fmt.Errorf("the login names no object store in the region %q: check storage.swift.region-name and the project", o.Region)
+		err = fmt.Errorf("the login response lists no object store in the region %q: check storage.swift.region-name and the project", o.Region)
 	}
 	return rest.Token{Value: c.AuthToken, Address: strings.TrimRight(c.StorageUrl, "/"), Expires: c.Expires}, err
 }
@@ -101,7 +101,7 @@ func (s *service) call(ctx context.Context, call rest.Call) (*http.Response, err
 		s.tokens.Refused(token)
 		answer.Passing = true
 	case http.StatusUnprocessableEntity:
-		answer.Message, answer.Passing = "the content was damaged on its way", true
+		answer.Message, answer.Passing = "checksum mismatch: the content was corrupted in transit", true
 	case http.StatusNotFound:
 		answer.Message, answer.Cause = "there is no such container", objects.CauseMissing
 	case http.StatusMethodNotAllowed:

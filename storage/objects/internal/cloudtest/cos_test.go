@@ -43,7 +43,8 @@ func TestCOSIsABucket(t *testing.T) {
 				r.Out = signer.SignV4(*r.Out, s3.AccessKeyID, s3.SecretAccessKey, "", s3.Region)
 			},
 			ModifyResponse: func(r *http.Response) error {
-				if r.Header.Set("X-Cos-Request-Id", "1"); r.StatusCode == http.StatusPreconditionFailed {
+				r.Header.Set("X-Cos-Request-Id", "1")
+				if r.StatusCode == http.StatusPreconditionFailed {
 					defer r.Body.Close()
 					r.Header.Del("Content-Length")
 					r.StatusCode, r.Body = http.StatusConflict, io.NopCloser(strings.NewReader("<Error><Code>FileAlreadyExists</Code></Error>"))
@@ -73,6 +74,7 @@ func signedWith(key string, r *http.Request) bool {
 		h.Write([]byte(text))
 		return fmt.Sprintf("%x", h.Sum(nil))
 	}
-	request := fmt.Appendf(nil, "%s\n%s\n%s\n%s\n", strings.ToLower(r.Method), r.URL.Path, pairs("q-url-param-list", r.URL.Query().Get), pairs("q-header-list", header.Get))
+	request := fmt.Appendf(nil, "%s\n%s\n%s\n%s\n", strings.ToLower(r.Method), r.URL.Path,
+		pairs("q-url-param-list", r.URL.Query().Get), pairs("q-header-list", header.Get))
 	return said.Get("q-signature") == mac(mac(key, said.Get("q-key-time")), fmt.Sprintf("sha1\n%s\n%x\n", said.Get("q-sign-time"), sha1.Sum(request)))
 }

@@ -47,12 +47,14 @@ var identities = map[string]struct {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return gcs.Options{Endpoint: m.store.URL, ServiceAccount: fmt.Sprintf(`{"type": "service_account", "client_email": "a@b", "private_key": %q, "token_uri": "%s/token"}`,
+		return gcs.Options{Endpoint: m.store.URL, ServiceAccount: fmt.Sprintf(
+			`{"type": "service_account", "client_email": "a@b", "private_key": %q, "token_uri": "%s/token"}`,
 			pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)}), m.issuer.URL)}
 	}, "jwt-bearer"},
 	"gcs, federation": {func(t *testing.T, m *mock) objects.Connector {
 		t.Setenv("GOOGLE_APPLICATION_CREDENTIALS", file(t, fmt.Sprintf(
-			`{"type": "external_account", "audience": "a", "subject_token_type": "jwt", "token_url": "%s/token", "credential_source": {"file": %q}}`, m.issuer.URL, file(t, secret))))
+			`{"type": "external_account", "audience": "a", "subject_token_type": "jwt", "token_url": "%s/token", "credential_source": {"file": %q}}`,
+			m.issuer.URL, file(t, secret))))
 		return m.connectors()["gcs"]
 	}, "subject_token=" + secret},
 	"azure, application": {func(_ *testing.T, m *mock) objects.Connector {

@@ -18,7 +18,8 @@ func jsonError(status int, reason string) http.HandlerFunc {
 }
 
 func xmlError(status int, code, message string, headers ...string) http.HandlerFunc {
-	return reply(status, "<Error><Code>"+code+"</Code><Message>"+message+"</Message><Detail>"+secret+"</Detail></Error>", append(headers, "X-Ms-Error-Code", code)...)
+	return reply(status, "<Error><Code>"+code+"</Code><Message>"+message+"</Message><Detail>"+secret+"</Detail></Error>",
+		append(headers, "X-Ms-Error-Code", code)...)
 }
 
 func TestFaultsHaveTheirCauses(t *testing.T) {
@@ -92,7 +93,7 @@ func TestContentCutShort(t *testing.T) {
 	m := newMock(t)
 	m.serve(reply(200, "half", "Content-Length", "8"))
 	for service, connector := range m.connectors() {
-		if got, err := m.open(t, connector).Get(t.Context(), "x", 100); !strings.Contains(fmt.Sprint(err), "cut short") {
+		if got, err := m.open(t, connector).Get(t.Context(), "x", 100); !strings.Contains(fmt.Sprint(err), "truncated") {
 			t.Errorf("%s: %q, %v", service, got, err)
 		}
 	}

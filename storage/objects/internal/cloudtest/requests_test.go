@@ -44,7 +44,8 @@ func TestListsGoThroughAllPages(t *testing.T) {
 		// Azure's entries use the sort order of a hierarchical namespace, and include a directory.
 		"azure": {inTurn(
 			azurePage("<Blob><Name>d/a/x</Name></Blob>", "2"), azurePage("", "3"),
-			azurePage("<Blob><Name>d/a-b</Name></Blob><Blob><Name>d/b</Name><Metadata><hdi_isfolder>true</hdi_isfolder></Metadata></Blob><Blob><Name>d/c</Name></Blob>", ""),
+			azurePage("<Blob><Name>d/a-b</Name></Blob><Blob><Name>d/b</Name><Metadata><hdi_isfolder>true</hdi_isfolder></Metadata></Blob>"+
+				"<Blob><Name>d/c</Name></Blob>", ""),
 		), "startFrom=d%2Fa&", "marker=3"},
 		"swift": {inTurn(
 			reply(200, `[{"name": "d/a/x", `+modified+`}]`), reply(200, `[{"name": "d/c", `+modified+`}]`), reply(204, ""),
@@ -80,7 +81,8 @@ func TestObjectsThatAreMissingOrExist(t *testing.T) {
 		missing, exists http.HandlerFunc
 		condition       string
 	}{
-		"gcs":   {inTurn(http.NotFound, jsonError(404, "notFound"), reply(200, `{"kind": "storage#objects"}`)), jsonError(412, "conditionNotMet"), "ifGenerationMatch=0"},
+		"gcs": {inTurn(http.NotFound, jsonError(404, "notFound"), reply(200, `{"kind": "storage#objects"}`)),
+			jsonError(412, "conditionNotMet"), "ifGenerationMatch=0"},
 		"azure": {xmlError(404, "BlobNotFound", ""), xmlError(409, "BlobAlreadyExists", ""), "If-None-Match:[*]"},
 		"swift": {inTurn(reply(404, ""), reply(200, "[]")), reply(412, ""), "If-None-Match:[*]"},
 	} {

@@ -99,7 +99,7 @@ func Attributes(response *http.Response, err error) (objects.Attributes, error) 
 // a response proves nothing about any object.
 func Foreign(response *http.Response) error {
 	_ = response.Body.Close()
-	return fmt.Errorf("an answer with status %d and type %.64q is not the store's: is there a proxy, or another service, at the endpoint?",
+	return fmt.Errorf("a response with status %d and type %.64q did not come from the object store: is there a proxy, or another service, at the endpoint?",
 		response.StatusCode, response.Header.Get("Content-Type"))
 }
 
@@ -148,7 +148,7 @@ func Missing(ctx context.Context, service objects.Service, name string, err erro
 func Address(setting, address string) (string, error) {
 	u, err := url.Parse(address)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil || u.RawQuery != "" {
-		return "", fmt.Errorf("%s is no plain address: want https://HOST, without a user or a query", setting)
+		return "", fmt.Errorf("%s is not a valid URL: want https://HOST, without a user or a query", setting)
 	}
 	return strings.TrimRight(address, "/"), nil
 }

@@ -77,5 +77,5 @@ func (t *Tokens) Refused(token *Token) { t.current.CompareAndSwap(token, nil) }
 
 // NoToken wraps a failure to get a token as a one-line error with CauseCredentials.
 func NoToken(err error) error {
-	return objects.CauseCredentials.Mark(fmt.Errorf("no token can be had: %.800s", strings.Join(strings.Fields(err.Error()), " ")))
+	return objects.CauseCredentials.Mark(fmt.Errorf("cannot get an access token: %.800s", strings.Join(strings.Fields(err.Error()), " ")))
 }
