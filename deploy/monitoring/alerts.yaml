@@ -12,7 +12,7 @@ groups:
           severity: critical
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrydown
-          summary: Prometheus reaches no node of the cluster.
+          summary: Prometheus cannot scrape any node of the cluster.
       - alert: SkerryGroupUnavailable
         expr: |-
           max by (cluster, namespace, job, group) (skerry_cluster_group_led{job=~".*skerry.*"}) == 0
@@ -46,7 +46,7 @@ groups:
           severity: critical
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycallsfailing
-          summary: '{{ $value | humanizePercentage }} of the calls of {{ $labels.call }} fail.'
+          summary: '{{ $value | humanizePercentage }} of {{ $labels.call }} calls are failing.'
       - alert: SkerryNoBlocksArrive
         expr: |-
           sum by (cluster, namespace, job) (increase(skerry_server_calls_total{job=~".*skerry.*", call="AddBlock"}[6h])) > 360
@@ -67,7 +67,7 @@ groups:
           severity: critical
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrydeadletterswaiting
-          summary: Blocks have waited in the bucket for {{ $value | humanizeDuration }}, and queries miss them.
+          summary: Dead letters have been waiting in the bucket for {{ $value | humanizeDuration }}. Queries do not find these blocks.
       - alert: SkerryDiskFull
         expr: skerry_disk_level{job=~".*skerry.*"} > 0
         for: 2m
@@ -76,7 +76,7 @@ groups:
           severity: critical
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrydiskfull
-          summary: The disk of {{ or $labels.pod $labels.instance }} has too little space, and the node takes no blocks.
+          summary: The disk of {{ or $labels.pod $labels.instance }} is almost full, so the node rejects new blocks.
       - alert: SkerryCertificateExpired
         expr: (skerry_tls_certificate_expiry_seconds{job=~".*skerry.*"} > 0) < time() or (skerry_tls_ca_expiry_seconds{job=~".*skerry.*"} > 0) < time()
         for: 1m
@@ -85,7 +85,7 @@ groups:
           severity: critical
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycertificateexpired
-          summary: A certificate of {{ or $labels.pod $labels.instance }} has ended, so new connections fail.
+          summary: A TLS certificate of {{ or $labels.pod $labels.instance }} has expired, so new connections fail.
       - alert: SkerryReplicasDiffer
         expr: max by (cluster, namespace, job) (skerry_cluster_findings{job=~".*skerry.*", code="replicas-differ", severity="critical"})
         for: 2m
@@ -94,7 +94,7 @@ groups:
           severity: critical
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryreplicasdiffer
-          summary: Replicas of a group hold different data, and the cluster does not mend that by itself.
+          summary: Replicas of a group hold different data, and the cluster cannot repair this automatically.
       - alert: SkerryReplicaStopped
         expr: max by (cluster, namespace, job, group, entry, block) (skerry_group_replica_stopped{job=~".*skerry.*"})
         for: 2m
@@ -112,7 +112,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryprocessdown
-          summary: '{{ or $labels.pod $labels.instance }} does not answer Prometheus.'
+          summary: Prometheus cannot scrape {{ or $labels.pod $labels.instance }}.
       - alert: SkerryNodeSilent
         expr: |-
           max by (cluster, namespace, job, node_id, address) (skerry_cluster_node_alive{job=~".*skerry.*"}) == 0
@@ -123,7 +123,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrynodesilent
-          summary: The cluster does not hear from node {{ $labels.node_id }} at {{ $labels.address }}.
+          summary: The cluster receives no heartbeats from node {{ $labels.node_id }} at {{ $labels.address }}.
       - alert: SkerryHealthUnknown
         expr: max by (cluster, namespace, job) (skerry_node_reporting{job=~".*skerry.*"}) == 1 unless on (cluster, namespace, job) (skerry_cluster_node_alive{job=~".*skerry.*"} or up{job=~".*skerry.*"} == 0)
         for: 30m
@@ -132,7 +132,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryhealthunknown
-          summary: Prometheus has no metrics of the directory's leader, so several alerts are blind.
+          summary: Prometheus has no metrics from the directory's leader, so several alerts cannot fire.
       - alert: SkerryProcessNotReady
         expr: |-
           skerry_ready{job=~".*skerry.*"} == 0
@@ -145,7 +145,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryprocessnotready
-          summary: '{{ or $labels.pod $labels.instance }} runs, but is not ready.'
+          summary: '{{ or $labels.pod $labels.instance }} is running, but is not ready.'
       - alert: SkerryProcessRestarting
         expr: resets(skerry_uptime_seconds{job=~".*skerry.*"}[30m]) > 3
         for: 1m
@@ -170,7 +170,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryroutercutoff
-          summary: '{{ or $labels.pod $labels.instance }} does not reach all nodes, though they live.'
+          summary: '{{ or $labels.pod $labels.instance }} cannot reach some nodes, although they are alive.'
       - alert: SkerryReplicasAtRisk
         expr: |-
           max by (cluster, namespace, job, code) (
@@ -187,7 +187,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryreplicasatrisk
-          summary: 'Groups survive fewer failures than they should: {{ $labels.code }}.'
+          summary: 'Some groups have reduced fault tolerance: {{ $labels.code }}.'
       - alert: SkerryLeadersFlapping
         expr: max by (cluster, namespace, job) (sum by (cluster, namespace, job, group) (increase(skerry_group_leaderships_total{job=~".*skerry.*"}[15m]))) > 15
         for: 5m
@@ -207,7 +207,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryaddsslow
-          summary: One add in a hundred takes {{ $value | humanizeDuration }} or more; segment-writers wait 2 s.
+          summary: The p99 latency of AddBlock is {{ $value | humanizeDuration }}. Segment-writers time out after 2 s.
       - alert: SkerryRefusingCalls
         expr: |-
           label_replace(sum by (cluster, namespace, job) (rate(skerry_server_refused_requests_total{job=~".*skerry.*"}[5m])) > 0, "limit", "requests", "", "")
@@ -223,7 +223,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryrefusingcalls
-          summary: Calls are refused again and again, at the limit on {{ $labels.limit }}.
+          summary: Calls are being rejected repeatedly because of the limit on {{ $labels.limit }}.
       - alert: SkerryDiskFillingUp
         expr: |-
           predict_linear(skerry_disk_free_bytes{job=~".*skerry.*"}[6h], 4 * 86400) < 0
@@ -247,7 +247,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrydiskslow
-          summary: Writes to the disk of {{ or $labels.pod $labels.instance }} are slow, or fail.
+          summary: Disk writes on {{ or $labels.pod $labels.instance }} are slow or failing.
       - alert: SkerryMemoryHigh
         expr: process_resident_memory_bytes{job=~".*skerry.*"} / skerry_memory_limit_bytes{job=~".*skerry.*"} > 0.9
         for: 15m
@@ -265,7 +265,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryindexcachetoosmall
-          summary: '{{ or $labels.pod $labels.instance }} reads the label sets of its streams from the disk {{ $value | printf "%.0f" }} times a second.'
+          summary: '{{ or $labels.pod $labels.instance }} reloads the label sets of its streams from disk {{ $value | printf "%.0f" }} times a second. Its index cache is too small.'
       - alert: SkerryClockWrong
         expr: skerry_clock_trusted{job=~".*skerry.*"} == 0 and skerry_node_reporting{job=~".*skerry.*"} == 1
         for: 10m
@@ -274,7 +274,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryclockwrong
-          summary: The clock of {{ or $labels.pod $labels.instance }} does not agree with a majority.
+          summary: The clock of {{ or $labels.pod $labels.instance }} disagrees with the majority of the nodes.
       - alert: SkerryCertificateExpiring
         expr: |-
           skerry_tls_renewal_due_timestamp_seconds{job=~".*skerry.*"} < time()
@@ -285,7 +285,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycertificateexpiring
-          summary: A certificate of {{ or $labels.pod $labels.instance }} should have been renewed.
+          summary: A TLS certificate of {{ or $labels.pod $labels.instance }} expires soon, and is overdue for renewal.
       - alert: SkerryCompactionLate
         expr: max by (cluster, namespace, job) (skerry_compaction_overdue_seconds{job=~".*skerry.*"} > 300 or skerry_compaction_paused{job=~".*skerry.*"} == 1)
         for: 15m
@@ -294,7 +294,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycompactionlate
-          summary: 'Blocks are not compacted: no worker takes them, or compaction is paused.'
+          summary: 'Compaction is behind: no worker is taking jobs, or compaction is paused.'
       - alert: SkerryCompactionFailing
         expr: |-
           sum by (cluster, namespace, job) (increase(skerry_compaction_given_up_jobs_total{job=~".*skerry.*"}[1h])) > 0
@@ -305,7 +305,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycompactionfailing
-          summary: Compaction jobs were given up after several failures.
+          summary: Compaction jobs were abandoned after repeated failures.
       - alert: SkerryTransfersLate
         expr: |-
           max by (cluster, namespace, job, group) (skerry_transfers_oldest_seconds{job=~".*skerry.*"}) > 300
@@ -329,7 +329,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryretentionstopped
-          summary: Data does not expire as it is set to.
+          summary: Retention is not deleting expired data as configured.
       - alert: SkerryBucketFailing
         expr: |-
           max by (cluster, namespace, job) (
@@ -342,7 +342,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrybucketfailing
-          summary: Operations on the bucket fail.
+          summary: Requests to the object store are failing.
       - alert: SkerryDeadLettersRejected
         expr: max by (cluster, namespace, job) (skerry_dlq_rejected_entries{job=~".*skerry.*"}) > 0
         for: 5m
@@ -351,7 +351,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrydeadlettersrejected
-          summary: 'Dead letters that can never be added: {{ $value }}.'
+          summary: '{{ $value }} dead letters were rejected, and can never be added to the index.'
       - alert: SkerryDeadLettersLeft
         expr: max by (cluster, namespace, job) (skerry_dlq_left_entry_age_seconds{job=~".*skerry.*"}) > 300
         for: 10m
@@ -360,7 +360,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrydeadlettersleft
-          summary: Dead letters are left to another metastore, which does not take them.
+          summary: Dead letters are being left for another metastore, which is not recovering them.
       - alert: SkerryBucketNotOwned
         expr: max by (cluster, namespace, job, reason) (skerry_bucket_held{job=~".*skerry.*"}) == 1
         for: 15m
@@ -369,7 +369,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrybucketnotowned
-          summary: 'The bucket''s owner record holds back deletions and dead letters: {{ $labels.reason }}.'
+          summary: 'Deletions and dead letter recovery are blocked by the bucket''s owner record: {{ $labels.reason }}.'
       - alert: SkerrySettingWrong
         expr: |-
           max by (cluster, namespace, job, setting) (skerry_setting_missing{job=~".*skerry.*"}) == 1
@@ -392,7 +392,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrybackupold
-          summary: 'Scheduled backups do not succeed: {{ $labels.code }}.'
+          summary: 'Scheduled backups are not succeeding: {{ $labels.code }}.'
       - alert: SkerryRestoreUnfinished
         expr: max by (cluster, namespace, job, code) (skerry_cluster_findings{job=~".*skerry.*", code=~"restore-unfinished|rebuild-needed"})
         for: 30m
@@ -401,7 +401,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryrestoreunfinished
-          summary: 'A restore needs an operator: {{ $labels.code }}.'
+          summary: 'A restore is unfinished and needs operator action: {{ $labels.code }}.'
       - alert: SkerryReplicaDiffered
         expr: max by (cluster, namespace, job) (skerry_cluster_findings{job=~".*skerry.*", code=~"replicas-differ|replica-replaced", severity="warning"})
         for: 5m
@@ -410,7 +410,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryreplicadiffered
-          summary: A replica held other data than the majority of its group.
+          summary: A replica's data differed from the majority of its group.
       - alert: SkerryChangeStuck
         expr: |-
           max by (cluster, namespace, job, code) (
@@ -422,7 +422,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrychangestuck
-          summary: 'A change of the cluster needs an operator: {{ $labels.code }}.'
+          summary: 'A cluster change is stuck and needs operator action: {{ $labels.code }}.'
       - alert: SkerryInternalErrors
         expr: |-
           sum without (route, cause) (
@@ -438,7 +438,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryinternalerrors
-          summary: '{{ or $labels.pod $labels.instance }} met a bug, and went on.'
+          summary: '{{ or $labels.pod $labels.instance }} hit an internal error, such as a recovered panic, and kept running.'
       - alert: SkerryAdvice
         expr: |-
           max by (cluster, namespace, job, code) (max_over_time(skerry_cluster_findings{job=~".*skerry.*", severity="info", code!~"single-replica|certificate-ends|backup-old|backup-waits"}[5m]))
@@ -450,4 +450,4 @@ groups:
           severity: info
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryadvice
-          summary: 'skerry doctor has had advice for half a day: {{ $labels.code }}.'
+          summary: 'skerry doctor has reported a recommendation for 12 hours: {{ $labels.code }}.'

@@ -4,9 +4,8 @@
 // 	protoc        (unknown)
 // source: adaptiveplacement/adaptive_placement.proto
 
-// The two objects by which a metastore tells distributors over how many shards
-// to spread each dataset. Distributors read the rules; the statistics are for
-// whoever wants to know why.
+// The two bucket objects of adaptive placement. The rules tell distributors how many shards to spread each dataset over. The
+// statistics explain the rules, and are only for diagnosis.
 
 package adaptiveplacement
 
@@ -25,8 +24,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// LoadBalancing tells how the profiles of a dataset go to its shards. Readers
-// take everything but ROUND_ROBIN for FINGERPRINT.
+// LoadBalancing selects how a dataset's profiles are distributed over its shards. Readers treat every value except ROUND_ROBIN as FINGERPRINT.
 type LoadBalancing int32
 
 const (
@@ -81,7 +79,7 @@ type PlacementRules struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Tenants  []*TenantPlacement     `protobuf:"bytes,1,rep,name=tenants,proto3" json:"tenants,omitempty"`
 	Datasets []*DatasetPlacement    `protobuf:"bytes,2,rep,name=datasets,proto3" json:"datasets,omitempty"`
-	// Unix nanoseconds. Readers ignore rules that are older than those they have.
+	// Unix nanoseconds. A reader ignores rules that are older than its current ones.
 	CreatedAt     int64 `protobuf:"varint,3,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -184,7 +182,7 @@ func (x *TenantPlacement) GetTenantId() string {
 
 type DatasetPlacement struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Index into the tenants.
+	// Index into PlacementRules.tenants.
 	Tenant uint32 `protobuf:"varint,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Name   string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// 0 for no limit.
@@ -376,10 +374,10 @@ func (x *TenantStats) GetTenantId() string {
 
 type DatasetStats struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Index into the tenants.
+	// Index into DistributionStats.tenants.
 	Tenant uint32 `protobuf:"varint,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Name   string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// Indexes into the shards.
+	// Indexes into DistributionStats.shards.
 	Shards []uint32 `protobuf:"varint,3,rep,packed,name=shards,proto3" json:"shards,omitempty"`
 	// Bytes per second, for each of the shards.
 	Usage         []uint64 `protobuf:"varint,4,rep,packed,name=usage,proto3" json:"usage,omitempty"`

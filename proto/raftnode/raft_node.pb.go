@@ -24,7 +24,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// RaftNode is the incumbent's leader hint in error details. Skerry never sends it.
+// RaftNode is the leader hint that Pyroscope's metastore sends in error details. Skerry never sends it.
 type RaftNode struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`

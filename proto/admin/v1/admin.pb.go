@@ -4,7 +4,7 @@
 // 	protoc        (unknown)
 // source: admin/v1/admin.proto
 
-// The operator's API. Served beside the public one, never needed by Pyroscope.
+// The admin API, for operators. Routers serve it alongside the public API. Pyroscope does not use it.
 
 package adminv1
 
@@ -127,7 +127,7 @@ type NodeStatus struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	NodeId   string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	Replicas []*v11.GroupReplica    `protobuf:"bytes,2,rep,name=replicas,proto3" json:"replicas,omitempty"`
-	// Set if the node could not be asked.
+	// Set if the call to the node failed.
 	Error         string          `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	Disk          *v11.DiskReport `protobuf:"bytes,4,opt,name=disk,proto3" json:"disk,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -274,7 +274,7 @@ func (x *ClusterStateResponse) GetState() *v11.ClusterStateResponse {
 
 type OperateRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The router sets the request id, and the actor if it knows who calls.
+	// The router fills in the request id, and the actor if the caller is authenticated.
 	Operation     *v11.OperateRequest `protobuf:"bytes,1,opt,name=operation,proto3" json:"operation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -409,7 +409,7 @@ func (x *ImportBlocksRequest) GetBlocks() [][]byte {
 type ImportBlocksResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Added uint64                 `protobuf:"varint,1,opt,name=added,proto3" json:"added,omitempty"`
-	// Blocks that are indexed already, or that a tombstone or a deletion keeps out.
+	// Blocks that were already indexed, or were skipped because of a tombstone or a tenant deletion.
 	Known         uint64          `protobuf:"varint,2,opt,name=known,proto3" json:"known,omitempty"`
 	Refused       []*RefusedBlock `protobuf:"bytes,3,rep,name=refused,proto3" json:"refused,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -613,7 +613,7 @@ func (x *ImportTombstonesResponse) GetOutcomes() []v13.ImportOutcome {
 
 type RemoveBlocksRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of one tenant and shard, 1,000 at most.
+	// Up to 1,000 blocks of one tenant and shard.
 	Blocks        *v13.RemoveBlocks `protobuf:"bytes,1,opt,name=blocks,proto3" json:"blocks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -703,7 +703,7 @@ func (x *RemoveBlocksResponse) GetOutcome() *v13.RemovalOutcome {
 type CompactionStatusRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	GroupIds []uint64               `protobuf:"varint,1,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
-	// Bound of each group's lists; 0 for the default, 100.
+	// Maximum length of each group's lists; 0 means 100.
 	Limit         uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -755,9 +755,9 @@ func (x *CompactionStatusRequest) GetLimit() uint32 {
 
 type CompactionStatusResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Sums of the groups that answered, lowest level first.
+	// Totals over the groups that responded, lowest level first.
 	Levels []*v11.LevelBacklog `protobuf:"bytes,1,rep,name=levels,proto3" json:"levels,omitempty"`
-	// In order of the ids.
+	// Sorted by group id.
 	Groups        []*GroupCompaction `protobuf:"bytes,2,rep,name=groups,proto3" json:"groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -811,7 +811,7 @@ type GroupCompaction struct {
 	state   protoimpl.MessageState        `protogen:"open.v1"`
 	GroupId uint64                        `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	Status  *v11.CompactionStatusResponse `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"`
-	// Set if the group could not be asked; it has no status then.
+	// Set, instead of status, if the call to the group failed.
 	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -871,7 +871,7 @@ func (x *GroupCompaction) GetError() string {
 type ListTombstonesRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	GroupIds []uint64               `protobuf:"varint,1,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
-	// Bound of each group's list; 0 for the default, 100.
+	// Maximum length of each group's list; 0 means 100.
 	Limit         uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -923,7 +923,7 @@ func (x *ListTombstonesRequest) GetLimit() uint32 {
 
 type ListTombstonesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In order of the ids.
+	// Sorted by group id.
 	Groups        []*GroupTombstones `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -970,7 +970,7 @@ type GroupTombstones struct {
 	state   protoimpl.MessageState      `protogen:"open.v1"`
 	GroupId uint64                      `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	List    *v11.ListTombstonesResponse `protobuf:"bytes,2,opt,name=list,proto3" json:"list,omitempty"`
-	// Set if the group could not be asked; it has no list then.
+	// Set, instead of list, if the call to the group failed.
 	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1030,7 +1030,7 @@ func (x *GroupTombstones) GetError() string {
 type TransferStatusRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	GroupIds []uint64               `protobuf:"varint,1,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
-	// Bound of each group's list; 0 for the default, 100.
+	// Maximum length of each group's list; 0 means 100.
 	Limit         uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1082,9 +1082,9 @@ func (x *TransferStatusRequest) GetLimit() uint32 {
 
 type TransferStatusResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In order of the ids.
+	// Sorted by group id.
 	Groups []*GroupTransfers `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
-	// The router's time, Unix nanoseconds: ages are those at this moment.
+	// The current time in Unix nanoseconds, for computing how long transfers have waited.
 	Now           int64 `protobuf:"varint,2,opt,name=now,proto3" json:"now,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1138,10 +1138,9 @@ type GroupTransfers struct {
 	state   protoimpl.MessageState      `protogen:"open.v1"`
 	GroupId uint64                      `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	Status  *v11.TransferStatusResponse `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"`
-	// Set if the group could not be asked; it has no status then.
+	// Set, instead of status, if the call to the group failed.
 	Error string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
-	// The group that each outbox of the status is for, as the router's map says; 0
-	// if it does not say.
+	// The destination group of each outbox in status, according to the router's map; 0 if unknown.
 	Destinations  []uint64 `protobuf:"varint,4,rep,packed,name=destinations,proto3" json:"destinations,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1208,7 +1207,7 @@ func (x *GroupTransfers) GetDestinations() []uint64 {
 type PlanRetentionRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	GroupIds []uint64               `protobuf:"varint,1,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
-	// Bound of each group's lists; 0 for the default, 100.
+	// Maximum length of each group's lists; 0 means 100.
 	Limit         uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1260,7 +1259,7 @@ func (x *PlanRetentionRequest) GetLimit() uint32 {
 
 type PlanRetentionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In order of the ids.
+	// Sorted by group id.
 	Groups        []*GroupRetention `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1307,7 +1306,7 @@ type GroupRetention struct {
 	state   protoimpl.MessageState     `protogen:"open.v1"`
 	GroupId uint64                     `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	Plan    *v11.PlanRetentionResponse `protobuf:"bytes,2,opt,name=plan,proto3" json:"plan,omitempty"`
-	// Set if the group could not be asked; it has no plan then.
+	// Set, instead of plan, if the call to the group failed.
 	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1368,7 +1367,7 @@ type ApproveRetentionRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	GroupIds []uint64               `protobuf:"varint,1,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
 	Approval *v13.RetentionApproval `protobuf:"bytes,2,opt,name=approval,proto3" json:"approval,omitempty"`
-	// Only tell what would be approved.
+	// Report what would be approved, and change nothing.
 	DryRun        bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1427,7 +1426,7 @@ func (x *ApproveRetentionRequest) GetDryRun() bool {
 
 type ApproveRetentionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In order of the ids.
+	// Sorted by group id.
 	Groups        []*GroupApproval `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1475,7 +1474,7 @@ type UndoRetentionRequest struct {
 	GroupIds []uint64               `protobuf:"varint,1,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
 	// Unix nanoseconds.
 	Since int64 `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"`
-	// Only tell what would be kept.
+	// Report what would be kept, and change nothing.
 	DryRun        bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1534,7 +1533,7 @@ func (x *UndoRetentionRequest) GetDryRun() bool {
 
 type UndoRetentionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In order of the ids.
+	// Sorted by group id.
 	Groups        []*GroupUndone `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1581,7 +1580,7 @@ type GroupUndone struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	Outcome *v13.RetentionUndone   `protobuf:"bytes,2,opt,name=outcome,proto3" json:"outcome,omitempty"`
-	// Set if the group did not do it, or did not say.
+	// Set if the group refused the request or did not respond.
 	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1642,7 +1641,7 @@ type GroupApproval struct {
 	state   protoimpl.MessageState        `protogen:"open.v1"`
 	GroupId uint64                        `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	Outcome *v11.ApproveRetentionResponse `protobuf:"bytes,2,opt,name=outcome,proto3" json:"outcome,omitempty"`
-	// Set if the group did not do it, or did not say.
+	// Set if the group refused the request or did not respond.
 	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1702,7 +1701,7 @@ func (x *GroupApproval) GetError() string {
 type ControlCompactionRequest struct {
 	state  protoimpl.MessageState              `protogen:"open.v1"`
 	Action v11.ControlCompactionRequest_Action `protobuf:"varint,1,opt,name=action,proto3,enum=skerry.node.v1.ControlCompactionRequest_Action" json:"action,omitempty"`
-	// The job to retry or cancel; its name tells the group.
+	// The job to retry or cancel. Its name determines the group.
 	Job string `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`
 	// The groups to pause or resume.
 	GroupIds      []uint64 `protobuf:"varint,3,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
@@ -1763,7 +1762,7 @@ func (x *ControlCompactionRequest) GetGroupIds() []uint64 {
 
 type ControlCompactionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In order of the ids.
+	// Sorted by group id.
 	Groups        []*GroupControl `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1809,9 +1808,9 @@ func (x *ControlCompactionResponse) GetGroups() []*GroupControl {
 type GroupControl struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	// False if it was so already, or if there is an error.
+	// False if the group was already in the requested state, or if error is set.
 	Changed bool `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
-	// Set if the group did not do it, or did not say.
+	// Set if the group refused the request or did not respond.
 	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1906,7 +1905,7 @@ func (*GetDLQStatusRequest) Descriptor() ([]byte, []int) {
 
 type GetDLQStatusResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In order of the ids.
+	// Sorted by node id.
 	Nodes         []*NodeDLQ `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1953,7 +1952,7 @@ type NodeDLQ struct {
 	state  protoimpl.MessageState    `protogen:"open.v1"`
 	NodeId string                    `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	Status *v11.GetDLQStatusResponse `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"`
-	// Set if the node could not be asked, or has no object store.
+	// Set if the call to the node failed, or the node has no object store.
 	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2188,7 +2187,7 @@ func (x *GetDLQEntryResponse) GetEntry() *v11.GetDLQEntryResponse {
 
 type RetryDLQRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Without keys and all nothing is moved: the queue is swept only.
+	// If neither keys nor all is set, no entry is moved, and the call only starts a sweep.
 	Retry         *v11.RetryDLQRequest `protobuf:"bytes,1,opt,name=retry,proto3" json:"retry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2234,11 +2233,10 @@ func (x *RetryDLQRequest) GetRetry() *v11.RetryDLQRequest {
 type RetryDLQResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Outcome *v11.RetryDLQResponse  `protobuf:"bytes,1,opt,name=outcome,proto3" json:"outcome,omitempty"`
-	// Nodes that sweep now, once there is nothing more to move, and groups that they
-	// lead.
+	// The number of nodes that started a sweep, and of the groups that they lead. Sweeps start only after the last page.
 	Nodes  uint32 `protobuf:"varint,2,opt,name=nodes,proto3" json:"nodes,omitempty"`
 	Groups uint32 `protobuf:"varint,3,opt,name=groups,proto3" json:"groups,omitempty"`
-	// Nodes that did not answer: they sweep when their interval is over.
+	// Nodes that did not respond. They will sweep at their next regular interval.
 	SilentNodes   []string `protobuf:"bytes,4,rep,name=silent_nodes,json=silentNodes,proto3" json:"silent_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2390,27 +2388,25 @@ func (x *PurgeDLQResponse) GetOutcome() *v11.PurgeDLQResponse {
 	return nil
 }
 
-// QueryExplanation tells what a query cost. A query whose headers have
-// skerry-explain: 1 is answered with one in the trailer skerry-explain-bin,
-// whether it succeeds or not.
+// QueryExplanation describes the cost of a query. If the query has the header skerry-explain: 1, the router returns this message in
+// the trailer skerry-explain-bin, even if the query fails.
 type QueryExplanation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of all groups, those left out of the list below included.
+	// The total over all groups, including those omitted from the list below.
 	Cost *v11.QueryCost `protobuf:"bytes,1,opt,name=cost,proto3" json:"cost,omitempty"`
-	// Groups that answered.
+	// The number of groups that responded.
 	GroupsAsked uint32 `protobuf:"varint,2,opt,name=groups_asked,json=groupsAsked,proto3" json:"groups_asked,omitempty"`
-	// Calls to nodes, those that failed included.
+	// Calls to nodes, including failed calls.
 	NodeCalls uint32 `protobuf:"varint,3,opt,name=node_calls,json=nodeCalls,proto3" json:"node_calls,omitempty"`
-	// Calls that were repeated because a group was not ready or overloaded.
+	// Calls that were retried because a group was not ready or was overloaded.
 	Retries uint32 `protobuf:"varint,4,opt,name=retries,proto3" json:"retries,omitempty"`
-	// Calls that a group corrected: it did not own what the router believed.
+	// Calls that were rerouted because the router's map was out of date.
 	Reroutes uint32 `protobuf:"varint,5,opt,name=reroutes,proto3" json:"reroutes,omitempty"`
-	// Nanoseconds from the request to the last answer.
+	// Nanoseconds from the request to the last response of a group.
 	Elapsed int64 `protobuf:"varint,6,opt,name=elapsed,proto3" json:"elapsed,omitempty"`
-	// The groups that took longest, in order of their ids.
+	// The slowest groups, sorted by id.
 	Groups []*GroupExplanation `protobuf:"bytes,7,rep,name=groups,proto3" json:"groups,omitempty"`
-	// Rounds of reads after the first one: a transfer between groups happened
-	// between two reads, or the query asked for one snapshot.
+	// Read rounds after the first. They occur if a transfer between groups happens during the query, or if the query is strict.
 	ExtraRounds   uint32 `protobuf:"varint,8,opt,name=extra_rounds,json=extraRounds,proto3" json:"extra_rounds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2505,12 +2501,12 @@ func (x *QueryExplanation) GetExtraRounds() uint32 {
 type GroupExplanation struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	// The node that answered last.
+	// The node that got the last call.
 	NodeId string         `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	Cost   *v11.QueryCost `protobuf:"bytes,3,opt,name=cost,proto3" json:"cost,omitempty"`
-	// Calls to the group, those that failed included.
+	// Calls to the group, including failed calls.
 	NodeCalls uint32 `protobuf:"varint,4,opt,name=node_calls,json=nodeCalls,proto3" json:"node_calls,omitempty"`
-	// Nanoseconds in calls to the group.
+	// Total nanoseconds spent in calls to the group.
 	Elapsed       int64 `protobuf:"varint,5,opt,name=elapsed,proto3" json:"elapsed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2715,7 +2711,7 @@ func (x *ListTenantStatsRequest) GetTenantIds() []string {
 
 type ListTenantStatsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One for each tenant asked for, in that order; zero for a tenant that nobody knows.
+	// One entry for each requested tenant, in the same order. The entry of an unknown tenant is zero.
 	Stats         []*v12.TenantStats `protobuf:"bytes,1,rep,name=stats,proto3" json:"stats,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2760,9 +2756,9 @@ func (x *ListTenantStatsResponse) GetStats() []*v12.TenantStats {
 
 type GetActivityResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In order of the ids.
+	// Sorted by node id.
 	Nodes []*NodeActivity `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	// Those that poll the router that responds.
+	// The compaction workers that poll the responding router.
 	Workers       []*v11.Worker `protobuf:"bytes,2,rep,name=workers,proto3" json:"workers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2816,7 +2812,7 @@ type NodeActivity struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	NodeId   string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	Activity *v11.ActivityResponse  `protobuf:"bytes,2,opt,name=activity,proto3" json:"activity,omitempty"`
-	// Set if the node could not be asked, or runs an older release.
+	// Set if the call to the node failed, or the node runs an older release.
 	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -4,7 +4,7 @@
 // - protoc             (unknown)
 // source: admin/v1/admin.proto
 
-// The operator's API. Served beside the public one, never needed by Pyroscope.
+// The admin API, for operators. Routers serve it alongside the public API. Pyroscope does not use it.
 
 package adminv1
 
@@ -54,67 +54,58 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type AdminServiceClient interface {
-	// Status describes the cluster as the answering router sees it.
+	// Status describes the cluster as the responding router sees it.
 	Status(ctx context.Context, in *StatusRequest, opts ...grpc.CallOption) (*StatusResponse, error)
-	// CompactionStatus tells what waits for compaction, and why, in each group and
-	// in the cluster.
+	// CompactionStatus returns the compaction backlog of each group and of the cluster, with the reasons why work is waiting.
 	CompactionStatus(ctx context.Context, in *CompactionStatusRequest, opts ...grpc.CallOption) (*CompactionStatusResponse, error)
 	// ListTombstones lists objects that are to be deleted.
 	ListTombstones(ctx context.Context, in *ListTombstonesRequest, opts ...grpc.CallOption) (*ListTombstonesResponse, error)
-	// TransferStatus tells what streams compacted and their tenants' groups have not
-	// taken over yet, and why.
+	// TransferStatus lists the compacted blocks that wait in the outboxes of streams for their tenants' groups, and why they wait.
 	TransferStatus(ctx context.Context, in *TransferStatusRequest, opts ...grpc.CallOption) (*TransferStatusResponse, error)
-	// PlanRetention tells what the next sweep of each group would remove, and why
-	// the rest stays. Nothing is changed.
+	// PlanRetention returns what the next retention sweep of each group would remove, and why the rest would stay. It changes nothing.
 	PlanRetention(ctx context.Context, in *PlanRetentionRequest, opts ...grpc.CallOption) (*PlanRetentionResponse, error)
-	// ApproveRetention lets retention remove what it asks for. A repeat is safe.
-	// FAILED_PRECONDITION in a cluster of data format 1.
+	// ApproveRetention approves a removal that retention has put on hold. Retrying is safe. It returns FAILED_PRECONDITION in a cluster
+	// of data format 1.
 	ApproveRetention(ctx context.Context, in *ApproveRetentionRequest, opts ...grpc.CallOption) (*ApproveRetentionResponse, error)
-	// UndoRetention keeps the objects of what retention removed lately, so that its blocks
-	// can be added again. A repeat is safe. FAILED_PRECONDITION in a cluster of data format 1.
+	// UndoRetention cancels the deletion of objects whose blocks retention has recently removed, so that the blocks can be added again.
+	// Retrying is safe. It returns FAILED_PRECONDITION in a cluster of data format 1.
 	UndoRetention(ctx context.Context, in *UndoRetentionRequest, opts ...grpc.CallOption) (*UndoRetentionResponse, error)
-	// ControlCompaction pauses and resumes compaction, and changes a job.
+	// ControlCompaction pauses or resumes compaction, or retries or cancels a job.
 	ControlCompaction(ctx context.Context, in *ControlCompactionRequest, opts ...grpc.CallOption) (*ControlCompactionResponse, error)
-	// ClusterState describes the cluster as the directory's leader sees it: what
-	// lives, what is wrong, what happens next.
+	// ClusterState describes the cluster as the directory's leader sees it: node liveness, findings, and the controller's next steps.
 	ClusterState(ctx context.Context, in *ClusterStateRequest, opts ...grpc.CallOption) (*ClusterStateResponse, error)
-	// GetDLQStatus tells how the recovery of dead letters fares, node by node.
+	// GetDLQStatus returns the progress of dead-letter recovery on each node.
 	GetDLQStatus(ctx context.Context, in *GetDLQStatusRequest, opts ...grpc.CallOption) (*GetDLQStatusResponse, error)
 	// ListDLQ lists dead letters, page by page.
 	ListDLQ(ctx context.Context, in *ListDLQRequest, opts ...grpc.CallOption) (*ListDLQResponse, error)
-	// GetDLQEntry shows one dead letter, and whether it can be indexed.
+	// GetDLQEntry returns one dead letter, and whether it can be indexed.
 	GetDLQEntry(ctx context.Context, in *GetDLQEntryRequest, opts ...grpc.CallOption) (*GetDLQEntryResponse, error)
-	// RetryDLQ moves rejected dead letters back into the queue, and has the whole
-	// queue swept at once.
+	// RetryDLQ moves rejected dead letters back into the queue, and starts a sweep of the whole queue.
 	RetryDLQ(ctx context.Context, in *RetryDLQRequest, opts ...grpc.CallOption) (*RetryDLQResponse, error)
 	// PurgeDLQ deletes rejected dead letters.
 	PurgeDLQ(ctx context.Context, in *PurgeDLQRequest, opts ...grpc.CallOption) (*PurgeDLQResponse, error)
-	// PlanRebalance tells what would even out the groups. Nothing is changed.
+	// PlanRebalance returns a plan for balancing the groups. It changes nothing.
 	PlanRebalance(ctx context.Context, in *v1.PlanRebalanceRequest, opts ...grpc.CallOption) (*v1.PlanRebalanceResponse, error)
 	// Operate changes the cluster: nodes, groups, ranges, leaders, settings.
 	Operate(ctx context.Context, in *OperateRequest, opts ...grpc.CallOption) (*OperateResponse, error)
-	// ImportBlocks adds many blocks at once, each as AddBlock does. An error leaves
-	// open which were added; a repeat is safe.
+	// ImportBlocks adds many blocks at once, each as AddBlock does. After an error some blocks may have been added. Retrying is safe.
 	ImportBlocks(ctx context.Context, in *ImportBlocksRequest, opts ...grpc.CallOption) (*ImportBlocksResponse, error)
-	// ImportTombstones takes over what another metastore left to be deleted. Blocks
-	// come first: a tombstone for objects of blocks in the index is left out. A repeat
-	// is safe.
+	// ImportTombstones imports the pending deletions of another metastore. Import the blocks first, because a tombstone is skipped only
+	// if its objects belong to indexed blocks. Retrying is safe.
 	ImportTombstones(ctx context.Context, in *ImportTombstonesRequest, opts ...grpc.CallOption) (*ImportTombstonesResponse, error)
-	// RemoveBlocks takes single blocks out of the index, and has their objects deleted
-	// after the delay of tombstones. Those that are not indexed are passed over: a
-	// repeat is safe. Sources of jobs stay. FAILED_PRECONDITION in a cluster of data
+	// RemoveBlocks removes individual blocks from the index. Their objects are deleted after the tombstone delay. Blocks that are not
+	// indexed, or are sources of a compaction job, are skipped, so retrying is safe. It returns FAILED_PRECONDITION in a cluster of data
 	// format 1.
 	RemoveBlocks(ctx context.Context, in *RemoveBlocksRequest, opts ...grpc.CallOption) (*RemoveBlocksResponse, error)
-	// ForgetBlocks is RemoveBlocks, but no object is deleted. It takes data format 6.
+	// ForgetBlocks is like RemoveBlocks, but deletes no objects. It requires data format 6.
 	ForgetBlocks(ctx context.Context, in *RemoveBlocksRequest, opts ...grpc.CallOption) (*RemoveBlocksResponse, error)
-	// Pin is passed on to the node that the request names.
+	// Pin is forwarded to the node that the request names.
 	Pin(ctx context.Context, in *v1.PinRequest, opts ...grpc.CallOption) (*v1.PinResponse, error)
-	// ReadTable is passed on in the same way.
+	// ReadTable is forwarded to the node that the request names.
 	ReadTable(ctx context.Context, in *v1.ReadTableRequest, opts ...grpc.CallOption) (*v1.ReadTableResponse, error)
-	// RestoreGroup is passed on in the same way.
+	// RestoreGroup is forwarded to the node that the request names.
 	RestoreGroup(ctx context.Context, in *v1.RestoreGroupRequest, opts ...grpc.CallOption) (*v1.RestoreGroupResponse, error)
-	// DescribePlacement tells over how many shards each dataset is to be spread,
-	// and why.
+	// DescribePlacement returns how many shards each dataset should be spread over, and the measured rates behind that.
 	DescribePlacement(ctx context.Context, in *DescribePlacementRequest, opts ...grpc.CallOption) (*DescribePlacementResponse, error)
 	// GetActivity returns the counters of all nodes. It needs no quorum.
 	GetActivity(ctx context.Context, in *v1.ActivityRequest, opts ...grpc.CallOption) (*GetActivityResponse, error)
@@ -394,67 +385,58 @@ func (c *adminServiceClient) ListTenantSizes(ctx context.Context, in *v1.TenantS
 // All implementations should embed UnimplementedAdminServiceServer
 // for forward compatibility.
 type AdminServiceServer interface {
-	// Status describes the cluster as the answering router sees it.
+	// Status describes the cluster as the responding router sees it.
 	Status(context.Context, *StatusRequest) (*StatusResponse, error)
-	// CompactionStatus tells what waits for compaction, and why, in each group and
-	// in the cluster.
+	// CompactionStatus returns the compaction backlog of each group and of the cluster, with the reasons why work is waiting.
 	CompactionStatus(context.Context, *CompactionStatusRequest) (*CompactionStatusResponse, error)
 	// ListTombstones lists objects that are to be deleted.
 	ListTombstones(context.Context, *ListTombstonesRequest) (*ListTombstonesResponse, error)
-	// TransferStatus tells what streams compacted and their tenants' groups have not
-	// taken over yet, and why.
+	// TransferStatus lists the compacted blocks that wait in the outboxes of streams for their tenants' groups, and why they wait.
 	TransferStatus(context.Context, *TransferStatusRequest) (*TransferStatusResponse, error)
-	// PlanRetention tells what the next sweep of each group would remove, and why
-	// the rest stays. Nothing is changed.
+	// PlanRetention returns what the next retention sweep of each group would remove, and why the rest would stay. It changes nothing.
 	PlanRetention(context.Context, *PlanRetentionRequest) (*PlanRetentionResponse, error)
-	// ApproveRetention lets retention remove what it asks for. A repeat is safe.
-	// FAILED_PRECONDITION in a cluster of data format 1.
+	// ApproveRetention approves a removal that retention has put on hold. Retrying is safe. It returns FAILED_PRECONDITION in a cluster
+	// of data format 1.
 	ApproveRetention(context.Context, *ApproveRetentionRequest) (*ApproveRetentionResponse, error)
-	// UndoRetention keeps the objects of what retention removed lately, so that its blocks
-	// can be added again. A repeat is safe. FAILED_PRECONDITION in a cluster of data format 1.
+	// UndoRetention cancels the deletion of objects whose blocks retention has recently removed, so that the blocks can be added again.
+	// Retrying is safe. It returns FAILED_PRECONDITION in a cluster of data format 1.
 	UndoRetention(context.Context, *UndoRetentionRequest) (*UndoRetentionResponse, error)
-	// ControlCompaction pauses and resumes compaction, and changes a job.
+	// ControlCompaction pauses or resumes compaction, or retries or cancels a job.
 	ControlCompaction(context.Context, *ControlCompactionRequest) (*ControlCompactionResponse, error)
-	// ClusterState describes the cluster as the directory's leader sees it: what
-	// lives, what is wrong, what happens next.
+	// ClusterState describes the cluster as the directory's leader sees it: node liveness, findings, and the controller's next steps.
 	ClusterState(context.Context, *ClusterStateRequest) (*ClusterStateResponse, error)
-	// GetDLQStatus tells how the recovery of dead letters fares, node by node.
+	// GetDLQStatus returns the progress of dead-letter recovery on each node.
 	GetDLQStatus(context.Context, *GetDLQStatusRequest) (*GetDLQStatusResponse, error)
 	// ListDLQ lists dead letters, page by page.
 	ListDLQ(context.Context, *ListDLQRequest) (*ListDLQResponse, error)
-	// GetDLQEntry shows one dead letter, and whether it can be indexed.
+	// GetDLQEntry returns one dead letter, and whether it can be indexed.
 	GetDLQEntry(context.Context, *GetDLQEntryRequest) (*GetDLQEntryResponse, error)
-	// RetryDLQ moves rejected dead letters back into the queue, and has the whole
-	// queue swept at once.
+	// RetryDLQ moves rejected dead letters back into the queue, and starts a sweep of the whole queue.
 	RetryDLQ(context.Context, *RetryDLQRequest) (*RetryDLQResponse, error)
 	// PurgeDLQ deletes rejected dead letters.
 	PurgeDLQ(context.Context, *PurgeDLQRequest) (*PurgeDLQResponse, error)
-	// PlanRebalance tells what would even out the groups. Nothing is changed.
+	// PlanRebalance returns a plan for balancing the groups. It changes nothing.
 	PlanRebalance(context.Context, *v1.PlanRebalanceRequest) (*v1.PlanRebalanceResponse, error)
 	// Operate changes the cluster: nodes, groups, ranges, leaders, settings.
 	Operate(context.Context, *OperateRequest) (*OperateResponse, error)
-	// ImportBlocks adds many blocks at once, each as AddBlock does. An error leaves
-	// open which were added; a repeat is safe.
+	// ImportBlocks adds many blocks at once, each as AddBlock does. After an error some blocks may have been added. Retrying is safe.
 	ImportBlocks(context.Context, *ImportBlocksRequest) (*ImportBlocksResponse, error)
-	// ImportTombstones takes over what another metastore left to be deleted. Blocks
-	// come first: a tombstone for objects of blocks in the index is left out. A repeat
-	// is safe.
+	// ImportTombstones imports the pending deletions of another metastore. Import the blocks first, because a tombstone is skipped only
+	// if its objects belong to indexed blocks. Retrying is safe.
 	ImportTombstones(context.Context, *ImportTombstonesRequest) (*ImportTombstonesResponse, error)
-	// RemoveBlocks takes single blocks out of the index, and has their objects deleted
-	// after the delay of tombstones. Those that are not indexed are passed over: a
-	// repeat is safe. Sources of jobs stay. FAILED_PRECONDITION in a cluster of data
+	// RemoveBlocks removes individual blocks from the index. Their objects are deleted after the tombstone delay. Blocks that are not
+	// indexed, or are sources of a compaction job, are skipped, so retrying is safe. It returns FAILED_PRECONDITION in a cluster of data
 	// format 1.
 	RemoveBlocks(context.Context, *RemoveBlocksRequest) (*RemoveBlocksResponse, error)
-	// ForgetBlocks is RemoveBlocks, but no object is deleted. It takes data format 6.
+	// ForgetBlocks is like RemoveBlocks, but deletes no objects. It requires data format 6.
 	ForgetBlocks(context.Context, *RemoveBlocksRequest) (*RemoveBlocksResponse, error)
-	// Pin is passed on to the node that the request names.
+	// Pin is forwarded to the node that the request names.
 	Pin(context.Context, *v1.PinRequest) (*v1.PinResponse, error)
-	// ReadTable is passed on in the same way.
+	// ReadTable is forwarded to the node that the request names.
 	ReadTable(context.Context, *v1.ReadTableRequest) (*v1.ReadTableResponse, error)
-	// RestoreGroup is passed on in the same way.
+	// RestoreGroup is forwarded to the node that the request names.
 	RestoreGroup(context.Context, *v1.RestoreGroupRequest) (*v1.RestoreGroupResponse, error)
-	// DescribePlacement tells over how many shards each dataset is to be spread,
-	// and why.
+	// DescribePlacement returns how many shards each dataset should be spread over, and the measured rates behind that.
 	DescribePlacement(context.Context, *DescribePlacementRequest) (*DescribePlacementResponse, error)
 	// GetActivity returns the counters of all nodes. It needs no quorum.
 	GetActivity(context.Context, *v1.ActivityRequest) (*GetActivityResponse, error)
@@ -1159,10 +1141,10 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// TenantStatsService is served where metastore.v1's TenantService is.
+// TenantStatsService is served on the same ports as metastore.v1.TenantService.
 type TenantStatsServiceClient interface {
-	// ListTenantStats answers what GetTenant does there, for up to 1,000 tenants at
-	// once. UNIMPLEMENTED as long as a node of an older release is asked.
+	// ListTenantStats is like TenantService.GetTenant for up to 1,000 tenants at once. It returns UNIMPLEMENTED if it reaches a node of
+	// an older release.
 	ListTenantStats(ctx context.Context, in *ListTenantStatsRequest, opts ...grpc.CallOption) (*ListTenantStatsResponse, error)
 }
 
@@ -1188,10 +1170,10 @@ func (c *tenantStatsServiceClient) ListTenantStats(ctx context.Context, in *List
 // All implementations should embed UnimplementedTenantStatsServiceServer
 // for forward compatibility.
 //
-// TenantStatsService is served where metastore.v1's TenantService is.
+// TenantStatsService is served on the same ports as metastore.v1.TenantService.
 type TenantStatsServiceServer interface {
-	// ListTenantStats answers what GetTenant does there, for up to 1,000 tenants at
-	// once. UNIMPLEMENTED as long as a node of an older release is asked.
+	// ListTenantStats is like TenantService.GetTenant for up to 1,000 tenants at once. It returns UNIMPLEMENTED if it reaches a node of
+	// an older release.
 	ListTenantStats(context.Context, *ListTenantStatsRequest) (*ListTenantStatsResponse, error)
 }
 

@@ -4,9 +4,8 @@
 // 	protoc        (unknown)
 // source: cluster/v1/cluster.proto
 
-// The directory's records: who is in the cluster and which group owns which
-// part of the hash space; and the error detail by which nodes correct routers.
-// Field numbers only grow; records are stored by the directory group.
+// The directory's records: the cluster's nodes and groups, and which group owns which part of the hash space. This file also has
+// RouteError, with which groups correct routers. The records are stored, so field numbers must never be reused.
 
 package clusterv1
 
@@ -25,7 +24,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Keyspace tells which of the two hash spaces a point lies in.
+// Keyspace identifies one of the two hash spaces.
 type Keyspace int32
 
 const (
@@ -77,7 +76,7 @@ func (Keyspace) EnumDescriptor() ([]byte, []int) {
 	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{0}
 }
 
-// HashFunction places tenants and streams. It never changes in a cluster's life.
+// HashFunction maps tenants and streams to points. A cluster never changes it.
 type HashFunction int32
 
 const (
@@ -124,15 +123,15 @@ func (HashFunction) EnumDescriptor() ([]byte, []int) {
 	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{1}
 }
 
-// RebalanceMode is what the cluster does about groups that are uneven.
+// RebalanceMode selects how the cluster reacts to unbalanced groups.
 type RebalanceMode int32
 
 const (
-	// It tells.
+	// The cluster reports imbalances, but moves nothing.
 	RebalanceMode_REBALANCE_MODE_ADVISE RebalanceMode = 0
-	// It moves ranges.
+	// The cluster moves ranges automatically.
 	RebalanceMode_REBALANCE_MODE_AUTO RebalanceMode = 1
-	// It does not look.
+	// The cluster does not check the balance.
 	RebalanceMode_REBALANCE_MODE_OFF RebalanceMode = 2
 )
 
@@ -177,21 +176,19 @@ func (RebalanceMode) EnumDescriptor() ([]byte, []int) {
 	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{2}
 }
 
-// NodeState is what an operator wants of a node. Whether it is alive is another
-// matter, which is not recorded.
+// NodeState is the desired state of a node. It is independent of the node's liveness, which is not stored.
 type NodeState int32
 
 const (
 	NodeState_NODE_STATE_UNSPECIFIED NodeState = 0
 	NodeState_NODE_STATE_UP          NodeState = 1
-	// Leads nothing and gets nothing new; keeps its replicas.
+	// The node keeps its replicas, but gives up its leaderships and gets no new replicas.
 	NodeState_NODE_STATE_DRAINING NodeState = 2
-	// Its replicas move to other nodes; then it is REMOVED.
+	// The node's replicas are being moved to other nodes. Afterwards it becomes REMOVED.
 	NodeState_NODE_STATE_DECOMMISSIONING NodeState = 3
-	// It will never come back: its replicas are made anew elsewhere; then it is
-	// REMOVED.
+	// The node will never come back. Its replicas are recreated on other nodes, and then it becomes REMOVED.
 	NodeState_NODE_STATE_LOST NodeState = 4
-	// Has no replicas and is never let in again.
+	// The node has no replicas and may never rejoin.
 	NodeState_NODE_STATE_REMOVED NodeState = 5
 )
 
@@ -248,7 +245,7 @@ const (
 	GroupState_GROUP_STATE_UNSPECIFIED GroupState = 0
 	GroupState_GROUP_STATE_CREATING    GroupState = 1
 	GroupState_GROUP_STATE_ACTIVE      GroupState = 2
-	// Its ranges go to other groups; then it is removed. Format 4.
+	// The group's ranges are moving to other groups, after which it is removed. Format 4.
 	GroupState_GROUP_STATE_LEAVING GroupState = 3
 )
 
@@ -302,7 +299,7 @@ const (
 	ReplicaRole_REPLICA_ROLE_VOTER       ReplicaRole = 1
 	// Receives the log, does not vote. It becomes a voter once it has caught up.
 	ReplicaRole_REPLICA_ROLE_LEARNER ReplicaRole = 2
-	// Is to leave the group. Its record goes once the group has confirmed that.
+	// The replica is being removed. Its record is deleted once the group has confirmed the removal.
 	ReplicaRole_REPLICA_ROLE_LEAVING ReplicaRole = 3
 )
 
@@ -355,7 +352,7 @@ const (
 	Operation_KIND_UNSPECIFIED Operation_Kind = 0
 	Operation_KIND_SPLIT       Operation_Kind = 1
 	Operation_KIND_MERGE       Operation_Kind = 2
-	// The range goes to another group, with its data.
+	// Moves the range and its data to another group.
 	Operation_KIND_MOVE Operation_Kind = 3
 )
 
@@ -408,12 +405,11 @@ const (
 	Operation_STATE_UNSPECIFIED Operation_State = 0
 	Operation_STATE_RUNNING     Operation_State = 1
 	Operation_STATE_DONE        Operation_State = 2
-	// Given up; the ranges are as they were.
+	// The operation was abandoned, and the ranges are unchanged.
 	Operation_STATE_FAILED Operation_State = 3
-	// Moves: the other group owns the range. It may not have taken over yet, and the old
-	// one has data to remove.
+	// For moves: the target group now owns the range. It may not be serving it yet, and the source group still has data to remove.
 	Operation_STATE_MOVED Operation_State = 4
-	// Moves: given up; the groups have to tidy up.
+	// For moves: the move was abandoned, and the groups still have to clean up.
 	Operation_STATE_GIVEN_UP Operation_State = 5
 )
 
@@ -531,31 +527,31 @@ func (RouteError_Reason) EnumDescriptor() ([]byte, []int) {
 	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{13, 0}
 }
 
-// Cluster is the directory's root record. All ids are monotone and never reused.
+// Cluster is the directory's root record. Ids only increase and are never reused.
 type Cluster struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId    string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	HashFunction HashFunction           `protobuf:"varint,2,opt,name=hash_function,json=hashFunction,proto3,enum=skerry.cluster.v1.HashFunction" json:"hash_function,omitempty"`
 	HashSeed     uint64                 `protobuf:"varint,3,opt,name=hash_seed,json=hashSeed,proto3" json:"hash_seed,omitempty"`
-	// Version of the data formats in use; gates new commands.
+	// The active data format. It determines which commands may be used.
 	ActiveVersion uint32 `protobuf:"varint,4,opt,name=active_version,json=activeVersion,proto3" json:"active_version,omitempty"`
 	// Bumped by every committed change of the map.
 	MapVersion    uint64 `protobuf:"varint,5,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
 	NextGroupId   uint64 `protobuf:"varint,6,opt,name=next_group_id,json=nextGroupId,proto3" json:"next_group_id,omitempty"`
 	NextReplicaId uint64 `protobuf:"varint,7,opt,name=next_replica_id,json=nextReplicaId,proto3" json:"next_replica_id,omitempty"`
 	NextRangeId   uint64 `protobuf:"varint,8,opt,name=next_range_id,json=nextRangeId,proto3" json:"next_range_id,omitempty"`
-	// Unix nanoseconds, of the proposer.
+	// Unix nanoseconds, by the proposer's clock.
 	CreatedAt       int64     `protobuf:"varint,9,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	NextOperationId uint64    `protobuf:"varint,10,opt,name=next_operation_id,json=nextOperationId,proto3" json:"next_operation_id,omitempty"`
 	Settings        *Settings `protobuf:"bytes,11,opt,name=settings,proto3" json:"settings,omitempty"`
-	// Since when the dead letters and the placement rules in the bucket are the
-	// cluster's, Unix nanoseconds, of the proposer; see TakenOver. Never changes again.
+	// When the cluster took over the dead letters and placement rules in its bucket, in Unix nanoseconds by the proposer's clock. It is
+	// set only once; see TakenOver.
 	TakenOverAt int64         `protobuf:"varint,12,opt,name=taken_over_at,json=takenOverAt,proto3" json:"taken_over_at,omitempty"`
 	Backup      *BackupRecord `protobuf:"bytes,13,opt,name=backup,proto3" json:"backup,omitempty"`
 	Restoration *Restoration  `protobuf:"bytes,14,opt,name=restoration,proto3" json:"restoration,omitempty"`
-	// Grows when all replicas are to be compared at once.
+	// Incremented to request an immediate comparison of the replicas of all groups.
 	Comparisons uint64 `protobuf:"varint,15,opt,name=comparisons,proto3" json:"comparisons,omitempty"`
-	// Ids of the clusters that this one has superseded, the latest last. Set only when the cluster is created.
+	// Ids of the clusters that this cluster has superseded, oldest first. Set only when the cluster is created.
 	Predecessors  []string `protobuf:"bytes,16,rep,name=predecessors,proto3" json:"predecessors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -703,40 +699,39 @@ func (x *Cluster) GetPredecessors() []string {
 	return nil
 }
 
-// Settings hold for the whole cluster and change while it runs. A field that is
-// 0 or unset stands for its default.
+// Settings apply to the whole cluster and can be changed at runtime. A field that is 0 or unset selects its default.
 type Settings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Voters of a data group, if there are as many nodes. Default 3; odd.
+	// The number of voters in a data group, given enough nodes. It must be odd. Default 3.
 	ReplicationFactor uint32 `protobuf:"varint,1,opt,name=replication_factor,json=replicationFactor,proto3" json:"replication_factor,omitempty"`
-	// Voters of the directory, if there are as many nodes. Default 5; odd.
+	// The number of voters in the directory, given enough nodes. It must be odd. Default 5.
 	DirectoryReplicas uint32 `protobuf:"varint,2,opt,name=directory_replicas,json=directoryReplicas,proto3" json:"directory_replicas,omitempty"`
-	// A node that is silent for that long is dead: its replicas are made anew
-	// elsewhere. Nanoseconds; default 5 minutes; negative: never.
+	// How long a node may miss heartbeats before its replicas are recreated on other nodes, in nanoseconds. Default 5 minutes; a
+	// negative value means never.
 	RepairAfter int64 `protobuf:"varint,3,opt,name=repair_after,json=repairAfter,proto3" json:"repair_after,omitempty"`
-	// Leadership stays where elections put it, except for drains.
+	// Turns off leader balancing. Leaders are then moved only to drain a node.
 	LeaderBalanceOff bool          `protobuf:"varint,4,opt,name=leader_balance_off,json=leaderBalanceOff,proto3" json:"leader_balance_off,omitempty"`
 	Rebalance        RebalanceMode `protobuf:"varint,5,opt,name=rebalance,proto3,enum=skerry.cluster.v1.RebalanceMode" json:"rebalance,omitempty"`
-	// How long an imbalance must last to count. Nanoseconds; default 5 minutes.
+	// How long an imbalance must last before it triggers a rebalance, in nanoseconds. Default 5 minutes.
 	RebalanceAfter int64 `protobuf:"varint,6,opt,name=rebalance_after,json=rebalanceAfter,proto3" json:"rebalance_after,omitempty"`
-	// Bytes that a rebalance copies in a second. Default 16 MiB.
+	// The bytes per second that a rebalance may copy. Default 16 MiB.
 	RebalanceRate uint64 `protobuf:"varint,7,opt,name=rebalance_rate,json=rebalanceRate,proto3" json:"rebalance_rate,omitempty"`
-	// Ranges that it moves at a time. Default 2.
+	// The number of ranges that a rebalance moves at a time. Default 2.
 	RebalanceMoves uint32 `protobuf:"varint,8,opt,name=rebalance_moves,json=rebalanceMoves,proto3" json:"rebalance_moves,omitempty"`
-	// Segments that one group can take in a second. Default 2,000.
+	// The segments per second that one group is assumed to handle. Default 2,000.
 	GroupAdds uint32 `protobuf:"varint,9,opt,name=group_adds,json=groupAdds,proto3" json:"group_adds,omitempty"`
-	// Where the directory's leader puts backups; empty: it makes none.
+	// Where the directory's leader writes scheduled backups. If it is empty, there are none.
 	BackupTo string `protobuf:"bytes,10,opt,name=backup_to,json=backupTo,proto3" json:"backup_to,omitempty"`
-	// Nanoseconds; default 1 hour.
+	// The interval between scheduled backups, in nanoseconds. Default 1 hour.
 	BackupEvery int64 `protobuf:"varint,11,opt,name=backup_every,json=backupEvery,proto3" json:"backup_every,omitempty"`
-	// Scheduled backups that stay. Default 48.
+	// The number of scheduled backups to keep. Default 48.
 	BackupKeep uint32 `protobuf:"varint,12,opt,name=backup_keep,json=backupKeep,proto3" json:"backup_keep,omitempty"`
-	// Between comparisons of a group's replicas. Nanoseconds; default 24 hours; negative: never.
+	// The interval between comparisons of a group's replicas, in nanoseconds. Default 24 hours; a negative value means never.
 	CompareEvery int64 `protobuf:"varint,13,opt,name=compare_every,json=compareEvery,proto3" json:"compare_every,omitempty"`
 	// Segments that one compaction job takes. Default 20.
 	JobSegments uint32 `protobuf:"varint,14,opt,name=job_segments,json=jobSegments,proto3" json:"job_segments,omitempty"`
-	// Bytes of the objects of those segments. A job has at least one segment. Default: no bound for jobs
-	// of 20 segments, and 512 MiB for larger ones.
+	// The limit on the total object size of a job's segments. A job always has at least one segment. By default there is no limit for
+	// jobs of 20 segments, and 512 MiB for larger jobs.
 	JobBytes      uint64 `protobuf:"varint,15,opt,name=job_bytes,json=jobBytes,proto3" json:"job_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -877,7 +872,7 @@ func (x *Settings) GetJobBytes() uint64 {
 	return 0
 }
 
-// Node is one process with a data directory. Addresses are not identity.
+// Node is one process with a data directory. It is identified by its id, because its addresses may change.
 type Node struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// UUID; equals the Raft library's node host id.
@@ -887,23 +882,22 @@ type Node struct {
 	State       NodeState `protobuf:"varint,4,opt,name=state,proto3,enum=skerry.cluster.v1.NodeState" json:"state,omitempty"`
 	// Failure domain: replicas of a group are spread over zones. May be empty.
 	Zone string `protobuf:"bytes,5,opt,name=zone,proto3" json:"zone,omitempty"`
-	// Counts the node's starts. Of two records of a node the one with more boots
-	// has the younger addresses.
+	// The number of times the node has started. Of two records of a node, the one with the higher count has the current addresses.
 	Boots uint64 `protobuf:"varint,6,opt,name=boots,proto3" json:"boots,omitempty"`
-	// Of the build, for people.
+	// The version of the node's build, for display.
 	Version string `protobuf:"bytes,7,opt,name=version,proto3" json:"version,omitempty"`
-	// Data formats (Cluster.active_version) that the build works with.
+	// The oldest and newest data format (Cluster.active_version) that the build supports.
 	MinFormat uint32 `protobuf:"varint,8,opt,name=min_format,json=minFormat,proto3" json:"min_format,omitempty"`
 	MaxFormat uint32 `protobuf:"varint,9,opt,name=max_format,json=maxFormat,proto3" json:"max_format,omitempty"`
-	// Unix nanoseconds, of the proposer.
+	// Unix nanoseconds, by the proposer's clock.
 	JoinedAt int64 `protobuf:"varint,10,opt,name=joined_at,json=joinedAt,proto3" json:"joined_at,omitempty"`
-	// Who wanted the state, and why; for people.
+	// Who requested the state and why, for display.
 	StateReason string `protobuf:"bytes,11,opt,name=state_reason,json=stateReason,proto3" json:"state_reason,omitempty"`
 	StateSince  int64  `protobuf:"varint,12,opt,name=state_since,json=stateSince,proto3" json:"state_since,omitempty"`
-	// The IP address that the host names of this start's addresses stand for. It may be empty. Others use it until their
-	// nameservers have caught up.
+	// The IP address that the node's host names resolve to since its last start; may be empty. Other nodes use it until their DNS caches
+	// are up to date.
 	Ip string `protobuf:"bytes,13,opt,name=ip,proto3" json:"ip,omitempty"`
-	// The nodes whose address this one took when it came with an empty data directory.
+	// The nodes whose address this node took over when it started with an empty data directory.
 	Replaces      []*ReplacedNode `protobuf:"bytes,14,rep,name=replaces,proto3" json:"replaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1037,7 +1031,7 @@ func (x *Node) GetReplaces() []*ReplacedNode {
 	return nil
 }
 
-// ReplacedNode is the last start of a node whose place another one has taken.
+// ReplacedNode identifies the last start of a node that another node has replaced.
 type ReplacedNode struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
@@ -1156,14 +1150,14 @@ type Group struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	State   GroupState             `protobuf:"varint,2,opt,name=state,proto3,enum=skerry.cluster.v1.GroupState" json:"state,omitempty"`
-	// In order of their ids.
+	// Sorted by id.
 	Replicas []*Replica `protobuf:"bytes,3,rep,name=replicas,proto3" json:"replicas,omitempty"`
-	// The replicas that the group was made with, all voters. They begin with these
-	// members, whenever each of them starts first; others join. Never changes.
+	// The replicas that the group was created with, all voters. Each of them bootstraps Raft with this member list, whenever it first
+	// starts; later replicas join instead. The list never changes.
 	Founders []*Replica `protobuf:"bytes,4,rep,name=founders,proto3" json:"founders,omitempty"`
-	// Of the command that made the group, so that a repeat makes no second one.
+	// The request id of the command that created the group, so that a retry does not create a second one.
 	RequestId []byte `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// Format 6.
+	// The last comparison of the group's replicas. Format 6.
 	Comparison    *Comparison `protobuf:"bytes,6,opt,name=comparison,proto3" json:"comparison,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1251,8 +1245,7 @@ type Range struct {
 	// First point after the range; 0 stands for the end of the space (2^64).
 	Hi      uint64 `protobuf:"fixed64,4,opt,name=hi,proto3" json:"hi,omitempty"`
 	GroupId uint64 `protobuf:"varint,5,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	// Grows with every change of bounds or owner; for every point the sequence of
-	// (epoch, owner) strictly increases.
+	// Increases with every change of the range's bounds or owner. So for any point, a higher epoch identifies the later owner.
 	Epoch uint64 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// The operation that is about to replace the range; 0 for none. Set in the
 	// directory only.
@@ -1340,8 +1333,7 @@ func (x *Range) GetOperationId() uint64 {
 	return 0
 }
 
-// Operation is a change of ranges that takes more than one step. The directory
-// keeps those that run, and the last ones that ended.
+// Operation is a change of ranges that takes several steps. The directory keeps the running operations and the most recent finished ones.
 type Operation struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	OperationId uint64                 `protobuf:"varint,1,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
@@ -1349,25 +1341,23 @@ type Operation struct {
 	State       Operation_State        `protobuf:"varint,3,opt,name=state,proto3,enum=skerry.cluster.v1.Operation_State" json:"state,omitempty"`
 	// The group that owns the ranges.
 	GroupId uint64 `protobuf:"varint,4,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	// The ranges that are replaced, exactly, and those that take their place: the
-	// same points, epochs of max(before) + 1.
+	// The ranges to be replaced, and their replacements. Both cover the same points. The new epoch is the highest old epoch plus 1.
 	Before []*Range `protobuf:"bytes,5,rep,name=before,proto3" json:"before,omitempty"`
 	After  []*Range `protobuf:"bytes,6,rep,name=after,proto3" json:"after,omitempty"`
-	// For people.
+	// Who started the operation, why, and why it failed; for display.
 	Actor  string `protobuf:"bytes,7,opt,name=actor,proto3" json:"actor,omitempty"`
 	Reason string `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
 	Error  string `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`
-	// Unix nanoseconds, of the proposers.
+	// Unix nanoseconds, by the proposers' clocks.
 	StartedAt int64 `protobuf:"varint,10,opt,name=started_at,json=startedAt,proto3" json:"started_at,omitempty"`
 	EndedAt   int64 `protobuf:"varint,11,opt,name=ended_at,json=endedAt,proto3" json:"ended_at,omitempty"`
-	// Of the command that began it.
+	// The request id of the command that started the operation.
 	RequestId []byte `protobuf:"bytes,12,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// Moves: what takes the place of the ranges if it is given up: the same group, the next
-	// epoch.
+	// For moves: the ranges that replace the old ones if the move is abandoned. They have the same group and the next epoch.
 	Kept []*Range `protobuf:"bytes,13,rep,name=kept,proto3" json:"kept,omitempty"`
-	// Moves: an operator has stopped it.
+	// For moves: an operator has paused the move.
 	Paused bool `protobuf:"varint,14,opt,name=paused,proto3" json:"paused,omitempty"`
-	// Moves: how far it is. Not stored.
+	// For moves: the current progress. It is not stored.
 	Progress      *MoveProgress `protobuf:"bytes,15,opt,name=progress,proto3" json:"progress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1508,21 +1498,21 @@ func (x *Operation) GetProgress() *MoveProgress {
 	return nil
 }
 
-// MoveProgress is how far a move is, as the directory's leader heard last.
+// MoveProgress is the last progress of a move that was reported to the directory's leader.
 type MoveProgress struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// For people: copying, checking, ….
+	// The current phase for display, such as "copying" or "checking".
 	Phase string `protobuf:"bytes,1,opt,name=phase,proto3" json:"phase,omitempty"`
-	// Rows and bytes that were read, and bytes that there are, about.
+	// The rows and bytes read so far, and the estimated total.
 	Rows           uint64 `protobuf:"varint,2,opt,name=rows,proto3" json:"rows,omitempty"`
 	Bytes          uint64 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	TotalBytes     uint64 `protobuf:"varint,4,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
 	BytesPerSecond uint64 `protobuf:"varint,5,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
-	// Why it does not go on; empty if it does.
+	// Why the move is blocked; empty if it is making progress.
 	Waits string `protobuf:"bytes,6,opt,name=waits,proto3" json:"waits,omitempty"`
-	// Nanoseconds for which writes waited, once it was decided.
+	// How long writes were blocked, in nanoseconds. Set once the move is decided.
 	WritePause int64 `protobuf:"varint,7,opt,name=write_pause,json=writePause,proto3" json:"write_pause,omitempty"`
-	// How many times as long as it works it rests, so that clients come first.
+	// The ratio of idle time to working time by which the move is throttled in favour of clients.
 	Rest          float64 `protobuf:"fixed64,8,opt,name=rest,proto3" json:"rest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1614,8 +1604,8 @@ func (x *MoveProgress) GetRest() float64 {
 	return 0
 }
 
-// RangeRef is what a request believes about a part of one range: the span it
-// touches and the epoch of the range. The group checks it on apply and in reads.
+// RangeRef is the span that a request touches within one range, with the epoch that the caller has for that range. The group checks it
+// when it applies a command or serves a read.
 type RangeRef struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Keyspace Keyspace               `protobuf:"varint,1,opt,name=keyspace,proto3,enum=skerry.cluster.v1.Keyspace" json:"keyspace,omitempty"`
@@ -1758,7 +1748,7 @@ func (x *RangeMap) GetRanges() []*Range {
 	return nil
 }
 
-// MapUpdate brings a watcher's map to another version.
+// MapUpdate updates a watcher's map to a new version.
 type MapUpdate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Update:
@@ -1845,7 +1835,7 @@ func (*MapUpdate_Delta) isMapUpdate_Update() {}
 // MapDelta is what changed between two versions of the map.
 type MapDelta struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Version that it applies to.
+	// The map version that the delta applies to.
 	FromVersion uint64 `protobuf:"varint,1,opt,name=from_version,json=fromVersion,proto3" json:"from_version,omitempty"`
 	// The new root record, with the new version.
 	Cluster *Cluster `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
@@ -1853,7 +1843,7 @@ type MapDelta struct {
 	Nodes  []*Node  `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	Groups []*Group `protobuf:"bytes,4,rep,name=groups,proto3" json:"groups,omitempty"`
 	Ranges []*Range `protobuf:"bytes,5,rep,name=ranges,proto3" json:"ranges,omitempty"`
-	// Records that are gone.
+	// Ids of deleted records.
 	RemovedNodes  []string `protobuf:"bytes,6,rep,name=removed_nodes,json=removedNodes,proto3" json:"removed_nodes,omitempty"`
 	RemovedGroups []uint64 `protobuf:"varint,7,rep,packed,name=removed_groups,json=removedGroups,proto3" json:"removed_groups,omitempty"`
 	RemovedRanges []uint64 `protobuf:"varint,8,rep,packed,name=removed_ranges,json=removedRanges,proto3" json:"removed_ranges,omitempty"`
@@ -1947,15 +1937,14 @@ func (x *MapDelta) GetRemovedRanges() []uint64 {
 	return nil
 }
 
-// RouteError is the detail of an error about routing, made by the group itself.
+// RouteError is the error detail with which a group explains why it refused a call.
 type RouteError struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Reason RouteError_Reason      `protobuf:"varint,1,opt,name=reason,proto3,enum=skerry.cluster.v1.RouteError_Reason" json:"reason,omitempty"`
-	// The group's own, newer descriptors of what was asked for.
+	// The group's current descriptors of the requested ranges.
 	Current []*Range `protobuf:"bytes,2,rep,name=current,proto3" json:"current,omitempty"`
 	GroupId uint64   `protobuf:"varint,3,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	// The node that leads the group, as far as the answering one knows; empty if
-	// unknown.
+	// The node that leads the group, as far as the responding node knows; empty if unknown.
 	LeaderNodeId  string `protobuf:"bytes,4,opt,name=leader_node_id,json=leaderNodeId,proto3" json:"leader_node_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -78,28 +78,27 @@ func (Rebalance_State) EnumDescriptor() ([]byte, []int) {
 	return file_cluster_v1_rebalance_proto_rawDescGZIP(), []int{0, 0}
 }
 
-// Rebalance is a plan that is carried out. The directory keeps the last one. How far it is
-// follows from the map.
+// Rebalance is a plan of range moves that is being executed. The directory keeps only the latest one. Its progress is derived from the map.
 type Rebalance struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// From 1 on.
+	// Ids start at 1.
 	Id    uint32          `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	State Rebalance_State `protobuf:"varint,2,opt,name=state,proto3,enum=skerry.cluster.v1.Rebalance_State" json:"state,omitempty"`
-	// None while the plan is still to be made, for the goal.
+	// Empty until a plan has been made for the goal.
 	Moves []*PlannedMove `protobuf:"bytes,3,rep,name=moves,proto3" json:"moves,omitempty"`
 	Goal  *RebalanceGoal `protobuf:"bytes,4,opt,name=goal,proto3" json:"goal,omitempty"`
-	// Of all moves together; 0 for what the settings say.
+	// The rate limit of all moves together; 0 uses the cluster's setting.
 	BytesPerSecond uint64 `protobuf:"varint,5,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
 	MovesAtOnce    uint32 `protobuf:"varint,6,opt,name=moves_at_once,json=movesAtOnce,proto3" json:"moves_at_once,omitempty"`
-	// No operator began it.
+	// The cluster started the rebalance by itself.
 	Automatic bool `protobuf:"varint,7,opt,name=automatic,proto3" json:"automatic,omitempty"`
-	// For people: who began it and why, and how it ended.
+	// Who started the rebalance and why, and how it ended; for display.
 	Reason  string `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
 	Outcome string `protobuf:"bytes,9,opt,name=outcome,proto3" json:"outcome,omitempty"`
-	// Unix nanoseconds, of the proposers.
+	// Unix nanoseconds, by the proposers' clocks.
 	StartedAt int64 `protobuf:"varint,10,opt,name=started_at,json=startedAt,proto3" json:"started_at,omitempty"`
 	EndedAt   int64 `protobuf:"varint,11,opt,name=ended_at,json=endedAt,proto3" json:"ended_at,omitempty"`
-	// Of the command that began it.
+	// The request id of the command that started the rebalance.
 	RequestId     []byte `protobuf:"bytes,12,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -219,12 +218,12 @@ func (x *Rebalance) GetRequestId() []byte {
 	return nil
 }
 
-// RebalanceGoal is what an operator wants of a plan.
+// RebalanceGoal holds an operator's requirements for a plan.
 type RebalanceGoal struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Groups that are to share the streams; 0 for as many as it takes.
+	// The number of groups that should share the streams; 0 lets the planner choose.
 	StreamGroups uint32 `protobuf:"varint,1,opt,name=stream_groups,json=streamGroups,proto3" json:"stream_groups,omitempty"`
-	// New groups get their share, however little that relieves others.
+	// Give new groups their share of the data, even if that barely relieves the others.
 	Fill          bool `protobuf:"varint,2,opt,name=fill,proto3" json:"fill,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -274,7 +273,7 @@ func (x *RebalanceGoal) GetFill() bool {
 	return false
 }
 
-// PlannedMove gives a span to another group. Ranges are split where it begins and ends.
+// PlannedMove moves a span to another group. Ranges are split at the span's boundaries.
 type PlannedMove struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Keyspace Keyspace               `protobuf:"varint,1,opt,name=keyspace,proto3,enum=skerry.cluster.v1.Keyspace" json:"keyspace,omitempty"`
@@ -283,11 +282,11 @@ type PlannedMove struct {
 	Hi        uint64 `protobuf:"fixed64,3,opt,name=hi,proto3" json:"hi,omitempty"`
 	FromGroup uint64 `protobuf:"varint,4,opt,name=from_group,json=fromGroup,proto3" json:"from_group,omitempty"`
 	ToGroup   uint64 `protobuf:"varint,5,opt,name=to_group,json=toGroup,proto3" json:"to_group,omitempty"`
-	// What it had when it was planned: see node.v1.Load.
+	// The span's size and load at planning time; see node.v1.Load.
 	Blocks     uint64  `protobuf:"varint,6,opt,name=blocks,proto3" json:"blocks,omitempty"`
 	Bytes      uint64  `protobuf:"varint,7,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Processors float64 `protobuf:"fixed64,8,opt,name=processors,proto3" json:"processors,omitempty"`
-	// For people.
+	// The reason for the move, for display.
 	Why           string `protobuf:"bytes,9,opt,name=why,proto3" json:"why,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

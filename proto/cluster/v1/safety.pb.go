@@ -28,9 +28,9 @@ type Restoration_State int32
 
 const (
 	Restoration_STATE_UNSPECIFIED Restoration_State = 0
-	// The groups do not serve yet.
+	// The groups are being loaded and do not serve requests yet.
 	Restoration_STATE_LOADING Restoration_State = 1
-	// They serve, and lack what is younger than the backup. Compaction is paused.
+	// The groups serve requests, but lack the changes since the backup. Compaction is paused.
 	Restoration_STATE_LOADED Restoration_State = 2
 	// The index has caught up with the bucket.
 	Restoration_STATE_DONE Restoration_State = 3
@@ -79,7 +79,7 @@ func (Restoration_State) EnumDescriptor() ([]byte, []int) {
 	return file_cluster_v1_safety_proto_rawDescGZIP(), []int{1, 0}
 }
 
-// BackupRecord is the last backup that succeeded, and a failure after it.
+// BackupRecord describes the last successful backup, and any failure since.
 type BackupRecord struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Id      string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -149,23 +149,23 @@ func (x *BackupRecord) GetError() string {
 	return ""
 }
 
-// Restoration is the last time that groups were filled from a backup.
+// Restoration describes the most recent restore of groups from a backup.
 type Restoration struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	State    Restoration_State      `protobuf:"varint,1,opt,name=state,proto3,enum=skerry.cluster.v1.Restoration_State" json:"state,omitempty"`
 	BackupId string                 `protobuf:"bytes,2,opt,name=backup_id,json=backupId,proto3" json:"backup_id,omitempty"`
-	// Where the backup is, for people.
+	// The backup's location, for display.
 	Place string `protobuf:"bytes,3,opt,name=place,proto3" json:"place,omitempty"`
-	// The cluster that it is of.
+	// The cluster that the backup was taken from.
 	ClusterId string `protobuf:"bytes,4,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	TakenAt   int64  `protobuf:"varint,5,opt,name=taken_at,json=takenAt,proto3" json:"taken_at,omitempty"`
-	// No block with an older id can be missing, or have been compacted; 0 if any can.
+	// Only blocks with ids from this time on can be missing from the backup or compacted since. 0 means that any block can.
 	Since int64 `protobuf:"varint,6,opt,name=since,proto3" json:"since,omitempty"`
-	// Those that are filled.
+	// The groups that are being restored.
 	GroupIds []uint64 `protobuf:"varint,7,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
-	// An operator had paused compaction: it stays so.
+	// An operator had paused compaction, so it stays paused after the restore.
 	Paused bool `protobuf:"varint,8,opt,name=paused,proto3" json:"paused,omitempty"`
-	// Who wanted it and why, for people.
+	// Who requested the restore and why, for display.
 	Reason        string `protobuf:"bytes,9,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -264,23 +264,23 @@ func (x *Restoration) GetReason() string {
 	return ""
 }
 
-// Comparison is the last one of a group's replicas.
+// Comparison is the result of the last comparison of a group's replicas.
 type Comparison struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	At    int64                  `protobuf:"varint,1,opt,name=at,proto3" json:"at,omitempty"`
-	// Cluster.comparisons when it began.
+	// The value of Cluster.comparisons when the comparison started.
 	Round uint64 `protobuf:"varint,2,opt,name=round,proto3" json:"round,omitempty"`
-	// The log entry after which all replicas were read.
+	// The Raft log index at which all replicas were compared.
 	Index    uint64 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
 	Replicas uint32 `protobuf:"varint,4,opt,name=replicas,proto3" json:"replicas,omitempty"`
-	// What one replica read, and the nanoseconds that the slowest worked.
+	// The bytes that one replica read, and the working time of the slowest replica in nanoseconds.
 	Bytes uint64 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Work  int64  `protobuf:"varint,6,opt,name=work,proto3" json:"work,omitempty"`
-	// Replicas that differ from a majority; all if there is none.
+	// The replicas that differ from the majority, or all replicas if there is no majority.
 	Differences []*Difference `protobuf:"bytes,7,rep,name=differences,proto3" json:"differences,omitempty"`
-	// A majority agrees.
+	// A majority of the replicas agree.
 	Majority bool `protobuf:"varint,8,opt,name=majority,proto3" json:"majority,omitempty"`
-	// What the comparison before found, if those replicas were replaced.
+	// The differences from the previous comparison, if those replicas were replaced as a result.
 	Replaced      []*Difference `protobuf:"bytes,9,rep,name=replaced,proto3" json:"replaced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -25,7 +25,7 @@ const (
 
 type ActivityRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// About how many samples of load are wanted; 0 for none.
+	// The approximate number of load samples to return; 0 for none.
 	LoadSamples   uint32 `protobuf:"varint,1,opt,name=load_samples,json=loadSamples,proto3" json:"load_samples,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -71,7 +71,7 @@ func (x *ActivityRequest) GetLoadSamples() uint32 {
 // ActivityResponse has counters since the start of the node's process, and gauges of the groups that it leads.
 type ActivityResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// It changes when the counters start again.
+	// Changes when the process restarts, which resets the counters.
 	ProcessId  string  `protobuf:"bytes,1,opt,name=process_id,json=processId,proto3" json:"process_id,omitempty"`
 	CpuSeconds float64 `protobuf:"fixed64,2,opt,name=cpu_seconds,json=cpuSeconds,proto3" json:"cpu_seconds,omitempty"`
 	// The CPUs that the process may use.
@@ -79,14 +79,14 @@ type ActivityResponse struct {
 	// Adds by clients, and queries of one group, counted by their latency. LatencyBound gives the upper bound of each bucket.
 	Adds    []uint64 `protobuf:"varint,4,rep,packed,name=adds,proto3" json:"adds,omitempty"`
 	Queries []uint64 `protobuf:"varint,5,rep,packed,name=queries,proto3" json:"queries,omitempty"`
-	// Nanoseconds for which the oldest segment has waited for a compaction job.
+	// How long the oldest segment has waited for a compaction job, in nanoseconds.
 	CompactionLag int64 `protobuf:"varint,6,opt,name=compaction_lag,json=compactionLag,proto3" json:"compaction_lag,omitempty"`
-	// Dead letters that the last sweeps have left.
+	// Dead letters that remained after the last sweeps.
 	DeadLetters uint64        `protobuf:"varint,7,opt,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
 	Load        []*LoadSample `protobuf:"bytes,8,rep,name=load,proto3" json:"load,omitempty"`
-	// Those that poll the router in the node's process.
+	// The compaction workers that poll the router in the node's process.
 	Workers []*Worker `protobuf:"bytes,9,rep,name=workers,proto3" json:"workers,omitempty"`
-	// The latest ones that the node has seen as a leader.
+	// The most recent job failures in the groups that the node has led.
 	JobFailures   []*JobFailure `protobuf:"bytes,10,rep,name=job_failures,json=jobFailures,proto3" json:"job_failures,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -257,12 +257,12 @@ func (x *JobFailure) GetReason() string {
 type Worker struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Address string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
-	// Nanoseconds since its last poll.
+	// Nanoseconds since the worker's last poll.
 	SilentFor int64 `protobuf:"varint,2,opt,name=silent_for,json=silentFor,proto3" json:"silent_for,omitempty"`
-	// As of that poll.
+	// The worker's slots at its last poll.
 	FreeSlots      uint32 `protobuf:"varint,3,opt,name=free_slots,json=freeSlots,proto3" json:"free_slots,omitempty"`
 	JobsInProgress uint32 `protobuf:"varint,4,opt,name=jobs_in_progress,json=jobsInProgress,proto3" json:"jobs_in_progress,omitempty"`
-	// Results that it has reported on this connection.
+	// The results that the worker has reported on this connection.
 	JobsDone      uint64 `protobuf:"varint,5,opt,name=jobs_done,json=jobsDone,proto3" json:"jobs_done,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -333,14 +333,14 @@ func (x *Worker) GetJobsDone() uint64 {
 	return 0
 }
 
-// TenantSizesRequest asks for the tenants in a span of the tenant keyspace, as far as the group owns it.
+// TenantSizesRequest requests the sizes of the tenants in a span of the tenant keyspace. Only the part that the group owns is read.
 type TenantSizesRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	Lo      uint64                 `protobuf:"fixed64,2,opt,name=lo,proto3" json:"lo,omitempty"`
 	// First point after the span; 0 stands for the end of the space.
 	Hi uint64 `protobuf:"fixed64,3,opt,name=hi,proto3" json:"hi,omitempty"`
-	// The tenant whose limits are wanted; empty for none.
+	// A tenant whose limits should also be returned; empty for none.
 	LimitsOf      string `protobuf:"bytes,4,opt,name=limits_of,json=limitsOf,proto3" json:"limits_of,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -406,9 +406,9 @@ func (x *TenantSizesRequest) GetLimitsOf() string {
 
 type TenantSizesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A tenant can be in several responses, and in those of several groups. Its sizes add up.
+	// A tenant can appear in several pages and in several groups. The caller adds up its sizes.
 	Tenants []*TenantSize `protobuf:"bytes,1,rep,name=tenants,proto3" json:"tenants,omitempty"`
-	// The lo of the next request; 0 after the last response.
+	// The value of lo for the next page; 0 after the last page.
 	Next          uint64        `protobuf:"fixed64,2,opt,name=next,proto3" json:"next,omitempty"`
 	Limits        *TenantLimits `protobuf:"bytes,3,opt,name=limits,proto3" json:"limits,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -536,14 +536,14 @@ func (x *TenantSize) GetRecentBytes() uint64 {
 	return 0
 }
 
-// TenantLimits are in force on the node that responds.
+// TenantLimits are a tenant's limits on the responding node.
 type TenantLimits struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Nanoseconds; 0 keeps the data for ever.
+	// The retention period in nanoseconds; 0 keeps data forever.
 	Retention int64 `protobuf:"varint,1,opt,name=retention,proto3" json:"retention,omitempty"`
 	// The tenant has a retention period of its own.
 	OwnRetention bool `protobuf:"varint,2,opt,name=own_retention,json=ownRetention,proto3" json:"own_retention,omitempty"`
-	// Why the period is not known, so that nothing expires; empty if it is known.
+	// Why the retention period is unknown, in which case nothing expires. Empty if the period is known.
 	RetentionError string `protobuf:"bytes,3,opt,name=retention_error,json=retentionError,proto3" json:"retention_error,omitempty"`
 	// Each is set if the tenant has a limit of its own. The time is in nanoseconds.
 	MaxReads       *uint64 `protobuf:"varint,4,opt,name=max_reads,json=maxReads,proto3,oneof" json:"max_reads,omitempty"`

@@ -4,8 +4,7 @@
 // 	protoc        (unknown)
 // source: node/v1/backup.proto
 
-// Backups, restores and digests of replicas. Requests name their node, so that a router can pass
-// them on.
+// Messages for backups, restores and replica digests. Each request names its node, so that a router can forward it.
 
 package nodev1
 
@@ -30,11 +29,11 @@ type Manifest_Kind int32
 
 const (
 	Manifest_KIND_MANUAL Manifest_Kind = 0
-	// Only these are ever removed.
+	// Only scheduled backups are deleted automatically.
 	Manifest_KIND_SCHEDULED Manifest_Kind = 1
-	// What was left of a cluster without a majority.
+	// The data that was salvaged from a cluster that lost its quorum.
 	Manifest_KIND_REMAINS Manifest_Kind = 2
-	// What was left of some groups. No cluster can be made of it.
+	// The data that was salvaged from some groups. A whole cluster cannot be restored from it.
 	Manifest_KIND_GROUPS Manifest_Kind = 3
 )
 
@@ -81,18 +80,18 @@ func (Manifest_Kind) EnumDescriptor() ([]byte, []int) {
 	return file_node_v1_backup_proto_rawDescGZIP(), []int{6, 0}
 }
 
-// PinRequest begins a session or keeps it alive. One that is not used for two minutes ends.
+// PinRequest starts a backup session or keeps it alive. A session expires after two minutes without use.
 type PinRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	NodeId  string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	Session string                 `protobuf:"bytes,2,opt,name=session,proto3" json:"session,omitempty"`
-	// The node delivers no transfers until a request says otherwise, 30 seconds at most.
+	// Makes the node stop delivering transfers, until a request without hold or for at most 30 seconds.
 	Hold bool `protobuf:"varint,3,opt,name=hold,proto3" json:"hold,omitempty"`
-	// Groups whose present state is to be kept.
+	// The groups whose current state should be pinned.
 	GroupIds []uint64 `protobuf:"varint,4,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
-	// Whatever the replicas have applied will do: no quorum is needed.
+	// Pin whatever the replicas have applied, without requiring a quorum.
 	Stale bool `protobuf:"varint,5,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The session is over.
+	// Ends the session.
 	End           bool `protobuf:"varint,6,opt,name=end,proto3" json:"end,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -215,25 +214,24 @@ func (x *PinResponse) GetGroups() []*PinnedGroup {
 	return nil
 }
 
-// PinnedGroup is a state of a group.
+// PinnedGroup describes the pinned state of a group.
 type PinnedGroup struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	NodeId  string                 `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// Why it could not be pinned.
+	// Why the group could not be pinned.
 	Error   string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	Applied uint64 `protobuf:"varint,4,opt,name=applied,proto3" json:"applied,omitempty"`
-	// Stale ones: entries in the replica's log that it has not applied.
+	// For stale pins: the number of entries in the replica's log that it has not applied.
 	Unapplied uint64         `protobuf:"varint,5,opt,name=unapplied,proto3" json:"unapplied,omitempty"`
 	Blocks    uint64         `protobuf:"varint,6,opt,name=blocks,proto3" json:"blocks,omitempty"`
 	Ranges    []*v1.Range    `protobuf:"bytes,7,rep,name=ranges,proto3" json:"ranges,omitempty"`
 	Marks     *v11.MoveMarks `protobuf:"bytes,8,opt,name=marks,proto3" json:"marks,omitempty"`
-	// Compaction is.
+	// Compaction is paused in the group.
 	Paused bool `protobuf:"varint,9,opt,name=paused,proto3" json:"paused,omitempty"`
 	// Nanoseconds by which log time was behind the wall clock when the replica last knew a leader.
 	Lag int64 `protobuf:"varint,10,opt,name=lag,proto3" json:"lag,omitempty"`
-	// The replica has known no leader since its node started. Log time is then only the earliest
-	// moment at which its last entry can have been written.
+	// The replica has not known a leader since its node started. Its log time is then only a lower bound on when the last entry was written.
 	LagUnknown    bool `protobuf:"varint,11,opt,name=lag_unknown,json=lagUnknown,proto3" json:"lag_unknown,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -346,18 +344,18 @@ func (x *PinnedGroup) GetLagUnknown() bool {
 	return false
 }
 
-// ReadTableRequest asks for the first table of a pinned group, the last one again, or the next.
+// ReadTableRequest reads one table of a pinned group: the first table, the previous one again, or the next one.
 type ReadTableRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	NodeId  string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	Session string                 `protobuf:"bytes,2,opt,name=session,proto3" json:"session,omitempty"`
 	GroupId uint64                 `protobuf:"varint,3,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	Spans   []*v1.RangeRef         `protobuf:"bytes,4,rep,name=spans,proto3" json:"spans,omitempty"`
-	// Marks of transfers instead of all else.
+	// Read only the transfer marks, instead of all other data.
 	Marks bool `protobuf:"varint,5,opt,name=marks,proto3" json:"marks,omitempty"`
-	// From 0 on.
+	// The table's number, starting at 0.
 	Number uint64 `protobuf:"varint,6,opt,name=number,proto3" json:"number,omitempty"`
-	// Without it the table is only described.
+	// Return the table's content, and not only its description.
 	Content       bool `protobuf:"varint,7,opt,name=content,proto3" json:"content,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -444,7 +442,7 @@ func (x *ReadTableRequest) GetContent() bool {
 
 type ReadTableResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Unset behind the last one.
+	// Unset after the last table.
 	Table *Table `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
 	// A raftlog.v1.SavedTable, compressed with zstd.
 	Content       []byte `protobuf:"bytes,2,opt,name=content,proto3" json:"content,omitempty"`
@@ -500,10 +498,10 @@ type Table struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// SHA-256 of the encoded table, in hexadecimal digits.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Of the encoded table.
+	// The size of the encoded table.
 	Bytes  uint64 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Blocks uint64 `protobuf:"varint,3,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	// The oldest id among its blocks that are yet to be compacted, Unix milliseconds; 0 for none.
+	// The time in the oldest id among the table's blocks that await compaction, in Unix milliseconds; 0 if there are none.
 	OldestWaiting uint64 `protobuf:"varint,4,opt,name=oldest_waiting,json=oldestWaiting,proto3" json:"oldest_waiting,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -573,17 +571,17 @@ type Manifest struct {
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// Unix nanoseconds.
 	TakenAt int64 `protobuf:"varint,2,opt,name=taken_at,json=takenAt,proto3" json:"taken_at,omitempty"`
-	// The release that took it.
+	// The release that took the backup.
 	Version string        `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`
 	Kind    Manifest_Kind `protobuf:"varint,4,opt,name=kind,proto3,enum=skerry.node.v1.Manifest_Kind" json:"kind,omitempty"`
 	Map     *v1.RangeMap  `protobuf:"bytes,5,opt,name=map,proto3" json:"map,omitempty"`
 	Parts   []*BackupPart `protobuf:"bytes,6,rep,name=parts,proto3" json:"parts,omitempty"`
-	// Points of which nothing was left.
+	// Spans for which no data could be salvaged.
 	Missing []*v1.RangeRef `protobuf:"bytes,7,rep,name=missing,proto3" json:"missing,omitempty"`
-	// Compressed bytes of all tables, and of those that no earlier backup had.
+	// The compressed size of all tables, and of the tables that no earlier backup had.
 	StoredBytes uint64 `protobuf:"varint,8,opt,name=stored_bytes,json=storedBytes,proto3" json:"stored_bytes,omitempty"`
 	NewBytes    uint64 `protobuf:"varint,9,opt,name=new_bytes,json=newBytes,proto3" json:"new_bytes,omitempty"`
-	// REMAINS: the nodes that were left, and where they were reached.
+	// For KIND_REMAINS: the surviving nodes, with the addresses at which they were reached.
 	Survivors     []*v1.Node `protobuf:"bytes,10,rep,name=survivors,proto3" json:"survivors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -689,7 +687,7 @@ func (x *Manifest) GetSurvivors() []*v1.Node {
 	return nil
 }
 
-// BackupPart is what a backup has of one group.
+// BackupPart is the part of a backup that covers one group.
 type BackupPart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Group         *PinnedGroup           `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
@@ -858,7 +856,7 @@ type RetireRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The cluster that the node leaves.
 	ClusterId string `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// Where its data was saved, who wants it and why: for the logs.
+	// Where the node's data was saved, and who requested the retirement and why; for the log.
 	Reason        string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -944,14 +942,14 @@ func (*RetireResponse) Descriptor() ([]byte, []int) {
 	return file_node_v1_backup_proto_rawDescGZIP(), []int{11}
 }
 
-// DigestReplicaRequest has a replica wait for a mark in its log, or asks what came of it. A node
-// makes one digest at a time: another mark ends the last one.
+// DigestReplicaRequest asks a replica to compute a digest when it applies a mark in its log, or polls for the result. A node computes
+// one digest at a time, so a new mark cancels the previous one.
 type DigestReplicaRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	// 16 bytes.
 	Mark []byte `protobuf:"bytes,2,opt,name=mark,proto3" json:"mark,omitempty"`
-	// All replicas wait: this one proposes the mark.
+	// Makes this replica propose the mark. Set it once all replicas are waiting for the mark.
 	Propose       bool `protobuf:"varint,3,opt,name=propose,proto3" json:"propose,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1010,12 +1008,12 @@ func (x *DigestReplicaRequest) GetPropose() bool {
 
 type DigestReplicaResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The entry with the mark; 0 until it is applied.
+	// The log index of the mark; 0 until the mark is applied.
 	Index uint64 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
 	Done  bool   `protobuf:"varint,2,opt,name=done,proto3" json:"done,omitempty"`
-	// Digests of the tables that have rows; an empty one if the table cannot be read.
+	// The digest of each non-empty table. An empty digest means that the table cannot be read.
 	Tables map[string][]byte `protobuf:"bytes,3,rep,name=tables,proto3" json:"tables,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Read so far, and nanoseconds of work.
+	// The bytes read so far, and the working time in nanoseconds.
 	Bytes         uint64 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Work          int64  `protobuf:"varint,5,opt,name=work,proto3" json:"work,omitempty"`
 	unknownFields protoimpl.UnknownFields

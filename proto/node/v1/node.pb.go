@@ -4,8 +4,8 @@
 // 	protoc        (unknown)
 // source: node/v1/node.proto
 
-// Router to node. Each call concerns one group and names the ranges it
-// believes the group to own; the group's answer is authoritative.
+// The API that routers and other nodes call on a node. A data call addresses one group, and names the ranges that the caller believes
+// it owns. The group's response is authoritative.
 
 package nodev1
 
@@ -36,7 +36,7 @@ const (
 	ReplicaState_REPLICA_STATE_RUNNING     ReplicaState = 1
 	// Stopped until the node's disk has space again.
 	ReplicaState_REPLICA_STATE_SUSPENDED ReplicaState = 2
-	// Cannot be started; see error.
+	// The replica cannot be started; see GroupReplica.error.
 	ReplicaState_REPLICA_STATE_FAILED ReplicaState = 3
 )
 
@@ -86,7 +86,7 @@ func (ReplicaState) EnumDescriptor() ([]byte, []int) {
 type ClockReport_Verdict int32
 
 const (
-	// Not compared yet, or long ago.
+	// The clock has not been compared recently.
 	ClockReport_VERDICT_UNSPECIFIED ClockReport_Verdict = 0
 	ClockReport_VERDICT_AGREES      ClockReport_Verdict = 1
 	// A majority agrees on another time.
@@ -143,7 +143,7 @@ type DiskReport_Level int32
 const (
 	DiskReport_LEVEL_UNSPECIFIED DiskReport_Level = 0
 	DiskReport_LEVEL_NORMAL      DiskReport_Level = 1
-	// New blocks are refused here, and leaders move away.
+	// The node refuses new blocks and transfers its leaderships.
 	DiskReport_LEVEL_LOW DiskReport_Level = 2
 	// Replicas are suspended.
 	DiskReport_LEVEL_FULL DiskReport_Level = 3
@@ -197,9 +197,9 @@ type DiskReport_Health int32
 const (
 	DiskReport_HEALTH_UNSPECIFIED DiskReport_Health = 0
 	DiskReport_HEALTH_GOOD        DiskReport_Health = 1
-	// Syncs take long: leaders move to nodes with quicker disks.
+	// Syncs are slow, so leaderships move to nodes with faster disks.
 	DiskReport_HEALTH_SLOW DiskReport_Health = 2
-	// Writes do not end, or fail: the node exits.
+	// Writes hang or fail, so the node exits.
 	DiskReport_HEALTH_STALLED DiskReport_Health = 3
 )
 
@@ -359,7 +359,7 @@ type ChangeMembershipRequest_Change int32
 const (
 	ChangeMembershipRequest_CHANGE_UNSPECIFIED ChangeMembershipRequest_Change = 0
 	ChangeMembershipRequest_CHANGE_ADD_LEARNER ChangeMembershipRequest_Change = 1
-	// Of a learner, or of a new replica.
+	// Promotes a learner, or adds a new replica as a voter.
 	ChangeMembershipRequest_CHANGE_ADD_VOTER ChangeMembershipRequest_Change = 2
 	ChangeMembershipRequest_CHANGE_REMOVE    ChangeMembershipRequest_Change = 3
 )
@@ -411,12 +411,12 @@ type ControlCompactionRequest_Action int32
 
 const (
 	ControlCompactionRequest_ACTION_UNSPECIFIED ControlCompactionRequest_Action = 0
-	// No job is created or assigned; reports still count.
+	// No job is created or assigned. Reports from workers are still processed.
 	ControlCompactionRequest_ACTION_PAUSE  ControlCompactionRequest_Action = 1
 	ControlCompactionRequest_ACTION_RESUME ControlCompactionRequest_Action = 2
-	// The job's failures are forgotten and any worker may have it.
+	// Resets the job's failure count, and makes it available to any worker.
 	ControlCompactionRequest_ACTION_RETRY_JOB ControlCompactionRequest_Action = 3
-	// The job is taken apart; its blocks wait again.
+	// Deletes the job and returns its blocks to the queue.
 	ControlCompactionRequest_ACTION_CANCEL_JOB ControlCompactionRequest_Action = 4
 )
 
@@ -473,7 +473,7 @@ type AddBlockRequest struct {
 	RequestId []byte `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// An encoded metastore.v1.BlockMeta.
 	Block []byte `protobuf:"bytes,4,opt,name=block,proto3" json:"block,omitempty"`
-	// A client of the metastore adds it. Not so: imports, and dead letters.
+	// Set if a client of the metastore is adding the block. It is false for imports and dead letters.
 	FromClient    bool `protobuf:"varint,5,opt,name=from_client,json=fromClient,proto3" json:"from_client,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -596,7 +596,7 @@ type GetBlocksRequest struct {
 	Tenant  string                 `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Shard   uint32                 `protobuf:"varint,4,opt,name=shard,proto3" json:"shard,omitempty"`
 	Ids     []string               `protobuf:"bytes,5,rep,name=ids,proto3" json:"ids,omitempty"`
-	// The answer may not exceed this size, bytes.
+	// The maximum size of the response, in bytes.
 	MaxBytes      uint64 `protobuf:"varint,6,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -731,7 +731,7 @@ type QueryRequest struct {
 	// Prometheus metric selector.
 	Selector string   `protobuf:"bytes,6,opt,name=selector,proto3" json:"selector,omitempty"`
 	Labels   []string `protobuf:"bytes,7,rep,name=labels,proto3" json:"labels,omitempty"`
-	// The answer may not exceed this size, bytes.
+	// The maximum size of the response, in bytes.
 	MaxBytes      uint64 `protobuf:"varint,8,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -833,8 +833,7 @@ type EncodedBlock struct {
 	Id string `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
 	// Encoded metastore.v1.BlockMeta.
 	Block []byte `protobuf:"bytes,4,opt,name=block,proto3" json:"block,omitempty"`
-	// Number of the transfer that the block is in, if it waits in the outbox of
-	// the stream of its shard to be taken over; 0 otherwise.
+	// If the block is waiting in its stream's outbox, the number of its transfer; otherwise 0.
 	Transfer      uint64 `protobuf:"varint,5,opt,name=transfer,proto3" json:"transfer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -910,7 +909,7 @@ type QueryBlocksResponse struct {
 	// Sorted by (tenant, shard, id).
 	Blocks []*EncodedBlock `protobuf:"bytes,1,rep,name=blocks,proto3" json:"blocks,omitempty"`
 	Cost   *QueryCost      `protobuf:"bytes,2,opt,name=cost,proto3" json:"cost,omitempty"`
-	// Of the tenants asked for, as far as the spans go.
+	// The watermarks of the requested tenants within the requested spans.
 	Watermarks    *Watermarks `protobuf:"bytes,3,opt,name=watermarks,proto3" json:"watermarks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1028,13 +1027,13 @@ func (x *QueryLabelsResponse) GetWatermarks() *Watermarks {
 	return nil
 }
 
-// Watermarks tell how far transfers from streams to tenants are, in the state that
-// an answer was read from. Sorted by (stream, tenant); without those that are 0.
+// Watermarks give the progress of transfers from streams to tenants, read from the same state as the rest of the response. Both lists
+// are sorted by (stream, tenant), and omit zero watermarks.
 type Watermarks struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of streams in the spans.
+	// For the streams in the spans.
 	Issued []*IssuedWatermark `protobuf:"bytes,1,rep,name=issued,proto3" json:"issued,omitempty"`
-	// Of tenants in the spans.
+	// For the tenants in the spans.
 	Accepted      []*AcceptedWatermark `protobuf:"bytes,2,rep,name=accepted,proto3" json:"accepted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1084,15 +1083,15 @@ func (x *Watermarks) GetAccepted() []*AcceptedWatermark {
 	return nil
 }
 
-// IssuedWatermark is what a stream's group knows of its transfers to a tenant.
+// IssuedWatermark is the progress of a stream's transfers to a tenant, as the stream's group sees it.
 type IssuedWatermark struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Stream      uint32                 `protobuf:"varint,1,opt,name=stream,proto3" json:"stream,omitempty"`
 	Tenant      string                 `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Incarnation uint64                 `protobuf:"varint,3,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	// The last transfer that was made.
+	// The number of the last transfer that the stream has issued.
 	Issued uint64 `protobuf:"varint,4,opt,name=issued,proto3" json:"issued,omitempty"`
-	// The last one that is known to be accepted, and forgotten here.
+	// The number of the last transfer that was acknowledged and removed from the outbox.
 	Finished      uint64 `protobuf:"varint,5,opt,name=finished,proto3" json:"finished,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1163,8 +1162,7 @@ func (x *IssuedWatermark) GetFinished() uint64 {
 	return 0
 }
 
-// AcceptedWatermark is up to where a tenant's group has taken over the transfers
-// of a stream.
+// AcceptedWatermark is the number of the last transfer from a stream that a tenant's group has accepted.
 type AcceptedWatermark struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Stream        uint32                 `protobuf:"varint,1,opt,name=stream,proto3" json:"stream,omitempty"`
@@ -1233,24 +1231,21 @@ func (x *AcceptedWatermark) GetAccepted() uint64 {
 	return 0
 }
 
-// QueryCost is what a group did to answer a query. Costs of several groups
-// add up.
+// QueryCost counts the work that a group did for a query. The costs of several groups can be added up.
 type QueryCost struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Index shards that hold data of the tenants in the time asked for.
+	// Index shards with data of the requested tenants in the requested time range.
 	Shards uint64 `protobuf:"varint,1,opt,name=shards,proto3" json:"shards,omitempty"`
-	// Of these, shards whose label sets the selector cannot match: none of their
-	// blocks was looked at.
+	// Index shards that were skipped because the selector matches none of their label sets.
 	ShardsSkipped uint64 `protobuf:"varint,2,opt,name=shards_skipped,json=shardsSkipped,proto3" json:"shards_skipped,omitempty"`
 	// Blocks whose time and label sets were compared, without decoding.
 	BlocksTested uint64 `protobuf:"varint,3,opt,name=blocks_tested,json=blocksTested,proto3" json:"blocks_tested,omitempty"`
 	// Blocks whose datasets were read.
 	BlocksDecoded  uint64 `protobuf:"varint,4,opt,name=blocks_decoded,json=blocksDecoded,proto3" json:"blocks_decoded,omitempty"`
 	BlocksReturned uint64 `protobuf:"varint,5,opt,name=blocks_returned,json=blocksReturned,proto3" json:"blocks_returned,omitempty"`
-	// Encoded size of the answer.
+	// Encoded size of the response.
 	BytesReturned uint64 `protobuf:"varint,6,opt,name=bytes_returned,json=bytesReturned,proto3" json:"bytes_returned,omitempty"`
-	// Bytes of string tables and label sets read from the store, because memory
-	// did not hold them.
+	// Bytes of string tables and label sets that were read from the store because they were not cached.
 	BytesLoaded   uint64 `protobuf:"varint,7,opt,name=bytes_loaded,json=bytesLoaded,proto3" json:"bytes_loaded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1436,7 +1431,7 @@ type TenantStatsRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	Ranges  []*v1.RangeRef         `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`
-	// Empty for the anonymous segments as such.
+	// The empty tenant selects the segments themselves.
 	Tenant        string `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1549,7 +1544,7 @@ type ListTenantStatsRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	Ranges  []*v1.RangeRef         `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`
-	// The empty one stands for the anonymous segments as such.
+	// The empty tenant selects the segments themselves.
 	Tenants       []string `protobuf:"bytes,3,rep,name=tenants,proto3" json:"tenants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1608,7 +1603,7 @@ func (x *ListTenantStatsRequest) GetTenants() []string {
 
 type ListTenantStatsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One for each tenant asked for, in that order.
+	// One entry for each requested tenant, in the same order.
 	Stats         []*v12.TenantStats `protobuf:"bytes,1,rep,name=stats,proto3" json:"stats,omitempty"`
 	Watermarks    *Watermarks        `protobuf:"bytes,2,opt,name=watermarks,proto3" json:"watermarks,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1661,9 +1656,9 @@ func (x *ListTenantStatsResponse) GetWatermarks() *Watermarks {
 
 type RangeMapRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// An older map is answered with UNAVAILABLE.
+	// The node returns UNAVAILABLE if its map is older than this version.
 	MinVersion uint64 `protobuf:"varint,1,opt,name=min_version,json=minVersion,proto3" json:"min_version,omitempty"`
-	// Another node passes the question on: answer it or fail.
+	// Set if another node has forwarded the request, which must then not be forwarded again.
 	Forwarded     bool `protobuf:"varint,2,opt,name=forwarded,proto3" json:"forwarded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1853,7 +1848,7 @@ func (x *GroupStatusResponse) GetDisk() *DiskReport {
 	return nil
 }
 
-// GroupReplica is what a node knows about its replica of a group.
+// GroupReplica is the status of a node's replica of a group.
 type GroupReplica struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	GroupId   uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
@@ -1866,24 +1861,24 @@ type GroupReplica struct {
 	// Unix nanoseconds.
 	LogTime int64  `protobuf:"varint,7,opt,name=log_time,json=logTime,proto3" json:"log_time,omitempty"`
 	Blocks  uint64 `protobuf:"varint,8,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	// Range rows of the group itself.
+	// The ranges that the group owns, according to its own state.
 	Ranges []*v1.Range `protobuf:"bytes,9,rep,name=ranges,proto3" json:"ranges,omitempty"`
 	// Set if the replica could not be read.
 	Error string `protobuf:"bytes,10,opt,name=error,proto3" json:"error,omitempty"`
-	// Blocks' object bytes.
+	// The total size of the blocks' objects.
 	ObjectBytes uint64 `protobuf:"varint,11,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
-	// As the replica has applied it; unset if unknown.
+	// The membership that the replica has applied; unset if unknown.
 	Membership *Membership `protobuf:"bytes,12,opt,name=membership,proto3" json:"membership,omitempty"`
-	// The group has its identity: it was given to it and applied here.
+	// The replica has applied the group's InitGroup command.
 	Initialised bool         `protobuf:"varint,13,opt,name=initialised,proto3" json:"initialised,omitempty"`
 	State       ReplicaState `protobuf:"varint,14,opt,name=state,proto3,enum=skerry.node.v1.ReplicaState" json:"state,omitempty"`
-	// That the group takes part in.
+	// The range moves that the group takes part in.
 	Moves []*v13.Move `protobuf:"bytes,15,rep,name=moves,proto3" json:"moves,omitempty"`
-	// The group has no ranges, and still holds tombstones that other groups have to get.
+	// The group owns no ranges, but still has tombstones to hand over to other groups.
 	Strays bool `protobuf:"varint,16,opt,name=strays,proto3" json:"strays,omitempty"`
-	// Set if the replica has stopped for good (the state is FAILED), or runs on data that it cannot read in full.
+	// Set if the replica has stopped permanently (its state is FAILED), or is running with data that it cannot fully read.
 	Failure *ReplicaFailure `protobuf:"bytes,17,opt,name=failure,proto3" json:"failure,omitempty"`
-	// Set by a leader: the members that have not answered it lately, by replica id, with the nanoseconds of their silence.
+	// Set by a leader: for each follower that has stopped responding, the nanoseconds since its last response, by replica id.
 	SilentFollowers map[uint64]int64 `protobuf:"bytes,18,rep,name=silent_followers,json=silentFollowers,proto3" json:"silent_followers,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -2048,13 +2043,13 @@ func (x *GroupReplica) GetSilentFollowers() map[uint64]int64 {
 // ReplicaFailure says why a replica must be replaced. It lasts until the node's process ends.
 type ReplicaFailure struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The whole description, for people.
+	// The full description, for display.
 	Error string `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
 	// The log entry that could not be applied. It is 0 if the cause is damaged data on this node.
 	Entry uint64 `protobuf:"varint,2,opt,name=entry,proto3" json:"entry,omitempty"`
 	// The block that the failing command adds; empty for other commands.
 	BlockId string `protobuf:"bytes,3,opt,name=block_id,json=blockId,proto3" json:"block_id,omitempty"`
-	// An earlier replica of the group has failed in this process too, so another one on this node may not help.
+	// An earlier replica of the group has also failed in this process, so recreating it on this node may not help.
 	Repeated      bool `protobuf:"varint,4,opt,name=repeated,proto3" json:"repeated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2118,14 +2113,14 @@ func (x *ReplicaFailure) GetRepeated() bool {
 	return false
 }
 
-// Membership is the members of a Raft group, replica id to node id.
+// Membership lists the members of a Raft group, as maps from replica id to node id.
 type Membership struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Grows with every change.
 	ConfigId uint64            `protobuf:"varint,1,opt,name=config_id,json=configId,proto3" json:"config_id,omitempty"`
 	Voters   map[uint64]string `protobuf:"bytes,2,rep,name=voters,proto3" json:"voters,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Learners map[uint64]string `protobuf:"bytes,3,rep,name=learners,proto3" json:"learners,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Ids that were members once and never may be again.
+	// The ids of former members. They can never be added again.
 	Removed       []uint64 `protobuf:"varint,4,rep,packed,name=removed,proto3" json:"removed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2191,7 +2186,7 @@ func (x *Membership) GetRemoved() []uint64 {
 
 type HelloRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The caller; unset if it is no node.
+	// The calling node; unset if the caller is not a node.
 	Node *v1.Node `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	// The caller's cluster; empty for none.
 	ClusterId     string `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -2245,23 +2240,22 @@ func (x *HelloRequest) GetClusterId() string {
 
 type HelloResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Who answers.
+	// The responding node.
 	Node *v1.Node `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	// Empty for none yet.
+	// Empty if the node has no cluster yet.
 	ClusterId string `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// Nodes that the answering one knows, with the youngest addresses it knows.
+	// The nodes that the responding node knows of, with their latest known addresses.
 	Nodes      []*v1.Node `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	MapVersion uint64     `protobuf:"varint,4,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
-	// The map that the node was founded with, as long as it is kept: how a repeat
-	// of an interrupted founding finds it.
+	// The map that the node was bootstrapped with, while the node still has it. It lets an interrupted bootstrap be resumed.
 	Founding *v1.RangeMap `protobuf:"bytes,5,opt,name=founding,proto3" json:"founding,omitempty"`
-	// What the node is doing, for people: waiting, starting, serving, stopping.
+	// The node's phase, for display: waiting, starting, serving or stopping.
 	Phase string `protobuf:"bytes,6,opt,name=phase,proto3" json:"phase,omitempty"`
-	// Tells apart processes on copies of one data directory.
+	// Distinguishes processes that run on copies of the same data directory.
 	ProcessId string `protobuf:"bytes,7,opt,name=process_id,json=processId,proto3" json:"process_id,omitempty"`
-	// Missing from the first release.
+	// The first release does not set this field.
 	Clock *WallClock `protobuf:"bytes,8,opt,name=clock,proto3" json:"clock,omitempty"`
-	// The clusters that the node's cluster has superseded. Their nodes and routers stop when they see this.
+	// The clusters that the node's cluster has superseded. Their nodes and routers stop when they see their id here.
 	Predecessors  []string `protobuf:"bytes,9,rep,name=predecessors,proto3" json:"predecessors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2360,10 +2354,10 @@ func (x *HelloResponse) GetPredecessors() []string {
 	return nil
 }
 
-// WallClock is what time it is, or why the node cannot tell.
+// WallClock is the node's current time, or the reason why its clock is not trusted.
 type WallClock struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Unix nanoseconds; 0 if a majority of the nodes does not agree with the clock.
+	// Unix nanoseconds; 0 unless the clock agrees with a majority of the nodes.
 	Now           int64  `protobuf:"varint,1,opt,name=now,proto3" json:"now,omitempty"`
 	Fault         string `protobuf:"bytes,2,opt,name=fault,proto3" json:"fault,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2417,9 +2411,9 @@ func (x *WallClock) GetFault() string {
 type FoundRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Map   *v1.RangeMap           `protobuf:"bytes,1,opt,name=map,proto3" json:"map,omitempty"`
-	// The node of the map that is meant: it must be the one that is asked.
+	// The id of the intended node in the map. It must be the node that gets the request.
 	NodeId string `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// The node refuses unless it can read its bucket, and no other cluster owns it.
+	// If set, the node refuses unless it can read its bucket and no other cluster owns the bucket.
 	NeedsFreeBucket bool `protobuf:"varint,3,opt,name=needs_free_bucket,json=needsFreeBucket,proto3" json:"needs_free_bucket,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -2515,10 +2509,10 @@ func (*FoundResponse) Descriptor() ([]byte, []int) {
 type JoinRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Node  *v1.Node               `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	// Of a node that is a member already; empty for a new one.
+	// The cluster that the node already belongs to; empty for a new node.
 	ClusterId string `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	ProcessId string `protobuf:"bytes,3,opt,name=process_id,json=processId,proto3" json:"process_id,omitempty"`
-	// Another node passes the request on: answer it or fail.
+	// Set if another node has forwarded the request, which must then not be forwarded again.
 	Forwarded     bool `protobuf:"varint,4,opt,name=forwarded,proto3" json:"forwarded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2628,7 +2622,7 @@ func (x *JoinResponse) GetMap() *v1.RangeMap {
 
 type WatchMapRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What the caller has; 0 for nothing.
+	// The map version that the caller has; 0 if it has no map.
 	Version       uint64 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2718,9 +2712,9 @@ func (x *HeartbeatRequest) GetReport() *NodeReport {
 type HeartbeatResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	MapVersion uint64                 `protobuf:"varint,1,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
-	// Missing from the first release, which compares no clocks.
+	// The first release does not compare clocks, and does not set this field.
 	Clock *ClockReference `protobuf:"bytes,2,opt,name=clock,proto3" json:"clock,omitempty"`
-	// How long each silent node has been silent, in nanoseconds, by node id.
+	// For each node that has stopped sending heartbeats, the nanoseconds since its last one, by node id.
 	Silent map[string]int64 `protobuf:"bytes,3,rep,name=silent,proto3" json:"silent,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Why a node that wants to stop should wait. It is empty if the node may stop.
 	StopObstacle  string `protobuf:"bytes,4,opt,name=stop_obstacle,json=stopObstacle,proto3" json:"stop_obstacle,omitempty"`
@@ -2786,21 +2780,20 @@ func (x *HeartbeatResponse) GetStopObstacle() string {
 	return ""
 }
 
-// ClockReference is what the directory's leader has nodes compare their clocks by: a
-// moment that it has counted from since, whatever its own clock says.
+// ClockReference lets nodes compare their clocks. The directory's leader picks a reference moment, and measures the time since then
+// independently of its own wall clock.
 type ClockReference struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Another one for each leader.
+	// Identifies the reference. Each new leader picks a new id.
 	Id uint64 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Nanoseconds since that moment.
+	// Nanoseconds since the reference moment.
 	Elapsed int64 `protobuf:"varint,2,opt,name=elapsed,proto3" json:"elapsed,omitempty"`
-	// What the clocks of a majority of the living nodes said at that moment, Unix
-	// nanoseconds; 0 if that is not known, or there is no such majority.
+	// The wall-clock time of the reference moment according to a majority of the live nodes, in Unix nanoseconds. It is 0 if that is
+	// unknown or no majority agrees.
 	Majority int64 `protobuf:"varint,3,opt,name=majority,proto3" json:"majority,omitempty"`
-	// The living nodes were compared, and no majority agrees.
+	// The clocks of the live nodes were compared, and no majority agrees.
 	Split bool `protobuf:"varint,4,opt,name=split,proto3" json:"split,omitempty"`
-	// The leader's steady time, Unix nanoseconds; 0 for none yet. A node without any
-	// takes it over.
+	// The leader's steady time in Unix nanoseconds; 0 if it has none yet. A node that has no steady time adopts this one.
 	Steady int64 `protobuf:"varint,5,opt,name=steady,proto3" json:"steady,omitempty"`
 	// The latest running time that the leader knows of, Unix nanoseconds; 0 for none.
 	Running       int64 `protobuf:"varint,6,opt,name=running,proto3" json:"running,omitempty"`
@@ -2880,18 +2873,17 @@ func (x *ClockReference) GetRunning() int64 {
 	return 0
 }
 
-// ClockReport is what a node's wall clock says, and what the node thinks of it.
+// ClockReport holds a node's wall-clock reading, and the result of comparing it with other nodes.
 type ClockReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The ClockReference that was answered last; 0 for none yet.
+	// The id of the last ClockReference that the node received; 0 if none.
 	Reference uint64 `protobuf:"fixed64,1,opt,name=reference,proto3" json:"reference,omitempty"`
-	// What the clock said, or would have said, when it began. Unix nanoseconds.
+	// The reference moment according to this node's wall clock, in Unix nanoseconds.
 	Zero    int64               `protobuf:"varint,2,opt,name=zero,proto3" json:"zero,omitempty"`
 	Verdict ClockReport_Verdict `protobuf:"varint,3,opt,name=verdict,proto3,enum=skerry.node.v1.ClockReport_Verdict" json:"verdict,omitempty"`
 	// Nanoseconds by which the clock is ahead of the majority's.
 	Ahead int64 `protobuf:"varint,4,opt,name=ahead,proto3" json:"ahead,omitempty"`
-	// The node's steady time at that same beginning, Unix nanoseconds; 0 for none yet. A
-	// leader that started takes it over.
+	// The reference moment in the node's steady time, in Unix nanoseconds; 0 if it has none yet. A leader that has just started adopts it.
 	Steady int64 `protobuf:"varint,5,opt,name=steady,proto3" json:"steady,omitempty"`
 	// The node's running time when it made the report, Unix nanoseconds; 0 for none.
 	Running       int64 `protobuf:"varint,6,opt,name=running,proto3" json:"running,omitempty"`
@@ -2971,39 +2963,37 @@ func (x *ClockReport) GetRunning() int64 {
 	return 0
 }
 
-// NodeReport is what a node says about itself, every second.
+// NodeReport is the status that a node sends with its heartbeat every second.
 type NodeReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As the node would register.
+	// The node's current record, as it would be registered.
 	Node      *v1.Node        `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	ProcessId string          `protobuf:"bytes,2,opt,name=process_id,json=processId,proto3" json:"process_id,omitempty"`
 	Replicas  []*GroupReplica `protobuf:"bytes,3,rep,name=replicas,proto3" json:"replicas,omitempty"`
 	Disk      *DiskReport     `protobuf:"bytes,4,opt,name=disk,proto3" json:"disk,omitempty"`
-	// Of the node's copy of the map.
+	// The version of the node's copy of the map.
 	MapVersion uint64 `protobuf:"varint,5,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
-	// The node is about to stop: it gives its leaders away.
+	// The node is about to stop, and is transferring its leaderships.
 	Stopping bool `protobuf:"varint,6,opt,name=stopping,proto3" json:"stopping,omitempty"`
 	// Clients have added blocks through the process.
 	ServesClients bool             `protobuf:"varint,7,opt,name=serves_clients,json=servesClients,proto3" json:"serves_clients,omitempty"`
 	Retention     *RetentionReport `protobuf:"bytes,8,opt,name=retention,proto3" json:"retention,omitempty"`
-	// Hosts of routers and nodes that called lately without saying which node of which
-	// cluster they mean, as the first release does.
+	// The hosts of routers and nodes that recently made calls without cluster and node ids, as the first release does.
 	NamelessCallers []string `protobuf:"bytes,9,rep,name=nameless_callers,json=namelessCallers,proto3" json:"nameless_callers,omitempty"`
-	// Missing from the first release.
+	// The first release does not set this field.
 	Clock *ClockReport `protobuf:"bytes,10,opt,name=clock,proto3" json:"clock,omitempty"`
-	// Of the files that the node's TLS goes by; none without TLS.
+	// The certificates that the node's TLS configuration uses; empty without TLS.
 	Certificates []*CertificateReport `protobuf:"bytes,11,rep,name=certificates,proto3" json:"certificates,omitempty"`
 	Reads        *ReadReport          `protobuf:"bytes,12,opt,name=reads,proto3" json:"reads,omitempty"`
-	// How many times as long as they work moves of ranges are to rest, for the sake of the node's
-	// clients; 0 if it has none.
+	// The ratio of idle time to working time by which range moves should be throttled to protect the node's clients; 0 if it has no clients.
 	MoveRest float64 `protobuf:"fixed64,13,opt,name=move_rest,json=moveRest,proto3" json:"move_rest,omitempty"`
-	// Unset while the cluster may use the node's bucket, and without a bucket.
+	// Set only if the cluster must not use the node's bucket.
 	Bucket *BucketReport `protobuf:"bytes,14,opt,name=bucket,proto3" json:"bucket,omitempty"`
-	// Why the node could not write scheduled backups to their folder if it led the directory; empty if it could.
+	// Why the node would fail to write scheduled backups to their folder if it led the directory; empty if it could write them.
 	BackupFolderError string `protobuf:"bytes,15,opt,name=backup_folder_error,json=backupFolderError,proto3" json:"backup_folder_error,omitempty"`
 	// The settings, such as grpc.address, of the ports that other machines can use without authentication.
 	OpenPorts []string `protobuf:"bytes,20,rep,name=open_ports,json=openPorts,proto3" json:"open_ports,omitempty"`
-	// The node was told to stop, and waits until that costs no group its quorum.
+	// The node was asked to stop, and is waiting until it can do so without any group losing its quorum.
 	WantsToStop   bool `protobuf:"varint,21,opt,name=wants_to_stop,json=wantsToStop,proto3" json:"wants_to_stop,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3158,18 +3148,18 @@ func (x *NodeReport) GetWantsToStop() bool {
 	return false
 }
 
-// BucketReport says why a node hands out no deletions, takes no dead letters and writes no placement rules.
+// BucketReport says why a node is not using its bucket: it assigns no deletions, recovers no dead letters and writes no placement rules.
 type BucketReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The id of another cluster that owns the bucket, and since when, in Unix nanoseconds.
 	Owner      string `protobuf:"bytes,1,opt,name=owner,proto3" json:"owner,omitempty"`
 	OwnerSince int64  `protobuf:"varint,2,opt,name=owner_since,json=ownerSince,proto3" json:"owner_since,omitempty"`
-	// That cluster has superseded this one.
+	// The owner has superseded this cluster.
 	Superseded bool `protobuf:"varint,3,opt,name=superseded,proto3" json:"superseded,omitempty"`
 	// Why the owner record cannot be read.
 	Error string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
-	// The owner is no cluster: skerry mirror has reserved the bucket for Pyroscope's metastore. The node also runs no
-	// compaction and no retention.
+	// The owner is not a cluster: skerry mirror has reserved the bucket for Pyroscope's metastore. The node then also runs no compaction
+	// and no retention.
 	Mirror        bool `protobuf:"varint,5,opt,name=mirror,proto3" json:"mirror,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3240,18 +3230,17 @@ func (x *BucketReport) GetMirror() bool {
 	return false
 }
 
-// ReadReport says who had most of the node's reads in the last minute.
+// ReadReport names the tenant that caused most of the node's read load in the last minute.
 type ReadReport struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// What was asked for: blocks, labels, metadata, tenants or operations.
+	// The kind of read: blocks, labels, metadata, tenants or operations.
 	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
-	// Thousandths of a processor that this tenant's reads of this kind kept busy, all reads,
-	// and that there are.
+	// CPU in millicores: used by this tenant's reads of this kind, used by all reads, and available.
 	Millicores     uint32 `protobuf:"varint,3,opt,name=millicores,proto3" json:"millicores,omitempty"`
 	MillicoresAll  uint32 `protobuf:"varint,4,opt,name=millicores_all,json=millicoresAll,proto3" json:"millicores_all,omitempty"`
 	MillicoresMost uint32 `protobuf:"varint,5,opt,name=millicores_most,json=millicoresMost,proto3" json:"millicores_most,omitempty"`
-	// Reads refused in that minute because of others, of whomever.
+	// The reads of all tenants that were refused in that minute because of other reads.
 	Refused       uint64 `protobuf:"varint,6,opt,name=refused,proto3" json:"refused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3332,7 +3321,7 @@ func (x *ReadReport) GetRefused() uint64 {
 // CertificateReport says when a certificate is valid, in Unix nanoseconds.
 type CertificateReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The file of the certificate that the node shows, or of an authority that it depends on.
+	// The file with the node's own certificate, or with a CA certificate that the node depends on.
 	File      string `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
 	NotBefore int64  `protobuf:"varint,2,opt,name=not_before,json=notBefore,proto3" json:"not_before,omitempty"`
 	NotAfter  int64  `protobuf:"varint,3,opt,name=not_after,json=notAfter,proto3" json:"not_after,omitempty"`
@@ -3400,25 +3389,24 @@ func (x *CertificateReport) GetAuthority() string {
 	return ""
 }
 
-// RetentionReport says which periods the node follows in the groups that it leads.
+// RetentionReport describes the retention periods that the node applies in the groups that it leads.
 type RetentionReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of tenants without one of their own, in nanoseconds; 0 is for ever.
+	// The period of tenants without an override, in nanoseconds; 0 means forever.
 	DefaultPeriod int64 `protobuf:"varint,1,opt,name=default_period,json=defaultPeriod,proto3" json:"default_period,omitempty"`
 	// Tenants with a period of their own, and a digest of all of these periods.
 	Tenants uint32 `protobuf:"varint,2,opt,name=tenants,proto3" json:"tenants,omitempty"`
 	Digest  uint64 `protobuf:"fixed64,3,opt,name=digest,proto3" json:"digest,omitempty"`
-	// Nanoseconds for which the periods have been the same.
+	// Nanoseconds since the periods last changed.
 	UnchangedFor int64 `protobuf:"varint,4,opt,name=unchanged_for,json=unchangedFor,proto3" json:"unchanged_for,omitempty"`
-	// What is wrong in the node's overrides file: the first faults, and how many there are.
+	// The first few errors in the node's overrides file, and their total number.
 	Faults     []string `protobuf:"bytes,5,rep,name=faults,proto3" json:"faults,omitempty"`
 	FaultCount uint32   `protobuf:"varint,6,opt,name=fault_count,json=faultCount,proto3" json:"fault_count,omitempty"`
-	// Tenants of which nothing expires for that.
+	// The number of tenants whose data does not expire because of those errors.
 	TenantsInDoubt uint32 `protobuf:"varint,7,opt,name=tenants_in_doubt,json=tenantsInDoubt,proto3" json:"tenants_in_doubt,omitempty"`
-	// The file cannot be used: nothing expires at all.
+	// The overrides file is unusable, so no data expires at all.
 	Stopped bool `protobuf:"varint,8,opt,name=stopped,proto3" json:"stopped,omitempty"`
-	// What waits for an operator's approval in the groups that the node leads: the first
-	// ones.
+	// The first few removals that wait for an operator's approval, in the groups that the node leads.
 	Questions []*RetentionQuestion `protobuf:"bytes,9,rep,name=questions,proto3" json:"questions,omitempty"`
 	// At most one for each group that the node leads.
 	Undeleted     []*UndeletedObjects `protobuf:"bytes,10,rep,name=undeleted,proto3" json:"undeleted,omitempty"`
@@ -3526,8 +3514,7 @@ func (x *RetentionReport) GetUndeleted() []*UndeletedObjects {
 	return nil
 }
 
-// UndeletedObjects reports that workers were to delete objects of a deleted tenant, and that the bucket does not
-// confirm it.
+// UndeletedObjects reports that objects of a deleted tenant may still be in the bucket, although workers were told to delete them.
 type UndeletedObjects struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
@@ -3590,8 +3577,8 @@ func (x *UndeletedObjects) GetError() string {
 	return ""
 }
 
-// RetentionQuestion is what retention would remove if it were approved: data of a
-// period that ended before a moment.
+// RetentionQuestion is a removal that waits for an operator's approval. It covers data that has the given retention period and ends
+// before the time until.
 type RetentionQuestion struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
@@ -3599,15 +3586,14 @@ type RetentionQuestion struct {
 	Period int64 `protobuf:"varint,2,opt,name=period,proto3" json:"period,omitempty"`
 	// Unix nanoseconds.
 	Until int64 `protobuf:"varint,3,opt,name=until,proto3" json:"until,omitempty"`
-	// The first tenants, by name, and how many there are. Segments are of all tenants in
-	// them.
+	// The first few tenants by name, and their total number. A segment counts for every tenant with data in it.
 	Tenants     []string `protobuf:"bytes,4,rep,name=tenants,proto3" json:"tenants,omitempty"`
 	TenantCount uint32   `protobuf:"varint,5,opt,name=tenant_count,json=tenantCount,proto3" json:"tenant_count,omitempty"`
-	// At least so much.
+	// Lower bounds on what would be removed.
 	IndexShards uint64 `protobuf:"varint,6,opt,name=index_shards,json=indexShards,proto3" json:"index_shards,omitempty"`
 	Blocks      uint64 `protobuf:"varint,7,opt,name=blocks,proto3" json:"blocks,omitempty"`
 	ObjectBytes uint64 `protobuf:"varint,8,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
-	// Why it is not removed by itself, for people.
+	// Why the removal needs an approval, for display.
 	Reason        string `protobuf:"bytes,9,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3712,10 +3698,9 @@ type DiskReport struct {
 	TotalBytes uint64                 `protobuf:"varint,2,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
 	Level      DiskReport_Level       `protobuf:"varint,3,opt,name=level,proto3,enum=skerry.node.v1.DiskReport_Level" json:"level,omitempty"`
 	Health     DiskReport_Health      `protobuf:"varint,4,opt,name=health,proto3,enum=skerry.node.v1.DiskReport_Health" json:"health,omitempty"`
-	// How long syncs take, but for what passes, in nanoseconds; 0 if that is not known, as
-	// of the first release.
+	// The sync latency in nanoseconds, ignoring short spikes. It is 0 if unknown, as in the first release.
 	Sync int64 `protobuf:"varint,5,opt,name=sync,proto3" json:"sync,omitempty"`
-	// The folder that is measured, for people.
+	// The folder whose disk is measured, for display.
 	Folder string `protobuf:"bytes,6,opt,name=folder,proto3" json:"folder,omitempty"`
 	// Describes a file of the store or the Raft log with a wrong checksum, for as long as the file exists.
 	Damage        string `protobuf:"bytes,7,opt,name=damage,proto3" json:"damage,omitempty"`
@@ -3841,14 +3826,13 @@ func (*ClusterStateRequest) Descriptor() ([]byte, []int) {
 type ClusterStateResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Map   *v1.RangeMap           `protobuf:"bytes,1,opt,name=map,proto3" json:"map,omitempty"`
-	// Those that run, and the last ones that ended; youngest first.
+	// The running operations and the most recent finished ones, newest first.
 	Operations []*v1.Operation `protobuf:"bytes,2,rep,name=operations,proto3" json:"operations,omitempty"`
 	Nodes      []*NodeLiveness `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	Findings   []*Finding      `protobuf:"bytes,4,rep,name=findings,proto3" json:"findings,omitempty"`
-	// What the controller does next, and what it would do but for a reason; for
-	// people.
+	// The controller's next steps, including blocked steps with their reasons; for display.
 	Plan []string `protobuf:"bytes,5,rep,name=plan,proto3" json:"plan,omitempty"`
-	// The answering node: the directory's leader.
+	// The responding node, which leads the directory.
 	LeaderNodeId  string           `protobuf:"bytes,6,opt,name=leader_node_id,json=leaderNodeId,proto3" json:"leader_node_id,omitempty"`
 	Rebalance     *RebalanceStatus `protobuf:"bytes,7,opt,name=rebalance,proto3" json:"rebalance,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3937,16 +3921,15 @@ func (x *ClusterStateResponse) GetRebalance() *RebalanceStatus {
 type NodeLiveness struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// Heard of within the last few seconds.
+	// The node has sent a heartbeat in the last few seconds.
 	Alive bool `protobuf:"varint,2,opt,name=alive,proto3" json:"alive,omitempty"`
-	// Nanoseconds since the last report; -1: none since the directory's leader
-	// took over.
+	// Nanoseconds since the last heartbeat; -1 if there was none since the directory's leader was elected.
 	SilentFor int64 `protobuf:"varint,3,opt,name=silent_for,json=silentFor,proto3" json:"silent_for,omitempty"`
-	// The last one.
+	// The node's last report.
 	Report *NodeReport `protobuf:"bytes,4,opt,name=report,proto3" json:"report,omitempty"`
-	// Nobody knows yet whether it lives: the directory's leader took over a moment ago.
+	// The node's liveness is still unknown, because the directory's leader was only just elected.
 	Unheard bool `protobuf:"varint,5,opt,name=unheard,proto3" json:"unheard,omitempty"`
-	// Groups whose replica runs on the node, but has not answered its leader for some seconds.
+	// Groups whose replica is running on the node, but has not responded to its leader for several seconds.
 	CutOffGroups  []uint64 `protobuf:"varint,6,rep,packed,name=cut_off_groups,json=cutOffGroups,proto3" json:"cut_off_groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4030,7 +4013,7 @@ type Finding struct {
 	Severity Finding_Severity       `protobuf:"varint,1,opt,name=severity,proto3,enum=skerry.node.v1.Finding_Severity" json:"severity,omitempty"`
 	// Short and stable, for scripts: no-quorum, node-silent, disk-low, …
 	Code string `protobuf:"bytes,2,opt,name=code,proto3" json:"code,omitempty"`
-	// What it is about: group 3, node 0f3a…
+	// What the finding is about, such as "group 3" or "node 0f3a…".
 	Subject     string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
 	Cause       string `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`
 	Consequence string `protobuf:"bytes,5,opt,name=consequence,proto3" json:"consequence,omitempty"`
@@ -4114,14 +4097,14 @@ func (x *Finding) GetCommand() string {
 
 type OperateRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Check and say what would happen; change nothing.
+	// Validate the request and report what would happen, without changing anything.
 	DryRun bool `protobuf:"varint,1,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
-	// Who wants it and why, for people and the audit log.
+	// Who requests the operation and why, for display and the audit log.
 	Actor  string `protobuf:"bytes,2,opt,name=actor,proto3" json:"actor,omitempty"`
 	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
 	// 16 bytes; the same in every retry.
 	RequestId []byte `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// Go on though checks say that it is unwise; what is impossible stays refused.
+	// Skip the safety checks. Impossible operations are still refused.
 	Force bool `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"`
 	// Types that are valid to be assigned to Action:
 	//
@@ -4464,11 +4447,11 @@ func (*OperateRequest_AdvanceRestoration) isOperateRequest_Action() {}
 
 func (*OperateRequest_AskComparisons) isOperateRequest_Action() {}
 
-// CreateGroupsAction makes empty groups; the directory chooses their nodes.
+// CreateGroupsAction creates empty groups. The directory chooses their nodes.
 type CreateGroupsAction struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Count uint32                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
-	// Of a rebalance that follows; unset for none.
+	// The goal of a rebalance to start afterwards; unset for none.
 	Fill          *v1.RebalanceGoal `protobuf:"bytes,2,opt,name=fill,proto3" json:"fill,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4522,7 +4505,7 @@ func (x *CreateGroupsAction) GetFill() *v1.RebalanceGoal {
 type SplitAction struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	RangeId uint64                 `protobuf:"varint,1,opt,name=range_id,json=rangeId,proto3" json:"range_id,omitempty"`
-	// First point of the second part; 0: the middle.
+	// The first point of the second part; 0 splits the range in the middle.
 	At            uint64 `protobuf:"fixed64,2,opt,name=at,proto3" json:"at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4670,11 +4653,11 @@ func (x *MoveAction) GetGroupId() uint64 {
 	return 0
 }
 
-// RemoveGroupAction moves all ranges of a group to others, and removes it then.
+// RemoveGroupAction moves all ranges of a group to other groups, and then removes the group.
 type RemoveGroupAction struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	// Do not: it stays, with what it still has.
+	// Cancels the removal. The group keeps the ranges that it still has.
 	Keep          bool `protobuf:"varint,2,opt,name=keep,proto3" json:"keep,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4724,7 +4707,7 @@ func (x *RemoveGroupAction) GetKeep() bool {
 	return false
 }
 
-// ControlOperationAction changes a move that is not decided yet.
+// ControlOperationAction pauses, resumes or cancels a move that has not been decided yet.
 type ControlOperationAction struct {
 	state         protoimpl.MessageState        `protogen:"open.v1"`
 	OperationId   uint64                        `protobuf:"varint,1,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
@@ -4832,9 +4815,9 @@ func (x *StepMoveRequest) GetStep() *v13.MoveStep {
 type StepMoveResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Outcome *v13.MoveOutcome       `protobuf:"bytes,1,opt,name=outcome,proto3" json:"outcome,omitempty"`
-	// Why the group refused the step; empty if it took it, now or before.
+	// Why the group refused the step; empty if the step has been applied.
 	Refusal string `protobuf:"bytes,2,opt,name=refusal,proto3" json:"refusal,omitempty"`
-	// It took it before.
+	// The step had already been applied before this call.
 	Already       bool `protobuf:"varint,3,opt,name=already,proto3" json:"already,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4894,9 +4877,9 @@ func (x *StepMoveResponse) GetAlready() bool {
 type CopyRangeRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Operation *v1.Operation          `protobuf:"bytes,1,opt,name=operation,proto3" json:"operation,omitempty"`
-	// Nanoseconds after which the answer is wanted; 0 for shortly before the call's deadline.
+	// The time slice in nanoseconds after which the call returns; 0 returns shortly before the call's deadline.
 	Slice int64 `protobuf:"varint,2,opt,name=slice,proto3" json:"slice,omitempty"`
-	// How many times as long as it works the copy rests.
+	// The ratio of idle time to working time by which the copy is throttled.
 	Rest float64 `protobuf:"fixed64,3,opt,name=rest,proto3" json:"rest,omitempty"`
 	// 0 for no limit.
 	BytesPerSecond uint64 `protobuf:"varint,4,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
@@ -4969,8 +4952,7 @@ type CopyRangeResponse struct {
 	Sealed bool `protobuf:"varint,2,opt,name=sealed,proto3" json:"sealed,omitempty"`
 	// Why the range cannot be moved at all; empty if it can.
 	Refusal string `protobuf:"bytes,3,opt,name=refusal,proto3" json:"refusal,omitempty"`
-	// What the target still has of another move, at the same points: nothing goes on before it is
-	// gone. Unset for nothing.
+	// An earlier move whose rows the target still has at the same points. The copy waits until they are purged. Unset if there is none.
 	Obstacle      *v13.Move `protobuf:"bytes,4,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5096,7 +5078,7 @@ func (x *DigestMoveRequest) GetSpan() *v13.MovedSpan {
 
 type DigestMoveResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Additive: the sum of the rows' digests.
+	// The sum of the rows' digests, so the digests of several spans can be added up.
 	Digest        []byte `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`
 	Rows          uint64 `protobuf:"varint,2,opt,name=rows,proto3" json:"rows,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -5151,7 +5133,7 @@ func (x *DigestMoveResponse) GetRows() uint64 {
 type TransferLeaderAction struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	// Empty: any other voter's node.
+	// The node of the new leader. If it is empty, any other voter is chosen.
 	NodeId        string `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5203,9 +5185,9 @@ func (x *TransferLeaderAction) GetNodeId() string {
 
 type OperateResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// False if it was so already, or in a dry run.
+	// False in a dry run, and if the cluster was already in the requested state.
 	Changed bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
-	// What was found and will happen, line by line, for people.
+	// The results of the checks and the next steps, one line each; for display.
 	Steps         []string `protobuf:"bytes,2,rep,name=steps,proto3" json:"steps,omitempty"`
 	MapVersion    uint64   `protobuf:"varint,3,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
 	GroupIds      []uint64 `protobuf:"varint,4,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
@@ -5294,8 +5276,7 @@ type ChangeMembershipRequest struct {
 	ReplicaId uint64                         `protobuf:"varint,3,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
 	// Unset for a removal.
 	NodeId string `protobuf:"bytes,4,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// Membership.config_id that it was decided on: refused if there was another
-	// change since.
+	// The Membership.config_id that the change is based on. The change is refused if the membership has changed since.
 	ConfigId      uint64 `protobuf:"varint,5,opt,name=config_id,json=configId,proto3" json:"config_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5632,9 +5613,9 @@ func (x *ReplaceRangesRequest) GetRanges() *v13.ReplaceRanges {
 
 type ReplaceRangesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The group refuses for good: it does not own the ranges before.
+	// Set if the group refuses permanently, because it does not own the ranges to be replaced.
 	Refusal string `protobuf:"bytes,1,opt,name=refusal,proto3" json:"refusal,omitempty"`
-	// What the group owns, if it refuses.
+	// The ranges that the group owns; set only with a refusal.
 	Current       []*v1.Range `protobuf:"bytes,2,rep,name=current,proto3" json:"current,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5689,10 +5670,9 @@ type PollCompactionRequest struct {
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	// Reports about jobs of this group, and the slots to fill.
 	Poll *v12.PollCompactionJobsRequest `protobuf:"bytes,2,opt,name=poll,proto3" json:"poll,omitempty"`
-	// Take the reports only; slots are filled by later calls.
+	// Process only the reports. Later calls will fill the slots.
 	ReportsOnly bool `protobuf:"varint,3,opt,name=reports_only,json=reportsOnly,proto3" json:"reports_only,omitempty"`
-	// With reports_only: fill the poll's slots all the same, if that can be done in the
-	// same decision. Earlier releases never do.
+	// With reports_only: also fill the poll's slots, if that fits into the same Raft entry. Earlier releases ignore this.
 	AlsoFill bool `protobuf:"varint,4,opt,name=also_fill,json=alsoFill,proto3" json:"also_fill,omitempty"`
 	// Respond with `due` instead of `backlog`. Earlier releases ignore this.
 	CountDue bool `protobuf:"varint,5,opt,name=count_due,json=countDue,proto3" json:"count_due,omitempty"`
@@ -5778,11 +5758,11 @@ func (x *PollCompactionRequest) GetAssignCreated() bool {
 type PollCompactionResponse struct {
 	state protoimpl.MessageState          `protogen:"open.v1"`
 	Poll  *v12.PollCompactionJobsResponse `protobuf:"bytes,1,opt,name=poll,proto3" json:"poll,omitempty"`
-	// Slots that the reports freed: those of jobs that are not the worker's any more.
+	// The number of slots that the reports freed, for jobs that the worker no longer holds.
 	Freed uint32 `protobuf:"varint,2,opt,name=freed,proto3" json:"freed,omitempty"`
-	// What waits in the group now, lowest level first; levels without are left out.
+	// The group's current backlog, lowest level first. Empty levels are omitted.
 	Backlog []*LevelBacklog `protobuf:"bytes,3,rep,name=backlog,proto3" json:"backlog,omitempty"`
-	// What also_fill asked for was done: the slots were filled as far as work is due.
+	// The group honoured also_fill, and filled as many slots as it had due work for.
 	Filled bool `protobuf:"varint,4,opt,name=filled,proto3" json:"filled,omitempty"`
 	// Set if count_due asked for it, even if nothing is due.
 	Due           *DueWork `protobuf:"bytes,5,opt,name=due,proto3" json:"due,omitempty"`
@@ -5855,12 +5835,11 @@ func (x *PollCompactionResponse) GetDue() *DueWork {
 	return nil
 }
 
-// DueWork is the work that a group would hand out now. It leaves out blocks that wait for
-// more blocks, streams with a full outbox, and everything while compaction is paused.
+// DueWork is the work that a group would assign now. It excludes incomplete batches of blocks and streams with a full outbox, and is
+// empty while compaction is paused.
 type DueWork struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Lowest level first; levels without due work are left out. The level above all that
-	// are compacted stands for jobs that only delete objects.
+	// Lowest level first, omitting levels without due work. A pseudo-level above the highest compacted level holds jobs that only delete objects.
 	Levels []*DueLevel `protobuf:"bytes,1,rep,name=levels,proto3" json:"levels,omitempty"`
 	// The group stopped counting: the last level, and higher ones, may have more jobs.
 	More          bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
@@ -5975,23 +5954,21 @@ func (x *DueLevel) GetAgeNanos() int64 {
 	return 0
 }
 
-// LevelBacklog is what waits at one level of compaction. The level above all that
-// are compacted stands for tombstones that are due, if there are no other jobs to
-// carry them.
+// LevelBacklog is the backlog of one compaction level. A pseudo-level above the highest compacted level holds due tombstones that no
+// other job can carry.
 type LevelBacklog struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Level uint32                 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`
-	// Jobs that no worker has, or whose worker fell silent.
+	// Jobs that are unassigned, or whose worker has stopped polling.
 	JobsWaiting    uint64 `protobuf:"varint,2,opt,name=jobs_waiting,json=jobsWaiting,proto3" json:"jobs_waiting,omitempty"`
 	JobsInProgress uint64 `protobuf:"varint,3,opt,name=jobs_in_progress,json=jobsInProgress,proto3" json:"jobs_in_progress,omitempty"`
-	// Blocks in the queue, and given back by failed jobs.
+	// Blocks in the queue, and blocks that failed jobs have returned.
 	BlocksQueued   uint64 `protobuf:"varint,4,opt,name=blocks_queued,json=blocksQueued,proto3" json:"blocks_queued,omitempty"`
 	BlocksReturned uint64 `protobuf:"varint,5,opt,name=blocks_returned,json=blocksReturned,proto3" json:"blocks_returned,omitempty"`
-	// When the block was queued that waits longest, Unix nanoseconds; 0 for none.
-	// Blocks of jobs do not count.
+	// When the oldest waiting block was queued, in Unix nanoseconds; 0 if there is none. Blocks in jobs do not count.
 	Oldest int64 `protobuf:"varint,6,opt,name=oldest,proto3" json:"oldest,omitempty"`
-	// Since when there is work for which no worker came: the oldest block may wait no longer
-	// for others, or a job has no worker; Unix nanoseconds, 0 for none.
+	// Since when work has been due without a worker taking it, in Unix nanoseconds; 0 if none is due. Work is due if a job is
+	// unassigned, or the oldest block has waited long enough for its batch to fill.
 	DueSince      int64 `protobuf:"varint,7,opt,name=due_since,json=dueSince,proto3" json:"due_since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6079,7 +6056,7 @@ func (x *LevelBacklog) GetDueSince() int64 {
 type CompactionStatusRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	// Bound of each list below; 0 for the default, 100.
+	// Maximum length of each list in the response; 0 means 100.
 	Limit         uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6138,10 +6115,10 @@ type CompactionStatusResponse struct {
 	// Oldest first within each level.
 	Keys []*QueueKey `protobuf:"bytes,4,rep,name=keys,proto3" json:"keys,omitempty"`
 	Jobs []*JobInfo  `protobuf:"bytes,5,rep,name=jobs,proto3" json:"jobs,omitempty"`
-	// Tombstones held, and those of them that no job carries.
+	// The number of stored tombstones, and of those not attached to a job.
 	Tombstones        uint64 `protobuf:"varint,6,opt,name=tombstones,proto3" json:"tombstones,omitempty"`
 	TombstonesWaiting uint64 `protobuf:"varint,7,opt,name=tombstones_waiting,json=tombstonesWaiting,proto3" json:"tombstones_waiting,omitempty"`
-	// There is more than the limit lets through.
+	// A list was cut off at the limit.
 	Truncated     bool `protobuf:"varint,8,opt,name=truncated,proto3" json:"truncated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6233,7 +6210,7 @@ func (x *CompactionStatusResponse) GetTruncated() bool {
 	return false
 }
 
-// QueueKey is what is compacted together, and waits.
+// QueueKey describes the queued blocks of one tenant, shard and level, which are compacted together.
 type QueueKey struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
@@ -6242,7 +6219,7 @@ type QueueKey struct {
 	Blocks uint64                 `protobuf:"varint,4,opt,name=blocks,proto3" json:"blocks,omitempty"`
 	// Unix nanoseconds.
 	Oldest int64 `protobuf:"varint,5,opt,name=oldest,proto3" json:"oldest,omitempty"`
-	// Why it is not compacted yet, for people.
+	// Why the blocks have not been compacted yet, for display.
 	Reason        string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6320,7 +6297,7 @@ func (x *QueueKey) GetReason() string {
 	return ""
 }
 
-// JobInfo is a compaction job, for people.
+// JobInfo describes a compaction job for display.
 type JobInfo struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Name       string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -6331,12 +6308,12 @@ type JobInfo struct {
 	Tombstones uint32                 `protobuf:"varint,6,opt,name=tombstones,proto3" json:"tombstones,omitempty"`
 	InProgress bool                   `protobuf:"varint,7,opt,name=in_progress,json=inProgress,proto3" json:"in_progress,omitempty"`
 	Token      uint64                 `protobuf:"varint,8,opt,name=token,proto3" json:"token,omitempty"`
-	// Unix nanoseconds; 0 if no worker has it.
+	// Unix nanoseconds; 0 if the job is unassigned.
 	LeaseExpiresAt int64  `protobuf:"varint,9,opt,name=lease_expires_at,json=leaseExpiresAt,proto3" json:"lease_expires_at,omitempty"`
 	Failures       uint32 `protobuf:"varint,10,opt,name=failures,proto3" json:"failures,omitempty"`
 	// Unix nanoseconds.
 	CreatedAt int64 `protobuf:"varint,11,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
-	// Why no worker has it, for people.
+	// Why the job is unassigned, for display.
 	Reason        string `protobuf:"bytes,12,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6513,7 +6490,7 @@ type ListTombstonesResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Tombstones []*TombstoneInfo       `protobuf:"bytes,1,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
 	Truncated  bool                   `protobuf:"varint,2,opt,name=truncated,proto3" json:"truncated,omitempty"`
-	// Nanoseconds by which the tombstones' log time is behind the wall clock, since stops do not count.
+	// How far the tombstones' log time is behind the wall clock, in nanoseconds. Log time does not advance during downtime.
 	Lag           int64 `protobuf:"varint,3,opt,name=lag,proto3" json:"lag,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6573,11 +6550,11 @@ func (x *ListTombstonesResponse) GetLag() int64 {
 type TombstoneInfo struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Tombstone *v12.Tombstones        `protobuf:"bytes,1,opt,name=tombstone,proto3" json:"tombstone,omitempty"`
-	// Since when it waits, Unix nanoseconds.
+	// When the tombstone's delay started, in Unix nanoseconds.
 	Since int64 `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"`
-	// Job that carries it; empty for none.
+	// The job that the tombstone is attached to; empty for none.
 	Job string `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`
-	// How often a worker has reported it as done, while the bucket has not confirmed that.
+	// How often workers have reported the deletion as done without the bucket confirming it.
 	Reports       uint32 `protobuf:"varint,4,opt,name=reports,proto3" json:"reports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6644,7 +6621,7 @@ func (x *TombstoneInfo) GetReports() uint32 {
 type PlanRetentionRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	// Bound of each list; 0 for the default, 100.
+	// Maximum length of each list in the response; 0 means 100.
 	Limit         uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6700,11 +6677,11 @@ type PlanRetentionResponse struct {
 	Now    int64               `protobuf:"varint,1,opt,name=now,proto3" json:"now,omitempty"`
 	Remove []*RetentionVerdict `protobuf:"bytes,2,rep,name=remove,proto3" json:"remove,omitempty"`
 	Keep   []*RetentionVerdict `protobuf:"bytes,3,rep,name=keep,proto3" json:"keep,omitempty"`
-	// There is more than the limit lets through.
+	// A list was cut off at the limit.
 	Truncated bool `protobuf:"varint,4,opt,name=truncated,proto3" json:"truncated,omitempty"`
-	// Why the sweep ends where it does, for people.
+	// Why the sweep would stop at this point, for display.
 	Stopped string `protobuf:"bytes,5,opt,name=stopped,proto3" json:"stopped,omitempty"`
-	// What waits for an operator's approval, the shortest period first.
+	// The removals that wait for an operator's approval, shortest period first.
 	Questions []*RetentionQuestion `protobuf:"bytes,6,rep,name=questions,proto3" json:"questions,omitempty"`
 	// Unset if the node removes imported data without an approval: in an older release, or in data format 1.
 	Periods       *RetentionPeriods `protobuf:"bytes,7,opt,name=periods,proto3" json:"periods,omitempty"`
@@ -6791,7 +6768,7 @@ func (x *PlanRetentionResponse) GetPeriods() *RetentionPeriods {
 	return nil
 }
 
-// RetentionPeriods are the periods that a node follows, in nanoseconds; 0 is for ever.
+// RetentionPeriods are the retention periods that a node applies, in nanoseconds; 0 means forever.
 type RetentionPeriods struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	DefaultPeriod int64                  `protobuf:"varint,1,opt,name=default_period,json=defaultPeriod,proto3" json:"default_period,omitempty"`
@@ -6799,7 +6776,7 @@ type RetentionPeriods struct {
 	Tenants []*TenantPeriod `protobuf:"bytes,2,rep,name=tenants,proto3" json:"tenants,omitempty"`
 	// More tenants have a period of their own.
 	Truncated bool `protobuf:"varint,3,opt,name=truncated,proto3" json:"truncated,omitempty"`
-	// How long a partition stays after its end and its period.
+	// The extra time for which a partition is kept after its retention period has expired.
 	Grace         int64 `protobuf:"varint,4,opt,name=grace,proto3" json:"grace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6919,7 +6896,7 @@ type ApproveRetentionRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	GroupId  uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	Approval *v13.RetentionApproval `protobuf:"bytes,2,opt,name=approval,proto3" json:"approval,omitempty"`
-	// Only tell what would be approved.
+	// Report what would be approved, and change nothing.
 	DryRun        bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6981,7 +6958,7 @@ type UndoRetentionRequest struct {
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	// Unix nanoseconds.
 	Since int64 `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"`
-	// Only tell what would be kept.
+	// Report what would be kept, and change nothing.
 	DryRun        bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7040,7 +7017,7 @@ func (x *UndoRetentionRequest) GetDryRun() bool {
 
 type UndoRetentionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of all commands together.
+	// The total over all commands that the undo needed.
 	Outcome       *v13.RetentionUndone `protobuf:"bytes,1,opt,name=outcome,proto3" json:"outcome,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7085,7 +7062,7 @@ func (x *UndoRetentionResponse) GetOutcome() *v13.RetentionUndone {
 
 type ApproveRetentionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What the approval lets go; empty if the group does not ask for that.
+	// The pending removals that the approval covers; empty if the group has none.
 	Approved      []*RetentionQuestion `protobuf:"bytes,1,rep,name=approved,proto3" json:"approved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7218,7 +7195,7 @@ type ControlCompactionRequest struct {
 	state   protoimpl.MessageState          `protogen:"open.v1"`
 	GroupId uint64                          `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	Action  ControlCompactionRequest_Action `protobuf:"varint,2,opt,name=action,proto3,enum=skerry.node.v1.ControlCompactionRequest_Action" json:"action,omitempty"`
-	// Of a job.
+	// The name of the job to retry or cancel.
 	Job           string `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7277,7 +7254,7 @@ func (x *ControlCompactionRequest) GetJob() string {
 
 type ControlCompactionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// False if it was so already.
+	// False if the group was already in the requested state.
 	Changed       bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7427,9 +7404,9 @@ func (x *AcceptTransfersResponse) GetOutcomes() *v13.AcceptOutcomes {
 type TransferStatusRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	// Bound of the list; 0 for the default, 100.
+	// Maximum length of the list; 0 means 100.
 	Limit uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
-	// Refuse to answer without knowing why transfers wait: only the leader does.
+	// Makes followers refuse the call, because only the leader knows why transfers are waiting.
 	FromLeader    bool `protobuf:"varint,3,opt,name=from_leader,json=fromLeader,proto3" json:"from_leader,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7488,12 +7465,12 @@ func (x *TransferStatusRequest) GetFromLeader() bool {
 
 type TransferStatusResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Transfers that wait, and their blocks.
+	// The number of waiting transfers, and of their blocks.
 	Transfers uint64 `protobuf:"varint,1,opt,name=transfers,proto3" json:"transfers,omitempty"`
 	Blocks    uint64 `protobuf:"varint,2,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	// When the one was made that waits longest, log time, Unix nanoseconds; 0 for none.
+	// When the oldest waiting transfer was issued, in log time as Unix nanoseconds; 0 if there is none.
 	Oldest int64 `protobuf:"varint,3,opt,name=oldest,proto3" json:"oldest,omitempty"`
-	// The longest waiting first.
+	// Sorted by waiting time, longest first.
 	Outboxes      []*OutboxInfo `protobuf:"bytes,4,rep,name=outboxes,proto3" json:"outboxes,omitempty"`
 	Truncated     bool          `protobuf:"varint,5,opt,name=truncated,proto3" json:"truncated,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -7565,7 +7542,7 @@ func (x *TransferStatusResponse) GetTruncated() bool {
 	return false
 }
 
-// OutboxInfo is what waits for one tenant in the outbox of one stream.
+// OutboxInfo describes the transfers to one tenant that wait in one stream's outbox.
 type OutboxInfo struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Stream    uint32                 `protobuf:"varint,1,opt,name=stream,proto3" json:"stream,omitempty"`
@@ -7573,7 +7550,7 @@ type OutboxInfo struct {
 	Transfers uint64                 `protobuf:"varint,3,opt,name=transfers,proto3" json:"transfers,omitempty"`
 	Blocks    uint64                 `protobuf:"varint,4,opt,name=blocks,proto3" json:"blocks,omitempty"`
 	Oldest    int64                  `protobuf:"varint,5,opt,name=oldest,proto3" json:"oldest,omitempty"`
-	// Why it waits, for people: the last failure of a delivery; empty for none.
+	// The error of the last delivery attempt, for display; empty if there was none.
 	Error         string `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7655,7 +7632,7 @@ type ImportTombstonesRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	Range   *v1.RangeRef           `protobuf:"bytes,2,opt,name=range,proto3" json:"range,omitempty"`
-	// Of tenants and shards in the range. Exactly one of blocks and shard is set.
+	// Tombstones of tenants and shards within the range. Each has exactly one of blocks and shard set.
 	Tombstones    []*v12.Tombstones `protobuf:"bytes,3,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7761,7 +7738,7 @@ type RemoveBlocksRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	Range   *v1.RangeRef           `protobuf:"bytes,2,opt,name=range,proto3" json:"range,omitempty"`
-	// Of one tenant and shard in the range, 1,000 at most.
+	// Up to 1,000 blocks of one tenant and shard within the range.
 	Blocks        *v13.RemoveBlocks `protobuf:"bytes,3,opt,name=blocks,proto3" json:"blocks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7933,7 +7910,7 @@ func (x *DeleteTenantRequest) GetUntil() uint64 {
 
 type DeleteTenantResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What left the index; datasets in segments are hidden and not counted.
+	// The blocks that were removed from the index. Datasets in segments are only hidden, and are not counted.
 	Blocks        uint64 `protobuf:"varint,1,opt,name=blocks,proto3" json:"blocks,omitempty"`
 	ObjectBytes   uint64 `protobuf:"varint,2,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -8022,29 +7999,27 @@ func (*GetDLQStatusRequest) Descriptor() ([]byte, []int) {
 
 type GetDLQStatusResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Where the node keeps objects, for people.
+	// The location of the node's object store, for display.
 	Objects string `protobuf:"bytes,1,opt,name=objects,proto3" json:"objects,omitempty"`
-	// Nanoseconds between two sweeps; 0 if entries are not recovered.
+	// Nanoseconds between two sweeps; 0 if recovery is turned off.
 	Interval int64 `protobuf:"varint,2,opt,name=interval,proto3" json:"interval,omitempty"`
 	// The node's clock, Unix nanoseconds.
 	Now int64 `protobuf:"varint,3,opt,name=now,proto3" json:"now,omitempty"`
-	// When the queue was last listed to its end, and why it could not be since then.
+	// When the queue was last listed completely, and the error of any later attempt.
 	ListedAt  int64  `protobuf:"varint,4,opt,name=listed_at,json=listedAt,proto3" json:"listed_at,omitempty"`
 	ListError string `protobuf:"bytes,5,opt,name=list_error,json=listError,proto3" json:"list_error,omitempty"`
 	// Groups that the node leads, in order of their ids.
 	Groups []*DLQSweep `protobuf:"bytes,6,rep,name=groups,proto3" json:"groups,omitempty"`
-	// Entries that wait after a failure, of all groups; at most 100.
+	// Up to 100 entries, from all groups, that are waiting for a retry after a failure.
 	Failures          []*DLQFailure `protobuf:"bytes,7,rep,name=failures,proto3" json:"failures,omitempty"`
 	FailuresTruncated bool          `protobuf:"varint,8,opt,name=failures_truncated,json=failuresTruncated,proto3" json:"failures_truncated,omitempty"`
 	// There are rejected entries.
 	Rejected bool `protobuf:"varint,9,opt,name=rejected,proto3" json:"rejected,omitempty"`
 	// The cluster has not taken over the bucket: entries are left to another metastore.
 	LeftAlone bool `protobuf:"varint,10,opt,name=left_alone,json=leftAlone,proto3" json:"left_alone,omitempty"`
-	// When the oldest of the first 1,000 entries that are left alone was written, Unix
-	// nanoseconds; 0 for none.
+	// When the oldest of the first 1,000 entries left to the other metastore was written, in Unix nanoseconds; 0 if there are none.
 	OldestLeft int64 `protobuf:"varint,11,opt,name=oldest_left,json=oldestLeft,proto3" json:"oldest_left,omitempty"`
-	// The settings name no object store: it is a folder of this node, in which nobody
-	// else writes.
+	// No object store is configured, so the node uses a local folder that no other process writes to.
 	ObjectsUnset  bool `protobuf:"varint,12,opt,name=objects_unset,json=objectsUnset,proto3" json:"objects_unset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -8164,27 +8139,25 @@ func (x *GetDLQStatusResponse) GetObjectsUnset() bool {
 	return false
 }
 
-// DLQSweep is the last sweep of a group that has ended.
+// DLQSweep describes a group's last finished sweep of the dead-letter queue.
 type DLQSweep struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	// Unix nanoseconds; 0 if there was none yet.
 	StartedAt int64 `protobuf:"varint,2,opt,name=started_at,json=startedAt,proto3" json:"started_at,omitempty"`
 	EndedAt   int64 `protobuf:"varint,3,opt,name=ended_at,json=endedAt,proto3" json:"ended_at,omitempty"`
-	// Entries that were met, that are indexed now, that were moved aside, and that
-	// are still there.
+	// The number of entries that the sweep found, indexed, rejected, and left in the queue.
 	Met       uint64 `protobuf:"varint,4,opt,name=met,proto3" json:"met,omitempty"`
 	Recovered uint64 `protobuf:"varint,5,opt,name=recovered,proto3" json:"recovered,omitempty"`
 	Rejected  uint64 `protobuf:"varint,6,opt,name=rejected,proto3" json:"rejected,omitempty"`
 	Pending   uint64 `protobuf:"varint,7,opt,name=pending,proto3" json:"pending,omitempty"`
-	// When the oldest of those still there was written, Unix nanoseconds; 0 for none.
+	// When the oldest pending entry was written, in Unix nanoseconds; 0 if there is none.
 	Oldest int64 `protobuf:"varint,8,opt,name=oldest,proto3" json:"oldest,omitempty"`
-	// Since when as many or more were left after each sweep, Unix nanoseconds; 0 if
-	// they get fewer.
+	// Since when the number of pending entries has not decreased, in Unix nanoseconds; 0 if it is decreasing.
 	StuckSince int64 `protobuf:"varint,9,opt,name=stuck_since,json=stuckSince,proto3" json:"stuck_since,omitempty"`
-	// The last failure, for people; empty for none.
+	// The last error, for display; empty if there was none.
 	Error string `protobuf:"bytes,10,opt,name=error,proto3" json:"error,omitempty"`
-	// Another sweep is under way.
+	// Another sweep is in progress.
 	Sweeping      bool `protobuf:"varint,11,opt,name=sweeping,proto3" json:"sweeping,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -8303,7 +8276,7 @@ type DLQFailure struct {
 	Key      string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	Failures uint32                 `protobuf:"varint,2,opt,name=failures,proto3" json:"failures,omitempty"`
 	Error    string                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
-	// When it is tried again, Unix nanoseconds.
+	// When the entry will be retried, in Unix nanoseconds.
 	RetryAt       int64 `protobuf:"varint,4,opt,name=retry_at,json=retryAt,proto3" json:"retry_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -8430,9 +8403,9 @@ func (x *DLQEntry) GetModifiedAt() int64 {
 
 type ListDLQRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// List those that were moved aside.
+	// List the rejected entries instead of the queue.
 	Rejected bool `protobuf:"varint,1,opt,name=rejected,proto3" json:"rejected,omitempty"`
-	// Keys behind this one; empty for all.
+	// List only keys after this one; empty starts at the beginning.
 	After string `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
 	// 0 for the default, 100; at most 10,000.
 	Limit         uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
@@ -8495,9 +8468,9 @@ type ListDLQResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In order of their keys.
 	Entries []*DLQEntry `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
-	// The last key, if there is more behind it.
+	// The value of after for the next page; empty after the last page.
 	Next string `protobuf:"bytes,2,opt,name=next,proto3" json:"next,omitempty"`
-	// Where that is, for people.
+	// The location of the object store, for display.
 	Objects       string `protobuf:"bytes,3,opt,name=objects,proto3" json:"objects,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -8601,14 +8574,14 @@ func (x *GetDLQEntryRequest) GetKey() string {
 type GetDLQEntryResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Entry *DLQEntry              `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"`
-	// As it is stored: an encoded metastore.v1.BlockMeta, if it is a good one.
+	// The stored bytes. In a valid entry they are an encoded metastore.v1.BlockMeta.
 	Content []byte `protobuf:"bytes,2,opt,name=content,proto3" json:"content,omitempty"`
-	// Why it cannot be indexed; empty if it can.
+	// Why the entry cannot be indexed; empty if it can.
 	Fault string `protobuf:"bytes,3,opt,name=fault,proto3" json:"fault,omitempty"`
 	// The block's object, and its size; -1 if it does not exist.
 	Object      string `protobuf:"bytes,4,opt,name=object,proto3" json:"object,omitempty"`
 	ObjectBytes int64  `protobuf:"varint,5,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
-	// The metadata in the object's footer, if that is a good copy.
+	// The metadata from the object's footer, if that is a valid copy.
 	Footer        []byte `protobuf:"bytes,6,opt,name=footer,proto3" json:"footer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -8688,7 +8661,7 @@ func (x *GetDLQEntryResponse) GetFooter() []byte {
 
 type RetryDLQRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Keys of rejected entries. Without any, all of them behind another key.
+	// Keys of rejected entries. Alternatively, all selects every rejected entry whose key is greater than after.
 	Keys          []string `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
 	All           bool     `protobuf:"varint,2,opt,name=all,proto3" json:"all,omitempty"`
 	After         string   `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
@@ -8759,7 +8732,7 @@ type RetryDLQResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Entries that were moved back, or would be.
 	Moved uint64 `protobuf:"varint,1,opt,name=moved,proto3" json:"moved,omitempty"`
-	// The key to go on behind, if there is more.
+	// The value of after for the next page; empty after the last page.
 	Next          string      `protobuf:"bytes,2,opt,name=next,proto3" json:"next,omitempty"`
 	Faults        []*DLQFault `protobuf:"bytes,3,rep,name=faults,proto3" json:"faults,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -8819,7 +8792,7 @@ func (x *RetryDLQResponse) GetFaults() []*DLQFault {
 
 type PurgeDLQRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Keys of rejected entries. Without any, all of them behind another key.
+	// Keys of rejected entries. Alternatively, all selects every rejected entry whose key is greater than after.
 	Keys          []string `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
 	All           bool     `protobuf:"varint,2,opt,name=all,proto3" json:"all,omitempty"`
 	After         string   `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
@@ -8891,7 +8864,7 @@ type PurgeDLQResponse struct {
 	// Entries that were deleted, or would be, and their size.
 	Deleted uint64 `protobuf:"varint,1,opt,name=deleted,proto3" json:"deleted,omitempty"`
 	Bytes   uint64 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	// The key to go on behind, if there is more.
+	// The value of after for the next page; empty after the last page.
 	Next          string      `protobuf:"bytes,3,opt,name=next,proto3" json:"next,omitempty"`
 	Faults        []*DLQFault `protobuf:"bytes,4,rep,name=faults,proto3" json:"faults,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -8956,7 +8929,7 @@ func (x *PurgeDLQResponse) GetFaults() []*DLQFault {
 	return nil
 }
 
-// DLQFault is an entry that nothing was done about.
+// DLQFault is an entry that could not be retried or purged.
 type DLQFault struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -9092,9 +9065,9 @@ func (x *SweepDLQResponse) GetGroups() uint32 {
 
 type PlacementSamplesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Number of the last counter of the page before; 0 for the first page.
+	// The number of the last counter on the previous page; 0 for the first page.
 	After uint64 `protobuf:"varint,1,opt,name=after,proto3" json:"after,omitempty"`
-	// Bound of the page; 0 for the most that is allowed.
+	// The page size; 0 means the maximum.
 	Limit         uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9146,7 +9119,7 @@ func (x *PlacementSamplesRequest) GetLimit() uint32 {
 
 type PlacementSamplesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of this start of the node: counters of another one are others.
+	// Identifies the current run of the node. Counters from different runs are unrelated.
 	ProcessId string `protobuf:"bytes,1,opt,name=process_id,json=processId,proto3" json:"process_id,omitempty"`
 	// For how long the process has counted, nanoseconds.
 	CountingFor int64 `protobuf:"varint,2,opt,name=counting_for,json=countingFor,proto3" json:"counting_for,omitempty"`
@@ -9215,18 +9188,16 @@ func (x *PlacementSamplesResponse) GetMore() bool {
 	return false
 }
 
-// PlacementCounter counts what was added newly of one dataset, in blocks of one
-// shard that one segment-writer made.
+// PlacementCounter counts the newly added bytes of one dataset, for one shard and segment-writer.
 type PlacementCounter struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Unique in the process, never used again: a counter that was dropped and made
-	// anew is another one.
+	// Unique within the process. A counter that is dropped and created again gets a new number.
 	Number  uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	Tenant  string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Dataset string `protobuf:"bytes,3,opt,name=dataset,proto3" json:"dataset,omitempty"`
 	Shard   uint32 `protobuf:"varint,4,opt,name=shard,proto3" json:"shard,omitempty"`
 	Owner   string `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`
-	// Since the counter was made; never falls.
+	// The bytes added since the counter was created. The value never decreases.
 	Bytes         uint64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9308,11 +9279,10 @@ type DescribePlacementRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty for all tenants.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// The page begins behind this dataset, in order of tenants and names; both empty
-	// for the first page.
+	// The page starts after this dataset, in order of tenant and name. Both are empty for the first page.
 	AfterTenant  string `protobuf:"bytes,2,opt,name=after_tenant,json=afterTenant,proto3" json:"after_tenant,omitempty"`
 	AfterDataset string `protobuf:"bytes,3,opt,name=after_dataset,json=afterDataset,proto3" json:"after_dataset,omitempty"`
-	// Bound of the page; 0 for the default, 100.
+	// The page size; 0 means 100.
 	Limit         uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9379,20 +9349,19 @@ func (x *DescribePlacementRequest) GetLimit() uint32 {
 type DescribePlacementResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// Unix nanoseconds, 0 for never: when the node took over, when rules were made
-	// last, and when both objects were last written.
+	// When the node became responsible for placement, when it last computed rules, and when it last wrote both objects. Unix
+	// nanoseconds; 0 means never.
 	Since     int64 `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"`
 	CreatedAt int64 `protobuf:"varint,3,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	WrittenAt int64 `protobuf:"varint,4,opt,name=written_at,json=writtenAt,proto3" json:"written_at,omitempty"`
-	// Why rules are not made, or not written, for people; empty if they are.
+	// Why rules are not being computed or written, for display; empty if they are.
 	Error string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
-	// Rates that are followed, and samples and rules that were left out since the
-	// node took over, for there are bounds.
+	// The number of tracked rates, and of samples and rules that this node has dropped because of limits.
 	Rates   uint64 `protobuf:"varint,6,opt,name=rates,proto3" json:"rates,omitempty"`
 	Dropped uint64 `protobuf:"varint,7,opt,name=dropped,proto3" json:"dropped,omitempty"`
-	// Where the objects are, for people.
+	// The location of the objects, for display.
 	Bucket string `protobuf:"bytes,8,opt,name=bucket,proto3" json:"bucket,omitempty"`
-	// Of those asked for, on whatever page.
+	// The number of matching datasets on all pages.
 	DatasetsTotal uint64 `protobuf:"varint,9,opt,name=datasets_total,json=datasetsTotal,proto3" json:"datasets_total,omitempty"`
 	// In order of tenants and names.
 	Datasets      []*PlacedDataset `protobuf:"bytes,10,rep,name=datasets,proto3" json:"datasets,omitempty"`
@@ -9512,12 +9481,12 @@ type PlacedDataset struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Name   string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// Its tenant index means nothing.
+	// The rule's tenant index is not meaningful here.
 	Rule *adaptiveplacement.DatasetPlacement `protobuf:"bytes,3,opt,name=rule,proto3" json:"rule,omitempty"`
-	// Bytes per second: the published deviation, and the true one.
+	// The standard deviation as published, and its actual value, in bytes per second.
 	StdDev    uint64 `protobuf:"varint,4,opt,name=std_dev,json=stdDev,proto3" json:"std_dev,omitempty"`
 	Deviation uint64 `protobuf:"varint,5,opt,name=deviation,proto3" json:"deviation,omitempty"`
-	// Empty if nothing has come for a while: the rule stays until it expires.
+	// Empty if the dataset has had no recent data. Its rule stays until it expires.
 	Shards        []*PlacedShard `protobuf:"bytes,6,rep,name=shards,proto3" json:"shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -4,8 +4,8 @@
 // - protoc             (unknown)
 // source: node/v1/node.proto
 
-// Router to node. Each call concerns one group and names the ranges it
-// believes the group to own; the group's answer is authoritative.
+// The API that routers and other nodes call on a node. A data call addresses one group, and names the ranges that the caller believes
+// it owns. The group's response is authoritative.
 
 package nodev1
 
@@ -82,7 +82,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type NodeServiceClient interface {
-	// AddBlock answers after the block is committed and applied.
+	// AddBlock returns once the block is committed and applied.
 	AddBlock(ctx context.Context, in *AddBlockRequest, opts ...grpc.CallOption) (*AddBlockResponse, error)
 	// GetBlocks reads entries by id, in request order; unknown ids are omitted.
 	GetBlocks(ctx context.Context, in *GetBlocksRequest, opts ...grpc.CallOption) (*GetBlocksResponse, error)
@@ -92,122 +92,107 @@ type NodeServiceClient interface {
 	QueryLabels(ctx context.Context, in *QueryRequest, opts ...grpc.CallOption) (*QueryLabelsResponse, error)
 	// ListTenants lists the tenants that have data in the spans.
 	ListTenants(ctx context.Context, in *ListTenantsRequest, opts ...grpc.CallOption) (*ListTenantsResponse, error)
-	// TenantStats bounds the data of one tenant in the spans.
+	// TenantStats returns the time range of one tenant's data in the spans.
 	TenantStats(ctx context.Context, in *TenantStatsRequest, opts ...grpc.CallOption) (*TenantStatsResponse, error)
-	// ListTenantStats is TenantStats for up to 1,000 tenants at once.
+	// ListTenantStats is like TenantStats for up to 1,000 tenants at once.
 	ListTenantStats(ctx context.Context, in *ListTenantStatsRequest, opts ...grpc.CallOption) (*ListTenantStatsResponse, error)
-	// RangeMap returns the directory's map as of now.
+	// RangeMap returns the directory's current map.
 	RangeMap(ctx context.Context, in *RangeMapRequest, opts ...grpc.CallOption) (*RangeMapResponse, error)
-	// GroupStatus tells about the replicas on the node.
+	// GroupStatus returns the status of the replicas on the node.
 	GroupStatus(ctx context.Context, in *GroupStatusRequest, opts ...grpc.CallOption) (*GroupStatusResponse, error)
-	// PollCompaction takes a worker's reports about jobs of one group, and gives it
-	// jobs. Only the group's leader answers.
+	// PollCompaction accepts a worker's reports about one group's jobs, and assigns jobs to the worker. Only the group's leader serves it.
 	PollCompaction(ctx context.Context, in *PollCompactionRequest, opts ...grpc.CallOption) (*PollCompactionResponse, error)
-	// CompactionStatus tells what waits for compaction, and why.
+	// CompactionStatus returns a group's compaction backlog, with the reasons why work is waiting.
 	CompactionStatus(ctx context.Context, in *CompactionStatusRequest, opts ...grpc.CallOption) (*CompactionStatusResponse, error)
 	// ListTombstones lists objects that are to be deleted.
 	ListTombstones(ctx context.Context, in *ListTombstonesRequest, opts ...grpc.CallOption) (*ListTombstonesResponse, error)
-	// PlanRetention tells what the next sweep of a group would remove, and why the
-	// rest stays. Nothing is changed.
+	// PlanRetention returns what a group's next retention sweep would remove, and why the rest would stay. It changes nothing.
 	PlanRetention(ctx context.Context, in *PlanRetentionRequest, opts ...grpc.CallOption) (*PlanRetentionResponse, error)
-	// ApproveRetention lets retention remove what it asks for. UNAVAILABLE while the
-	// node's map names a data format that does not know of it.
+	// ApproveRetention approves a removal that retention has put on hold. It returns UNAVAILABLE while the node's map has a data format
+	// without approvals.
 	ApproveRetention(ctx context.Context, in *ApproveRetentionRequest, opts ...grpc.CallOption) (*ApproveRetentionResponse, error)
-	// UndoRetention keeps the objects of what retention removed lately. UNAVAILABLE while the
-	// node's map names a data format that does not know of it.
+	// UndoRetention cancels the deletion of objects whose blocks retention has recently removed. It returns UNAVAILABLE while the node's
+	// map has a data format without approvals.
 	UndoRetention(ctx context.Context, in *UndoRetentionRequest, opts ...grpc.CallOption) (*UndoRetentionResponse, error)
 	// DeleteTenant removes what a tenant has stored so far in the spans.
 	DeleteTenant(ctx context.Context, in *DeleteTenantRequest, opts ...grpc.CallOption) (*DeleteTenantResponse, error)
-	// ControlCompaction pauses and resumes a group's compaction, and changes a job.
+	// ControlCompaction pauses or resumes a group's compaction, or retries or cancels a job.
 	ControlCompaction(ctx context.Context, in *ControlCompactionRequest, opts ...grpc.CallOption) (*ControlCompactionResponse, error)
-	// AcceptTransfers hands transfers over to the group of their tenants. A stale
-	// range is refused as in AddBlock.
+	// AcceptTransfers delivers transfers to the group that owns their tenants. A stale range is refused as in AddBlock.
 	AcceptTransfers(ctx context.Context, in *AcceptTransfersRequest, opts ...grpc.CallOption) (*AcceptTransfersResponse, error)
-	// ImportTombstones holds tombstones that another metastore had. A stale range
-	// is refused as in AddBlock.
+	// ImportTombstones stores tombstones from another metastore. A stale range is refused as in AddBlock.
 	ImportTombstones(ctx context.Context, in *ImportTombstonesRequest, opts ...grpc.CallOption) (*ImportTombstonesResponse, error)
-	// RemoveBlocks takes single blocks out of the index, and has their objects deleted.
-	// A stale range is refused as in AddBlock; UNAVAILABLE while the node's map names a
-	// data format that does not know of it.
+	// RemoveBlocks removes individual blocks from the index, and schedules their objects for deletion. A stale range is refused as in
+	// AddBlock. It returns UNAVAILABLE while the node's map has a data format without this command.
 	RemoveBlocks(ctx context.Context, in *RemoveBlocksRequest, opts ...grpc.CallOption) (*RemoveBlocksResponse, error)
-	// TransferStatus tells what waits in the outboxes of a group's streams.
+	// TransferStatus lists the transfers that wait in the outboxes of a group's streams.
 	TransferStatus(ctx context.Context, in *TransferStatusRequest, opts ...grpc.CallOption) (*TransferStatusResponse, error)
-	// GetDLQStatus tells how the recovery fares in the groups that the node leads.
+	// GetDLQStatus returns the progress of dead-letter recovery in the groups that the node leads.
 	GetDLQStatus(ctx context.Context, in *GetDLQStatusRequest, opts ...grpc.CallOption) (*GetDLQStatusResponse, error)
 	// ListDLQ lists entries in the object store, page by page.
 	ListDLQ(ctx context.Context, in *ListDLQRequest, opts ...grpc.CallOption) (*ListDLQResponse, error)
-	// GetDLQEntry reads one entry, and judges it.
+	// GetDLQEntry reads one dead letter, and checks whether it can be indexed.
 	GetDLQEntry(ctx context.Context, in *GetDLQEntryRequest, opts ...grpc.CallOption) (*GetDLQEntryResponse, error)
 	// RetryDLQ moves rejected entries back into the queue.
 	RetryDLQ(ctx context.Context, in *RetryDLQRequest, opts ...grpc.CallOption) (*RetryDLQResponse, error)
 	// PurgeDLQ deletes rejected entries.
 	PurgeDLQ(ctx context.Context, in *PurgeDLQRequest, opts ...grpc.CallOption) (*PurgeDLQResponse, error)
-	// SweepDLQ lets the node look through the queue now, for the groups that it
-	// leads, entries that failed a moment ago included.
+	// SweepDLQ makes the node sweep the queue now for the groups that it leads, including entries that are waiting for a retry.
 	SweepDLQ(ctx context.Context, in *SweepDLQRequest, opts ...grpc.CallOption) (*SweepDLQResponse, error)
-	// Hello introduces nodes to each other and tells a caller who answers. A node
-	// without a cluster answers, too.
+	// Hello returns the node's identity, and lets nodes discover each other. A node without a cluster also responds.
 	Hello(ctx context.Context, in *HelloRequest, opts ...grpc.CallOption) (*HelloResponse, error)
-	// Found makes a node without a cluster part of a new one. It is answered once
-	// that is durable; a repeat with the same map is harmless.
+	// Found bootstraps a new cluster on a node that has none. It returns once that is durable. Retrying with the same map is safe.
 	Found(ctx context.Context, in *FoundRequest, opts ...grpc.CallOption) (*FoundResponse, error)
-	// Join makes a node known to the cluster, with its present addresses.
+	// Join registers a node and its current addresses with the cluster.
 	Join(ctx context.Context, in *JoinRequest, opts ...grpc.CallOption) (*JoinResponse, error)
-	// WatchMap sends the map whenever it changes, beginning with what the caller
-	// lacks. Any member of the cluster answers; its map may be late.
+	// WatchMap first sends the changes that the caller is missing, and then every further change of the map. Any member of the cluster
+	// serves it, so the map may lag.
 	WatchMap(ctx context.Context, in *WatchMapRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[v1.MapUpdate], error)
-	// Heartbeat tells the directory's leader that a node lives and what it does.
-	// Others answer NOT_READY.
+	// Heartbeat reports a node's liveness and status to the directory's leader. Other nodes return NOT_READY.
 	Heartbeat(ctx context.Context, in *HeartbeatRequest, opts ...grpc.CallOption) (*HeartbeatResponse, error)
-	// ClusterState is the cluster as the directory's leader sees it. Others answer
-	// NOT_READY.
+	// ClusterState describes the cluster as the directory's leader sees it. Other nodes return NOT_READY.
 	ClusterState(ctx context.Context, in *ClusterStateRequest, opts ...grpc.CallOption) (*ClusterStateResponse, error)
-	// Operate carries out what an operator wants. Only the directory's leader
-	// answers; others say NOT_READY.
+	// Operate executes an operator's request on the directory's leader. Other nodes return NOT_READY.
 	Operate(ctx context.Context, in *OperateRequest, opts ...grpc.CallOption) (*OperateResponse, error)
-	// ChangeMembership changes who is a member of a group, by a replica of it.
+	// ChangeMembership changes a group's Raft membership through the node's replica of that group.
 	ChangeMembership(ctx context.Context, in *ChangeMembershipRequest, opts ...grpc.CallOption) (*ChangeMembershipResponse, error)
-	// GroupMembership reads who is a member, linearizably.
+	// GroupMembership returns a group's Raft membership, from a linearizable read.
 	GroupMembership(ctx context.Context, in *GroupMembershipRequest, opts ...grpc.CallOption) (*GroupMembershipResponse, error)
-	// TransferLeader asks a group's leader to hand over. It answers before that
-	// has happened, and it may not happen.
+	// TransferLeader asks a group's leader to transfer its leadership. It returns without waiting, and the transfer may fail.
 	TransferLeader(ctx context.Context, in *TransferLeaderRequest, opts ...grpc.CallOption) (*TransferLeaderResponse, error)
 	// ReplaceRanges splits or merges ranges of a group.
 	ReplaceRanges(ctx context.Context, in *ReplaceRangesRequest, opts ...grpc.CallOption) (*ReplaceRangesResponse, error)
-	// StepMove takes a step of a range's move in a group, by a replica of it.
+	// StepMove proposes one step of a range move through the node's replica of a group.
 	StepMove(ctx context.Context, in *StepMoveRequest, opts ...grpc.CallOption) (*StepMoveResponse, error)
-	// CopyRange has the leader of a range's group copy it to another group, and answers when
-	// the copy is complete and the range sealed, or after some time. Others say NOT_READY.
+	// CopyRange makes the leader of a range's group copy the range to another group. It returns when the copy is complete and the range
+	// is sealed, or after a time slice. Other nodes return NOT_READY.
 	CopyRange(ctx context.Context, in *CopyRangeRequest, opts ...grpc.CallOption) (*CopyRangeResponse, error)
-	// DigestMove reads what a group has of a range that moves, linearizably.
+	// DigestMove returns a digest of a group's rows in a moving range, from a linearizable read.
 	DigestMove(ctx context.Context, in *DigestMoveRequest, opts ...grpc.CallOption) (*DigestMoveResponse, error)
-	// MeasureLoad tells which points the node's calls were for lately, and how large ranges are.
+	// MeasureLoad returns the node's recent load by point, and the sizes of ranges.
 	MeasureLoad(ctx context.Context, in *MeasureLoadRequest, opts ...grpc.CallOption) (*MeasureLoadResponse, error)
 	// Activity returns the node's counters for the status page.
 	Activity(ctx context.Context, in *ActivityRequest, opts ...grpc.CallOption) (*ActivityResponse, error)
 	// TenantSizes returns one page of the sizes of a group's tenants.
 	TenantSizes(ctx context.Context, in *TenantSizesRequest, opts ...grpc.CallOption) (*TenantSizesResponse, error)
-	// PlanRebalance tells what would even out the groups. Only the directory's leader answers;
-	// others say NOT_READY.
+	// PlanRebalance returns the directory leader's plan for balancing the groups. Other nodes return NOT_READY.
 	PlanRebalance(ctx context.Context, in *PlanRebalanceRequest, opts ...grpc.CallOption) (*PlanRebalanceResponse, error)
-	// Pin keeps states of groups for a backup.
+	// Pin holds snapshots of groups open for a backup.
 	Pin(ctx context.Context, in *PinRequest, opts ...grpc.CallOption) (*PinResponse, error)
-	// ReadTable reads them, table by table.
+	// ReadTable reads a pinned snapshot, one table at a time.
 	ReadTable(ctx context.Context, in *ReadTableRequest, opts ...grpc.CallOption) (*ReadTableResponse, error)
-	// RestoreGroup takes a step of filling a group from a backup, by a replica of it.
+	// RestoreGroup proposes one step of restoring a group from a backup, through the node's replica of that group.
 	RestoreGroup(ctx context.Context, in *RestoreGroupRequest, opts ...grpc.CallOption) (*RestoreGroupResponse, error)
-	// ForgetBlocks is RemoveBlocks, but no object is deleted.
+	// ForgetBlocks is like RemoveBlocks, but deletes no objects.
 	ForgetBlocks(ctx context.Context, in *RemoveBlocksRequest, opts ...grpc.CallOption) (*RemoveBlocksResponse, error)
-	// Retire has a node whose directory has no majority set its data aside, and wait for a new
-	// cluster.
+	// Retire makes a node whose directory has lost its quorum move its data aside and wait for a new cluster.
 	Retire(ctx context.Context, in *RetireRequest, opts ...grpc.CallOption) (*RetireResponse, error)
-	// DigestReplica sums up all that a replica holds, in the background.
+	// DigestReplica computes a digest of all of a replica's data in the background.
 	DigestReplica(ctx context.Context, in *DigestReplicaRequest, opts ...grpc.CallOption) (*DigestReplicaResponse, error)
-	// PlacementSamples tells how much the node has added since it started, by
-	// dataset and shard, page by page.
+	// PlacementSamples returns one page of the bytes that the node has added since it started, by dataset and shard.
 	PlacementSamples(ctx context.Context, in *PlacementSamplesRequest, opts ...grpc.CallOption) (*PlacementSamplesResponse, error)
-	// DescribePlacement tells over how many shards each dataset is to be spread,
-	// and why. Only the directory's leader answers; others say NOT_READY.
+	// DescribePlacement returns how many shards each dataset should be spread over, and the measured rates behind that. Only the
+	// directory's leader serves it; other nodes return NOT_READY.
 	DescribePlacement(ctx context.Context, in *DescribePlacementRequest, opts ...grpc.CallOption) (*DescribePlacementResponse, error)
 }
 
@@ -762,7 +747,7 @@ func (c *nodeServiceClient) DescribePlacement(ctx context.Context, in *DescribeP
 // All implementations should embed UnimplementedNodeServiceServer
 // for forward compatibility.
 type NodeServiceServer interface {
-	// AddBlock answers after the block is committed and applied.
+	// AddBlock returns once the block is committed and applied.
 	AddBlock(context.Context, *AddBlockRequest) (*AddBlockResponse, error)
 	// GetBlocks reads entries by id, in request order; unknown ids are omitted.
 	GetBlocks(context.Context, *GetBlocksRequest) (*GetBlocksResponse, error)
@@ -772,122 +757,107 @@ type NodeServiceServer interface {
 	QueryLabels(context.Context, *QueryRequest) (*QueryLabelsResponse, error)
 	// ListTenants lists the tenants that have data in the spans.
 	ListTenants(context.Context, *ListTenantsRequest) (*ListTenantsResponse, error)
-	// TenantStats bounds the data of one tenant in the spans.
+	// TenantStats returns the time range of one tenant's data in the spans.
 	TenantStats(context.Context, *TenantStatsRequest) (*TenantStatsResponse, error)
-	// ListTenantStats is TenantStats for up to 1,000 tenants at once.
+	// ListTenantStats is like TenantStats for up to 1,000 tenants at once.
 	ListTenantStats(context.Context, *ListTenantStatsRequest) (*ListTenantStatsResponse, error)
-	// RangeMap returns the directory's map as of now.
+	// RangeMap returns the directory's current map.
 	RangeMap(context.Context, *RangeMapRequest) (*RangeMapResponse, error)
-	// GroupStatus tells about the replicas on the node.
+	// GroupStatus returns the status of the replicas on the node.
 	GroupStatus(context.Context, *GroupStatusRequest) (*GroupStatusResponse, error)
-	// PollCompaction takes a worker's reports about jobs of one group, and gives it
-	// jobs. Only the group's leader answers.
+	// PollCompaction accepts a worker's reports about one group's jobs, and assigns jobs to the worker. Only the group's leader serves it.
 	PollCompaction(context.Context, *PollCompactionRequest) (*PollCompactionResponse, error)
-	// CompactionStatus tells what waits for compaction, and why.
+	// CompactionStatus returns a group's compaction backlog, with the reasons why work is waiting.
 	CompactionStatus(context.Context, *CompactionStatusRequest) (*CompactionStatusResponse, error)
 	// ListTombstones lists objects that are to be deleted.
 	ListTombstones(context.Context, *ListTombstonesRequest) (*ListTombstonesResponse, error)
-	// PlanRetention tells what the next sweep of a group would remove, and why the
-	// rest stays. Nothing is changed.
+	// PlanRetention returns what a group's next retention sweep would remove, and why the rest would stay. It changes nothing.
 	PlanRetention(context.Context, *PlanRetentionRequest) (*PlanRetentionResponse, error)
-	// ApproveRetention lets retention remove what it asks for. UNAVAILABLE while the
-	// node's map names a data format that does not know of it.
+	// ApproveRetention approves a removal that retention has put on hold. It returns UNAVAILABLE while the node's map has a data format
+	// without approvals.
 	ApproveRetention(context.Context, *ApproveRetentionRequest) (*ApproveRetentionResponse, error)
-	// UndoRetention keeps the objects of what retention removed lately. UNAVAILABLE while the
-	// node's map names a data format that does not know of it.
+	// UndoRetention cancels the deletion of objects whose blocks retention has recently removed. It returns UNAVAILABLE while the node's
+	// map has a data format without approvals.
 	UndoRetention(context.Context, *UndoRetentionRequest) (*UndoRetentionResponse, error)
 	// DeleteTenant removes what a tenant has stored so far in the spans.
 	DeleteTenant(context.Context, *DeleteTenantRequest) (*DeleteTenantResponse, error)
-	// ControlCompaction pauses and resumes a group's compaction, and changes a job.
+	// ControlCompaction pauses or resumes a group's compaction, or retries or cancels a job.
 	ControlCompaction(context.Context, *ControlCompactionRequest) (*ControlCompactionResponse, error)
-	// AcceptTransfers hands transfers over to the group of their tenants. A stale
-	// range is refused as in AddBlock.
+	// AcceptTransfers delivers transfers to the group that owns their tenants. A stale range is refused as in AddBlock.
 	AcceptTransfers(context.Context, *AcceptTransfersRequest) (*AcceptTransfersResponse, error)
-	// ImportTombstones holds tombstones that another metastore had. A stale range
-	// is refused as in AddBlock.
+	// ImportTombstones stores tombstones from another metastore. A stale range is refused as in AddBlock.
 	ImportTombstones(context.Context, *ImportTombstonesRequest) (*ImportTombstonesResponse, error)
-	// RemoveBlocks takes single blocks out of the index, and has their objects deleted.
-	// A stale range is refused as in AddBlock; UNAVAILABLE while the node's map names a
-	// data format that does not know of it.
+	// RemoveBlocks removes individual blocks from the index, and schedules their objects for deletion. A stale range is refused as in
+	// AddBlock. It returns UNAVAILABLE while the node's map has a data format without this command.
 	RemoveBlocks(context.Context, *RemoveBlocksRequest) (*RemoveBlocksResponse, error)
-	// TransferStatus tells what waits in the outboxes of a group's streams.
+	// TransferStatus lists the transfers that wait in the outboxes of a group's streams.
 	TransferStatus(context.Context, *TransferStatusRequest) (*TransferStatusResponse, error)
-	// GetDLQStatus tells how the recovery fares in the groups that the node leads.
+	// GetDLQStatus returns the progress of dead-letter recovery in the groups that the node leads.
 	GetDLQStatus(context.Context, *GetDLQStatusRequest) (*GetDLQStatusResponse, error)
 	// ListDLQ lists entries in the object store, page by page.
 	ListDLQ(context.Context, *ListDLQRequest) (*ListDLQResponse, error)
-	// GetDLQEntry reads one entry, and judges it.
+	// GetDLQEntry reads one dead letter, and checks whether it can be indexed.
 	GetDLQEntry(context.Context, *GetDLQEntryRequest) (*GetDLQEntryResponse, error)
 	// RetryDLQ moves rejected entries back into the queue.
 	RetryDLQ(context.Context, *RetryDLQRequest) (*RetryDLQResponse, error)
 	// PurgeDLQ deletes rejected entries.
 	PurgeDLQ(context.Context, *PurgeDLQRequest) (*PurgeDLQResponse, error)
-	// SweepDLQ lets the node look through the queue now, for the groups that it
-	// leads, entries that failed a moment ago included.
+	// SweepDLQ makes the node sweep the queue now for the groups that it leads, including entries that are waiting for a retry.
 	SweepDLQ(context.Context, *SweepDLQRequest) (*SweepDLQResponse, error)
-	// Hello introduces nodes to each other and tells a caller who answers. A node
-	// without a cluster answers, too.
+	// Hello returns the node's identity, and lets nodes discover each other. A node without a cluster also responds.
 	Hello(context.Context, *HelloRequest) (*HelloResponse, error)
-	// Found makes a node without a cluster part of a new one. It is answered once
-	// that is durable; a repeat with the same map is harmless.
+	// Found bootstraps a new cluster on a node that has none. It returns once that is durable. Retrying with the same map is safe.
 	Found(context.Context, *FoundRequest) (*FoundResponse, error)
-	// Join makes a node known to the cluster, with its present addresses.
+	// Join registers a node and its current addresses with the cluster.
 	Join(context.Context, *JoinRequest) (*JoinResponse, error)
-	// WatchMap sends the map whenever it changes, beginning with what the caller
-	// lacks. Any member of the cluster answers; its map may be late.
+	// WatchMap first sends the changes that the caller is missing, and then every further change of the map. Any member of the cluster
+	// serves it, so the map may lag.
 	WatchMap(*WatchMapRequest, grpc.ServerStreamingServer[v1.MapUpdate]) error
-	// Heartbeat tells the directory's leader that a node lives and what it does.
-	// Others answer NOT_READY.
+	// Heartbeat reports a node's liveness and status to the directory's leader. Other nodes return NOT_READY.
 	Heartbeat(context.Context, *HeartbeatRequest) (*HeartbeatResponse, error)
-	// ClusterState is the cluster as the directory's leader sees it. Others answer
-	// NOT_READY.
+	// ClusterState describes the cluster as the directory's leader sees it. Other nodes return NOT_READY.
 	ClusterState(context.Context, *ClusterStateRequest) (*ClusterStateResponse, error)
-	// Operate carries out what an operator wants. Only the directory's leader
-	// answers; others say NOT_READY.
+	// Operate executes an operator's request on the directory's leader. Other nodes return NOT_READY.
 	Operate(context.Context, *OperateRequest) (*OperateResponse, error)
-	// ChangeMembership changes who is a member of a group, by a replica of it.
+	// ChangeMembership changes a group's Raft membership through the node's replica of that group.
 	ChangeMembership(context.Context, *ChangeMembershipRequest) (*ChangeMembershipResponse, error)
-	// GroupMembership reads who is a member, linearizably.
+	// GroupMembership returns a group's Raft membership, from a linearizable read.
 	GroupMembership(context.Context, *GroupMembershipRequest) (*GroupMembershipResponse, error)
-	// TransferLeader asks a group's leader to hand over. It answers before that
-	// has happened, and it may not happen.
+	// TransferLeader asks a group's leader to transfer its leadership. It returns without waiting, and the transfer may fail.
 	TransferLeader(context.Context, *TransferLeaderRequest) (*TransferLeaderResponse, error)
 	// ReplaceRanges splits or merges ranges of a group.
 	ReplaceRanges(context.Context, *ReplaceRangesRequest) (*ReplaceRangesResponse, error)
-	// StepMove takes a step of a range's move in a group, by a replica of it.
+	// StepMove proposes one step of a range move through the node's replica of a group.
 	StepMove(context.Context, *StepMoveRequest) (*StepMoveResponse, error)
-	// CopyRange has the leader of a range's group copy it to another group, and answers when
-	// the copy is complete and the range sealed, or after some time. Others say NOT_READY.
+	// CopyRange makes the leader of a range's group copy the range to another group. It returns when the copy is complete and the range
+	// is sealed, or after a time slice. Other nodes return NOT_READY.
 	CopyRange(context.Context, *CopyRangeRequest) (*CopyRangeResponse, error)
-	// DigestMove reads what a group has of a range that moves, linearizably.
+	// DigestMove returns a digest of a group's rows in a moving range, from a linearizable read.
 	DigestMove(context.Context, *DigestMoveRequest) (*DigestMoveResponse, error)
-	// MeasureLoad tells which points the node's calls were for lately, and how large ranges are.
+	// MeasureLoad returns the node's recent load by point, and the sizes of ranges.
 	MeasureLoad(context.Context, *MeasureLoadRequest) (*MeasureLoadResponse, error)
 	// Activity returns the node's counters for the status page.
 	Activity(context.Context, *ActivityRequest) (*ActivityResponse, error)
 	// TenantSizes returns one page of the sizes of a group's tenants.
 	TenantSizes(context.Context, *TenantSizesRequest) (*TenantSizesResponse, error)
-	// PlanRebalance tells what would even out the groups. Only the directory's leader answers;
-	// others say NOT_READY.
+	// PlanRebalance returns the directory leader's plan for balancing the groups. Other nodes return NOT_READY.
 	PlanRebalance(context.Context, *PlanRebalanceRequest) (*PlanRebalanceResponse, error)
-	// Pin keeps states of groups for a backup.
+	// Pin holds snapshots of groups open for a backup.
 	Pin(context.Context, *PinRequest) (*PinResponse, error)
-	// ReadTable reads them, table by table.
+	// ReadTable reads a pinned snapshot, one table at a time.
 	ReadTable(context.Context, *ReadTableRequest) (*ReadTableResponse, error)
-	// RestoreGroup takes a step of filling a group from a backup, by a replica of it.
+	// RestoreGroup proposes one step of restoring a group from a backup, through the node's replica of that group.
 	RestoreGroup(context.Context, *RestoreGroupRequest) (*RestoreGroupResponse, error)
-	// ForgetBlocks is RemoveBlocks, but no object is deleted.
+	// ForgetBlocks is like RemoveBlocks, but deletes no objects.
 	ForgetBlocks(context.Context, *RemoveBlocksRequest) (*RemoveBlocksResponse, error)
-	// Retire has a node whose directory has no majority set its data aside, and wait for a new
-	// cluster.
+	// Retire makes a node whose directory has lost its quorum move its data aside and wait for a new cluster.
 	Retire(context.Context, *RetireRequest) (*RetireResponse, error)
-	// DigestReplica sums up all that a replica holds, in the background.
+	// DigestReplica computes a digest of all of a replica's data in the background.
 	DigestReplica(context.Context, *DigestReplicaRequest) (*DigestReplicaResponse, error)
-	// PlacementSamples tells how much the node has added since it started, by
-	// dataset and shard, page by page.
+	// PlacementSamples returns one page of the bytes that the node has added since it started, by dataset and shard.
 	PlacementSamples(context.Context, *PlacementSamplesRequest) (*PlacementSamplesResponse, error)
-	// DescribePlacement tells over how many shards each dataset is to be spread,
-	// and why. Only the directory's leader answers; others say NOT_READY.
+	// DescribePlacement returns how many shards each dataset should be spread over, and the measured rates behind that. Only the
+	// directory's leader serves it; other nodes return NOT_READY.
 	DescribePlacement(context.Context, *DescribePlacementRequest) (*DescribePlacementResponse, error)
 }
 

@@ -4,7 +4,7 @@
 // 	protoc        (unknown)
 // source: node/v1/rebalance.proto
 
-// What nodes measure of their load, and the plans that are made of it.
+// Messages for load measurements and rebalance plans.
 
 package nodev1
 
@@ -31,7 +31,7 @@ const (
 	RebalanceStatus_STAGE_PLANNED     RebalanceStatus_Stage = 1
 	RebalanceStatus_STAGE_MOVING      RebalanceStatus_Stage = 2
 	RebalanceStatus_STAGE_DONE        RebalanceStatus_Stage = 3
-	// Others have moved the span, or its new group is gone.
+	// The span was moved by another operation, or its target group no longer exists.
 	RebalanceStatus_STAGE_SKIPPED RebalanceStatus_Stage = 4
 )
 
@@ -87,7 +87,7 @@ const (
 	RebalanceAction_ACTION_START       RebalanceAction_Action = 1
 	RebalanceAction_ACTION_PAUSE       RebalanceAction_Action = 2
 	RebalanceAction_ACTION_RESUME      RebalanceAction_Action = 3
-	// Moves that are not decided are given up.
+	// Stops the rebalance, and abandons the moves that have not been decided yet.
 	RebalanceAction_ACTION_STOP RebalanceAction_Action = 4
 )
 
@@ -136,18 +136,18 @@ func (RebalanceAction_Action) EnumDescriptor() ([]byte, []int) {
 	return file_node_v1_rebalance_proto_rawDescGZIP(), []int{10, 0}
 }
 
-// Load is what a part of the hash space holds, and what clients ask of it. Loads add up.
+// Load is the data size and request rate of a part of the hash space. Loads can be added up.
 type Load struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Blocks uint64                 `protobuf:"varint,1,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	// Of the index, not compressed; estimated.
+	// The estimated uncompressed size of the index.
 	Bytes uint64 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	// In a second, lately: blocks that came and their bytes, reads and the seconds they worked.
+	// Recent rates per second: added blocks, their bytes, queries, and the seconds spent in those queries.
 	Adds         float64 `protobuf:"fixed64,3,opt,name=adds,proto3" json:"adds,omitempty"`
 	AddedBytes   float64 `protobuf:"fixed64,4,opt,name=added_bytes,json=addedBytes,proto3" json:"added_bytes,omitempty"`
 	Queries      float64 `protobuf:"fixed64,5,opt,name=queries,proto3" json:"queries,omitempty"`
 	QuerySeconds float64 `protobuf:"fixed64,6,opt,name=query_seconds,json=querySeconds,proto3" json:"query_seconds,omitempty"`
-	// Blocks a second that compaction jobs of the span reported as their results.
+	// Blocks per second that the span's compaction jobs reported as results.
 	Results       float64 `protobuf:"fixed64,7,opt,name=results,proto3" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -232,11 +232,11 @@ func (x *Load) GetResults() float64 {
 	return 0
 }
 
-// LoadSample is load at a point, with that of light points which follow it; or reads of a span.
+// LoadSample is the load of one point together with lightly loaded points after it, or the query load of a span.
 type LoadSample struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Keyspace v1.Keyspace            `protobuf:"varint,1,opt,name=keyspace,proto3,enum=skerry.cluster.v1.Keyspace" json:"keyspace,omitempty"`
-	// Both included.
+	// The first and last point, both inclusive.
 	First         uint64 `protobuf:"fixed64,2,opt,name=first,proto3" json:"first,omitempty"`
 	Last          uint64 `protobuf:"fixed64,3,opt,name=last,proto3" json:"last,omitempty"`
 	Load          *Load  `protobuf:"bytes,4,opt,name=load,proto3" json:"load,omitempty"`
@@ -304,13 +304,13 @@ func (x *LoadSample) GetLoad() *Load {
 
 type MeasureLoadRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// About how many samples of calls are wanted; 0 for none.
+	// The approximate number of call samples to return; 0 for none.
 	Samples uint32 `protobuf:"varint,1,opt,name=samples,proto3" json:"samples,omitempty"`
-	// Ranges whose size is wanted, of groups with a replica on the node.
+	// The ranges to measure the size of. The node must have a replica of their groups.
 	Ranges []*v1.Range `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`
-	// Neighbouring points with fewer blocks together may be one sample.
+	// Adjacent points may be combined into one sample if together they have fewer blocks than this.
 	Grain uint64 `protobuf:"varint,3,opt,name=grain,proto3" json:"grain,omitempty"`
-	// First points of tenants that have a sample for each shard, however small.
+	// Tenants, given by their first points, that get a separate sample for each shard, however small.
 	HotTenants    []uint64 `protobuf:"fixed64,4,rep,packed,name=hot_tenants,json=hotTenants,proto3" json:"hot_tenants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -377,7 +377,7 @@ func (x *MeasureLoadRequest) GetHotTenants() []uint64 {
 type MeasureLoadResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Samples []*LoadSample          `protobuf:"bytes,1,rep,name=samples,proto3" json:"samples,omitempty"`
-	// Ranges whose size is not known yet: ask again.
+	// The number of ranges whose size is still being counted. The caller should retry.
 	Uncounted     uint32 `protobuf:"varint,2,opt,name=uncounted,proto3" json:"uncounted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -473,9 +473,9 @@ func (x *PlanRebalanceRequest) GetGoal() *v1.RebalanceGoal {
 
 type PlanRebalanceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Unset while the load is measured: ask again.
+	// Unset while the load is still being measured. The caller should retry.
 	Plan *RebalancePlan `protobuf:"bytes,1,opt,name=plan,proto3" json:"plan,omitempty"`
-	// What that waits for; for people.
+	// What the measurement is waiting for, for display.
 	Waits         string `protobuf:"bytes,2,opt,name=waits,proto3" json:"waits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -525,19 +525,19 @@ func (x *PlanRebalanceResponse) GetWaits() string {
 	return ""
 }
 
-// RebalancePlan is what would even out the groups.
+// RebalancePlan is a set of moves that would balance the groups.
 type RebalancePlan struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// By which it can be started, for a while.
+	// The id with which the plan can be started, for a limited time.
 	Id    string            `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Moves []*v1.PlannedMove `protobuf:"bytes,2,rep,name=moves,proto3" json:"moves,omitempty"`
 	// In order of their ids.
 	Groups []*GroupLoad `protobuf:"bytes,3,rep,name=groups,proto3" json:"groups,omitempty"`
 	Before *Skew        `protobuf:"bytes,4,opt,name=before,proto3" json:"before,omitempty"`
 	After  *Skew        `protobuf:"bytes,5,opt,name=after,proto3" json:"after,omitempty"`
-	// What stays uneven, and why; for people.
+	// Which imbalances remain and why, for display.
 	Notes []string `protobuf:"bytes,6,rep,name=notes,proto3" json:"notes,omitempty"`
-	// Groups stay uneven, and some cannot take part.
+	// An imbalance remains, and some groups cannot take part in moves.
 	Hindered bool `protobuf:"varint,7,opt,name=hindered,proto3" json:"hindered,omitempty"`
 	// The ids that new groups will get, and the groups that are removed once their ranges have moved.
 	CreatedGroups []uint64 `protobuf:"varint,8,rep,packed,name=created_groups,json=createdGroups,proto3" json:"created_groups,omitempty"`
@@ -665,7 +665,7 @@ func (x *RebalancePlan) GetResizes() bool {
 	return false
 }
 
-// GroupLoad is what a group has without a plan, and with it.
+// GroupLoad is a group's load before and after a plan.
 type GroupLoad struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
@@ -726,7 +726,7 @@ func (x *GroupLoad) GetAfter() *Load {
 	return nil
 }
 
-// Skew is the most that a group has, divided by the mean; 1 if all have next to nothing.
+// Skew is the value of the largest group divided by the mean of all groups. It is 1 if all values are negligible.
 type Skew struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Load          float64                `protobuf:"fixed64,1,opt,name=load,proto3" json:"load,omitempty"`
@@ -779,22 +779,22 @@ func (x *Skew) GetSize() float64 {
 	return 0
 }
 
-// RebalanceStatus is what the directory's leader knows of balance.
+// RebalanceStatus is the state of rebalancing, as the directory's leader sees it.
 type RebalanceStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The last one; unset if there never was any.
+	// The latest rebalance; unset if there has never been one.
 	Rebalance *v1.Rebalance `protobuf:"bytes,1,opt,name=rebalance,proto3" json:"rebalance,omitempty"`
-	// Of each of its moves, until it has ended.
+	// The stage of each move, as long as the rebalance has not ended.
 	Stages []RebalanceStatus_Stage `protobuf:"varint,2,rep,packed,name=stages,proto3,enum=skerry.node.v1.RebalanceStatus_Stage" json:"stages,omitempty"`
-	// Why it does not go on, or none is begun; for people.
+	// Why the rebalance is blocked, or why none is started; for display.
 	Waits string `protobuf:"bytes,3,opt,name=waits,proto3" json:"waits,omitempty"`
-	// As measured last; unset if it was not.
+	// The last measured skew; unset if none was measured.
 	Skew *Skew `protobuf:"bytes,4,opt,name=skew,proto3" json:"skew,omitempty"`
-	// Moves that would end an imbalance which has lasted.
+	// The number of moves that would fix a lasting imbalance.
 	AdvisedMoves uint32 `protobuf:"varint,5,opt,name=advised_moves,json=advisedMoves,proto3" json:"advised_moves,omitempty"`
-	// What is left to do until replicas and leaders are spread; empty if nothing can be done. For people.
+	// The remaining steps to spread replicas and leaders over the nodes, for display; empty if there are none.
 	Spreading string `protobuf:"bytes,6,opt,name=spreading,proto3" json:"spreading,omitempty"`
-	// Why replicas are not spread any further; empty if nothing prevents it. For people.
+	// What prevents replicas from being spread further, for display; empty if nothing does.
 	SpreadingBlocked string `protobuf:"bytes,7,opt,name=spreading_blocked,json=spreadingBlocked,proto3" json:"spreading_blocked,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -879,13 +879,14 @@ func (x *RebalanceStatus) GetSpreadingBlocked() string {
 	return ""
 }
 
-// RebalanceAction begins a rebalance, or changes the one that has not ended.
+// RebalanceAction starts a rebalance, or controls the current one.
 type RebalanceAction struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Action RebalanceAction_Action `protobuf:"varint,1,opt,name=action,proto3,enum=skerry.node.v1.RebalanceAction_Action" json:"action,omitempty"`
-	// START: of a plan that PlanRebalance has made, unless there is a goal.
+	// For START without a goal: the id of a plan from PlanRebalance.
 	PlanId string `protobuf:"bytes,2,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
-	// START: 0 for what the settings say. RESUME, also of one that runs: 0 for no change.
+	// The limits of the rebalance. With START, 0 uses the cluster's setting. With RESUME, which also works on a running rebalance, 0
+	// keeps the current limit.
 	BytesPerSecond uint64 `protobuf:"varint,3,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
 	MovesAtOnce    uint32 `protobuf:"varint,4,opt,name=moves_at_once,json=movesAtOnce,proto3" json:"moves_at_once,omitempty"`
 	// START without a plan id: the cluster makes a plan for this goal once its groups are ready.

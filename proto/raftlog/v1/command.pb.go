@@ -4,8 +4,7 @@
 // 	protoc        (unknown)
 // source: raftlog/v1/command.proto
 
-// The log format: what a Raft entry holds. Entries are replayed by later
-// releases, so numbers are never reused and meanings never change.
+// The format of Raft entries. Later releases replay old entries, so field numbers are never reused and meanings never change.
 
 package raftlogv1
 
@@ -37,58 +36,57 @@ const (
 	Kind_KIND_CLAIM_LEADERSHIP Kind = 2
 	// A metastore.v1.BlockMeta.
 	Kind_KIND_ADD_BLOCK Kind = 3
-	// CompactionDecision: what one poll of a compaction worker does.
+	// CompactionDecision: the effects of one poll of a compaction worker.
 	Kind_KIND_DECIDE_COMPACTION Kind = 4
-	// RetentionDecision: index shards whose data is past its period.
+	// RetentionDecision: removes index shards whose retention period has expired.
 	Kind_KIND_DECIDE_RETENTION Kind = 5
-	// ControlCompaction: what an operator says about compaction.
+	// ControlCompaction: an operator's command to pause or resume compaction, or to change a job.
 	Kind_KIND_CONTROL_COMPACTION Kind = 6
 	// DeleteTenant: removes what a tenant has stored so far.
 	Kind_KIND_DELETE_TENANT Kind = 7
 	// ReplaceRanges: splits or merges ranges of the group.
 	Kind_KIND_REPLACE_RANGES Kind = 8
-	// AcceptTransfers: takes over blocks that a stream's jobs made of a tenant.
+	// AcceptTransfers: adds a tenant's blocks that were compacted from a stream's segments.
 	Kind_KIND_ACCEPT_TRANSFERS Kind = 9
-	// AckTransfers: forgets transfers that their tenants' groups have accepted.
+	// AckTransfers: removes transfers from an outbox once their tenants' groups have accepted them.
 	Kind_KIND_ACK_TRANSFERS Kind = 10
-	// ImportTombstones: holds tombstones that another metastore had.
+	// ImportTombstones: stores tombstones from another metastore.
 	Kind_KIND_IMPORT_TOMBSTONES Kind = 11
 	// RemoveBlocks: takes single blocks out of the index. Format 2.
 	Kind_KIND_REMOVE_BLOCKS Kind = 12
-	// ImportTombstones: the same, but those that it holds yield. Format 2.
+	// ImportTombstones: like KIND_IMPORT_TOMBSTONES, but sets Tombstone.yields. Format 2.
 	Kind_KIND_IMPORT_YIELDING_TOMBSTONES Kind = 13
-	// RetentionSweep: a RetentionDecision that keeps to how far retention may go. Format 2.
+	// RetentionSweep: a RetentionDecision that respects the limits on unapproved removals. Format 2.
 	Kind_KIND_SWEEP_RETENTION Kind = 14
-	// RetentionApproval: lets retention go further than by itself. Format 2.
+	// RetentionApproval: allows a removal that retention would not make automatically. Format 2.
 	Kind_KIND_APPROVE_RETENTION Kind = 15
 	// BootstrapDirectory: gives a new cluster its first map.
 	Kind_KIND_BOOTSTRAP_DIRECTORY Kind = 16
 	// DirectoryChange: changes the cluster's records.
 	Kind_KIND_CHANGE_DIRECTORY Kind = 17
-	// DirectoryChange: the same, for an ActivateFormat from format 2 on. The first release
-	// does not know the kind: its replicas stop here, and not behind changes that they would
-	// take for invalid.
+	// DirectoryChange: used for ActivateFormat from format 2 on. The first release does not know this kind, so its replicas stop at this
+	// entry instead of wrongly rejecting later changes as invalid.
 	Kind_KIND_ACTIVATE_FORMAT Kind = 18
-	// RetentionUndo: withdraws tombstones of retention. Format 2.
+	// RetentionUndo: withdraws tombstones that retention has created. Format 2.
 	Kind_KIND_UNDO_RETENTION Kind = 19
-	// CompactionDecision: the same, but what jobs make of segments waits in the outbox
-	// itself, and not in the index. Format 3.
+	// CompactionDecision: like KIND_DECIDE_COMPACTION, but blocks compacted from segments are stored in the outbox instead of the index.
+	// Format 3.
 	Kind_KIND_DECIDE_PACKED_COMPACTION Kind = 20
 	// MoveStep: a step of a range's move from one group to another. Format 4.
 	Kind_KIND_MOVE_RANGE Kind = 21
 	// RestoreStep: fills a new group from a backup. Format 6.
 	Kind_KIND_RESTORE Kind = 22
-	// RemoveBlocks: the same, but the objects get no tombstone. Format 6.
+	// RemoveBlocks: like KIND_REMOVE_BLOCKS, but creates no tombstone for the objects. Format 6.
 	Kind_KIND_FORGET_BLOCKS Kind = 23
-	// No payload, and no effect: replicas are compared as they are after its entry. Format 6.
+	// Has no payload and no effect. It marks the log position at which replicas are compared. Format 6.
 	Kind_KIND_MARK Kind = 24
 	// ForgetStrays. Format 6.
 	Kind_KIND_FORGET_STRAYS Kind = 25
 	// CompactionDecision: as KIND_DECIDE_PACKED_COMPACTION, and the ids of replaced blocks are
 	// remembered for a day. Format 8.
 	Kind_KIND_DECIDE_REMEMBERING_COMPACTION Kind = 26
-	// A metastore.v1.BlockMeta of a tenant: as KIND_ADD_BLOCK, and for a day compaction remembers
-	// the ids that it replaces in the block's tenant and shard. Format 8.
+	// A tenant's metastore.v1.BlockMeta: like KIND_ADD_BLOCK, and also makes compaction remember replaced ids in the block's tenant and
+	// shard for a day. Format 8.
 	Kind_KIND_ADD_TENANT_BLOCK Kind = 27
 	// RemoveBlocks: as KIND_FORGET_BLOCKS, and the ids are remembered for a day. Format 8.
 	Kind_KIND_FORGET_REPLACED_BLOCKS Kind = 28
@@ -208,11 +206,11 @@ type ImportOutcome int32
 
 const (
 	ImportOutcome_IMPORT_OUTCOME_UNSPECIFIED ImportOutcome = 0
-	// It is held from now on.
+	// The tombstone was stored.
 	ImportOutcome_IMPORT_OUTCOME_ADDED ImportOutcome = 1
-	// One of the name was held before; nothing changed.
+	// A tombstone with this name already existed, and nothing changed.
 	ImportOutcome_IMPORT_OUTCOME_HELD ImportOutcome = 2
-	// Objects that it stands for belong to blocks in the index: it is left out.
+	// The tombstone was skipped, because its objects belong to indexed blocks.
 	ImportOutcome_IMPORT_OUTCOME_LIVE ImportOutcome = 3
 )
 
@@ -263,25 +261,25 @@ type MoveStep_Step int32
 
 const (
 	MoveStep_STEP_UNSPECIFIED MoveStep_Step = 0
-	// A copy begins, and all before it are over: writes go on.
+	// Starts a new copy and cancels all earlier ones. The source accepts writes.
 	MoveStep_STEP_OPEN MoveStep_Step = 1
-	// Writes are refused from here on, reads go on.
+	// The source refuses writes from now on, but still serves reads.
 	MoveStep_STEP_FENCE MoveStep_Step = 2
-	// The copy is complete: reads are refused, too.
+	// The copy is complete, and the source now refuses reads too.
 	MoveStep_STEP_SEAL MoveStep_Step = 3
-	// The move was given up: the range stays.
+	// The move was abandoned, so the source keeps the range.
 	MoveStep_STEP_KEEP MoveStep_Step = 4
-	// Rows of a copy may come, and none of those before it.
+	// The target accepts rows of this copy, and no longer those of earlier copies.
 	MoveStep_STEP_RECEIVE MoveStep_Step = 5
-	// Some of the rows.
+	// Delivers a batch of rows.
 	MoveStep_STEP_ROWS MoveStep_Step = 6
-	// There are no more.
+	// All rows have been delivered.
 	MoveStep_STEP_COMPLETE MoveStep_Step = 7
-	// The move was decided: the group owns the range.
+	// The move was decided, so the target now owns the range.
 	MoveStep_STEP_OWN MoveStep_Step = 8
-	// The range is not here: what is left of it may go.
+	// The group does not own the range, so its remaining rows may be deleted.
 	MoveStep_STEP_LEAVE MoveStep_Step = 9
-	// Some of it goes.
+	// Deletes a batch of the remaining rows.
 	MoveStep_STEP_PURGE MoveStep_Step = 10
 )
 
@@ -346,14 +344,14 @@ type Move_State int32
 
 const (
 	Move_STATE_UNSPECIFIED Move_State = 0
-	// Source: a copy may be under way.
+	// States of the source. In STATE_OPEN a copy may be in progress.
 	Move_STATE_OPEN   Move_State = 1
 	Move_STATE_FENCED Move_State = 2
 	Move_STATE_SEALED Move_State = 3
-	// Target.
+	// States of the target.
 	Move_STATE_RECEIVING Move_State = 4
 	Move_STATE_COMPLETE  Move_State = 5
-	// Either: the range's data goes.
+	// Source or target: the range's data is being deleted.
 	Move_STATE_LEAVING Move_State = 6
 )
 
@@ -412,9 +410,9 @@ const (
 	ControlCompaction_ACTION_UNSPECIFIED ControlCompaction_Action = 0
 	ControlCompaction_ACTION_PAUSE       ControlCompaction_Action = 1
 	ControlCompaction_ACTION_RESUME      ControlCompaction_Action = 2
-	// The job has no failures and no owner any more.
+	// Unassigns the job and resets its failure count.
 	ControlCompaction_ACTION_RETRY_JOB ControlCompaction_Action = 3
-	// The job is removed; its sources and tombstones wait again.
+	// Removes the job, and returns its sources and tombstones to the queue.
 	ControlCompaction_ACTION_CANCEL_JOB ControlCompaction_Action = 4
 )
 
@@ -477,7 +475,7 @@ const (
 	Result_STATUS_ROUTE Result_Status = 4
 	// Refused: the proposer is not the current leader any more.
 	Result_STATUS_STALE_LEADER Result_Status = 5
-	// Refused: it contradicts what the group holds.
+	// Refused: the command conflicts with the group's state.
 	Result_STATUS_CONFLICT Result_Status = 6
 )
 
@@ -530,13 +528,12 @@ func (Result_Status) EnumDescriptor() ([]byte, []int) {
 	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{76, 0}
 }
 
-// Entry is the payload of one Raft entry: one or more commands that were
-// waiting together, applied in order, each with a result of its own.
+// Entry is the payload of one Raft entry. It holds a batch of commands, which are applied in order and each have their own result.
 type Entry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The proposer's clock, Unix nanoseconds. Log time is the maximum seen.
+	// The proposer's clock in Unix nanoseconds. A group's log time is the highest value that it has applied.
 	ProposedAt uint64 `protobuf:"fixed64,1,opt,name=proposed_at,json=proposedAt,proto3" json:"proposed_at,omitempty"`
-	// Epoch of the leader that proposed; 0 if the commands do not depend on it.
+	// The leader epoch of the proposer; 0 if the commands do not depend on who leads.
 	LeaderEpoch   uint64     `protobuf:"varint,2,opt,name=leader_epoch,json=leaderEpoch,proto3" json:"leader_epoch,omitempty"`
 	Commands      []*Command `protobuf:"bytes,3,rep,name=commands,proto3" json:"commands,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -594,15 +591,13 @@ func (x *Entry) GetCommands() []*Command {
 	return nil
 }
 
-// Command is one decision to apply. Commands are idempotent: a client whose
-// call timed out proposes again.
+// Command is one change to apply. Commands are idempotent, because a client proposes a command again after a timeout.
 type Command struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  Kind                   `protobuf:"varint,1,opt,name=kind,proto3,enum=skerry.raftlog.v1.Kind" json:"kind,omitempty"`
 	// 16 bytes, chosen by the first proposer; the same in every retry.
 	RequestId []byte `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The range that the command touches and the epoch believed; unset for
-	// commands that concern the group itself.
+	// The span that the command touches, with the epoch that the proposer expects. Unset for commands about the group itself.
 	Range         *v1.RangeRef `protobuf:"bytes,3,opt,name=range,proto3" json:"range,omitempty"`
 	Payload       []byte       `protobuf:"bytes,4,opt,name=payload,proto3" json:"payload,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -730,8 +725,8 @@ func (x *InitGroup) GetRanges() []*v1.Range {
 type ClaimLeadership struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// Raft term in which the claimant was elected. A claim of an older term than
-	// one applied before is refused: its claimant was deposed.
+	// The Raft term in which the node was elected. A claim with an older term than an earlier claim is refused, because that node is no
+	// longer the leader.
 	Term          uint64 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -825,9 +820,8 @@ func (x *BootstrapDirectory) GetMap() *v1.RangeMap {
 	return nil
 }
 
-// ReplaceRanges puts ranges of the group in the place of others. No data moves.
-// It is applied if the group owns the ranges before exactly; a repeat finds those
-// after and is STATUS_ALREADY.
+// ReplaceRanges replaces ranges of the group without moving data. It is applied only if the group owns exactly the ranges in before. A
+// retry finds the ranges in after, and returns STATUS_ALREADY.
 type ReplaceRanges struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	OperationId uint64                 `protobuf:"varint,1,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
@@ -889,9 +883,8 @@ func (x *ReplaceRanges) GetAfter() []*v1.Range {
 	return nil
 }
 
-// MoveStep is one step of a range's move. The range before it is of the source, the one
-// after it of the target; if the move is given up, the source has the one that is kept. All
-// have ids and epochs of their own, so a step that comes late finds nothing to change.
+// MoveStep is one step of a range move. The source group owns the range before, and the target will own the range after. If the move
+// is abandoned, the source gets the range kept. All three have distinct ids and epochs, so a delayed step has no effect.
 type MoveStep struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Step        MoveStep_Step          `protobuf:"varint,1,opt,name=step,proto3,enum=skerry.raftlog.v1.MoveStep_Step" json:"step,omitempty"`
@@ -900,17 +893,17 @@ type MoveStep struct {
 	After       *v1.Range              `protobuf:"bytes,4,opt,name=after,proto3" json:"after,omitempty"`
 	// KEEP only.
 	Kept *v1.Range `protobuf:"bytes,5,opt,name=kept,proto3" json:"kept,omitempty"`
-	// Number of the copy, which grows: each begins with OPEN at the source and RECEIVE at the
-	// target, in this order. A target takes none below another one that it ever took.
+	// The number of the copy attempt, which increases. Each attempt starts with OPEN at the source and then RECEIVE at the target. A
+	// target refuses a number below one that it has already accepted.
 	Copy uint64 `protobuf:"varint,6,opt,name=copy,proto3" json:"copy,omitempty"`
-	// ROWS: number of the command in its copy, from 1 on.
+	// ROWS: the sequence number of this command within its copy, starting at 1.
 	Number uint64 `protobuf:"varint,7,opt,name=number,proto3" json:"number,omitempty"`
-	// ROWS: in the order of their names.
+	// ROWS: sorted by name.
 	Rows []*MovedRow `protobuf:"bytes,8,rep,name=rows,proto3" json:"rows,omitempty"`
-	// ROWS: what the target has behind one name and up to another, both included if they are
-	// not empty, and is not listed, goes. Unset: only what is listed changes.
+	// ROWS: if set, rows lists everything in this span, and the target deletes any other rows that it has there. If unset, only the
+	// listed rows change.
 	Whole *MovedSpan `protobuf:"bytes,9,opt,name=whole,proto3" json:"whole,omitempty"`
-	// COMPLETE: as the source was fenced.
+	// COMPLETE: the source's marks at the time when it was fenced.
 	Marks         *MoveMarks `protobuf:"bytes,10,opt,name=marks,proto3" json:"marks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1019,10 +1012,10 @@ func (x *MoveStep) GetMarks() *MoveMarks {
 // MovedRow is a row of a range that moves.
 type MovedRow struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Table, and key in it.
+	// The table, followed by the row's key.
 	Name  []byte `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Value []byte `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
-	// There is no such row.
+	// The row has been deleted.
 	Gone          bool `protobuf:"varint,3,opt,name=gone,proto3" json:"gone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1081,7 +1074,7 @@ func (x *MovedRow) GetGone() bool {
 
 type MovedSpan struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Behind this name; empty: from the beginning.
+	// The span starts after this name; empty means from the beginning.
 	After []byte `protobuf:"bytes,1,opt,name=after,proto3" json:"after,omitempty"`
 	// Up to this name; empty: to the end.
 	To            []byte `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
@@ -1133,21 +1126,21 @@ func (x *MovedSpan) GetTo() []byte {
 	return nil
 }
 
-// MoveMarks are what of a group must not go back in another that takes over a range of it.
+// MoveMarks are a group's counters and times that must not go backwards when another group takes over one of its ranges.
 type MoveMarks struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The highest token handed out.
+	// The highest job token that the group has issued.
 	LastToken uint64 `protobuf:"varint,1,opt,name=last_token,json=lastToken,proto3" json:"last_token,omitempty"`
 	// Unix nanoseconds.
 	LogTime int64 `protobuf:"varint,2,opt,name=log_time,json=logTime,proto3" json:"log_time,omitempty"`
-	// When retention has looked at all data last, as in RetentionMark; 0 for never.
+	// When retention last completed a pass over all data, as in RetentionMark; 0 means never.
 	RetainedAt int64 `protobuf:"varint,3,opt,name=retained_at,json=retainedAt,proto3" json:"retained_at,omitempty"`
-	// Streams: log time of the last deletion that the group has applied, Unix nanoseconds; 0 for
-	// none. Jobs that began later know of all deletions.
+	// For streams: the log time of the last tenant deletion that the group applied, in Unix nanoseconds; 0 if none. Jobs that started
+	// later take all deletions into account.
 	DeletedAt int64 `protobuf:"varint,4,opt,name=deleted_at,json=deletedAt,proto3" json:"deleted_at,omitempty"`
-	// Streams: which deletions these are.
+	// For streams: identifies the set of those deletions.
 	Deletions []byte `protobuf:"bytes,5,opt,name=deletions,proto3" json:"deletions,omitempty"`
-	// As in RetentionRecord: what an operator brought back must not go without an approval.
+	// As in RetentionRecord: data that an operator has restored must not be removed again without an approval.
 	Undone        int64 `protobuf:"varint,6,opt,name=undone,proto3" json:"undone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1225,7 +1218,7 @@ func (x *MoveMarks) GetUndone() int64 {
 	return 0
 }
 
-// Move is what a group knows of a move that it takes part in. It is stored, not proposed.
+// Move is a group's state in a move that it takes part in. It is stored in the state machine, and is not a command.
 type Move struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	OperationId uint64                 `protobuf:"varint,1,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
@@ -1234,12 +1227,12 @@ type Move struct {
 	Before *v1.Range `protobuf:"bytes,3,opt,name=before,proto3" json:"before,omitempty"`
 	After  *v1.Range `protobuf:"bytes,4,opt,name=after,proto3" json:"after,omitempty"`
 	Copy   uint64    `protobuf:"varint,5,opt,name=copy,proto3" json:"copy,omitempty"`
-	// Of the last command with rows.
+	// The sequence number of the last ROWS command.
 	Number uint64     `protobuf:"varint,6,opt,name=number,proto3" json:"number,omitempty"`
 	Marks  *MoveMarks `protobuf:"bytes,7,opt,name=marks,proto3" json:"marks,omitempty"`
-	// LEAVING: where the next PURGE goes on, behind rows that are gone.
+	// LEAVING: the position from which the next PURGE continues.
 	Purged []byte `protobuf:"bytes,8,opt,name=purged,proto3" json:"purged,omitempty"`
-	// RECEIVING: an earlier copy began, and may have left rows.
+	// RECEIVING: an earlier copy was started, and may have left rows behind.
 	Again         bool `protobuf:"varint,9,opt,name=again,proto3" json:"again,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1341,16 +1334,15 @@ func (x *Move) GetAgain() bool {
 // MoveOutcome is the payload of the result of a MoveStep.
 type MoveOutcome struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Unset if the group knows nothing of the move any more. With an obstacle: that move.
+	// Unset if the group no longer has a record of the move. If obstacle is set, this is the conflicting move.
 	Move *Move `protobuf:"bytes,1,opt,name=move,proto3" json:"move,omitempty"`
-	// FENCE: of the source.
+	// FENCE: the marks of the source.
 	Marks *MoveMarks `protobuf:"bytes,2,opt,name=marks,proto3" json:"marks,omitempty"`
-	// PURGE, ROWS: there is more to remove than one command may. The same step must come again.
+	// PURGE, ROWS: more rows must be deleted than one command allows, so the same step must be repeated.
 	More bool `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
-	// The refusal is because of this other move.
+	// The id of another move that caused the refusal.
 	Obstacle uint64 `protobuf:"varint,4,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
-	// RECEIVE: the highest copy that began in the group, of whatever move. The next one needs a
-	// higher number.
+	// RECEIVE: the highest copy number that the group has accepted for any move. The next copy needs a higher number.
 	Received      uint64 `protobuf:"varint,5,opt,name=received,proto3" json:"received,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1421,15 +1413,13 @@ func (x *MoveOutcome) GetReceived() uint64 {
 	return 0
 }
 
-// DirectoryChange is one change of the cluster's records. What it depends on is
-// checked when it is applied; a refusal is STATUS_CONFLICT, and a change that
-// was made before is STATUS_ALREADY. The result's payload is a DirectoryOutcome.
+// DirectoryChange is one change of the cluster's records. Its preconditions are checked when it is applied. The result is
+// STATUS_CONFLICT if they fail, and STATUS_ALREADY if the change was made before. The result's payload is a DirectoryOutcome.
 type DirectoryChange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The map version that the change was decided on; refused if the map has
-	// another one by then. 0: the change stands for itself.
+	// The map version that the change is based on. The change is refused if the map has changed since. 0 skips the check.
 	ExpectedMapVersion uint64 `protobuf:"varint,1,opt,name=expected_map_version,json=expectedMapVersion,proto3" json:"expected_map_version,omitempty"`
-	// Who wants it and why, for people.
+	// Who requested the change and why, for display.
 	Actor  string `protobuf:"bytes,2,opt,name=actor,proto3" json:"actor,omitempty"`
 	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Types that are valid to be assigned to Change:
@@ -1852,7 +1842,7 @@ type DirectoryChange_RemoveGroup struct {
 }
 
 type DirectoryChange_BeginRebalance struct {
-	// Format 5. It names the id after the last one, the moves or the goal, and the limits.
+	// Format 5. The record must have the next id, either moves or a goal, and the limits.
 	BeginRebalance *v1.Rebalance `protobuf:"bytes,30,opt,name=begin_rebalance,json=beginRebalance,proto3,oneof"`
 }
 
@@ -1861,7 +1851,7 @@ type DirectoryChange_SteerRebalance struct {
 }
 
 type DirectoryChange_RecordBackup struct {
-	// Format 6, as those below. It has an id or an error.
+	// This change and those below require format 6. The record has either an id or an error.
 	RecordBackup *v1.BackupRecord `protobuf:"bytes,32,opt,name=record_backup,json=recordBackup,proto3,oneof"`
 }
 
@@ -1870,12 +1860,12 @@ type DirectoryChange_RecoverGroups struct {
 }
 
 type DirectoryChange_AdvanceRestoration struct {
-	// It names the backup and a later state.
+	// The record names the backup, and a later state than the current one.
 	AdvanceRestoration *v1.Restoration `protobuf:"bytes,34,opt,name=advance_restoration,json=advanceRestoration,proto3,oneof"`
 }
 
 type DirectoryChange_AskComparisons struct {
-	// Raises Cluster.comparisons to that number.
+	// Raises Cluster.comparisons to this number.
 	AskComparisons uint64 `protobuf:"varint,35,opt,name=ask_comparisons,json=askComparisons,proto3,oneof"`
 }
 
@@ -1937,15 +1927,15 @@ func (*DirectoryChange_AskComparisons) isDirectoryChange_Change() {}
 
 func (*DirectoryChange_RecordComparison) isDirectoryChange_Change() {}
 
-// RecoverGroups gives the ranges of groups that lost their majority to new ones, which are to be
-// filled from a backup. The old groups are removed, and their operations given up.
+// RecoverGroups gives the ranges of groups that lost their quorum to new groups, which are then restored from a backup. The old groups
+// are removed, and their operations abandoned.
 type RecoverGroups struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its groups are the old ones.
+	// Its group_ids are those of the old groups.
 	Restoration *v1.Restoration `protobuf:"bytes,1,opt,name=restoration,proto3" json:"restoration,omitempty"`
-	// One for each.
+	// One new group for each old group.
 	Successors []*CreateGroup `protobuf:"bytes,2,rep,name=successors,proto3" json:"successors,omitempty"`
-	// They become LOST, so that the old groups never have a majority again.
+	// Nodes to mark as LOST, so that the old groups can never regain a quorum.
 	LostNodes     []string `protobuf:"bytes,3,rep,name=lost_nodes,json=lostNodes,proto3" json:"lost_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2059,9 +2049,9 @@ type SteerRebalance struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	State v1.Rebalance_State     `protobuf:"varint,2,opt,name=state,proto3,enum=skerry.cluster.v1.Rebalance_State" json:"state,omitempty"`
-	// Its plan, unless it has one.
+	// The plan, if the rebalance does not have one yet.
 	Moves []*v1.PlannedMove `protobuf:"bytes,3,rep,name=moves,proto3" json:"moves,omitempty"`
-	// Other limits; 0 leaves one as it is.
+	// New limits; 0 keeps the current value.
 	BytesPerSecond uint64 `protobuf:"varint,4,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
 	MovesAtOnce    uint32 `protobuf:"varint,5,opt,name=moves_at_once,json=movesAtOnce,proto3" json:"moves_at_once,omitempty"`
 	unknownFields  protoimpl.UnknownFields
@@ -2133,10 +2123,9 @@ func (x *SteerRebalance) GetMovesAtOnce() uint32 {
 	return 0
 }
 
-// RegisterNode makes a node known, or records its new addresses, zone and build.
-// Refused: a REMOVED or LOST node, fewer boots than recorded, an address of
-// another node that is not REMOVED or LOST, a build that does not work with the format
-// in use. A new node is UP.
+// RegisterNode adds a node in state UP, or records a known node's new addresses, zone and build. It is refused if the node is REMOVED
+// or LOST, has fewer boots than recorded, uses the address of another node that is not REMOVED or LOST, or does not support the active
+// data format.
 type RegisterNode struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Without state, joined_at and state_*.
@@ -2182,15 +2171,14 @@ func (x *RegisterNode) GetNode() *v1.Node {
 	return nil
 }
 
-// AdmitNode is RegisterNode from format 2 on: a node that starts may have the
-// address that another one is recorded at, if that one is not there any more.
+// AdmitNode replaces RegisterNode from format 2 on. It lets a starting node take the recorded address of another node that is no
+// longer running there.
 type AdmitNode struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// As in RegisterNode.
 	Node *v1.Node `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	// Starts of other nodes that are recorded at an address of the node and are over,
-	// as the proposer found out. Their addresses are forgotten; a node that has
-	// registered a later start is not meant, and the change is refused.
+	// Runs of other nodes that are recorded at one of this node's addresses, and that the proposer found to have ended. Their addresses
+	// are cleared. If such a node has registered a later start, the change is refused.
 	Over          []*NodeStart `protobuf:"bytes,2,rep,name=over,proto3" json:"over,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2293,9 +2281,8 @@ func (x *NodeStart) GetBoots() uint64 {
 	return 0
 }
 
-// SetNodeState changes what is wanted of a node. UP, DRAINING and DECOMMISSIONING
-// follow each other in any order; LOST follows any of them and is left only for
-// REMOVED; REMOVED follows DECOMMISSIONING and LOST when no replica is left.
+// SetNodeState changes a node's desired state. A node may switch freely between UP, DRAINING and DECOMMISSIONING, and from any of
+// these to LOST. A DECOMMISSIONING or LOST node becomes REMOVED once it has no replicas. A LOST node can only become REMOVED.
 type SetNodeState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
@@ -2348,7 +2335,7 @@ func (x *SetNodeState) GetState() v1.NodeState {
 	return v1.NodeState(0)
 }
 
-// CreateGroup makes an empty group with a voter on each of the nodes.
+// CreateGroup creates an empty group with a voter on each of the nodes.
 type CreateGroup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NodeIds       []string               `protobuf:"bytes,1,rep,name=node_ids,json=nodeIds,proto3" json:"node_ids,omitempty"`
@@ -2438,8 +2425,7 @@ func (x *ActivateGroup) GetGroupId() uint64 {
 	return 0
 }
 
-// AddReplica gives a node a LEARNER replica of a group. At most one per node
-// and group.
+// AddReplica adds a LEARNER replica of a group on a node. A node can have only one replica of each group.
 type AddReplica struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
@@ -2492,8 +2478,7 @@ func (x *AddReplica) GetNodeId() string {
 	return ""
 }
 
-// SetReplicaRole makes a LEARNER a VOTER, or either of them LEAVING; at least
-// one voter stays.
+// SetReplicaRole promotes a LEARNER to VOTER, or marks a replica as LEAVING. At least one voter must remain.
 type SetReplicaRole struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
@@ -2554,8 +2539,7 @@ func (x *SetReplicaRole) GetRole() v1.ReplicaRole {
 	return v1.ReplicaRole(0)
 }
 
-// RemoveReplica removes the record of a LEAVING replica, which the group
-// must have confirmed to be no member any more.
+// RemoveReplica deletes the record of a LEAVING replica. The group must already have removed the replica from its Raft membership.
 type RemoveReplica struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
@@ -2608,11 +2592,11 @@ func (x *RemoveReplica) GetReplicaId() uint64 {
 	return 0
 }
 
-// StartSplit begins to split a range in two.
+// StartSplit starts splitting a range in two.
 type StartSplit struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	RangeId uint64                 `protobuf:"varint,1,opt,name=range_id,json=rangeId,proto3" json:"range_id,omitempty"`
-	// The range's epoch, as the decision saw it.
+	// The range's epoch when the split was planned.
 	Epoch uint64 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// First point of the second part.
 	At            uint64 `protobuf:"fixed64,3,opt,name=at,proto3" json:"at,omitempty"`
@@ -2671,8 +2655,7 @@ func (x *StartSplit) GetAt() uint64 {
 	return 0
 }
 
-// StartMerge begins to merge a range with the one that follows it, in the same
-// group.
+// StartMerge starts merging a range with the next range, which must be in the same group.
 type StartMerge struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	RangeId       uint64                 `protobuf:"varint,1,opt,name=range_id,json=rangeId,proto3" json:"range_id,omitempty"`
@@ -2741,13 +2724,13 @@ func (x *StartMerge) GetNextEpoch() uint64 {
 	return 0
 }
 
-// StartMove begins to move a range to another group. Format 4, as all changes of moves.
+// StartMove starts moving a range to another group. Like all move commands, it requires format 4.
 type StartMove struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	RangeId uint64                 `protobuf:"varint,1,opt,name=range_id,json=rangeId,proto3" json:"range_id,omitempty"`
-	// The range's epoch, as the decision saw it.
+	// The range's epoch when the move was planned.
 	Epoch uint64 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// Where it goes.
+	// The target group.
 	GroupId       uint64 `protobuf:"varint,3,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2804,12 +2787,12 @@ func (x *StartMove) GetGroupId() uint64 {
 	return 0
 }
 
-// DecideMove is the decision about a move, once and for all: from here on the other group
-// owns the range, or the move is given up. The groups follow.
+// DecideMove is the commit point of a move. It either gives the range to the target group or abandons the move, and cannot be
+// reversed. Both groups then apply the decision.
 type DecideMove struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	OperationId uint64                 `protobuf:"varint,1,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
-	// Why it is given up; empty: the range moves.
+	// Why the move is abandoned; empty if the range moves.
 	Error         string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2859,7 +2842,7 @@ func (x *DecideMove) GetError() string {
 	return ""
 }
 
-// EndMove ends a move that was decided: both groups have followed.
+// EndMove ends a decided move, once both groups have applied the decision.
 type EndMove struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	OperationId   uint64                 `protobuf:"varint,1,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
@@ -2904,7 +2887,7 @@ func (x *EndMove) GetOperationId() uint64 {
 	return 0
 }
 
-// PauseMove stops a move before its decision, or lets it go on.
+// PauseMove pauses or resumes a move that has not been decided yet.
 type PauseMove struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	OperationId   uint64                 `protobuf:"varint,1,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
@@ -2957,11 +2940,11 @@ func (x *PauseMove) GetPaused() bool {
 	return false
 }
 
-// LeaveGroup has all ranges of a group go to others, or lets it stay. Format 4.
+// LeaveGroup marks a group as LEAVING, so that its ranges move to other groups, or cancels that. Format 4.
 type LeaveGroup struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	// It is ACTIVE again; what has left it stays away.
+	// Makes the group ACTIVE again. Ranges that have already moved are not moved back.
 	Stays         bool `protobuf:"varint,2,opt,name=stays,proto3" json:"stays,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3011,7 +2994,7 @@ func (x *LeaveGroup) GetStays() bool {
 	return false
 }
 
-// RemoveGroup forgets a group that is LEAVING and has nothing any more. Format 4.
+// RemoveGroup deletes the record of a LEAVING group that is empty. Format 4.
 type RemoveGroup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
@@ -3056,12 +3039,11 @@ func (x *RemoveGroup) GetGroupId() uint64 {
 	return 0
 }
 
-// FinishOperation ends a split or merge: the group has replaced its ranges, or
-// refused to for good.
+// FinishOperation ends a split or merge, after the group has replaced its ranges or has permanently refused.
 type FinishOperation struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	OperationId uint64                 `protobuf:"varint,1,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
-	// Why it failed; empty: it is done.
+	// Why the operation failed; empty if it succeeded.
 	Error         string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3115,8 +3097,7 @@ func (x *FinishOperation) GetError() string {
 type ChangeSettings struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Settings *v1.Settings           `protobuf:"bytes,1,opt,name=settings,proto3" json:"settings,omitempty"`
-	// The settings that the change was made of; refused if others hold by then.
-	// Unset: it stands for itself.
+	// The settings that the change is based on. The change is refused if they have changed since. Unset skips the check.
 	Before        *v1.Settings `protobuf:"bytes,2,opt,name=before,proto3" json:"before,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3166,8 +3147,7 @@ func (x *ChangeSettings) GetBefore() *v1.Settings {
 	return nil
 }
 
-// ActivateFormat raises the data format in use. Refused unless all nodes that
-// are not REMOVED or LOST work with it.
+// ActivateFormat raises the active data format. It is refused unless every node that is not REMOVED or LOST supports the format.
 type ActivateFormat struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Format uint32                 `protobuf:"varint,1,opt,name=format,proto3" json:"format,omitempty"`
@@ -3221,8 +3201,7 @@ func (x *ActivateFormat) GetTakenOver() bool {
 	return false
 }
 
-// TakeOver makes the dead letters and the placement rules in the bucket the cluster's,
-// for ever. Format 2.
+// TakeOver makes the cluster the permanent owner of the dead letters and placement rules in its bucket. Format 2.
 type TakeOver struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -3262,10 +3241,9 @@ func (*TakeOver) Descriptor() ([]byte, []int) {
 // DirectoryOutcome is the payload of the result of a DirectoryChange.
 type DirectoryOutcome struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// After the change.
+	// The map version after the change.
 	MapVersion uint64 `protobuf:"varint,1,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
-	// What was made, or found to have been made before: by CreateGroup, AddReplica
-	// and the start of an operation.
+	// The id that CreateGroup, AddReplica or the start of an operation assigned. A retry returns the same id.
 	GroupId       uint64 `protobuf:"varint,2,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	ReplicaId     uint64 `protobuf:"varint,3,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
 	OperationId   uint64 `protobuf:"varint,4,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
@@ -3331,14 +3309,13 @@ func (x *DirectoryOutcome) GetOperationId() uint64 {
 	return 0
 }
 
-// CompactionDecision is all that one poll of a compaction worker does. It is
-// applied as a whole; or, if the state is not the one that it was decided on,
-// not at all. Times are log time, Unix nanoseconds.
+// CompactionDecision holds all effects of one poll of a compaction worker. It is applied atomically, and refused if the state that it
+// was planned on has changed. Times are log time in Unix nanoseconds.
 type CompactionDecision struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The leader that decided; refused after another one has claimed the group.
+	// The epoch of the leader that planned the decision. The decision is refused if another leader has claimed the group since.
 	LeaderEpoch uint64 `protobuf:"varint,1,opt,name=leader_epoch,json=leaderEpoch,proto3" json:"leader_epoch,omitempty"`
-	// The highest token handed out, as the decision saw it.
+	// The highest job token that had been issued when the decision was planned.
 	LastToken uint64 `protobuf:"varint,2,opt,name=last_token,json=lastToken,proto3" json:"last_token,omitempty"`
 	// Applied in this order.
 	Renew    []*JobLease      `protobuf:"bytes,3,rep,name=renew,proto3" json:"renew,omitempty"`
@@ -3347,8 +3324,8 @@ type CompactionDecision struct {
 	Release  []*JobRelease    `protobuf:"bytes,6,rep,name=release,proto3" json:"release,omitempty"`
 	Assign   []*JobLease      `protobuf:"bytes,7,rep,name=assign,proto3" json:"assign,omitempty"`
 	Create   []*CompactionJob `protobuf:"bytes,8,rep,name=create,proto3" json:"create,omitempty"`
-	// Completed jobs do not drop the tombstones of deleted tenants. These wait again, until ConfirmDeletions
-	// drops them. It is ignored before format 8.
+	// If set, completing a job does not drop its tombstones of deleted tenants. They return to the queue until ConfirmDeletions drops
+	// them. Ignored before format 8.
 	AwaitConfirmation bool `protobuf:"varint,9,opt,name=await_confirmation,json=awaitConfirmation,proto3" json:"await_confirmation,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -3447,11 +3424,11 @@ func (x *CompactionDecision) GetAwaitConfirmation() bool {
 	return false
 }
 
-// JobRef names a job as the decision saw it.
+// JobRef identifies a job at the revision that a decision was planned on.
 type JobRef struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Of the job's last change; a job that has changed since is another.
+	// The log index of the job's last change. The reference does not match a job that has changed since.
 	Revision      uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3501,12 +3478,11 @@ func (x *JobRef) GetRevision() uint64 {
 	return 0
 }
 
-// JobLease makes a job in progress.
+// JobLease assigns a job to a worker, or renews the worker's lease.
 type JobLease struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Job   *JobRef                `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// Strictly greater than every token handed out before, or, in a renewal, the
-	// job's own.
+	// For a new assignment, greater than every earlier token. For a renewal, the job's current token.
 	Token         uint64 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
 	ExpiresAt     int64  `protobuf:"varint,3,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"`
 	Failures      uint32 `protobuf:"varint,4,opt,name=failures,proto3" json:"failures,omitempty"`
@@ -3572,20 +3548,18 @@ func (x *JobLease) GetFailures() uint32 {
 	return 0
 }
 
-// JobCompletion removes a job whose owner succeeded, and the tombstones that it
-// carried.
+// JobCompletion removes a successful job and the tombstones that were attached to it.
 type JobCompletion struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Job   *JobRef                `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
 	Token uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
-	// ULIDs of the sources that the new blocks replace. A tombstone with the job's
-	// name remembers them.
+	// ULIDs of the sources that the new blocks replace. They are recorded in a tombstone with the job's name.
 	Sources []string `protobuf:"bytes,3,rep,name=sources,proto3" json:"sources,omitempty"`
-	// Results, of the level above the job's.
+	// The compacted blocks, one level above the job's sources.
 	Blocks []*v11.BlockMeta `protobuf:"bytes,4,rep,name=blocks,proto3" json:"blocks,omitempty"`
 	// Sources that go back to the queue.
 	Return []*BlockBatch `protobuf:"bytes,5,rep,name=return,proto3" json:"return,omitempty"`
-	// Sources whose objects are missing: they leave the index.
+	// Sources whose objects are missing. They are removed from the index.
 	Missing       []string `protobuf:"bytes,6,rep,name=missing,proto3" json:"missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3663,7 +3637,7 @@ func (x *JobCompletion) GetMissing() []string {
 	return nil
 }
 
-// JobFailure takes a job back from its owner.
+// JobFailure unassigns a job from its worker.
 type JobFailure struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Job           *JobRef                `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
@@ -3716,7 +3690,7 @@ func (x *JobFailure) GetFailures() uint32 {
 	return 0
 }
 
-// JobRelease removes a job; its sources and tombstones wait again.
+// JobRelease removes a job, and returns its sources and tombstones to the queue.
 type JobRelease struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Job           *JobRef                `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
@@ -3769,14 +3743,14 @@ func (x *JobRelease) GetReturn() []*BlockBatch {
 	return nil
 }
 
-// BlockBatch is a part of a failed job's sources that is tried again together.
+// BlockBatch is a subset of a failed job's sources that is retried together.
 type BlockBatch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// ULIDs, ascending.
 	Blocks []string `protobuf:"bytes,1,rep,name=blocks,proto3" json:"blocks,omitempty"`
-	// Failed jobs that they have been in.
+	// The number of failed jobs that these blocks have been in.
 	Attempts uint32 `protobuf:"varint,2,opt,name=attempts,proto3" json:"attempts,omitempty"`
-	// Not tried before.
+	// The earliest time for the retry.
 	NotBefore     int64 `protobuf:"varint,3,opt,name=not_before,json=notBefore,proto3" json:"not_before,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3841,13 +3815,13 @@ type CompactionJob struct {
 	// Empty for segments.
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Shard  uint32 `protobuf:"varint,3,opt,name=shard,proto3" json:"shard,omitempty"`
-	// Of the sources.
+	// The compaction level of the sources.
 	Level uint32 `protobuf:"varint,4,opt,name=level,proto3" json:"level,omitempty"`
 	// ULIDs, ascending. Empty for a job that only deletes.
 	Sources []string `protobuf:"bytes,5,rep,name=sources,proto3" json:"sources,omitempty"`
-	// Names of tombstones that it carries.
+	// The names of the tombstones attached to the job, whose objects the worker deletes.
 	Tombstones []string `protobuf:"bytes,6,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
-	// The sources are a batch with as many attempts; 0 if they are queued blocks.
+	// The attempts of the BlockBatch that the sources come from; 0 if they come from the queue.
 	Attempts      uint32 `protobuf:"varint,7,opt,name=attempts,proto3" json:"attempts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3932,14 +3906,14 @@ func (x *CompactionJob) GetAttempts() uint32 {
 	return 0
 }
 
-// JobState is what changes while a job exists. It is stored, not proposed.
+// JobState is the mutable state of a job. It is stored in the state machine, and is not a command.
 type JobState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Job   *CompactionJob         `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// Entry that last changed it.
+	// The index of the log entry that last changed the job.
 	Revision   uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
 	InProgress bool   `protobuf:"varint,3,opt,name=in_progress,json=inProgress,proto3" json:"in_progress,omitempty"`
-	// Of the last assignment; 0 before the first.
+	// The token of the last assignment; 0 before the first.
 	Token          uint64 `protobuf:"varint,4,opt,name=token,proto3" json:"token,omitempty"`
 	LeaseExpiresAt int64  `protobuf:"varint,5,opt,name=lease_expires_at,json=leaseExpiresAt,proto3" json:"lease_expires_at,omitempty"`
 	Failures       uint32 `protobuf:"varint,6,opt,name=failures,proto3" json:"failures,omitempty"`
@@ -4027,32 +4001,29 @@ func (x *JobState) GetCreatedAt() int64 {
 	return 0
 }
 
-// Tombstone stands for objects to delete. It is stored, not proposed. Exactly
-// one of blocks and partition is set.
+// Tombstone lists objects to delete. It is stored in the state machine, and is not a command. Exactly one of blocks and partition is set.
 type Tombstone struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Empty for segments.
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Shard  uint32 `protobuf:"varint,3,opt,name=shard,proto3" json:"shard,omitempty"`
-	// Of the blocks.
+	// The compaction level of the blocks.
 	Level uint32 `protobuf:"varint,4,opt,name=level,proto3" json:"level,omitempty"`
-	// ULIDs of objects; they are refused while the tombstone is held.
+	// ULIDs of the objects. Blocks with these ids cannot be added while the tombstone exists.
 	Blocks []string `protobuf:"bytes,5,rep,name=blocks,proto3" json:"blocks,omitempty"`
-	// Start of a partition of the tenant and shard, Unix seconds: all objects in
-	// it and before it.
+	// The start of a partition, in Unix seconds. The tombstone covers all objects of the tenant and shard in that partition and before it.
 	Partition uint64 `protobuf:"varint,6,opt,name=partition,proto3" json:"partition,omitempty"`
-	// Since when it waits. That of a sweep begins to wait later than it is made.
+	// When the tombstone's delay starts. For a retention sweep, that is later than the tombstone's creation.
 	Since int64 `protobuf:"varint,7,opt,name=since,proto3" json:"since,omitempty"`
-	// The job that carries it; empty if none does.
+	// The job that the tombstone is attached to; empty for none.
 	Job string `protobuf:"bytes,8,opt,name=job,proto3" json:"job,omitempty"`
-	// Token with which the job of the name succeeded, whose sources the blocks
-	// are; 0 for other tombstones.
+	// For a tombstone of a job's sources, the token with which the job succeeded; otherwise 0.
 	Token uint64 `protobuf:"varint,9,opt,name=token,proto3" json:"token,omitempty"`
-	// It gives way to blocks that come after it: another metastore made it, which did
-	// not know them, or a sweep. False once a job has carried it: objects may be gone then.
+	// If set, blocks that are added later take precedence over the tombstone. That applies to tombstones from retention sweeps and from
+	// another metastore. It is cleared once a job gets the tombstone, because objects may be deleted from then on.
 	Yields bool `protobuf:"varint,10,opt,name=yields,proto3" json:"yields,omitempty"`
-	// How often a worker has reported it as done, while the bucket has not confirmed that. Format 8.
+	// How often workers have reported the deletion as done without the bucket confirming it. Format 8.
 	Reports       uint32 `protobuf:"varint,11,opt,name=reports,proto3" json:"reports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4264,25 +4235,23 @@ func (x *GoneObjects) GetBlocks() []string {
 	return nil
 }
 
-// Transfer is the blocks of a tenant that a stream's job made, and that the
-// tenant's group has not taken over yet. It is stored, not proposed. The entries of a
-// stream and tenant form a chain.
+// Transfer holds a tenant's blocks from one job of a stream, until the tenant's group has accepted them. It is stored in the state
+// machine, and is not a command. The transfers of a stream and tenant are linked by previous.
 type Transfer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Number of the transfer before it, 0 for the first.
 	Previous uint64 `protobuf:"varint,1,opt,name=previous,proto3" json:"previous,omitempty"`
 	// ULIDs.
 	Blocks []string `protobuf:"bytes,2,rep,name=blocks,proto3" json:"blocks,omitempty"`
-	// Log time at which it was made.
+	// The log time at which the transfer was issued.
 	MadeAt int64 `protobuf:"varint,3,opt,name=made_at,json=madeAt,proto3" json:"made_at,omitempty"`
-	// Size of the blocks' metadata as it came; 0 once no block is left.
+	// The original size of the blocks' metadata; 0 once no block is left.
 	Bytes uint64 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// See OutgoingTransfer.
 	DeletedUntil uint64 `protobuf:"varint,5,opt,name=deleted_until,json=deletedUntil,proto3" json:"deleted_until,omitempty"`
-	// Packed transfers: each of the blocks, as an encoded metastore.v1.BlockMeta. Those of
-	// other transfers are in the index.
+	// In a packed transfer, each block as an encoded metastore.v1.BlockMeta. Other transfers keep their blocks in the index.
 	Packed [][]byte `protobuf:"bytes,6,rep,name=packed,proto3" json:"packed,omitempty"`
-	// Data time of packed blocks, Unix milliseconds.
+	// The time range of the packed blocks' data, in Unix milliseconds.
 	MinTime       int64 `protobuf:"varint,7,opt,name=min_time,json=minTime,proto3" json:"min_time,omitempty"`
 	MaxTime       int64 `protobuf:"varint,8,opt,name=max_time,json=maxTime,proto3" json:"max_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4375,9 +4344,8 @@ func (x *Transfer) GetMaxTime() int64 {
 	return 0
 }
 
-// AcceptTransfers hands transfers of a stream over to the group of their tenants.
-// The command's range covers the points of all of them. Each transfer stands for
-// itself: see AcceptOutcome.
+// AcceptTransfers delivers a stream's transfers to the group that owns their tenants. The command's range must cover all their points.
+// Each transfer succeeds or fails independently; see AcceptOutcome.
 type AcceptTransfers struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Transfers     []*OutgoingTransfer    `protobuf:"bytes,1,rep,name=transfers,proto3" json:"transfers,omitempty"`
@@ -4422,21 +4390,20 @@ func (x *AcceptTransfers) GetTransfers() []*OutgoingTransfer {
 	return nil
 }
 
-// OutgoingTransfer is a transfer on its way. All its blocks have the stream's shard.
+// OutgoingTransfer is a transfer as it is sent to the tenant's group. All its blocks have the stream's shard.
 type OutgoingTransfer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The data shard of the stream.
 	Stream uint32 `protobuf:"varint,1,opt,name=stream,proto3" json:"stream,omitempty"`
-	// Grows if the stream was rewound to an older state: its numbers begin anew.
+	// Increases when the stream is reset to an older state, which restarts its transfer numbers.
 	Incarnation uint64 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	Tenant      string `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// Number of the tenant's transfer before this one, 0 for none.
 	Previous uint64           `protobuf:"varint,4,opt,name=previous,proto3" json:"previous,omitempty"`
 	Number   uint64           `protobuf:"varint,5,opt,name=number,proto3" json:"number,omitempty"`
 	Blocks   []*v11.BlockMeta `protobuf:"bytes,6,rep,name=blocks,proto3" json:"blocks,omitempty"`
-	// Blocks carry the time of their first source. Deletions of the tenant up to this
-	// moment, Unix milliseconds, are taken into account already: what they hold is
-	// younger, whatever their ids say.
+	// Tenant deletions up to this time, in Unix milliseconds, have already been applied to the blocks. So the blocks hold only newer
+	// data, even though their ids carry the time of their oldest source.
 	DeletedUntil  uint64 `protobuf:"varint,7,opt,name=deleted_until,json=deletedUntil,proto3" json:"deleted_until,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4566,10 +4533,9 @@ func (x *AcceptOutcomes) GetOutcomes() []*AcceptOutcome {
 	return nil
 }
 
-// AcceptOutcome tells up to where the transfers of a stream and tenant are accepted
-// now: at or above the transfer's number, it is done, by this command or before; below
-// its previous, there is a gap, and the ones in between must come first. Else a
-// deletion comes first, which takes more than one attempt: send it again.
+// AcceptOutcome gives the last accepted transfer of a stream and tenant after the command. If accepted is at least the transfer's
+// number, the transfer is done. If it is below the transfer's previous, the missing transfers must be sent first. Otherwise a tenant
+// deletion is still being applied, and the transfer must be sent again.
 type AcceptOutcome struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Incarnation   uint64                 `protobuf:"varint,1,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
@@ -4622,8 +4588,7 @@ func (x *AcceptOutcome) GetAccepted() uint64 {
 	return 0
 }
 
-// AckTransfers tells a stream's group what was accepted. The command's range covers
-// the stream.
+// AckTransfers informs a stream's group which transfers were accepted. The command's range must cover the stream.
 type AckTransfers struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Acks          []*TransferAck         `protobuf:"bytes,1,rep,name=acks,proto3" json:"acks,omitempty"`
@@ -4737,12 +4702,11 @@ func (x *TransferAck) GetNumber() uint64 {
 	return 0
 }
 
-// ImportTombstones holds tombstones of another metastore whose blocks were added
-// before. The command's range covers the points of all of them. Each stands for
-// itself: see ImportOutcome.
+// ImportTombstones stores tombstones from another metastore, after its blocks have been imported. The command's range must cover all
+// their points. Each tombstone has its own result; see ImportOutcome.
 type ImportTombstones struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Without since, job and token. The names must be those of no job.
+	// The fields since, job and token must be unset. A name must not be that of a job.
 	Tombstones    []*Tombstone `protobuf:"bytes,1,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4785,7 +4749,7 @@ func (x *ImportTombstones) GetTombstones() []*Tombstone {
 	return nil
 }
 
-// ForgetStrays drops tombstones of points that the group does not own, once their owners hold them.
+// ForgetStrays drops tombstones for points that the group does not own, after their owners have stored them.
 type ForgetStrays struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Names         []string               `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
@@ -4875,9 +4839,8 @@ func (x *ImportOutcomes) GetOutcomes() []ImportOutcome {
 	return nil
 }
 
-// RemoveBlocks takes blocks out of the index and the queue, and leaves a tombstone for
-// their objects. The command's range covers their point. Those that are not indexed are
-// passed over, so a repeat changes nothing; and so are sources of jobs.
+// RemoveBlocks removes blocks from the index and the compaction queue, and creates a tombstone for their objects. The command's range
+// must cover their point. Blocks that are sources of a job or are not indexed are skipped, so a retry changes nothing.
 type RemoveBlocks struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty for segments.
@@ -4885,8 +4848,7 @@ type RemoveBlocks struct {
 	Shard  uint32 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
 	// ULIDs.
 	Blocks []string `protobuf:"bytes,3,rep,name=blocks,proto3" json:"blocks,omitempty"`
-	// For ForgetBlocks: their data is in other blocks, so a repeated add must not bring them back. It is
-	// ignored before format 8.
+	// For ForgetBlocks: the blocks' data is now in other blocks, so a retried add must not bring them back. Ignored before format 8.
 	Replaced      bool `protobuf:"varint,4,opt,name=replaced,proto3" json:"replaced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4953,10 +4915,10 @@ func (x *RemoveBlocks) GetReplaced() bool {
 // RemovalOutcome is the payload of the result of RemoveBlocks.
 type RemovalOutcome struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// ULIDs of those that were indexed, ascending.
+	// ULIDs of the blocks that were removed, ascending.
 	Removed     []string `protobuf:"bytes,1,rep,name=removed,proto3" json:"removed,omitempty"`
 	ObjectBytes uint64   `protobuf:"varint,2,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
-	// ULIDs of those that stay, as a job has them, ascending.
+	// ULIDs of the blocks that were kept because a job uses them, ascending.
 	Busy          []string `protobuf:"bytes,3,rep,name=busy,proto3" json:"busy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5013,8 +4975,8 @@ func (x *RemovalOutcome) GetBusy() []string {
 	return nil
 }
 
-// RetentionDecision names index shards whose data is past its period. Each is
-// removed if it has not changed since, and left otherwise.
+// RetentionDecision lists index shards whose retention period has expired. Each is removed unless it has changed since the decision
+// was planned.
 type RetentionDecision struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	LeaderEpoch   uint64                 `protobuf:"varint,1,opt,name=leader_epoch,json=leaderEpoch,proto3" json:"leader_epoch,omitempty"`
@@ -5067,17 +5029,15 @@ func (x *RetentionDecision) GetShards() []*ExpiredShard {
 	return nil
 }
 
-// RetentionSweep removes index shards as a RetentionDecision does, and notes how far
-// retention has come.
+// RetentionSweep removes index shards like a RetentionDecision, and also records retention's progress.
 type RetentionSweep struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Without shards, a sweep only notes.
+	// If the decision lists no shards, the sweep only records progress.
 	Decision *RetentionDecision `protobuf:"bytes,1,opt,name=decision,proto3" json:"decision,omitempty"`
-	// Revision of the RetentionRecord that was decided on, 0 for none; refused if it has
-	// another one by then.
+	// The revision of the RetentionRecord that the sweep is based on, or 0 if there was none. The sweep is refused if the record has
+	// changed since.
 	Record uint64 `protobuf:"varint,2,opt,name=record,proto3" json:"record,omitempty"`
-	// Set if all that may go has gone with this sweep. Left out if an index shard had
-	// changed.
+	// Set if this sweep removes the last expired data. It is not recorded if an index shard has changed.
 	Mark          *RetentionMark `protobuf:"bytes,3,opt,name=mark,proto3" json:"mark,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5134,16 +5094,14 @@ func (x *RetentionSweep) GetMark() *RetentionMark {
 	return nil
 }
 
-// RetentionMark tells of the last pass over all index shards after which nothing was
-// left that had to go.
+// RetentionMark records the last complete retention pass that left no expired data behind.
 type RetentionMark struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The sweeper's clock, Unix nanoseconds.
 	At int64 `protobuf:"varint,1,opt,name=at,proto3" json:"at,omitempty"`
-	// The last entry before the pass: it saw index shards up to that one.
+	// The last log index before the pass. The pass saw all index shards up to this entry.
 	Seen uint64 `protobuf:"varint,2,opt,name=seen,proto3" json:"seen,omitempty"`
-	// Periods shorter than a partition that an operator has approved, and that are still in use. They have no
-	// moment. Format 8.
+	// Approved periods that are shorter than a partition and are still in use. These approvals have no end time. Format 8.
 	Standing      []*RetentionApproval `protobuf:"bytes,3,rep,name=standing,proto3" json:"standing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5200,16 +5158,15 @@ func (x *RetentionMark) GetStanding() []*RetentionApproval {
 	return nil
 }
 
-// RetentionRecord is how far retention has come in a group. It is stored, not proposed.
+// RetentionRecord is retention's progress in a group. It is stored in the state machine, and is not a command.
 type RetentionRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Entry that last changed it.
+	// The index of the log entry that last changed the record.
 	Revision uint64         `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	Mark     *RetentionMark `protobuf:"bytes,2,opt,name=mark,proto3" json:"mark,omitempty"`
-	// In force until the next mark.
+	// Approvals that apply until the next mark.
 	Approvals []*RetentionApproval `protobuf:"bytes,3,rep,name=approvals,proto3" json:"approvals,omitempty"`
-	// Log time at which removals were undone since the mark, 0 for none: nothing goes
-	// without an approval.
+	// The log time of an undo since the last mark; 0 if there was none. While it is set, every removal needs an approval.
 	Undone        int64 `protobuf:"varint,4,opt,name=undone,proto3" json:"undone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5273,12 +5230,11 @@ func (x *RetentionRecord) GetUndone() int64 {
 	return 0
 }
 
-// RetentionUndo withdraws the tombstones that sweeps left, as long as they wait. It takes as
-// many commands as the last one's outcome asks for. The index shards do not come back by
-// that: their blocks are to be added again.
+// RetentionUndo withdraws the tombstones of retention sweeps whose delay has not expired. Repeat the command while its outcome has
+// more set. It does not restore the index shards, so their blocks must be added again.
 type RetentionUndo struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Log time from which on removals are undone, Unix nanoseconds.
+	// Removals from this log time on are undone. Unix nanoseconds.
 	Since         int64 `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5324,11 +5280,11 @@ func (x *RetentionUndo) GetSince() int64 {
 // RetentionUndone is the payload of the result of RetentionUndo.
 type RetentionUndone struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Index shards whose objects stay.
+	// The number of index shards whose objects are kept.
 	IndexShards uint64 `protobuf:"varint,1,opt,name=index_shards,json=indexShards,proto3" json:"index_shards,omitempty"`
-	// Index shards whose objects another tombstone takes, which is too old, or on a job.
+	// The number of index shards whose objects will still be deleted, by another tombstone that is too old or is attached to a job.
 	Late uint64 `protobuf:"varint,2,opt,name=late,proto3" json:"late,omitempty"`
-	// Start of the oldest partition of those that stay, Unix seconds.
+	// The start of the oldest partition whose objects are kept, in Unix seconds.
 	Oldest uint64 `protobuf:"varint,3,opt,name=oldest,proto3" json:"oldest,omitempty"`
 	// There may be more: repeat the command.
 	More          bool `protobuf:"varint,4,opt,name=more,proto3" json:"more,omitempty"`
@@ -5394,8 +5350,7 @@ func (x *RetentionUndone) GetMore() bool {
 	return false
 }
 
-// RetentionApproval lets data go that ended before a moment, if that is by a certain
-// period.
+// RetentionApproval allows the removal of data that has the given retention period and ends before the time until.
 type RetentionApproval struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Nanoseconds.
@@ -5512,15 +5467,12 @@ func (x *ControlCompaction) GetJob() string {
 	return ""
 }
 
-// DeleteTenant removes the tenant's blocks that were created up to a moment,
-// leaves tombstones for their objects, and hides the tenant's datasets in segments
-// created up to then. It takes as many commands as the last one's outcome asks
-// for.
+// DeleteTenant removes the tenant's blocks that were created up to a given time, and creates tombstones for their objects. It also
+// hides the tenant's datasets in segments created up to that time. Repeat the command while its outcome has more set.
 type DeleteTenant struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Creation time up to which data is deleted, and refused if it comes late; Unix
-	// milliseconds.
+	// Data created up to this time is deleted, and is refused if it arrives later. Unix milliseconds.
 	Until         uint64 `protobuf:"varint,2,opt,name=until,proto3" json:"until,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5632,14 +5584,12 @@ func (x *DeletionOutcome) GetMore() bool {
 	return false
 }
 
-// Deletion is what a group remembers of a deleted tenant. It is stored, not
-// proposed.
+// Deletion is a group's record of a deleted tenant. It is stored in the state machine, and is not a command.
 type Deletion struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// As in DeleteTenant.
 	Until uint64 `protobuf:"varint,1,opt,name=until,proto3" json:"until,omitempty"`
-	// Log time of the deletion, Unix nanoseconds: results of jobs that are older
-	// may hold data from before it.
+	// The log time of the deletion, in Unix nanoseconds. Results of jobs created earlier may contain deleted data.
 	At            int64 `protobuf:"varint,2,opt,name=at,proto3" json:"at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5696,9 +5646,9 @@ type ExpiredShard struct {
 	// Empty for segments.
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Shard  uint32 `protobuf:"varint,3,opt,name=shard,proto3" json:"shard,omitempty"`
-	// Of the index shard, as the decision saw it.
+	// The index shard's revision when the decision was planned.
 	Revision uint64 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
-	// Name of the tombstone to leave.
+	// The name of the tombstone to create.
 	Tombstone     string `protobuf:"bytes,5,opt,name=tombstone,proto3" json:"tombstone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5772,11 +5722,11 @@ func (x *ExpiredShard) GetTombstone() string {
 // RetentionOutcome is the payload of the result of a RetentionDecision.
 type RetentionOutcome struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Blocks and bytes of objects that left the index.
+	// The number of blocks removed from the index, and the size of their objects.
 	Blocks      uint64 `protobuf:"varint,1,opt,name=blocks,proto3" json:"blocks,omitempty"`
 	ObjectBytes uint64 `protobuf:"varint,2,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
 	Shards      uint64 `protobuf:"varint,3,opt,name=shards,proto3" json:"shards,omitempty"`
-	// Index shards that had changed.
+	// Index shards that were skipped because they had changed.
 	Skipped       uint64 `protobuf:"varint,4,opt,name=skipped,proto3" json:"skipped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5840,7 +5790,7 @@ func (x *RetentionOutcome) GetSkipped() uint64 {
 	return 0
 }
 
-// Results answers an Entry: one result for each command, in order.
+// Results holds one result for each command of an Entry, in order.
 type Results struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Results       []*Result              `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
@@ -5889,12 +5839,12 @@ func (x *Results) GetResults() []*Result {
 type Result struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Status Result_Status          `protobuf:"varint,1,opt,name=status,proto3,enum=skerry.raftlog.v1.Result_Status" json:"status,omitempty"`
-	// Why it was refused.
+	// Why the command was refused.
 	Message string         `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
 	Route   *v1.RouteError `protobuf:"bytes,3,opt,name=route,proto3" json:"route,omitempty"`
 	// The leader epoch after a claim.
 	LeaderEpoch uint64 `protobuf:"varint,4,opt,name=leader_epoch,json=leaderEpoch,proto3" json:"leader_epoch,omitempty"`
-	// What the kind of the command says.
+	// The outcome message, whose type depends on the command's kind.
 	Payload       []byte `protobuf:"bytes,5,opt,name=payload,proto3" json:"payload,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

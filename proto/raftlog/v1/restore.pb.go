@@ -4,8 +4,8 @@
 // 	protoc        (unknown)
 // source: raftlog/v1/restore.proto
 
-// What backups hold, and how it gets into a group. Backups outlive releases: numbers are never
-// reused and meanings never change.
+// The format of backups, and the commands that restore them into a group. Backups outlive releases, so field numbers are never reused
+// and meanings never change.
 
 package raftlogv1
 
@@ -71,10 +71,10 @@ func (x *SavedTable) GetItems() []*Saved {
 	return nil
 }
 
-// Saved is a piece of a group's state that any group can take.
+// Saved is one item of a group's state, in a form that can be restored into any group.
 type Saved struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Whose it is. With the keyspace these give its point: of streams only the shard counts.
+	// The keyspace, tenant and shard determine the item's point. For streams the tenant is ignored.
 	Keyspace v1.Keyspace `protobuf:"varint,1,opt,name=keyspace,proto3,enum=skerry.cluster.v1.Keyspace" json:"keyspace,omitempty"`
 	Tenant   []byte      `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Shard    uint32      `protobuf:"varint,3,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -255,7 +255,7 @@ type Saved_Tombstone struct {
 }
 
 type Saved_DeletedUntil struct {
-	// Up to when the tenant was deleted, Unix milliseconds. All groups get it.
+	// The time up to which the tenant was deleted, in Unix milliseconds. This item is restored into every group.
 	DeletedUntil uint64 `protobuf:"varint,8,opt,name=deleted_until,json=deletedUntil,proto3,oneof"`
 }
 
@@ -264,7 +264,7 @@ type Saved_Transfer struct {
 }
 
 type Saved_Mark struct {
-	// How far transfers of the stream to the tenant are, as the keyspace's side knows.
+	// The progress of transfers from the stream to the tenant, as seen from the item's keyspace.
 	Mark *SavedMark `protobuf:"bytes,10,opt,name=mark,proto3,oneof"`
 }
 
@@ -299,8 +299,7 @@ func (*Saved_Unindexed) isSaved_Item() {}
 // SavedReplaced lists blocks that compaction has replaced, and that must not be added again.
 type SavedReplaced struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// ULIDs of 16 bytes each, ascending. An item without any says that a client has added blocks
-	// of the tenant and shard.
+	// ULIDs of 16 bytes each, ascending. An empty list records that a client has added blocks to the tenant and shard.
 	Ids []byte `protobuf:"bytes,1,opt,name=ids,proto3" json:"ids,omitempty"`
 	// Log time of the last change, Unix nanoseconds.
 	ChangedAt     int64 `protobuf:"varint,2,opt,name=changed_at,json=changedAt,proto3" json:"changed_at,omitempty"`
@@ -359,7 +358,7 @@ type SavedRows struct {
 	Partition uint64   `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
 	Keys      [][]byte `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`
 	Values    [][]byte `protobuf:"bytes,3,rep,name=values,proto3" json:"values,omitempty"`
-	// Of the index shard, with its last rows.
+	// The number of blocks in the index shard. It is set only with the shard's last rows.
 	Blocks        uint64 `protobuf:"varint,4,opt,name=blocks,proto3" json:"blocks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -427,7 +426,7 @@ func (x *SavedRows) GetBlocks() uint64 {
 type SavedQueue struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Level uint32                 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`
-	// ULIDs, and the log time from which each waits.
+	// ULIDs, and the log time at which each was queued.
 	Blocks        []string `protobuf:"bytes,2,rep,name=blocks,proto3" json:"blocks,omitempty"`
 	Since         []int64  `protobuf:"varint,3,rep,packed,name=since,proto3" json:"since,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -488,7 +487,7 @@ func (x *SavedQueue) GetSince() []int64 {
 type SavedMark struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Incarnation uint64                 `protobuf:"varint,1,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	// Streams: the last one issued. Tenants: the last one accepted.
+	// For streams, the last transfer issued. For tenants, the last transfer accepted.
 	Number uint64 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
 	// Streams only.
 	Finished uint64 `protobuf:"varint,3,opt,name=finished,proto3" json:"finished,omitempty"`
@@ -556,14 +555,14 @@ func (x *SavedMark) GetDeletedUntil() uint64 {
 	return 0
 }
 
-// RestoreStep fills a group that has never had data. From the first step to the last the group
-// takes no other command about data. The result's payload is a RestoreProgress.
+// RestoreStep loads backup items into a group that has never had data. Until the last step the group refuses all other data commands.
+// The result's payload is a RestoreProgress.
 type RestoreStep struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	BackupId string                 `protobuf:"bytes,1,opt,name=backup_id,json=backupId,proto3" json:"backup_id,omitempty"`
-	// Items of all steps before. A step that is not the next one changes nothing.
+	// The number of items in all earlier steps. A step with any other position has no effect.
 	Position uint64 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
-	// Transfers get new numbers, and marks of streams begin an incarnation.
+	// Restored transfers get new numbers, and the marks of streams start a new incarnation.
 	Items []*Saved `protobuf:"bytes,3,rep,name=items,proto3" json:"items,omitempty"`
 	// Set in the last step, which has no items.
 	End           *RestoreEnd `protobuf:"bytes,4,opt,name=end,proto3" json:"end,omitempty"`
@@ -629,12 +628,12 @@ func (x *RestoreStep) GetEnd() *RestoreEnd {
 	return nil
 }
 
-// RestoreEnd makes the group serve, with compaction paused.
+// RestoreEnd makes the group serve requests, with compaction paused.
 type RestoreEnd struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Ranges []*v1.Range            `protobuf:"bytes,1,rep,name=ranges,proto3" json:"ranges,omitempty"`
 	Marks  *MoveMarks             `protobuf:"bytes,2,opt,name=marks,proto3" json:"marks,omitempty"`
-	// That the group must have by then.
+	// The number of blocks that the group must have after the restore.
 	Blocks        uint64 `protobuf:"varint,3,opt,name=blocks,proto3" json:"blocks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -691,7 +690,7 @@ func (x *RestoreEnd) GetBlocks() uint64 {
 	return 0
 }
 
-// RestoreProgress is how far a group is filled. It is stored, not proposed.
+// RestoreProgress is the progress of a group's restore. It is stored in the state machine, and is not a command.
 type RestoreProgress struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	BackupId      string                 `protobuf:"bytes,1,opt,name=backup_id,json=backupId,proto3" json:"backup_id,omitempty"`
