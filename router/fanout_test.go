@@ -542,7 +542,7 @@ func TestFirstErrorEndsTheRest(t *testing.T) {
 		c.setBefore(func(e entry) error {
 			switch e.group {
 			case 3:
-				return status.Error(codes.InvalidArgument, "the answer is too large")
+				return status.Error(codes.InvalidArgument, "the response is too large")
 			case 0:
 				return nil
 			}

@@ -164,14 +164,14 @@ func TestBadBackups(t *testing.T) {
 		change func([]byte) []byte
 		want   string
 	}{
-		{manifest, half, "cut short"},
-		{manifest, replaced(`"group_id"`, `"group_ie"`), "was changed"},
+		{manifest, half, "is truncated"},
+		{manifest, replaced(`"group_id"`, `"group_ie"`), "modified"},
 		{manifest, replaced("skerry-backup 1", "skerry-backup 2"), "has format 2"},
 		{manifest, func([]byte) []byte { return []byte("PK\x03\x04") }, "not a manifest"},
-		{table, half, "cut short"},
+		{table, half, "is truncated"},
 		{table, func([]byte) []byte {
 			return must(os.ReadFile(filepath.Join(filepath.Dir(table), b.Tables()[0].GetName())))
-		}, "was changed"},
+		}, "modified"},
 	} {
 		good := must(os.ReadFile(damage.file))
 		must(0, os.WriteFile(damage.file, damage.change(good), 0o644))

@@ -156,7 +156,7 @@ func missed(g *group, r *replica) string {
 		switch {
 		case o == r:
 		case o.silent:
-			without = append(without, o.nodeID+" does not answer its leader by Raft")
+			without = append(without, o.nodeID+" does not respond to its leader's Raft messages")
 		case !o.alive():
 			without = append(without, o.nodeID+" is not alive")
 		case o.node.state == clusterv1.NodeState_NODE_STATE_DRAINING:

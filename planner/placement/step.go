@@ -199,7 +199,7 @@ func (g *group) behind(r *replica) string {
 	case leader == nil:
 		return "the group's leader is not known"
 	case r.cutOff:
-		return "it does not answer its leader"
+		return "it does not respond to its leader"
 	case !r.alive():
 		return "it has not started"
 	}

@@ -41,8 +41,8 @@ func TestWhatClientsAreGranted(t *testing.T) {
 	if err := list(1); err != nil {
 		t.Error(err)
 	}
-	if err := list(1 + 1<<20/block.SizeVT()); status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "the answer is") {
-		t.Errorf("an answer of more than 1 MiB: %v", err)
+	if err := list(1 + 1<<20/block.SizeVT()); status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "the response is too large") {
+		t.Errorf("a response of more than 1 MiB: %v", err)
 	}
 	block.StringTable = append(block.StringTable, strings.Repeat("x", 8<<20))
 	if _, err := index.AddBlock(ctx, &metastorev1.AddBlockRequest{Block: block}); status.Code(err) != codes.ResourceExhausted {
