@@ -24,9 +24,9 @@ type api struct {
 	server   *grpc.Server
 }
 
-// serveAPIs starts the gRPC ports. The admin API is on admin.address if that is set. Otherwise it is on the node's port, and also on
-// the public port if that port has roles or listens on loopback. A port without the admin API or the node API refers CLI commands to a
-// port that has it.
+// serveAPIs starts the gRPC ports. The admin API is on admin.address if that is set. Otherwise it is on the node's port, and also
+// on the public port if access control is enabled or that port listens on loopback. A port without the admin API or the node API
+// refers CLI commands to a port that has the missing API.
 func (s *server) serveAPIs(failed chan<- error) error {
 	if err := s.addPublicAPI(); err != nil {
 		return err

@@ -62,7 +62,7 @@ func checkCredentials(settings config.Server) error {
 	return nil
 }
 
-// checkAddresses finds hosts that are not this machine, and ports that this user may not listen on.
+// checkAddresses reports configured addresses that do not belong to this machine, and ports that this user may not listen on.
 func checkAddresses(settings config.Server) error {
 	addresses := [][2]string{{"grpc.address", settings.GRPCAddress}, {"http.address", settings.HTTPAddress}, {"admin.address", settings.AdminAddress}}
 	if settings.HasNode() {
@@ -88,7 +88,7 @@ func tryListening(address string) error {
 	if err != nil {
 		return err
 	}
-	// Test an unprivileged port as port 0, so that the check cannot take the port from a process that is just starting.
+	// For an unprivileged port, listen on port 0 instead, so that the check cannot take the real port from a process that is just starting.
 	if tcp.Port >= firstFreePort {
 		tcp.Port = 0
 	}
@@ -122,7 +122,7 @@ func checkFolders(settings config.Server) error {
 	return errors.Join(errs...)
 }
 
-// nearestExisting returns the path, or the folder in which the missing part of it would be created.
+// nearestExisting returns the path itself if it exists, and otherwise its nearest ancestor that exists.
 func nearestExisting(path string) string {
 	for {
 		_, err := os.Lstat(path)

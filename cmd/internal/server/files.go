@@ -30,8 +30,8 @@ func (s *server) shareFiles() error {
 
 // bounded limits a listener to its port's share of the open files.
 func (s *server) bounded(listener net.Listener) *connections.Listener {
-	// gRPC cannot set TCP_USER_TIMEOUT on wrapped connections, so set the keepalive timeouts of router.ServerOptions and
-	// NodeServerOptions here.
+	// gRPC normally sets TCP_USER_TIMEOUT to its keepalive timeout, but cannot do so on wrapped connections. So set it here, to
+	// the keepalive timeouts of router.ServerOptions and router.NodeServerOptions.
 	options := connections.Options{Unacked: 3 * time.Second}
 	switch listener {
 	case s.ports.public:

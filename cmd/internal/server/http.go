@@ -67,8 +67,8 @@ func (s *server) serveHTTP(failed chan<- error) error {
 // httpReadTimeout is the timeout for reading a request's headers, and for reading its body.
 const httpReadTimeout = 10 * time.Second
 
-// withBodyTimeout sets a read deadline on requests with a body, because the server waits for the announced body before it responds. A
-// deadline on all requests would cut off long profiles.
+// withBodyTimeout sets a read deadline on requests that have a body, because the server waits for the announced body before it
+// responds. Other requests get no deadline, because it would cut off long pprof profiles.
 func withBodyTimeout(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ContentLength != 0 {

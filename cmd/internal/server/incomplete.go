@@ -13,9 +13,10 @@ import (
 // incomplete reports whether the index was restored, and has not caught up with the bucket.
 func (s *server) incomplete() bool { return s.routerMap().GetCluster().GetRestoration().Open() }
 
-// markIncomplete is an interceptor that adds a trailer during an unfinished restore, so that callers without the admin API know about it.
+// markIncomplete is an interceptor that adds a trailer to responses while a restore is unfinished. It tells callers that cannot
+// use the admin API that the index is incomplete.
 func (s *server) markIncomplete(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-	// Check before and after the call, because the first map may arrive or the restore may end in between.
+	// Check both before and after the call, because the first range map may arrive, or the restore may end, during the call.
 	before := s.incomplete()
 	response, err := handler(ctx, request)
 	if before || s.incomplete() {

@@ -93,7 +93,7 @@ func unknownMetrics(text string, names map[string]bool) (unknown []string) {
 	return unknown
 }
 
-// Names follow Prometheus' conventions, and no label takes values from clients without a bound.
+// Metric names follow Prometheus' conventions, and clients cannot create an unbounded number of values for any label.
 func TestMetricConventions(t *testing.T) {
 	metrics, families := described(t)
 	problems, err := promlint.NewWithMetricFamilies(families).Lint()

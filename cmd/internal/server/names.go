@@ -24,8 +24,9 @@ func (s *server) startWatchingNames() {
 	s.background.Go(func() { s.watchNames(s.streams, gauge) })
 }
 
-// watchNames looks up the host names of each node that has started, and reports DNS problems. The lookups are made in advance because
-// followers connect to each other only for an election, when DNS may have failed together with the leader.
+// watchNames looks up the host names of each node that has started, and reports DNS problems. It resolves the names before they
+// are needed: followers connect to each other only for an election, and the failure that took out the leader may have taken out
+// DNS too.
 func (s *server) watchNames(ctx context.Context, gauge prometheus.Gauge) {
 	var boots map[string]uint64
 	var reported map[string]string
@@ -56,7 +57,8 @@ func (s *server) watchNames(ctx context.Context, gauge prometheus.Gauge) {
 	}
 }
 
-// prefetchNames starts lookups for the nodes that have restarted since before, and returns the current boot counts.
+// prefetchNames starts DNS lookups for the nodes that are new or have restarted, compared with the given earlier boot counts. It
+// returns the current boot counts.
 func (s *server) prefetchNames(nodes []*clusterv1.Node, before map[string]uint64) map[string]uint64 {
 	boots := map[string]uint64{}
 	for _, node := range nodes {
@@ -70,7 +72,8 @@ func (s *server) prefetchNames(nodes []*clusterv1.Node, before map[string]uint64
 		if s.node != nil {
 			dns.Default.Prefetch(node.GetRaftAddress())
 		} else {
-			// A process with a node does this in the node's address book, which learns of restarts sooner than the map.
+			// Only a router without a node calls Expect here. A node calls it from its address book, which learns of restarts
+			// sooner than the range map does.
 			dns.Default.Expect(node.GetIp(), node.GetApiAddress())
 		}
 	}

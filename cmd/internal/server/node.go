@@ -26,7 +26,7 @@ type clusterNode interface {
 	Ready() error
 	// ClockFault returns an error if the node's clock is not trusted. Such a node can still serve.
 	ClockFault() error
-	// AwaitStop returns nil once the node can stop without taking the quorum from a group.
+	// AwaitStop returns nil once the node can stop without causing any group to lose its quorum.
 	AwaitStop(ctx context.Context) error
 	// Drain transfers the node's leaderships until the context ends.
 	Drain(ctx context.Context) error
@@ -71,7 +71,8 @@ func (s *server) startNode(ctx context.Context) error {
 	return node.SpreadDatasets(spreading)
 }
 
-// reachFrom lets a backup call this node in the process, and the other nodes through the pool.
+// reachFrom returns the function through which a backup reaches nodes. It calls this process's node directly, and other nodes
+// through the connection pool.
 func (s *server) reachFrom(node *shardgroup.Node) backup.Reach {
 	return func(id string) (backup.Node, error) {
 		if id == node.ID() {
@@ -115,7 +116,7 @@ func diskOptions(settings config.Disk) disk.Options {
 	}
 }
 
-// sweepInterval converts the setting, where 0 means never, into the node's option, where a negative value does.
+// sweepInterval converts the setting into the node's option. "Never" is 0 in the setting, but a negative value in the option.
 func sweepInterval(interval time.Duration) time.Duration {
 	if interval == 0 {
 		return -1

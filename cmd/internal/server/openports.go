@@ -28,7 +28,7 @@ func (s *server) openPorts() []openPort {
 		add("node.address", s.ports.node)
 		add("admin.address", s.ports.admin)
 	}
-	// Raft asks for certificates of nodes wherever there is TLS, and never for tokens.
+	// The Raft port is open only without TLS. With TLS it always requires a node's certificate, and it never uses tokens.
 	if s.settings.HasNode() && s.security.certs == nil && !config.OnLoopback(s.settings.RaftAddress) {
 		open = append(open, openPort{"raft.address", s.settings.RaftAddress})
 	}
@@ -39,7 +39,8 @@ func (s *server) openPorts() []openPort {
 	return open
 }
 
-// openPortSettings names the open ports, and those that the access file opens to anonymous callers at present.
+// openPortSettings returns the address settings, such as grpc.address, of the ports that need no authentication. That includes
+// ports on which the access file currently admits anonymous callers.
 func (s *server) openPortSettings() []string {
 	var settings []string
 	for _, port := range s.openPorts() {

@@ -60,7 +60,7 @@ func (s *server) startPage() error {
 func (s *server) pageOptions(conn *grpc.ClientConn) statuspage.Options {
 	options := statuspage.Options{
 		Conn: conn, Process: "router", Version: build.Read().Version, Settings: s.settings.InForce, Log: s.log.Named("page"),
-		// With roles, the access check has already admitted only callers with the role read.
+		// With access control enabled, only callers with the read role get as far as the page, so it may show them everything.
 		Public: s.security.rolesEnabled() || s.settings.PageDetails == config.PageDetailsEverybody,
 	}
 	if s.node != nil {
@@ -82,7 +82,8 @@ func onlyReads(ctx context.Context, request any, call *grpc.UnaryServerInfo, han
 	return handler(ctx, request)
 }
 
-// needsMap fails a call at once with the reason if there is no range map yet. The router itself would wait for one.
+// needsMap is an interceptor that fails a call immediately if there is no range map yet, and reports why. Without it, the router
+// would wait for a map.
 func (s *server) needsMap(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	if s.routerMap() == nil {
 		if err := s.ready(); err != nil {

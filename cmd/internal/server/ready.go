@@ -27,7 +27,7 @@ type readyWatch struct {
 func (w *readyWatch) look(now time.Time, stdout io.Writer) error {
 	s := w.server
 	s.router.SetServing(s.router.Ready())
-	// In a process with a node, the node triggers the exit itself, after marking its data directory.
+	// Only a router without a node exits here. If the process has a node, the node triggers the exit, after marking its data directory.
 	if err := s.router.Fault(); errors.Is(err, router.ErrSuperseded) && s.node == nil {
 		return err
 	}

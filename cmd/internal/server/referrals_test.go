@@ -66,7 +66,7 @@ func TestCommandsFindOperatorsThroughARouter(t *testing.T) {
 	if err := callOf(t, dialTest(t, dialable(router.ports.public.Addr()), insecure.NewCredentials()), admin); status.Code(err) != codes.Unimplemented {
 		t.Errorf("the router itself serves operators: %v", err)
 	}
-	// A node API call is not followed automatically, because the command must choose the node.
+	// The referral for a node API call is not followed automatically, because the command must choose the node.
 	if referral, _ := signpost.In(status.Convert(callOf(t, conn, node))); !referral.ToNodes || strings.Join(referral.Addresses, ",") != ofNode.NodeAddress {
 		t.Errorf("a call of the node API is referred to %+v", referral)
 	}

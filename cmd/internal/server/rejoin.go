@@ -13,9 +13,12 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// rejoins moves the data directory of a removed node aside if the settings allow it, and reports whether the process should join as a
-// new node. A decommissioned node may be restarted once more before its final shutdown, and must not rejoin then. Such a restart is
-// recognized by the short time since the removal, or by a file that lasts as long as the pod.
+// rejoins reports whether a removed node should join again as a new node. If the settings allow that, it moves the node's data
+// directory aside.
+//
+// A decommissioned node may be restarted once more before its final shutdown, and must not rejoin then. Such a restart is
+// recognized in one of two ways: little time has passed since the removal, or the file named by -rejoin-unless, which lasts as
+// long as the pod, still exists.
 func rejoins(settings config.Server, refusal error, now time.Time, log *zap.Logger) (bool, error) {
 	at, known := shardgroup.RemovedAt(refusal)
 	switch {
@@ -44,7 +47,7 @@ func isMissing(file string) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// markServed creates the file of -rejoin-unless.
+// markServed creates the marker file named by -rejoin-unless.
 func markServed(settings config.Server) error {
 	if settings.RejoinUnless == "" {
 		return nil

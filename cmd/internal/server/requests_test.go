@@ -15,7 +15,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/config"
 )
 
-// Every RPC of every port receives its request within the budget, or refuses the call without reading it.
+// Every RPC on every port either counts its request against the memory limit for requests, or refuses the call without reading it.
 func TestAllRequestsCountTowardsTheBudget(t *testing.T) {
 	for _, adminAddress := range []string{"", "127.0.0.1:0"} {
 		settings := testSettings(t, config.CommandServe)

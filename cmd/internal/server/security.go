@@ -65,7 +65,8 @@ func (s security) certificateOptions(settings config.Server) certs.Options {
 	return options
 }
 
-// counted wraps a denial callback so that it counts denied calls of Pyroscope. They never reach the router's metrics.
+// counted wraps a denial callback so that it also counts the denied calls to Pyroscope's metastore API. The router's own metrics
+// miss these calls, because they never reach the router.
 func counted(denied func(access.Denial), metrics prometheus.Registerer) func(access.Denial) {
 	calls := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "skerry_server_denied_calls_total", Help: "Calls from Pyroscope's components that were denied by access control. The log names the caller.",
@@ -115,8 +116,9 @@ func (s security) serverOptions() ([]grpc.ServerOption, error) {
 	return append(options, grpc.Creds(transport)), nil
 }
 
-// signed replaces the actor of an operation, which is stored with it, by the caller's authenticated name. The audit log runs earlier
-// and records both names. Node API calls are left alone, because the router has already done this.
+// signed is an interceptor that sets an operation's actor, the name that is stored with the operation, to the caller's
+// authenticated name. The audit interceptor runs earlier, and records both the claimed and the authenticated name. Node API calls
+// are not changed, because the router has already set their actor.
 func signed(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	identity, _ := access.FromContext(ctx)
 	if operate, ok := request.(*adminv1.OperateRequest); ok && operate.GetOperation() != nil && identity.Name != "" {

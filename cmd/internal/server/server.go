@@ -39,8 +39,9 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// These are the intervals between readiness checks while the process is unready and while it is ready. A check queries every replica,
-// so the second is longer. Shutdown does not wait for a check to become unready.
+// These are the intervals between readiness checks: the first while the process is unready, the second while it is ready. The
+// second is longer, because a check queries every replica. At shutdown the process becomes unready at once, without waiting for
+// the next check.
 const (
 	lookInterval      = 50 * time.Millisecond
 	readyLookInterval = time.Second
@@ -78,7 +79,7 @@ type server struct {
 	tracing     trace.TracerProvider // nil if off
 	stopTracing func(context.Context) error
 
-	// phase, unless empty, is the reason why the process is unready regardless of its node and router.
+	// phase, if not empty, makes the process unready regardless of its node and router, and gives the reason.
 	phase atomic.Pointer[string]
 	// streams is cancelled at shutdown, to end long-running streams and background work.
 	streams    context.Context
@@ -240,8 +241,8 @@ func (s *server) serve(ctx context.Context, stdout io.Writer, failed <-chan erro
 	}
 }
 
-// removalDelays is how many times -shutdown.delay a removed node keeps serving. Load balancers get no advance notice of this stop, so
-// they need several failed probes to notice.
+// A removed node keeps serving for removalDelays times -shutdown.delay. Load balancers get no advance warning of this stop, so
+// they need several failed probes to notice it.
 const removalDelays = 3
 
 // leaveBalancers makes a removed node unready, and keeps its router serving until load balancers have noticed.

@@ -11,8 +11,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// awaitStop returns a channel that is closed once told has ended, the shutdown delay has passed, and the node can stop safely. The
-// process keeps serving until then. The returned function cancels the wait.
+// awaitStop returns a channel that is closed once the given context has ended, the shutdown delay has passed, and the node can
+// stop safely. The process keeps serving until then. The returned function cancels the wait.
 func (s *server) awaitStop(told context.Context) (<-chan struct{}, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(context.Background())
 	mayStop := make(chan struct{})

@@ -15,8 +15,8 @@ import (
 
 const module = "github.com/skerrydb/skerry"
 
-// border restricts what the non-test files of a folder and its subfolders may use. If borders are nested, the innermost one
-// applies. Only direct imports are checked.
+// border is an import boundary: it restricts what the non-test files of a folder and its subfolders may use. If borders are
+// nested, the innermost one applies. Only direct imports are checked.
 type border struct {
 	folder string
 	reason string

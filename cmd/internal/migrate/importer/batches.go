@@ -30,7 +30,7 @@ type batch struct {
 	blocks, bytes int
 }
 
-// add appends a block. It starts a new list when the tenant or the place changes.
+// add appends a block. It starts a new list when the tenant, shard or partition changes.
 func (b *batch) add(place pyroscopedb.Place, block *metastorev1.BlockMeta, encoded []byte) {
 	var last *list
 	if n := len(b.lists); n > 0 {
@@ -47,8 +47,8 @@ func (b *batch) add(place pyroscopedb.Place, block *metastorev1.BlockMeta, encod
 	b.bytes += len(encoded)
 }
 
-// each reads the source's blocks in batches, and calls work for each batch with the given concurrency. It stops at the first
-// error.
+// each reads the source's blocks in batches, and calls the work function for each batch, with the given concurrency. It stops at
+// the first error.
 func (i *Import) each(ctx context.Context, concurrency int, work func(context.Context, *batch) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -14,7 +14,7 @@ import (
 // expiringMax limits the entries requested from each group's retention plan.
 const expiringMax = 10_000
 
-// keepAdvice explains why a source may hold data that is past its period, and how to keep that data.
+// keepAdvice explains why a source may hold data that is past its retention period, and how to keep that data.
 const keepAdvice = "Pyroscope up to 2.1 never ran retention unless -metastore.index.cleanup-interval was set; " +
 	"to keep such data, give the nodes a longer -retention-period, or overrides in -runtime-config.file"
 
@@ -39,15 +39,15 @@ func (i *Import) announceExpired(ctx context.Context) {
 	}
 	about := ""
 	if periods.GetTruncated() {
-		about = "about " // tenants beyond the list were counted by the default period
+		about = "about " // the list of periods was truncated, so the remaining tenants were counted with the default period
 	}
 	i.options.Note(fmt.Sprintf("%s%d of the %d blocks are already past their retention period: they are imported, and stay until you run "+
 		"skerry retention approve. %s", about, expired, i.report.Source.Blocks, keepAdvice))
 }
 
-// retentionPeriods returns the cluster's periods, or nil if some group would remove imported data without an approval.
+// retentionPeriods returns the cluster's retention periods, or nil if some group would remove imported data without an approval.
 func (i *Import) retentionPeriods(ctx context.Context) (*nodev1.RetentionPeriods, error) {
-	// The periods of all tenants are large, so only one group is asked for them.
+	// The full list of the tenants' periods is large, so ask all groups for a single entry, and only one group for the full list.
 	all, err := call(ctx, i, i.cluster.Admin.PlanRetention, &adminv1.PlanRetentionRequest{Limit: 1})
 	if err != nil {
 		return nil, err
@@ -85,7 +85,7 @@ type expiry struct {
 	own      map[string]time.Duration
 }
 
-// past reports whether a tenant's data that ended at a time is past the tenant's period.
+// past reports whether a tenant's data with the given end time is past the tenant's retention period.
 func (e expiry) past(tenant string, ended time.Time) bool {
 	period, overridden := e.own[tenant]
 	if !overridden {
@@ -94,7 +94,7 @@ func (e expiry) past(tenant string, ended time.Time) bool {
 	return period > 0 && ended.Before(e.now.Add(-period))
 }
 
-// countExpired counts the blocks of the source's shards in which all data is past its period.
+// countExpired counts the blocks in those shards of the source whose data is all past its retention period.
 func (i *Import) countExpired(ctx context.Context, periods *nodev1.RetentionPeriods) (blocks uint64) {
 	e := expiry{now: time.Now(), grace: time.Duration(periods.GetGrace()), fallback: time.Duration(periods.GetDefaultPeriod()), own: map[string]time.Duration{}}
 	for _, own := range periods.GetTenants() {

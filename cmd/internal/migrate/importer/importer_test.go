@@ -52,7 +52,7 @@ type fakeCluster struct {
 	live       map[string]bool // names of tombstones that would delete live blocks
 	tombstones []string
 	plan       *nodev1.PlanRetentionResponse
-	// leaderless is the number of further responses in which the group reports that it has no leader.
+	// leaderless is the number of upcoming responses in which the group will report that it has no leader.
 	leaderless int
 	// moving is the number of pending transfers. Each status call reduces it by one.
 	moving uint64

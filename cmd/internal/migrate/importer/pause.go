@@ -12,8 +12,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// pause pauses compaction in all groups. If blocks were compacted during the import, a repeated import would add them again next
-// to their results.
+// pause pauses compaction in all groups. Otherwise blocks could be compacted during the import. A repeated import would then add
+// those blocks again, although their data is already in the compaction results.
 func (i *Import) pause(ctx context.Context) error {
 	answer, err := call(ctx, i, i.compactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
 	if err != nil {

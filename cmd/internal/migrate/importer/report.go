@@ -11,8 +11,8 @@ type Report struct {
 	Tombstones TombstonesReport `json:"tombstones"`
 	// Expiring counts the data that the next retention sweeps will remove, across the whole cluster.
 	Expiring ExpiringReport `json:"retention_removes_next"`
-	// AwaitingApproval counts the data that retention removes only after an approval. Segments whose tenants have different
-	// periods count once for each period.
+	// AwaitingApproval counts the data that retention removes only after an approval. A segment whose tenants have different
+	// retention periods is counted once for each period.
 	AwaitingApproval ExpiringReport `json:"retention_awaits_approval"`
 	// PausedHere lists the groups whose compaction the import paused and did not resume. PausedBefore lists the groups that were
 	// already paused, and stay paused.
@@ -81,8 +81,8 @@ type VerifyReport struct {
 	// SourceSum and ClusterSum are the sums of all blocks' checksums, in hexadecimal.
 	SourceSum  string `json:"source_checksum"`
 	ClusterSum string `json:"cluster_checksum"`
-	// A place is a (partition, tenant, shard). Places counts those compared, PlacesDiffer counts those that differ, and
-	// Differences lists the first few.
+	// A place is a combination of partition, tenant and shard. Places counts the places that were compared, PlacesDiffer counts
+	// those that differ, and Differences lists the first few that differ.
 	Places       uint64        `json:"places"`
 	PlacesDiffer uint64        `json:"places_that_differ"`
 	Differences  []PlaceReport `json:"differences,omitempty"`

@@ -12,7 +12,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// owner identifies a tenant and shard. directory is the tenant's name in the source ("-" for none).
+// owner identifies a tenant and shard. The field directory is the tenant's name in the source, or "-" for blocks without a tenant.
 type owner struct {
 	directory string
 	shard     uint32

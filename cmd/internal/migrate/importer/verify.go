@@ -19,7 +19,7 @@ import (
 // readConcurrency is the number of concurrent lookups. It can be high, because lookups wait for the network and not for a disk.
 const readConcurrency = 16
 
-// tally holds the comparison counts for one place, or for the whole source.
+// tally holds the comparison counts for one place (partition, tenant and shard), or for the whole source.
 type tally struct {
 	blocks, missing, different uint64
 	source, cluster            uint64 // sums of checksums
@@ -106,8 +106,9 @@ func (i *Import) compareList(ctx context.Context, l *list) (tally, error) {
 	return t, nil
 }
 
-// checkBefore reports whether the cluster already has some of the source's blocks. It fails if the cluster has other blocks: they
-// may be compaction results of an earlier import, and adding their sources again would duplicate the data.
+// checkBefore reports whether the cluster already has some of the source's blocks. Unless Options.Merge is set, it fails if the
+// cluster has any other blocks. Those may have been compacted from the blocks of an earlier import, and importing the same blocks
+// again would duplicate the data.
 func (i *Import) checkBefore(ctx context.Context) (bool, error) {
 	held, err := i.blocksHeld(ctx)
 	if err != nil || held == 0 {

@@ -34,7 +34,7 @@ const (
 var Outcomes = []Outcome{Equal, Lagging, Late, Different}
 
 const (
-	// lateAfter is how far from a query's range Pyroscope looks for blocks, by the time in their ids.
+	// lateAfter is how far outside a query's time range Pyroscope looks for blocks, going by the timestamp in their ids.
 	lateAfter = 24 * time.Hour
 	// latenciesKept is the number of recent queries from which percentiles are computed.
 	latenciesKept = 10_000
@@ -45,7 +45,7 @@ const (
 // comparison sends random queries to both sides.
 type comparison struct {
 	mirror *Mirror
-	// tenants holds the tenants that remain in the current round through all tenants, in random order.
+	// tenants holds the tenants that have not been queried yet in this round, in random order. Each round queries every tenant once.
 	tenants []string
 
 	mu        sync.Mutex
@@ -79,7 +79,7 @@ func percentiles(latencies []time.Duration) [2]time.Duration {
 	return [2]time.Duration{sorted[len(sorted)/2], sorted[len(sorted)*99/100]}
 }
 
-// run compares one query.
+// run sends one random query to both sides, and records the outcome.
 func (c *comparison) run(ctx context.Context) error {
 	request, err := c.draw(ctx)
 	if err != nil || request == nil {
@@ -123,7 +123,7 @@ func (c *comparison) draw(ctx context.Context) (*metastorev1.QueryMetadataReques
 	}
 	lengths := []time.Duration{time.Minute, 15 * time.Minute, time.Hour, 6 * time.Hour}
 	request := &metastorev1.QueryMetadataRequest{TenantId: data.tenants, EndTime: data.to, Query: "{}", Labels: comparedLabels}
-	// Most real queries end now, so half of these end with the newest data.
+	// Most real queries end at the present time, so half of the generated queries end at the newest data.
 	if rand.N(2) == 0 {
 		request.EndTime -= int64(rand.Uint64N(max(data.span(), 1)))
 	}
@@ -206,7 +206,7 @@ func (c *comparison) compare(ctx context.Context, request *metastorev1.QueryMeta
 	if slices.Equal(values[0], values[1]) {
 		return Equal, "", nil
 	}
-	// The labels may be those of blocks that arrived after the first queries.
+	// The label values may differ only because blocks arrived after the block queries above. Repeat those queries to find out.
 	again, err := c.both(ctx, request)
 	if err != nil || len(oneSided([2]blocks{found[0], again[0]}))+len(oneSided(again)) > 0 {
 		return Lagging, "", err
@@ -257,7 +257,7 @@ func (c *comparison) explain(ctx context.Context, request *metastorev1.QueryMeta
 		}
 		switch {
 		case len(inSource) == 0:
-			// The source has compacted the block since, or a client has added it to the target.
+			// This is only lag: the source has compacted the block since the first query, or a client has added it directly to the target.
 		case lister == m.skerry && isLate(id, request):
 			outcome, detail = Late, "Pyroscope misses block "+id+", whose data is more than a day from its arrival"
 		default:

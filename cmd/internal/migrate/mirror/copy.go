@@ -31,8 +31,8 @@ const (
 // suspects are the ids of blocks about which the two sides may disagree.
 type suspects map[place][]string
 
-// reconcile looks the suspects up on both sides, and makes the target agree with the source. segments lists ids that the source
-// is known to have. Storing them up front avoids one write of the state object per shard.
+// reconcile looks the suspects up on both sides, and makes the target agree with the source. The parameter segments lists segment
+// ids that the source is known to have. They are saved in the state object first, in one write instead of one write per shard.
 func (m *Mirror) reconcile(ctx context.Context, all suspects, segments []string) error {
 	if len(all) == 0 {
 		return nil
@@ -101,12 +101,12 @@ func (m *Mirror) reconcileList(ctx context.Context, at place, ids []string) erro
 	return m.forget(ctx, at, gone)
 }
 
-// add adds blocks of one place to the target, and reads them back.
+// add adds blocks of one tenant and shard to the target, and reads them back.
 func (m *Mirror) add(ctx context.Context, at place, all []*metastorev1.BlockMeta) error {
 	if len(all) == 0 {
 		return nil
 	}
-	// The activity is noted before the add, which may take effect even if it fails.
+	// Record the source's activity before the add, because the add may take effect even if it returns an error.
 	m.noteActivity(all)
 	send := m.addToStock
 	if m.toSkerry() {
@@ -187,7 +187,7 @@ func canonical(block *metastorev1.BlockMeta) *metastorev1.BlockMeta {
 	for _, dataset := range out.Datasets {
 		renumber(&dataset.Tenant)
 		renumber(&dataset.Name)
-		// Each label set is a count of pairs, followed by their references.
+		// Each label set is a count of name-value pairs, followed by the string table indexes of those names and values.
 		left := 0
 		for i, value := range dataset.Labels {
 			if left <= 0 {

@@ -33,7 +33,8 @@ func (m *Mirror) Finish(ctx context.Context) (next string, err error) {
 	if err := m.following(ctx, m.awaitStop); err != nil {
 		return "", err
 	}
-	// The old metastore may have taken dead letters after the last pass. Their segments are young, and were never compacted.
+	// The old metastore may have recovered dead letters after the last pass, so add their segments from the bucket. These
+	// segments are recent, and were never compacted.
 	verified := m.state.verified()
 	if err := m.addObjects(ctx, blockobject.SegmentPrefix, blockobject.Parse, verified); err != nil {
 		return "", err
@@ -52,7 +53,7 @@ func (m *Mirror) activity() (segment, result time.Time) {
 	return m.lastSegment, m.lastResult
 }
 
-// awaitQuiet waits until the source has had no new block for the quiet time, as seen by passes that succeeded.
+// awaitQuiet waits until the source has had no new block for Options.Quiet. Only time that successful passes have covered counts.
 func (m *Mirror) awaitQuiet(ctx context.Context, since time.Time) error {
 	var noted time.Time
 	for {
@@ -88,8 +89,8 @@ func (m *Mirror) verify(ctx context.Context) (time.Time, error) {
 		}
 		started, before := time.Now(), m.Totals()
 		if m.toSkerry() {
-			// Add the dead letters now. The old metastore could recover them after the pass, and their segments may be of any
-			// age.
+			// Add the segments of all dead letters now. Otherwise the old metastore could recover one after the pass, and Skerry
+			// could miss its segment, which may be of any age.
 			if err := m.addObjects(ctx, blockobject.DeadLetterPrefix, blockobject.ParseDeadLetter, time.Time{}); err != nil {
 				return time.Time{}, err
 			}
@@ -100,7 +101,8 @@ func (m *Mirror) verify(ctx context.Context) (time.Time, error) {
 		if rejected := m.Totals().Rejected - before.Rejected; rejected > 0 {
 			return time.Time{}, fmt.Errorf("%s does not keep all blocks of the source, as listed above: remove the cause, and run the command again", m.target)
 		}
-		// Pyroscope's metastore may recover segments from dead letters until it stops. Skerry recovers none during a mirror.
+		// New segments in Pyroscope's metastore do not count as a change, because it may recover dead letters until it stops. New
+		// segments in Skerry do count, because Skerry recovers no dead letters during a mirror.
 		segment, result := m.activity()
 		if result.Before(started) && (m.toSkerry() || segment.Before(started)) {
 			return started, nil
@@ -119,8 +121,8 @@ func (m *Mirror) awaitStop(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			// Half of the quiet time allows for a writer that is slow to write its dead letter, and the other half for clock
-			// skew.
+			// Backdate the time by half of Options.Quiet. That leaves one half for a writer that is slow to write its dead
+			// letter, and the other half for clock skew.
 			if err := m.setVerified(ctx, started.Add(-m.options.Quiet/2)); err != nil {
 				return err
 			}
@@ -140,7 +142,7 @@ func (m *Mirror) setVerified(ctx context.Context, at time.Time) error {
 	return m.state.update(ctx, func(r *stateRecord) { r.Verified = at })
 }
 
-// watchStop waits until the source has been stopped for the quiet time. It returns false if the source compacts again.
+// watchStop waits until the source has been stopped for Options.Quiet. It returns false if the source compacts again.
 func (m *Mirror) watchStop(ctx context.Context) (bool, error) {
 	lastAlive, lastPass := time.Now(), time.Now()
 	for time.Since(lastAlive) < m.options.Quiet {
@@ -165,8 +167,8 @@ func (m *Mirror) watchStop(ctx context.Context) (bool, error) {
 	return true, ctx.Err()
 }
 
-// addObjects adds segments to Skerry from the footers of their objects. It adds the segments named by the objects below prefix,
-// except those whose id is older than since.
+// addObjects lists the objects below a prefix. Each name refers to a segment, which addObjects adds to Skerry. It reads each
+// segment's metadata from the footer of the segment's object. Segments whose id is older than the given time are skipped.
 func (m *Mirror) addObjects(ctx context.Context, prefix string, parse func(string) (blockobject.Location, bool), since time.Time) error {
 	wanted := suspects{}
 	for entry, err := range m.options.Bucket.List(ctx, objects.ListOptions{Prefix: prefix}) {
@@ -225,7 +227,8 @@ func (m *Mirror) addSegments(ctx context.Context, at place, ids []string) error 
 	return nil
 }
 
-// takeOver ends the mirror. The nodes suspend compaction until the owner record changes, so that change is the commit point.
+// takeOver ends the mirror by making Skerry the bucket's owner. The change of the owner record is the commit point, because the
+// nodes keep compaction suspended until then.
 func (m *Mirror) takeOver(ctx context.Context) error {
 	if err := m.control(ctx, &adminv1.ControlCompactionRequest{Action: nodev1.ControlCompactionRequest_ACTION_RESUME}); err != nil {
 		return fmt.Errorf("resume compaction: %w", err)

@@ -51,8 +51,9 @@ func (m *Mirror) awaitHold(ctx context.Context, id string) error {
 	}
 }
 
-// stopCompaction pauses all groups, and leaves them without jobs. A job that ended later would replace blocks that the mirror
-// has already copied. Jobs that workers have started get some time to end, so that their results are not left in the bucket.
+// stopCompaction pauses compaction in all groups, and makes sure that no job remains. A job that completed later would replace
+// blocks that the mirror has already copied. Running jobs get some time to complete before they are cancelled, so that their
+// output objects are not orphaned in the bucket.
 func (m *Mirror) stopCompaction(ctx context.Context) error {
 	if err := m.control(ctx, &adminv1.ControlCompactionRequest{Action: nodev1.ControlCompactionRequest_ACTION_PAUSE}); err != nil {
 		return err

@@ -22,7 +22,7 @@ type Options struct {
 	Interval time.Duration
 	// FullInterval is the pause between two passes over all blocks.
 	FullInterval time.Duration
-	// Rate bounds the blocks that a full pass reads from the source in a second. 0 is no bound.
+	// Rate limits how many blocks per second a full pass reads from the source. 0 means no limit.
 	Rate float64
 	// Quiet is how long a metastore must be inactive before the mirror assumes that its clients have left.
 	Quiet time.Duration
@@ -36,15 +36,15 @@ type Options struct {
 // Mirror is one run of a mirror. It is used once.
 type Mirror struct {
 	source, target *Side
-	// skerry and stock are the same two sides as source and target, named by their kind.
+	// skerry is whichever of m.source and m.target is the Skerry cluster. stock is the other one, Pyroscope's own metastore.
 	skerry, stock *Side
 	options       Options
 	state         *state
 	metrics       *metrics
 	comparison    *comparison
 
-	// copying is held while blocks are looked up and copied. Otherwise one pass could add a segment that another pass has
-	// just found to be compacted, and has dropped from the state.
+	// copying is locked while blocks are looked up and copied. Otherwise one pass could add a segment just after another pass has
+	// found that the segment was compacted, and has dropped it from the mirror's state.
 	copying sync.Mutex
 
 	mu     sync.Mutex
@@ -84,7 +84,8 @@ func fatalf(format string, args ...any) error { return fatalError{fmt.Errorf(for
 
 func isFatal(err error) bool { return errors.As(err, &fatalError{}) }
 
-// toSkerry reports the direction. Only Skerry can remove blocks from its index, so the other direction only adds.
+// toSkerry reports whether the mirror copies to Skerry. A mirror in the other direction only adds blocks, because only Skerry can
+// remove blocks from its index.
 func (m *Mirror) toSkerry() bool { return m.target == m.skerry }
 
 func (m *Mirror) notef(format string, args ...any) { m.options.Note(fmt.Sprintf(format, args...)) }
@@ -125,8 +126,8 @@ func (m *Mirror) Follow(ctx context.Context) error {
 	return err
 }
 
-// following runs work, while it copies the newest blocks and renews the lease in the background. It releases the lease
-// afterwards.
+// following calls the work function. Meanwhile, in the background, it copies the newest blocks and renews the mirror's lease. It
+// releases the lease afterwards.
 func (m *Mirror) following(ctx context.Context, work func(context.Context) error) error {
 	defer m.state.release(ctx)
 	ctx, stop := context.WithCancel(ctx)

@@ -14,19 +14,21 @@ import (
 )
 
 const (
-	// recentOverlap is how far a pass over the newest blocks reaches back before the start of the previous one. Profiles carry
-	// the time at which their collection started, typically 15 s before they arrive.
+	// recentOverlap is how far a pass over the newest blocks reaches back before the start of the previous pass. The overlap is
+	// needed because a profile's timestamp is the start of its collection, typically 15 s before the profile arrives.
 	recentOverlap = 45 * time.Second
 	// recentMax limits how far such a pass reaches back after failures. A full pass copies the rest.
 	recentMax = 10 * time.Minute
 	// recentAhead allows for writers whose clocks are ahead.
 	recentAhead = 10 * time.Minute
-	// tenantsMaxAge is how long recent passes reuse the list of tenants, because Pyroscope walks its whole index for it.
+	// tenantsMaxAge is how long passes over the newest blocks cache the list of tenants. Pyroscope scans its whole index to build
+	// that list.
 	tenantsMaxAge = 10 * time.Second
 	// tenantsPerQuery bounds the tenants of one query.
 	tenantsPerQuery = 1000
 
-	// A full pass starts each tenant with windows of firstWindow, and adapts them to hold about windowBlocks.
+	// A full pass reads each tenant in time windows. It starts with the length firstWindow, and adjusts the length so that a
+	// window holds about windowBlocks blocks.
 	firstWindow  = 6 * time.Hour
 	minWindow    = time.Second
 	windowBlocks = 2000
@@ -40,8 +42,8 @@ type window struct {
 	from, to int64
 }
 
-// sync makes the target agree with the source within a window. It splits the window if a response is too large. It calls listed
-// for each block that the source lists.
+// sync makes the target agree with the source within a window. It splits the window if a response is too large. The callback
+// listed is called for each block that the source returns.
 func (m *Mirror) sync(ctx context.Context, w window, listed func(*metastorev1.BlockMeta)) error {
 	request := &metastorev1.QueryMetadataRequest{TenantId: w.tenants, StartTime: w.from, EndTime: w.to, Query: "{}"}
 	inSource, err := m.source.query(ctx, request)
@@ -63,7 +65,8 @@ func (m *Mirror) sync(ctx context.Context, w window, listed func(*metastorev1.Bl
 	var segments []string
 	for id, block := range inSource {
 		listed(block)
-		// A writer may have added a segment to both sides. It must be remembered, because the source may compact it.
+		// A writer may have added a segment to both sides. The mirror must still record the segment in its state, so that it can
+		// remove the segment from the target once the source has compacted it.
 		unknown := m.toSkerry() && block.GetCompactionLevel() == 0 && !m.state.remembers(id)
 		if unknown {
 			segments = append(segments, id)
@@ -203,7 +206,7 @@ func (p *fullPass) progress(format string, args ...any) {
 	}
 }
 
-// pace waits until the rate limit allows the blocks that were read since a time.
+// pace enforces Options.Rate. It sleeps until enough time has passed since the given start for the given number of blocks.
 func (p *fullPass) pace(ctx context.Context, since time.Time, blocks int) error {
 	if p.mirror.options.Rate == 0 {
 		return ctx.Err()
@@ -268,7 +271,7 @@ func placeOfObject(l blockobject.Location) place {
 	return place{shard: l.Shard}
 }
 
-// folder looks up each object below a prefix whose block no query has listed.
+// folder lists the objects below a prefix, and reconciles those of their blocks that no query has returned.
 func (p *fullPass) folder(ctx context.Context, prefix string) error {
 	unlisted, count, started := suspects{}, 0, time.Now()
 	flush := func() error {

@@ -64,7 +64,8 @@ func (f failover) Invoke(ctx context.Context, method string, request, response a
 		if code == codes.Unavailable || code == codes.DeadlineExceeded {
 			f.preferred.CompareAndSwap(replica, (replica+1)%int64(len(f.conns)))
 		}
-		// Pyroscope queues a block twice if it is added twice, so an add is repeated only after a lookup, by a later pass.
+		// AddBlock is not retried here, because Pyroscope queues a block for compaction twice if it is added twice. A later pass
+		// looks the block up, and adds it again only if it is missing.
 		again := (code == codes.Unavailable || code == codes.Aborted) && !strings.HasSuffix(method, "/AddBlock")
 		if !again || time.Since(started) > f.timeout {
 			return &callError{side: f.name, method: method[strings.LastIndex(method, "/")+1:], status: status.Convert(err)}
@@ -91,7 +92,8 @@ func (e *callError) Error() string {
 
 func (e *callError) GRPCStatus() *status.Status { return e.status }
 
-// tooLarge reports whether a call may succeed if it asks for less. Pyroscope reports the timeout of a query as an internal error.
+// tooLarge reports whether a failed call may succeed if it asks for less data. That includes internal errors, because Pyroscope
+// reports a query timeout as one.
 func tooLarge(err error) bool {
 	code := status.Code(err)
 	return code == codes.ResourceExhausted || code == codes.DeadlineExceeded || code == codes.Internal
@@ -103,7 +105,7 @@ func (s *Side) stopped(ctx context.Context) bool {
 		limited, cancel := context.WithTimeout(ctx, s.timeout)
 		_, err := raftnode.NewRaftNodeServiceClient(conn).NodeInfo(limited, &raftnode.NodeInfoRequest{})
 		cancel()
-		// A replica answers NodeInfo without asking the others, so these codes come from the connection.
+		// A replica answers NodeInfo without asking the other replicas, so these codes can only mean that the connection failed.
 		code := status.Code(err)
 		if code != codes.Unavailable && code != codes.DeadlineExceeded {
 			return false

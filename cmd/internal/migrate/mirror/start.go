@@ -17,7 +17,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// ErrFinished means that the switch is complete already.
+// ErrFinished means that the switch to the other metastore is already complete.
 var ErrFinished = errors.New("this mirror is finished already")
 
 // start checks both sides, reserves the bucket or resumes an earlier run, and stops Skerry's compaction.
@@ -191,7 +191,8 @@ func (m *Mirror) resume(ctx context.Context, record stateRecord, finishing bool)
 		}
 		running = false
 	}
-	// An interrupted finish continues without the old metastore, because the operator was told to stop it.
+	// An interrupted "skerry mirror finish" must be able to continue without the old metastore, because the operator was told to
+	// stop that metastore.
 	sourceMayBeGone := finishing && m.toSkerry() && !record.Verified.IsZero()
 	if !sourceMayBeGone {
 		record.Verified = time.Time{}
@@ -215,7 +216,8 @@ func (m *Mirror) resume(ctx context.Context, record stateRecord, finishing bool)
 	return m.awaitHold(ctx, record.ID)
 }
 
-// awaitSilence fails if another mirror is still renewing its lease. If that mirror stops meanwhile, it updates record.
+// awaitSilence fails if another mirror is still renewing its lease. If that mirror stops cleanly meanwhile, awaitSilence replaces
+// the given record with the last one that the mirror wrote.
 func (m *Mirror) awaitSilence(ctx context.Context, record *stateRecord) error {
 	for started := time.Now(); time.Since(started) < leaseWatch; {
 		if err := sleep(ctx, renewal/4); err != nil {

@@ -24,7 +24,8 @@ const (
 
 	// renewal is the time between two writes of the state by a running mirror.
 	renewal = 2 * time.Second
-	// leaseWatch is how long a new mirror watches the state for writes of another one. No clocks are compared.
+	// leaseWatch is how long a new mirror watches the state object to see whether another mirror still writes it. This avoids
+	// comparing the clocks of two machines.
 	leaseWatch = 4 * renewal
 )
 
@@ -43,20 +44,21 @@ type stateRecord struct {
 	// Cluster is the id of the Skerry cluster.
 	Cluster  string `json:"cluster"`
 	ToSkerry bool   `json:"to_skerry"`
-	// Holder identifies the process that runs the mirror, and is empty after a clean stop. Writes increases while that process
-	// runs.
+	// Holder identifies the process that runs the mirror, and is empty after a clean stop. Writes is a counter that keeps
+	// increasing while that process runs.
 	Holder    string `json:"holder,omitempty"`
 	Finishing bool   `json:"finishing,omitempty"`
 	Writes    uint64 `json:"writes"`
 	// CommitIndex is the highest Raft index that Pyroscope's metastore has reported.
 	CommitIndex uint64 `json:"commit_index"`
-	// Verified is set by finish, once the target has all blocks of the source. No segment created after this time was compacted.
+	// Verified is the time that "skerry mirror finish" records once the target has all blocks of the source. No segment created
+	// after this time was compacted.
 	Verified time.Time `json:"verified,omitzero"`
 	// Finished is set when a switch back to Pyroscope's metastore is complete.
 	Finished bool     `json:"finished,omitempty"`
 	Progress Progress `json:"progress"`
-	// Segments lists the segments that the source had and that the target may have. No other segment is ever removed from the
-	// target. The field comes last, so that ReadProgress need not read it.
+	// Segments lists the segments that were seen in the source and may be in the target. The mirror never removes any other
+	// segment from the target. The field comes last, so that ReadProgress need not read it.
 	Segments []string `json:"segments,omitempty"`
 }
 
@@ -98,7 +100,7 @@ type state struct {
 	mu       sync.Mutex
 	record   stateRecord
 	segments map[string]bool
-	// unsaved is set while segments has ids that the bucket may lack.
+	// unsaved is set while the segments map has ids that may not have been written to the state object yet.
 	unsaved bool
 	saved   time.Time
 }
@@ -142,7 +144,8 @@ func (s *state) checkHeld(ctx context.Context) error {
 	case found.Finishing && !s.record.Finishing:
 		return fatalError{ErrHandedOver}
 	case s.record.Finishing && !found.Finishing:
-		// The mirror that finish replaces wrote the state once more before it noticed the takeover. Keep its segments.
+		// "skerry mirror finish" has taken over, but the previous mirror wrote the state once more before it noticed. Keep the
+		// segments that it recorded.
 		for _, id := range found.Segments {
 			s.segments[id] = true
 		}
@@ -203,7 +206,7 @@ func (s *state) remembers(id string) bool {
 	return s.segments[id]
 }
 
-// drop removes ids that neither side has any more. The next write stores that.
+// drop removes the ids of segments that neither side has any more. The change is saved with the next write of the state.
 func (s *state) drop(ids ...string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -22,7 +22,7 @@ import (
 // start is the start time of the partition that the tests use.
 var start = time.Date(2025, 1, 2, 0, 0, 0, 0, time.UTC)
 
-// newBlock builds a block as Pyroscope's producers do, created the given time after start.
+// newBlock builds a block as Pyroscope does. Its creation time is the given duration after the start of the test partition.
 func newBlock(after time.Duration, tenant string, shard, level uint32, service string) *metastorev1.BlockMeta {
 	var id ulid.ULID
 	if err := id.SetTime(uint64(start.Add(after).UnixMilli())); err != nil {

@@ -14,9 +14,10 @@ var errRow = errors.New("damaged row")
 // creator, then each dataset's tenant, name and labels. It is not safe for concurrent use.
 type resolver struct {
 	table *stringTable
-	// first maps each index in the shard's table to the first index of the same string. An intact table has no duplicates.
+	// first maps each index in the shard's string table to the lowest index that holds the same string. The two differ only in a
+	// damaged table, because an intact one has no duplicates.
 	first []int32
-	// own maps such a first index to the index in the current block's table, or to 0 if the block has not used the string yet.
+	// own maps an index from r.first to the index in the current block's string table, or to 0 if the block has not used the string yet.
 	own  []int32
 	used []int32
 }

@@ -14,7 +14,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// anonymous is the directory of blocks without a tenant. A tenant named "-" shares it.
+// anonymous is the directory name for blocks without a tenant. A tenant that is actually named "-" uses the same directory.
 const anonymous = "-"
 
 var (
@@ -107,7 +107,7 @@ func (w walk) shard(name []byte, bucket *bbolt.Bucket) bool {
 	return w.yield(&Shard{w.place, bucket, w.names}, nil)
 }
 
-// each calls down for each nested bucket. It stops and returns false if down returns false.
+// each calls the given function for each nested bucket. It stops and returns false as soon as that function returns false.
 func (w walk) each(bucket *bbolt.Bucket, down func(walk, []byte, *bbolt.Bucket) bool) bool {
 	cursor := bucket.Cursor()
 	for name, value := cursor.First(); name != nil; name, value = cursor.Next() {
@@ -176,7 +176,7 @@ func (s *Shard) rows(yield func(*metastorev1.BlockMeta, error) bool) {
 	}
 }
 
-// row returns the block of a row, nil if it is a row of another kind.
+// row decodes the block in a row. It returns nil for a row that does not hold a block.
 func (s *Shard) row(resolver *resolver, key, value []byte) (*metastorev1.BlockMeta, error) {
 	if string(key) == string(indexKey) {
 		// The .index row only holds time bounds, which Skerry derives from the blocks. In older files it has 16 bytes, or is

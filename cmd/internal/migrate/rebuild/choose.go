@@ -19,9 +19,9 @@ type part struct {
 	in       []*object
 }
 
-// madeOfOthers reports whether all of a block's profiles are also in other blocks, some of which have a lower level. The next job
-// over those blocks may produce a block with the same id. So this block must not be removed, and it must not justify removing
-// them.
+// madeOfOthers reports whether all of a block's profiles are also in other blocks, some of which have a lower level. The next
+// compaction job over those other blocks may produce a block with this block's id. So this block must not be removed. It also
+// must not count as a copy that allows removing the other blocks.
 func (s *suspect) madeOfOthers() bool {
 	lower := false
 	for _, p := range s.parts {
@@ -33,7 +33,7 @@ func (s *suspect) madeOfOthers() bool {
 	return lower
 }
 
-// share counts the block's profiles, and those that are also in a remaining block. It also returns those remaining blocks.
+// share returns the number of the block's profiles, how many of them are also in blocks that are not marked as gone, and those blocks.
 func (s *suspect) share(gone map[*object]bool) (profiles, elsewhere int, in []*object) {
 	holders := map[*object]bool{}
 	for _, p := range s.parts {
@@ -51,9 +51,9 @@ func (s *suspect) share(gone map[*object]bool) (profiles, elsewhere int, in []*o
 
 // choose marks duplicate blocks as gone, one at a time, until no remaining block is fully contained in others.
 //
-// It first picks the block that shares the most with blocks that must stay because they hold unique profiles. So if two chains of
-// jobs compacted the same segments, one whole chain is dropped. Keeping parts of both would leave duplicates at each boundary.
-// Ties are broken by the order of suspects.
+// Blocks that hold unique profiles must stay. Each time, choose drops the block that has the largest fraction of its profiles in
+// such blocks. So if two series of jobs compacted the same segments, all results of one series are dropped. Keeping some results
+// of each series would leave duplicates wherever the two meet. In a tie, the earlier suspect is dropped.
 func choose(suspects []*suspect, gone map[*object]bool) {
 	byObject := map[*object]*suspect{}
 	for _, s := range suspects {
@@ -91,7 +91,8 @@ func choose(suspects []*suspect, gone map[*object]bool) {
 			return
 		}
 		gone[suspects[best].object] = true
-		// The dropped block's neighbours may now hold unique profiles, which changes the scores of their own neighbours.
+		// Blocks that shared profiles with the dropped block may now hold the only copy of them. That changes the scores of all
+		// blocks that share profiles with those blocks.
 		changed := map[*suspect]bool{}
 		for _, near := range suspects[best].neighbours(byObject) {
 			stays[near.object] = near.alone(gone)

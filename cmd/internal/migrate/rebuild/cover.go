@@ -10,12 +10,12 @@ import (
 
 // cover indexes the datasets of a shard's blocks, to find the blocks that were compacted into others.
 //
-// A compaction job takes consecutive blocks of one level and shard. Its result has the next level, and the id time of the oldest
-// source. Each of its datasets spans the time range of that dataset in the sources. So a block is covered if, for each of its
-// datasets, some block of a higher level spans the dataset's time range, and has an id that is not newer and at most coverMargin
-// older.
+// A compaction job takes consecutive blocks of one level and shard. Its result has the next level, and the result's id has the
+// same timestamp as the id of the oldest source. Each dataset of the result spans the time range of that dataset in the sources.
+// So a block counts as covered if, for each of its datasets, there is a block of a higher level that spans the dataset's time
+// range. The id of that higher block must not be newer than the covered block's id, and at most coverMargin older.
 //
-// A block that compaction skipped while it took the blocks around it looks the same. That is why covered blocks are reported,
+// A block also looks covered if compaction skipped it but took the blocks around it. That is why covered blocks are reported,
 // even though they are not added.
 type cover struct {
 	spans map[datasetKey][]span
@@ -78,8 +78,8 @@ func (c cover) over(o *object, dataset *metastorev1.Dataset) iter.Seq[span] {
 	}
 }
 
-// sourceOf returns the block in the cover that appears to be the oldest source of o, or nil. That source has the same id time, is
-// one level lower, and has a dataset that lies within o's.
+// sourceOf returns the block that appears to be the oldest compaction source of the given block, or nil. Such a source has the
+// same timestamp in its id, is one level lower, and has a dataset whose time range lies within that of the given block's dataset.
 func (c cover) sourceOf(o *object) *object {
 	if o.block.CompactionLevel == 0 {
 		return nil

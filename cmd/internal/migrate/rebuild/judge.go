@@ -15,7 +15,7 @@ type judged struct {
 	detail  string
 }
 
-// judge gives each selected object a verdict, based on names, sizes and times. all must be sorted oldest first.
+// judge gives each selected object a verdict, based on names, sizes and times. The objects must be sorted oldest first.
 func (r *run) judge(all []*object) []*judged {
 	indexed := newCover(slices.Collect(func(yield func(*object) bool) {
 		for _, o := range all {

@@ -21,7 +21,8 @@ type Leftover struct {
 }
 
 // findLeftovers gives the verdict Superfluous to the objects that are proven leftovers, and reports them. The earlier verdicts
-// only select the candidates. They are no proof, because they rely on times, and on blocks that are missing from the index.
+// only select the candidates. Those verdicts prove nothing, because they rely on time ranges, and on blocks that are not in the
+// index.
 func (r *run) findLeftovers(ctx context.Context, all []*object, found []*judged) error {
 	p := &proof{run: r, indexed: newCover(filter(all, func(o *object) bool { return o.indexed })), keepReasons: map[*object]string{}}
 	var candidates []*judged
@@ -80,7 +81,8 @@ func (p *proof) mustKeep(o *object) bool {
 	return p.keepReasons[o] != ""
 }
 
-// examine checks the candidates' datasets of one tenant and name, which must be sorted oldest first.
+// examine checks whether the profiles of the given datasets are all in indexed blocks. The datasets must have the same tenant and
+// name, and be sorted oldest first.
 func (p *proof) examine(ctx context.Context, datasets []span) error {
 	known := map[*metastorev1.Dataset][]profileids.ID{}
 	for _, candidate := range datasets {
@@ -104,8 +106,8 @@ func (p *proof) examine(ctx context.Context, datasets []span) error {
 	return nil
 }
 
-// compare returns the reason why a dataset's object must stay, or "" if the holders have all its profiles. known caches the
-// holders' profile ids.
+// compare returns the reason why a candidate dataset's object must stay, or "" if the holders (the indexed datasets that overlap
+// it in time) have all its profiles. The map known caches the holders' profile ids.
 func (p *proof) compare(ctx context.Context, candidate span, holders []span, known map[*metastorev1.Dataset][]profileids.ID) (string, error) {
 	own, err := p.profiles(ctx, candidate.of, candidate.dataset)
 	if err != nil {

@@ -83,7 +83,7 @@ func (o *Options) validate() error {
 // Verdict classifies an object in relation to the index.
 type Verdict string
 
-// These are the verdicts. The first group holds those of objects that are not added.
+// These are the verdicts. Objects with a verdict from the first group are not added.
 const (
 	// Indexed objects are in the index, as they should be.
 	Indexed Verdict = "indexed"
@@ -104,7 +104,7 @@ const (
 	Gone Verdict = "gone"
 	// Tombstoned objects are due for deletion: the cluster has a tombstone for them, or ignored their add.
 	Tombstoned Verdict = "tombstoned"
-	// Quarantined objects are skipped, because adding them has stopped a replica before.
+	// Quarantined objects are skipped, because an earlier attempt to add them made a replica stop.
 	Quarantined Verdict = "quarantined"
 
 	// Missing objects should be indexed but are not. This verdict is final only in a dry run.
@@ -144,7 +144,7 @@ type Finding struct {
 
 // Counts summarizes the findings of a run.
 type Counts struct {
-	// Objects counts the block objects examined. Strays counts the objects whose name is not that of a block.
+	// Objects counts the block objects examined. Strays counts the objects whose names are not valid block names.
 	Objects uint64 `json:"objects"`
 	Strays  uint64 `json:"other_objects"`
 	Footers uint64 `json:"footers_read"`
@@ -215,8 +215,9 @@ type object struct {
 	// block is the metadata from the index or, for an unindexed object, from its footer. It is nil if there is none.
 	block   *metastorev1.BlockMeta
 	indexed bool
-	// These fields are used after a restore. holders are the higher-level blocks that contain this block's profiles, and
-	// succeeded is set if they contain all of them. unfinished marks the result of a failed job.
+	// These fields are used after a restore. The holders are the higher-level blocks that contain this block's profiles. The flag
+	// succeeded means that the holders contain all of its profiles, so they are its successors. The flag unfinished marks the
+	// result of a failed job.
 	holders               []*object
 	succeeded, unfinished bool
 	// judged is set once the object has a verdict.

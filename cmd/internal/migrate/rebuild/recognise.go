@@ -9,14 +9,15 @@ import (
 )
 
 const (
-	// Recognises looks for at most this many blocks, and for the results of a segment among this many tenants.
+	// Recognises checks at most maxSamples blocks. For a segment, it looks for compaction results under at most maxSampleTenants tenants.
 	maxSamples, maxSampleTenants = 100, 20
 	// idTimeLength is the number of leading characters of a block id that encode its time.
 	idTimeLength = 10
 )
 
-// Recognises reports whether the bucket has one of the sample blocks, or a block of the same shard with the same id time. A
-// compaction result has the id time of its oldest source, so this also recognizes samples that have been compacted.
+// Recognises reports whether the bucket has one of the sample blocks, or a block of the same shard whose id has the same
+// timestamp. A compaction result takes that timestamp from its oldest source, so this also recognizes samples that have been
+// compacted.
 func Recognises(ctx context.Context, bucket objects.Bucket, samples []blockobject.Location) (bool, error) {
 	r := &run{bucket: bucket}
 	for _, sample := range samples[:min(len(samples), maxSamples)] {

@@ -43,11 +43,12 @@ func (r *run) doubled(repeat Repeat) {
 	r.options.Doubled(repeat)
 }
 
-// holds reports whether the duplicate and all blocks that hold its profiles are indexed at the same time.
+// holds reports whether the duplicate and all blocks that hold its profiles (the holders) are indexed at the same time.
 //
-// Blocks of different tenants cannot be looked up atomically, and compaction may replace blocks in between. So the duplicate is
-// looked up first. If it had been compacted from the others, they would be gone by the later lookups. If they had been compacted
-// from it, it would already be gone, because they were seen earlier.
+// Blocks of different tenants cannot be looked up atomically, and compaction may replace blocks between two lookups. Looking up
+// the duplicate first covers both cases. If the duplicate is a compaction result of the holders, the later lookups no longer find
+// the holders. If the holders are compaction results of the duplicate, the first lookup no longer finds the duplicate, because
+// the holders were seen in the index before this call.
 func (r Repeat) holds(ctx context.Context, index Index) (bool, error) {
 	byTenant := map[string][]string{}
 	for _, ref := range r.In {

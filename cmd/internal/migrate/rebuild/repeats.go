@@ -17,10 +17,11 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// compare finds blocks whose profiles are also in other blocks. Times cannot show this: the results of two jobs over some of the
-// same segments overlap in time just like those of consecutive jobs. So compare uses profile ids.
+// compare finds blocks whose profiles are also in other blocks. It uses profile ids, because time ranges cannot show this: the
+// results of two jobs that share some segments overlap in time, but so do the results of consecutive jobs.
 //
-// It reads the ids only where the times make a duplicate possible (see suspected). choose decides which duplicates are dropped.
+// It reads the ids only where the time ranges make a duplicate possible (see the method suspected). The function choose then
+// decides which duplicates are dropped.
 func (r *run) compare(ctx context.Context, all []*object, found []*judged) error {
 	c := &comparison{run: r, gone: map[*object]bool{}}
 	var indexed, lacking []*judged
@@ -144,10 +145,13 @@ func names(of []*object) string {
 	return strings.Join(ids, ", ")
 }
 
-// suspected reports whether a block may duplicate others. If it is fully contained in others, each of its datasets has a close
-// neighbour: one that overlaps half of the shorter time range, or touches its start or end. (None of 722 consecutive blocks of
-// real tenants had such a neighbour.) If the largest dataset has one, its profile ids decide whether the whole block is compared.
-// After a restore few blocks are missing, so any overlap in time is enough.
+// suspected reports whether a block may duplicate others.
+//
+// If a block is fully contained in others, each of its datasets has a close neighbour in another block. A close neighbour
+// overlaps the dataset by at least half of the shorter of their two time ranges, or touches its start or end. (None of 722
+// consecutive blocks of real tenants had such a neighbour.) Only the largest dataset is tested. If it has a close neighbour, its
+// profile ids decide whether the whole block is compared. After a restore only few blocks are missing, so any overlap in time
+// counts as close.
 func (c *comparison) suspected(ctx context.Context, o *object) (bool, error) {
 	datasets := profileDatasets(o.block)
 	if len(datasets) == 0 {
@@ -202,8 +206,8 @@ func (c *comparison) parts(ctx context.Context, o *object, datasets []*metastore
 		if err != nil {
 			return err
 		}
-		// of maps each profile to its set of holders in sets. There are few distinct sets, because compaction takes whole
-		// segments.
+		// The slice "of" gives, for each profile, the index in "sets" of the set of blocks that hold it. There are few distinct
+		// sets, because compaction takes whole segments.
 		sets, of := []part{{}}, make([]int, len(own))
 		for _, s := range c.beside(o, dataset) {
 			theirs, err := c.profiles(ctx, s.of, s.dataset)
@@ -252,8 +256,8 @@ func (r *run) profiles(ctx context.Context, o *object, dataset *metastorev1.Data
 	return slices.Compact(ids), err
 }
 
-// within is the fallback for a block whose profile ids cannot be read. It reports whether each of its datasets lies within the
-// time range of a block of the same level that is not newer.
+// within is the fallback for a block whose profile ids cannot be read. It reports whether each of the block's datasets lies
+// within the time range of another block that has the same level and is not newer.
 func (c *comparison) within(o *object) bool {
 	for _, dataset := range o.block.Datasets {
 		if !slices.ContainsFunc(c.beside(o, dataset), func(s span) bool {

@@ -132,7 +132,7 @@ func TestJobsThatOverlap(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		all  []made
-		// twice and never list the seconds that unavoidably end up duplicated or missing.
+		// The fields twice and never list the segments, by their second, that unavoidably end up duplicated or missing.
 		twice, never []int
 	}{
 		{name: "the same segments", all: []made{

@@ -10,19 +10,19 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Restored describes an index that was restored from a backup, and whose compaction is paused. Such an index has source blocks
-// that were compacted after the backup. A source is removed only once its compaction results are indexed.
+// Restored describes an index that was restored from a backup, and whose compaction is paused. Such an index still lists blocks
+// that were compacted after the backup was taken. Each of them is removed only once its compaction results are indexed.
 type Restored struct {
 	Index interface {
 		Catalog
-		// Forget removes blocks from the index without deleting their objects, and returns the ids that it removed. If replaced
-		// is set, the index ignores adds of these blocks for a day, whether or not it had them.
+		// Forget removes blocks from the index without deleting their objects, and returns the ids that it removed. If the
+		// parameter replaced is true, the index also ignores adds of these blocks for a day, even of those that it did not have.
 		Forget(ctx context.Context, tenant string, shard uint32, ids []string, replaced bool) ([]string, error)
 	}
 	// At is the time of the backup.
 	At time.Time
-	// DropAbsent also removes blocks whose objects are gone and that have no compaction result. It is off by default, because
-	// with the wrong bucket all blocks look like that.
+	// DropAbsent also removes blocks whose objects are gone and that have no compaction result. It is off by default, because all
+	// blocks would match that description if the wrong bucket were configured.
 	DropAbsent bool
 }
 
@@ -54,7 +54,7 @@ func (r *run) listEntries(ctx context.Context) error {
 	return nil
 }
 
-// catchUp brings one shard of a restored index up to date with the bucket. all must be sorted oldest first.
+// catchUp brings one shard of a restored index up to date with the bucket. The objects must be sorted oldest first.
 func (r *run) catchUp(ctx context.Context, shard uint32, all []*object) error {
 	s := &succession{run: r, live: filter(all, func(o *object) bool { return o.indexed || !r.options.Tombstones.cover(o.location) })}
 	before := newCover(s.live)

@@ -37,8 +37,8 @@ func (f *fakeIndex) Forget(_ context.Context, tenant string, _ uint32, ids []str
 // life simulates the history of one shard: writes, compaction jobs and deletions.
 type life struct {
 	*rand.Rand
-	// index holds the indexed blocks in arrival order, objects holds all objects, and buried holds those with a pending
-	// tombstone.
+	// The field index holds the indexed blocks in arrival order. The field objects holds all blocks in the bucket, and buried
+	// holds those with a pending tombstone.
 	index, objects, buried []*lived
 	seconds, made          int
 	pushed                 map[push]int
@@ -140,8 +140,9 @@ func (o *lived) object() (b *metastorev1.BlockMeta, content []byte) {
 	return b, append(content, footer...)
 }
 
-// The stream and each tenant are restored to different points in time, as after the loss of a majority. The histories include
-// late data, partly deleted sources and interrupted jobs. After the rebuild, each profile must be indexed exactly once.
+// The segments and each tenant's blocks are restored to different points in time, as after the loss of a Raft majority. The
+// histories include late data, partly deleted sources and interrupted jobs. After the rebuild, each profile must be indexed
+// exactly once.
 func TestRestoredIndexCatchesUp(t *testing.T) {
 	slowtest.Skip(t)
 	seeds := []uint64{1023, 1391, 1712, 3287} // cases of failed jobs whose sources were deleted or partly compacted

@@ -21,7 +21,7 @@ type run struct {
 	index   Index
 	options Options
 	pace    *pace
-	// entries maps the objects that a restored index expects to their tenants, by shard.
+	// entries lists, for each shard, the objects that a restored index refers to, with the tenant of each.
 	entries map[uint32]map[blockobject.Location]string
 	// quarantined lists the ids of blocks that must not be added.
 	quarantined []string
@@ -112,7 +112,7 @@ func shardPrefix(prefix string, shard uint32) string {
 	return prefix + strconv.FormatUint(uint64(shard), 10) + "/"
 }
 
-// objects lists the block objects in one directory that were created at or after since.
+// objects lists the block objects in one directory that were created at or after the given time.
 func (r *run) objects(ctx context.Context, kind blockobject.Kind, shard uint32, directory string, since time.Time) ([]*object, error) {
 	prefix := blockobject.BlockPrefix
 	if kind == blockobject.Segment {
@@ -152,7 +152,7 @@ func (r *run) objects(ctx context.Context, kind blockobject.Kind, shard uint32, 
 	return all, nil
 }
 
-// each calls do for every element, with at most atATime calls in flight. It stops at the first error.
+// each calls a function for every element, with at most atATime calls in flight. It stops at the first error.
 func each[T any](ctx context.Context, atATime int, all []T, do func(context.Context, T) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

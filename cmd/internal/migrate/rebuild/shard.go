@@ -13,15 +13,15 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// coverMargin is how much older a compacted block's id may be than the id of one of its sources. A result has the id time of its
-// oldest source, and the jobs of all levels together span less than this.
+// coverMargin is how much older the id of a compaction result may be than the id of one of its sources. A result's id has the
+// timestamp of its oldest source, and the jobs of all levels together span less time than this.
 const coverMargin = 48 * time.Hour
 
 // listsMax bounds how many directories are listed at a time.
 const listsMax = 8
 
-// shard processes the objects of one shard. It keeps the metadata of the shard's blocks in memory, back to coverMargin before
-// Options.Since.
+// shard processes the objects of one shard. It holds the metadata of all the shard's blocks in memory, except for blocks that are
+// more than coverMargin older than Options.Since.
 func (r *run) shard(ctx context.Context, shard uint32) error {
 	all, err := r.read(ctx, shard)
 	if err != nil {

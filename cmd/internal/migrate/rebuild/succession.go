@@ -12,8 +12,9 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// succession finds the blocks of a shard that were compacted into others after the backup. Times only give candidates, because
-// late data also lies within the time range of other blocks. Profile ids give the proof.
+// succession finds the blocks of a shard that were compacted into others after the backup. Time ranges only select candidates,
+// because a block with late data also lies within the time range of other blocks. Profile ids then prove that a block was
+// compacted.
 type succession struct {
 	*run
 	// live holds the blocks that are still under consideration, oldest first.
@@ -25,9 +26,9 @@ type succession struct {
 	ids   map[*metastorev1.Dataset]func() ([]profileids.ID, error)
 }
 
-// settle determines which of the open blocks were compacted into others. The remaining blocks must not share profiles. A
-// compaction result that shares some, and whose profiles are all in other blocks, comes from a failed or interrupted job. settle
-// discards it, and traces its sources again.
+// settle determines which of the given blocks were compacted into others. The blocks that remain must not share profiles. If a
+// compaction result does share profiles with them, and has no profile of its own, it comes from a failed or interrupted job.
+// settle discards such a result, and examines its sources again.
 func (s *succession) settle(ctx context.Context, open []*object) error {
 	for {
 		c := newCover(s.live)
@@ -43,7 +44,7 @@ func (s *succession) settle(ctx context.Context, open []*object) error {
 	}
 }
 
-// without removes the matching blocks from s.live, and returns the blocks that had one of them as a holder.
+// without removes the matching blocks from s.live. It returns the remaining blocks that have a removed block among their holders.
 func (s *succession) without(out func(*object) bool) []*object {
 	s.live = slices.DeleteFunc(s.live, out)
 	return filter(s.live, func(o *object) bool { return slices.ContainsFunc(o.holders, out) })
@@ -53,7 +54,8 @@ func filter(all []*object, are func(*object) bool) []*object {
 	return slices.DeleteFunc(slices.Clone(all), func(o *object) bool { return !are(o) })
 }
 
-// failed returns a result of a failed or interrupted job, the earliest written first. It returns nil if there is none.
+// failed returns the result of a failed or interrupted job, or nil if there is none. Among competing results it prefers the one
+// that was written first.
 func (s *succession) failed(ctx context.Context, c cover) (*object, error) {
 	var holders []*object
 	for _, o := range s.live {
@@ -76,7 +78,8 @@ func (s *succession) failed(ctx context.Context, c cover) (*object, error) {
 		if errors.Is(err, profileids.ErrUnreadable) {
 			continue
 		}
-		// A segment cannot be kept for one tenant if a completed job's result for another of its tenants is kept.
+		// A segment cannot serve as the remaining copy of one tenant's profiles if a completed job has compacted it for another
+		// tenant, and that job's result is kept.
 		mayStay := func(in *object) bool {
 			return in.block.CompactionLevel > 0 || !slices.ContainsFunc(in.holders, completed)
 		}
@@ -87,16 +90,16 @@ func (s *succession) failed(ctx context.Context, c cover) (*object, error) {
 	return nil, nil
 }
 
-// leftBehind reports whether a result comes from a failed job. That is so if most of its profiles were compacted into
-// higher-level blocks, but none of those blocks holds this source's profiles.
+// leftBehind reports whether a compaction result comes from a failed job. That is the case if most of the result's profiles were
+// compacted further into higher-level blocks, but none of those blocks holds the profiles of the given source.
 func leftBehind(source, result *object) bool {
 	return result.succeeded && !result.indexed && !slices.ContainsFunc(result.holders, func(next *object) bool {
 		return slices.Contains(source.holders, next) || source.location.ID.Timestamp().Sub(next.location.ID.Timestamp()) > coverMargin
 	})
 }
 
-// rivals returns the results that would be added, but share profiles with another remaining block. It starts from the open
-// blocks, and follows the blocks that they share profiles with.
+// rivals returns the compaction results that would be added, but share profiles with another remaining block. The search starts
+// from the given blocks, and continues with every block that shares profiles with a result that it has found.
 func (s *succession) rivals(ctx context.Context, open []*object) (found []*object, err error) {
 	last, seen := newCover(filter(s.live, func(o *object) bool { return !o.succeeded })), map[*object]bool{}
 	for ; len(open) > 0; open = open[1:] {
@@ -146,9 +149,9 @@ func (s *succession) sharers(ctx context.Context, c cover, o *object) (found []*
 // completed reports whether the job that compacted a block's segments is known to have written all its results.
 func completed(o *object) bool { return o.indexed || o.block.CompactionLevel > 1 }
 
-// trace finds the higher-level blocks that hold o's profiles, and whether they hold all of them. A job compacts whole blocks, so
-// checking one dataset per tenant is enough. For a segment whose job completed, one tenant is enough, because tenants without a
-// result were deleted.
+// trace finds the higher-level blocks that hold a block's profiles, and determines whether they hold all of them. A job compacts
+// whole blocks, so checking one dataset per tenant is enough. For a segment whose job completed, even one tenant is enough: any
+// tenant for which that job left no result has been deleted.
 func (s *succession) trace(ctx context.Context, c cover, o *object) error {
 	o.holders, o.succeeded = nil, false
 	whole, seen := c.covers(o), map[string]bool{}
@@ -171,9 +174,11 @@ func (s *succession) trace(ctx context.Context, c cover, o *object) error {
 	return nil
 }
 
-// holders returns the higher-level blocks that have most of a dataset's profiles. It does not require all, because compaction
-// drops equal profiles. If ids cannot be read, times decide and proven is false. In that case a block is not a holder if both
-// blocks were already indexed in the backup.
+// holders returns the higher-level blocks that have most of a dataset's profiles. It does not require all of the profiles,
+// because compaction drops identical ones.
+//
+// If the profile ids cannot be read, holders goes by time ranges alone, and returns proven == false. A higher-level block is then
+// not counted if the backup already had both that block and the dataset's own block in its index.
 func (s *succession) holders(ctx context.Context, c cover, o *object, dataset *metastorev1.Dataset) (found []*object, proven bool, err error) {
 	own := sync.OnceValues(func() ([]profileids.ID, error) { return s.profiles(ctx, o, dataset) })
 	proven = true
@@ -196,7 +201,8 @@ func unreadable(err error) bool {
 	return errors.Is(err, profileids.ErrUnreadable) || errors.Is(err, objects.ErrNotFound)
 }
 
-// common returns how many of the profiles from own are also in another dataset, and how many there are in total.
+// common returns how many of one dataset's profiles are also in another dataset, and the total number of profiles in the first.
+// The function own loads the profile ids of the first dataset.
 func (s *succession) common(ctx context.Context, own func() ([]profileids.ID, error), other span) (common, of int, err error) {
 	mine, err := own()
 	if err != nil {

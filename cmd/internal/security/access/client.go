@@ -20,7 +20,8 @@ import (
 
 // Client holds the credentials with which a program calls a server that is protected by a Gate.
 type Client struct {
-	// TokenFile is a file that contains only the token. It is re-read periodically. If it is empty, no token is sent.
+	// TokenFile is the path of a file that contains only the token. The file is re-read periodically. If the path is empty, no
+	// token is sent.
 	TokenFile string
 	// TLS holds the transport credentials, or nil for plaintext.
 	TLS credentials.TransportCredentials

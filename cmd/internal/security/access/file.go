@@ -28,7 +28,7 @@ const (
 
 // policy is a parsed access file. It is immutable.
 type policy struct {
-	// tokens is keyed by a secret hash of the token's hash; see tokenKey.
+	// tokens is keyed by the token's hash, hashed again with a per-process secret; see tokenKey.
 	tokens map[[sha256.Size]byte]tokenHolder
 	secret [sha256.Size]byte
 	// certificates maps common names to roles. A certificate that is not listed gets the roles that it carries itself.
@@ -173,8 +173,8 @@ func parseHash(text string) ([sha256.Size]byte, error) {
 	return [sha256.Size]byte(hash), nil
 }
 
-// hashes returns the hashes of a token alone, followed by LF, and followed by CRLF, so that the hash of a token file also
-// matches. This is unambiguous, because no token ends in a line break.
+// hashes returns three hashes: of the token alone, of the token plus LF, and of the token plus CRLF. This way the hash of a whole
+// token file also matches. It is unambiguous, because no token ends in a line break.
 func hashes(token string) [][sha256.Size]byte {
 	return [][sha256.Size]byte{sha256.Sum256([]byte(token)), sha256.Sum256([]byte(token + "\n")), sha256.Sum256([]byte(token + "\r\n"))}
 }

@@ -59,7 +59,8 @@ type Gate struct {
 
 	// looking serializes reloads of the file.
 	looking sync.Mutex
-	// content is the file content in use. fault is the last logged reload error, and is empty after a success.
+	// content is the content of the access file that is in use. The field fault is the last reload error that was logged, and is
+	// empty after a successful reload.
 	content []byte
 	fault   string
 

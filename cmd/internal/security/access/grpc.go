@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/tap"
 )
 
-// OpenPortsHeader is a header in a router's health check response. It lists the setting names of the ports that other machines
-// can use without authentication.
+// OpenPortsHeader is a header in a router's health check response. It lists the ports that other machines can use without
+// authentication. Each port is named by its setting, such as grpc.address.
 const OpenPortsHeader = "skerry-open-ports"
 
 // headerBytesMax limits the size of a call's headers. gRPC's default limit is 16 MB.

@@ -7,15 +7,15 @@ import (
 	"go.uber.org/zap"
 )
 
-// paths lists the paths that need less than the Operate role. Any path that is not an exact match needs Operate, however the
-// handler would interpret it.
+// paths lists the paths that need less than the Operate role. A request path that does not match one of them exactly needs
+// Operate, no matter how the handler would interpret that path.
 var paths = map[string]Roles{
 	"/healthz": Open, "/readyz": Open, "/ready": Open,
 	"/": Read, "/metrics": Read, "/buildinfo": Read,
 }
 
-// HTTP protects the operator's HTTP endpoints. Health probes are open. Metrics and the paths in pages need the read role, and
-// everything else needs operate.
+// HTTP protects the operator's HTTP endpoints. Health probes need no credentials. Metrics and the given page paths need the Read
+// role, and everything else needs the Operate role.
 func (g *Gate) HTTP(next http.Handler, pages ...string) http.Handler {
 	if g == nil {
 		return next

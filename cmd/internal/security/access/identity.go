@@ -129,7 +129,7 @@ func certificateName(leaf *x509.Certificate) string {
 	return leaf.Subject.CommonName
 }
 
-// permit returns nil if the caller has the role, and a refusal otherwise. what names the method or path for the error text.
+// permit returns nil if the caller has the role, and a refusal otherwise. The last parameter names the method or path, for the error text.
 func permit(identity Identity, role Roles, what string) *refusal {
 	if role == Open || identity.Roles.allow(role) {
 		return nil

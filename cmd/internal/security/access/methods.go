@@ -5,9 +5,9 @@ import "strings"
 // Open is the role of methods that everybody may call.
 const Open Roles = 0
 
-// services maps each gRPC service's prefix to the function that finds a method's role. In services that mostly read, the method
-// name decides, so a new method is safe by default: unless its name looks read-only, it needs the stronger role. Longer prefixes
-// come first.
+// services maps the prefix of each gRPC service to a function that returns the role that a method requires. In mostly read-only
+// services, the role follows from the method's name. That makes a new method safe by default: unless its name looks read-only, it
+// needs the stronger role. Longer prefixes come first.
 var services = []struct {
 	prefix string
 	role   func(method string) (Roles, bool)
@@ -42,7 +42,7 @@ func always(role Roles) func(string) (Roles, bool) {
 	return func(string) (Roles, bool) { return role, true }
 }
 
-// only takes the role of every method of a service from a table. Methods that are not listed are denied.
+// only returns a function that looks up each method's role in a table. Methods that are not listed are denied.
 func only(methods map[string]Roles) func(string) (Roles, bool) {
 	return func(method string) (Roles, bool) {
 		role, ok := methods[method]

@@ -7,15 +7,15 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
 )
 
-// deniedMax limits the denied calls that are logged per minute, and those queued for writing. Otherwise an unauthorized caller
-// could rotate the operators' actions out of the log.
+// deniedMax limits how many denied calls are logged per minute, and how many are queued for writing. Without it, an unauthorized
+// caller could flood the log until rotation deleted the records of the operators' actions.
 const deniedMax = 20
 
 // denials rate-limits the log lines for denied calls.
 type denials struct {
 	mu     sync.Mutex
 	closed bool
-	// kept counts the lines written in the minute that started at since.
+	// The field since is the start of the current minute, and kept counts the lines written in that minute.
 	since      time.Time
 	kept       int
 	suppressed uint64

@@ -110,8 +110,8 @@ func (l *Log) reopen() error {
 	return l.openFile()
 }
 
-// rotate renames the current file and starts a new one. A rotation that fails halfway is retried with the next line. Only the
-// files before the first unused name are renamed, so that retries never delete additional old files.
+// rotate renames the current file and starts a new one. A rotation that fails halfway is retried when the next line is written.
+// Files are shifted only up to the first unused number (PATH.N), so that a retry never deletes additional old files.
 func (l *Log) rotate() error {
 	if err := l.file.Sync(); err != nil {
 		return err

@@ -24,7 +24,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// These are the default file size and number of rotated files, and the upper limit of that number.
+// These are the defaults of Options.MaxBytes and Options.Keep, and the upper limit of Options.Keep.
 const (
 	DefaultMaxBytes = 100 << 20
 	DefaultKeep     = 5

@@ -61,7 +61,8 @@ type Record struct {
 	Suppressed uint64 `json:"suppressed,omitempty"`
 }
 
-// loggedRequestBytesMax truncates requests in the process log. The request that creates a cluster contains the whole map.
+// loggedRequestBytesMax is the length to which requests are truncated in the process log. Some are large: the request that
+// creates a cluster contains the whole range map.
 const loggedRequestBytesMax = 500
 
 // fields returns the record as fields for the process log. It omits the time, which the logger adds.
@@ -130,8 +131,8 @@ func Read(path string, limit int) ([]Record, error) {
 	return all, nil
 }
 
-// readFile returns the last records of one file. It returns none if this is the same file as last, which happens if a rotation
-// renamed it between two reads.
+// readFile returns the last records of one file. It returns none if this is the same file as the one read before (the parameter
+// last), which happens if a rotation renamed the file between the two reads.
 func readFile(path string, last os.FileInfo, limit int) ([]Record, os.FileInfo, error) {
 	file, err := os.Open(path)
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// verify checks the certificate as a peer that trusts the given CAs would. A nil pool means the system's CAs.
+// verify checks this process's certificate in the same way as a peer that trusts the given CAs. A nil pool means the system's CAs.
 func (m *material) verify(authorities *x509.CertPool, usage x509.ExtKeyUsage, now time.Time) ([][]*x509.Certificate, error) {
 	intermediates := x509.NewCertPool()
 	for _, certificate := range m.intermediates {

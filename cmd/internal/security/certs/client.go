@@ -34,8 +34,8 @@ func (r *Reloader) Client(host string, protocols ...string) *tls.Config {
 	}
 }
 
-// verifyServer does the standard verification of a server's certificate. The host is passed in, because the connection state
-// lacks it for an IP address.
+// verifyServer does the standard verification of a server's certificate. The host is a parameter, because the TLS connection
+// state has no server name if the host is an IP address.
 func (r *Reloader) verifyServer(host string, state tls.ConnectionState) error {
 	if host == "" {
 		return errors.New("the server's name to check is not known: set the server name")
@@ -89,7 +89,8 @@ func (c certErrorConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Write also returns the certificate error, if the server closed the connection before the client read that error.
+// Write returns the certificate error instead of a write error, if the server sent that error and closed the connection before
+// the client read it.
 func (c certErrorConn) Write(p []byte) (int, error) {
 	n, err := c.Conn.Write(p)
 	if errors.Is(err, syscall.EPIPE) || errors.Is(err, syscall.ECONNRESET) {

@@ -22,8 +22,8 @@ type material struct {
 	certificate *tls.Certificate
 	leaf        *x509.Certificate
 	authorities *x509.CertPool
-	// intermediates holds the certificates after the leaf in its file. bundle holds all certificates in the CA file, even expired
-	// ones.
+	// intermediates holds the certificates that follow the leaf in the certificate file. The field bundle holds all certificates
+	// in the CA file, even expired ones.
 	intermediates, bundle []*x509.Certificate
 	// chain holds the CAs that connections depend on; see findChain.
 	chain []*x509.Certificate

@@ -26,8 +26,8 @@ type Options struct {
 	// Hosts are the names that this process advertises. A reload rejects a new certificate that is no longer valid for one of
 	// them, or for a name that callers have used.
 	Hosts []string
-	// CheckRole, if not nil, returns an error if peers would reject a verified certificate. A reload never replaces a certificate
-	// that passes this check with one that fails it.
+	// CheckRole, if not nil, returns an error if peers would reject a certificate even though it passes TLS verification. A
+	// reload never replaces a certificate that passes this check with one that fails it.
 	CheckRole func(*x509.Certificate) error
 	// ReloadInterval is how often the files are re-read. 0 means DefaultReloadInterval, and a negative value disables reloading.
 	ReloadInterval time.Duration

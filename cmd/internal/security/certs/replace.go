@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// checkReplacement rejects new files that fail a peer's check which the current files pass. If the current files fail a check
-// too, that check is no reason to keep them.
+// checkReplacement rejects new certificate files if peers would refuse them for a reason that does not apply to the current
+// files. If the current files fail the same check, keeping them would not help, so that check is ignored.
 func (r *Reloader) checkReplacement(used, next *material, now time.Time) error {
 	if used.leaf == nil || now.After(used.leaf.NotAfter) {
 		return nil
@@ -46,7 +46,7 @@ func (r *Reloader) checkReplacement(used, next *material, now time.Time) error {
 	return nil
 }
 
-// calledNamesMax limits the remembered names, because a wildcard certificate is valid for any number of them.
+// calledNamesMax limits how many names are remembered, because callers can use any number of names with a wildcard certificate.
 const calledNamesMax = 256
 
 // calledNames are the names and IP addresses by which callers have reached this process.
@@ -59,7 +59,7 @@ type calledNames struct {
 func (c *calledNames) note(hello *tls.ClientHelloInfo, shown *x509.Certificate) {
 	name := strings.ToLower(hello.ServerName)
 	if name == "" {
-		// Callers of an IP address send no name.
+		// A caller that dials an IP address sends no server name (SNI), so use the address that it connected to.
 		name, _, _ = net.SplitHostPort(hello.Conn.LocalAddr().String())
 	}
 	if shown.VerifyHostname(name) != nil {

@@ -1,7 +1,8 @@
 // Package redact hides secrets in user input before a message quotes that input.
 //
-// It recognizes secrets by text patterns, because a secret that is quoted in an error is usually in the wrong place: after a flag
-// that lost its value, in a YAML key without a space after the colon, or in an address.
+// It recognizes secrets by text patterns, and not by the setting that holds them. That is because an error usually quotes a
+// secret when the user has put it in the wrong place: after a flag that lost its value, in a YAML key without a space after the
+// colon, or in an address.
 package redact
 
 import (
@@ -32,7 +33,7 @@ var patterns = []*regexp.Regexp{
 	regexp.MustCompile(`://[^,?]*\?([^,]+)`),
 }
 
-// secretFlag matches an argument whose value, a secret, is the next argument.
+// secretFlag matches a flag that takes a secret, where the secret follows as the next argument.
 var secretFlag = regexp.MustCompile(`^(?:\p{Pd}|storage\.)\S*` + secretName + `[=:]?$`)
 
 // Value hides the secrets in one value or argument.
@@ -101,7 +102,8 @@ func secretsIn(text string) []string {
 	return secrets
 }
 
-// hideWord hides a secret unless it is part of a longer word: a short one, such as "key", must not garble the names of settings.
+// hideWord hides each occurrence of a secret in a message. A short secret is not hidden where it is part of a longer word, so
+// that a secret such as "key" does not garble the names of settings.
 func hideWord(message, secret string) string {
 	if strings.TrimSpace(secret) == "" {
 		return message
@@ -124,7 +126,7 @@ func hideWord(message, secret string) string {
 	}
 }
 
-// A secret of this length does not occur in other words by chance.
+// A secret of at least this length is not part of another word by chance, so it is hidden everywhere.
 const shortSecretBytes = 12
 
 func inWord(r rune) bool {

@@ -18,8 +18,8 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// idleLeast is how long a connection must be idle before it may be closed to make room. A call counts only once its request has been
-// read, which takes less time than this.
+// idleLeast is how long a connection must be idle before it may be closed to make room. A connection counts as idle until a
+// request has been read from it, so this must be longer than reading a request takes.
 const idleLeast = 10 * time.Second
 
 // Options configures a Listener.
@@ -28,7 +28,7 @@ type Options struct {
 	Port string
 	// Max limits the open connections.
 	Max int
-	// Unacked closes a connection whose sent data stays unacknowledged for this long; 0 uses the system's default.
+	// Unacked is how long sent data may stay unacknowledged before the connection is closed. 0 uses the system's default.
 	Unacked time.Duration
 	// IdleLeast overrides the default idleLeast.
 	IdleLeast time.Duration
@@ -44,8 +44,8 @@ type Listener struct {
 	turnedAway, closed prometheus.Counter
 
 	mu sync.Mutex
-	// conns is keyed by the pointer that RemoteAddr returns, not by its value. A peer may reconnect from the same port before the end
-	// of its previous connection is noticed.
+	// conns is keyed by the pointer that RemoteAddr returns, and not by the address itself. The address is not unique, because a
+	// peer may reconnect from the same port before the end of its previous connection is noticed.
 	conns map[net.Addr]*conn
 	// idle lists the connections without calls, longest idle first.
 	idle list.List
@@ -58,7 +58,7 @@ type conn struct {
 	peer     net.Addr
 	calls    int
 	since    time.Time     // when the connection became idle
-	place    *list.Element // in idle; nil during calls
+	place    *list.Element // the entry in Listener.idle; nil during calls
 }
 
 // Bound wraps a listener with a limit on its connections.

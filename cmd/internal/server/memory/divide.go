@@ -19,8 +19,8 @@ type Sizes struct {
 // Ample holds the default sizes, which apply if memory is not limited.
 var Ample = Sizes{StoreCache: 256 << 20, Memtable: 64 << 20, IndexCache: 64 << 20, Answers: 512 << 20, Requests: 512 << 20}
 
-// least holds the minimum automatic sizes. One response may take 100 MiB. Adding the largest block takes 96 MiB, which must fit into
-// 13/16 of the memory for requests.
+// least holds the minimum automatic sizes. Answers must fit one response, which may take 100 MiB. Requests must fit an add of the
+// largest block, which takes 96 MiB and may use only 13/16 of the memory for requests.
 var least = Sizes{StoreCache: 8 << 20, Memtable: 4 << 20, IndexCache: 8 << 20, Answers: 100 << 20, Requests: 128 << 20}
 
 const (
@@ -41,8 +41,8 @@ type Plan struct {
 	Excess int64
 }
 
-// Divide returns the plan for a process with a memory limit. If the process has stores, their automatic sizes shrink until Go has half
-// of the limit. Explicit sizes are never changed.
+// Divide returns the plan for a process with a memory limit. If the process has stores, their automatic sizes shrink until half
+// of the limit is left for the Go runtime. Explicit sizes are never changed.
 func Divide(limit int64, set Sizes, stores bool) Plan {
 	if !stores {
 		p := Plan{Sizes: set.Or(Ample), Go: limit - limit/reservePart}
@@ -65,10 +65,11 @@ func Divide(limit int64, set Sizes, stores bool) Plan {
 	return p
 }
 
-// stores returns the memory that the node's store takes outside the Go heap. A third and fourth memtable take their memory from the cache.
+// stores returns the memory that the node's store takes outside the Go heap. Only two memtables add to the block cache's size,
+// because a third and a fourth take their memory from the cache.
 func (s Sizes) stores() int64 { return max(s.StoreCache+2*s.Memtable, 4*s.Memtable) }
 
-// Or replaces each automatic (zero) size with the one in other.
+// Or replaces each automatic (zero) size with the corresponding size from the argument.
 func (s Sizes) Or(other Sizes) Sizes {
 	for _, pair := range [][2]*int64{
 		{&s.StoreCache, &other.StoreCache}, {&s.Memtable, &other.Memtable}, {&s.IndexCache, &other.IndexCache}, {&s.Answers, &other.Answers},
@@ -81,7 +82,8 @@ func (s Sizes) Or(other Sizes) Sizes {
 	return s
 }
 
-// part returns the explicit size if one is set. Otherwise it returns the ample size, scaled down by room/wanted if room is short.
+// part returns the explicit size if one is set. Otherwise it returns the default size. If less memory is available than is
+// wanted, it scales the default by the ratio room/wanted, but not below the minimum size.
 func part(set, ample, least, room, wanted int64) int64 {
 	switch {
 	case set != 0:

@@ -8,9 +8,9 @@ import (
 )
 
 const (
-	// headroom is extra garbage that may accumulate between collections. By default Go collects whenever the heap doubles, but a
-	// node's live heap is only about 50 MiB, and under load it allocates four times that each second. Unlike a higher GOGC, the
-	// headroom does not grow with the heap.
+	// headroom is extra garbage that may accumulate between collections. By default Go collects whenever the heap doubles. That
+	// is too often for a node, whose live heap is only about 50 MiB, and which allocates four times as much each second under
+	// load. Unlike a higher GOGC, the headroom does not grow with the heap.
 	headroom = 64 << 20
 	// headroomFrom is the smallest Go memory limit at which the headroom is used.
 	headroomFrom = 16 * headroom

@@ -134,7 +134,8 @@ func (f *follower) follow(ctx context.Context, service string, at *place, refuse
 		if service != adminService || port != f.routerPort || refused.Message() != "unknown service "+adminService {
 			return nil, refused.Err()
 		}
-		// Accept only a server without an identity. One that has an identity runs a newer release, so it is a different process.
+		// The server that refused the call runs an older release, which sends no identity. So a server that does send an identity
+		// is a different process, and is not accepted.
 		next, err := f.probeAll(ctx, []string{net.JoinHostPort(host, f.nodePort)}, func(_ context.Context, _ *grpc.ClientConn, is Identity) bool {
 			return is == Identity{}
 		})
@@ -178,7 +179,8 @@ func (r Referral) means(service string, is Identity) bool {
 	}
 }
 
-// mayBeNodeOf checks the cluster of a server that sends no identity. A node that requires a token cannot be checked, and is accepted.
+// mayBeNodeOf reports whether a server that sends no identity may be a node of the given cluster. A node that requires a token
+// cannot be checked, and is accepted.
 func mayBeNodeOf(ctx context.Context, conn *grpc.ClientConn, cluster string) bool {
 	hello, err := nodev1.NamedClient(conn, nodev1.Names{}, false).Hello(ctx, &nodev1.HelloRequest{})
 	if err != nil {
@@ -218,7 +220,8 @@ func (f *follower) probeAll(ctx context.Context, addresses []string, wanted serv
 	return places[0], nil
 }
 
-// probe uses a health check, because that changes nothing and needs no role.
+// probe connects to an address, and checks that the wanted server is there. It uses a health check, because that changes nothing
+// and needs no role.
 func (f *follower) probe(ctx context.Context, address string, wanted serverCheck) (*grpc.ClientConn, error) {
 	conn, err := grpc.NewClient("passthrough:///"+address, f.options...)
 	if err != nil {
@@ -242,7 +245,8 @@ func (f *follower) placeOf(service string, first *grpc.ClientConn) *place {
 	return cmp.Or(f.found[service], &place{f.address, first})
 }
 
-// remember caches next as the service's port, replacing the referrer. If a concurrent call has already found a port, it returns that one.
+// remember caches a newly found port for a service, in place of the port that sent the referral. If a concurrent call has already
+// found a port, remember returns that port instead.
 func (f *follower) remember(service string, referrer, next *place, first *grpc.ClientConn) *place {
 	f.watch.Do(func() { go f.closeWith(first) })
 	f.mu.Lock()

@@ -25,7 +25,7 @@ func Identify(identity func() Identity) grpc.UnaryServerInterceptor {
 	}
 }
 
-// Refer registers a stub for a service. The stub refuses every call with the referral or the error from where.
+// Refer registers a stub for a service. The stub refuses every call, with the referral or the error that the given callback returns.
 func Refer(server grpc.ServiceRegistrar, service *grpc.ServiceDesc, where func(context.Context) (Referral, error)) {
 	refuse := func(ctx context.Context) error {
 		referral, err := where(ctx)
@@ -35,7 +35,7 @@ func Refer(server grpc.ServiceRegistrar, service *grpc.ServiceDesc, where func(c
 		all := referral.Addresses[:min(len(referral.Addresses), maxAddresses)]
 		referral.Addresses = all
 		if !sameMachine(ctx) {
-			// Drop loopback addresses, because a remote command would connect to its own machine.
+			// Drop loopback addresses, because they would make a CLI command on another machine connect to its own machine.
 			referral.Addresses = slices.DeleteFunc(slices.Clone(all), onLoopback)
 		}
 		if len(referral.Addresses) == 0 {
@@ -57,8 +57,9 @@ func Refer(server grpc.ServiceRegistrar, service *grpc.ServiceDesc, where func(c
 	server.RegisterService(&standIn, nil)
 }
 
-// AddressesOf returns the addresses at which the caller may reach another port of this process. They include the host that the caller
-// has used, if the port listens there, because that name matches the certificate and an IP address may not. advertised may be empty.
+// AddressesOf returns the addresses at which the caller may reach another port of this process. If the port listens on the host
+// that the caller has used, that host is included, because its name matches the certificate and an IP address may not. The
+// advertised address may be empty.
 func AddressesOf(ctx context.Context, port net.Addr, advertised string) []string {
 	listening := addrPort(port)
 	_, number, _ := net.SplitHostPort(port.String())

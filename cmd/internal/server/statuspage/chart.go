@@ -8,9 +8,9 @@ import (
 )
 
 const (
-	// The size of a chart's coordinates. The browser stretches them.
+	// The size of a chart in SVG coordinates. The browser scales the chart to fit.
 	chartWidth, chartHeight = 600, 100
-	// chartGap is the time between two samples above which the line shows a gap.
+	// The line of a chart shows a gap where two samples are more than chartGap apart.
 	chartGap = 5 * sampleInterval / 2
 	// minChartSpan is the shortest time that a chart covers.
 	minChartSpan = time.Minute
@@ -26,7 +26,7 @@ type chart struct {
 	Line, Area string
 }
 
-// newChart draws a value of the samples. Negative values are left out.
+// newChart plots one value from each sample, as selected by the given function. Negative values are left out.
 func newChart(title, unit string, samples []sample, now time.Time, value func(sample) float64) chart {
 	c := chart{Title: title, Unit: unit, Latest: "–", Span: minChartSpan}
 	highest := 0.0
@@ -71,7 +71,7 @@ func newChart(title, unit string, samples []sample, now time.Time, value func(sa
 	return c
 }
 
-// roundUp returns the least of 1, 2, 5, 10, 20 and so on that leaves some room above a value.
+// roundUp returns the smallest number in the series 1, 2, 5, 10, 20, ... that leaves some room above a value.
 func roundUp(value float64) float64 {
 	value = max(1.05*value, 1)
 	power := math.Pow(10, math.Floor(math.Log10(value)))

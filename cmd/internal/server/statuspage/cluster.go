@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	// loadSamples is about how many samples of its load each node is asked for.
+	// loadSamples is the approximate number of load samples to request from each node.
 	loadSamples = 512
-	// busyCPU is the CPU usage above which two of three nodes could not carry the load. fullDisk is the usage above which a disk is
-	// nearly full.
+	// busyCPU is the CPU usage above which a cluster of three nodes could not carry its load after losing one. fullDisk is the
+	// usage above which a disk is nearly full.
 	busyCPU, fullDisk = 0.6, 0.8
 	// endedOperations limits how many finished operations are shown.
 	endedOperations = 8
@@ -58,7 +58,7 @@ type groupView struct {
 	Leader                       string
 	Replicas, Responding, Ranges int
 	Blocks, ObjectBytes          uint64
-	// Load is in CPUs, as the planner estimates it. Share is its part of the cluster's load.
+	// Load is measured in CPUs, as estimated by the planner. Share is the group's fraction of the cluster's load.
 	Load, Share float64
 	Heat        heat
 }

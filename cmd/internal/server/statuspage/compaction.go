@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// jobsPerGroup bounds what each group lists, and maxRows each table of the page.
+	// jobsPerGroup limits the entries requested from each group. maxRows limits the rows in each table of the page.
 	jobsPerGroup, maxRows = 200, 25
 	// lateAfter is how long work may be due before the page calls it late. The alert SkerryCompactionLate has the same bound.
 	lateAfter = 5 * time.Minute

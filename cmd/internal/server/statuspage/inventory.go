@@ -18,14 +18,15 @@ import (
 )
 
 const (
-	// A count is reused for countFresh, or for restFactor times its duration if that is longer. It is dropped after countKept without use.
+	// A tenant count is reused for countFresh, or for restFactor times as long as the counting took, whichever is longer. It is
+	// dropped once it has not been used for countKept.
 	countFresh, countKept = 10 * time.Second, 10 * time.Minute
 	restFactor            = 20
 	// countWait is how long a page waits for a new count, before it shows the last one.
 	countWait = 150 * time.Millisecond
 	// countTimeout bounds one count.
 	countTimeout = 10 * time.Minute
-	// maxTenantBytes bounds the memory of a count. Each tenant takes tenantBytes and its name.
+	// maxTenantBytes limits the memory of a tenant count. Each tenant takes tenantBytes plus the length of its name.
 	maxTenantBytes, tenantBytes = 64 << 20, 160
 )
 
@@ -40,7 +41,8 @@ type count struct {
 	errors []string
 }
 
-// inventory holds the last count. A count reads a row of every index shard, so it is made only on request, in the background.
+// inventory caches the last count of the tenants' sizes. Counting reads a row of every index shard, so it runs only when a page
+// asks for it, and in the background.
 type inventory struct {
 	wanted chan struct{}
 
@@ -51,7 +53,7 @@ type inventory struct {
 	done chan struct{}
 }
 
-// get returns the latest count, which is nil before the first one ends.
+// get returns the latest count, or nil if the first one has not finished yet.
 func (v *inventory) get() *count {
 	v.mu.Lock()
 	v.asked = time.Now()
@@ -154,7 +156,7 @@ func (p *Pages) count(ctx context.Context) *count {
 	return c
 }
 
-// tenantGroups returns the groups that own some of these ranges of the tenants' hash space.
+// tenantGroups returns the groups that own at least one of the given ranges in the tenant hash space.
 func tenantGroups(ranges []*clusterv1.Range) (groups []uint64) {
 	for _, r := range ranges {
 		if r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT {
@@ -165,7 +167,8 @@ func tenantGroups(ranges []*clusterv1.Range) (groups []uint64) {
 	return slices.Compact(groups)
 }
 
-// sizes reads all pages of a request, and returns the limits that it asks for.
+// sizes pages through the results of ListTenantSizes, and passes each size to the callback. It returns the tenant's limits, if
+// the request asks for them.
 func (p *Pages) sizes(ctx context.Context, request *nodev1.TenantSizesRequest, take func(*nodev1.TenantSize)) (*nodev1.TenantLimits, error) {
 	for {
 		response, err := p.admin.ListTenantSizes(ctx, request)

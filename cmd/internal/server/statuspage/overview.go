@@ -92,7 +92,7 @@ func (p *Pages) survey(ctx context.Context) diagnosis.Survey {
 		s.StateFailure = &diagnosis.Failure{Cause: errorText(err)}
 	}
 	s.State = response.GetState()
-	// Nodes and groups that do not respond have findings of their own.
+	// Errors are ignored here, because nodes and groups that do not respond are reported by separate findings.
 	s.DeadLetters, _ = letters()
 	s.Transfers, _ = transfers()
 	s.Compaction, _ = compaction()
@@ -103,11 +103,12 @@ func (p *Pages) survey(ctx context.Context) diagnosis.Survey {
 var (
 	// A command in a remedy follows a colon or a semicolon, and ends at the next punctuation.
 	commandInRemedy = regexp.MustCompile(`(?:^|[:;] )(skerry [^;(]*?)(?:$|;|, | \(| and | or | then )`)
-	// nameless matches subjects that cannot hold the name of a tenant.
+	// nameless matches those subjects of findings that cannot contain a tenant name.
 	nameless = regexp.MustCompile(`^(nodes?|groups?) [0-9a-f, -]+$`)
 )
 
-// newFinding leaves out the texts for a viewer who may not see details, because they can name tenants.
+// newFinding converts a finding for display. For a viewer who may not see details, it omits the texts, because they can contain
+// tenant names.
 func newFinding(found *nodev1.Finding, details bool) finding {
 	f := finding{Severity: enumWord(found.GetSeverity(), "SEVERITY_"), Code: found.GetCode()}
 	if details || nameless.MatchString(found.GetSubject()) {
@@ -119,7 +120,7 @@ func newFinding(found *nodev1.Finding, details bool) finding {
 	f.Cause, f.Consequence = found.GetCause(), found.GetConsequence()
 	for rest := found.GetCommand(); rest != ""; {
 		at := commandInRemedy.FindStringSubmatchIndex(rest)
-		// Punctuation may be part of a quoted name, so a command with quotes is not marked.
+		// A command that contains quotes is shown as plain text, because the punctuation that seems to end it may be part of a quoted name.
 		if at == nil || strings.ContainsAny(rest[at[2]:at[3]], `'"`) {
 			f.Remedy = append(f.Remedy, phrase{Words: rest})
 			break

@@ -24,7 +24,7 @@ import (
 const (
 	// callTimeout is the timeout of a page's concurrent calls. It exceeds the 2 s that routers wait for a node or a group.
 	callTimeout = 2500 * time.Millisecond
-	// maxRendering is how many pages are built at a time. Further requests wait for callTimeout.
+	// maxRendering is how many pages are built at a time. Further requests wait for their turn, for up to callTimeout.
 	maxRendering = 4
 	// maxURLBytes bounds the parameters of a request.
 	maxURLBytes = 16 << 10
@@ -43,7 +43,7 @@ type Options struct {
 	Process, Version string
 	// Address is a gRPC address for the commands that the pages show.
 	Address string
-	// Public shows tenant names, queries and settings to everybody whose request arrives, and not only to this machine.
+	// Public shows tenant names, queries and settings to every client that reaches the pages, and not only to clients on this machine.
 	Public bool
 	// Settings are those of this process, without secrets.
 	Settings []config.InForce
@@ -52,7 +52,7 @@ type Options struct {
 	Log    *zap.Logger
 }
 
-// Pages is an http.Handler. Run must be called, too.
+// Pages is the http.Handler for the status pages. Its Run method must also be running.
 type Pages struct {
 	options   Options
 	admin     adminv1.AdminServiceClient
@@ -189,7 +189,7 @@ func handle[View any](p *Pages, r route, build func(context.Context, *frame) Vie
 			Refresh: r.refresh, Now: time.Now(), address: p.options.Address, params: request.URL.Query(), status: http.StatusOK,
 		}
 		f.Paused = f.Param("refresh") == "off"
-		// The slot is given back before the page is sent, so that slow clients hold none.
+		// Release the rendering slot before sending the page, so that a slow client does not occupy a slot.
 		page, err := func() ([]byte, error) {
 			defer func() { <-p.rendering }()
 			if r.private && !f.Details {

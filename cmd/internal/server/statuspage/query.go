@@ -25,9 +25,9 @@ import (
 const (
 	// maxResponseBytes bounds the response that a page decodes.
 	maxResponseBytes = 8 << 20
-	// A page draws and lists this many of the newest blocks at most.
+	// The timeline draws at most maxDrawn blocks, and the table lists at most maxListed. Both show the newest blocks.
 	maxDrawn, maxListed = 1000, 100
-	// A block's page shows this many datasets, and label sets of each, at most.
+	// A block's page shows at most maxDatasets datasets, and at most maxLabelSets label sets for each.
 	maxDatasets, maxLabelSets = 200, 10
 	// lanesPerLevel bounds the rows over which the blocks of one level are spread, so that they do not hide each other.
 	lanesPerLevel, laneHeight = 8, 12
@@ -176,7 +176,8 @@ func (p *Pages) block(ctx context.Context, f *frame) *blockView {
 	v := &blockView{BlockMeta: response.GetBlocks()[0]}
 	for _, dataset := range v.Datasets[:min(len(v.Datasets), maxDatasets)] {
 		d := datasetView{Dataset: dataset, Owner: v.StringAt(dataset.GetTenant()), Service: v.StringAt(dataset.GetName())}
-		// Each label set is a count of pairs, followed by their references. The index accepts only complete sets.
+		// Each label set is a count of name-value pairs, followed by the string table indexes of those names and values. The
+		// index accepts only blocks whose label sets are complete.
 		for rest := dataset.GetLabels(); len(rest) > 0; rest = rest[1+2*rest[0]:] {
 			if len(d.LabelSets) == maxLabelSets {
 				d.MoreLabelSets++

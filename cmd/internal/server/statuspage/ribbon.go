@@ -22,9 +22,9 @@ const (
 )
 
 const (
-	// The multiples of the mean load at which the classes start.
+	// The heat classes start at these multiples of the mean load.
 	even, warm, hot = 0.5, 1.5, 2.5
-	// lightLoad is in CPUs. A group with less is never shown as warm, because nobody needs to act on it.
+	// lightLoad is measured in CPUs. A group with a lower load is never shown as warm, because nobody needs to act on it.
 	lightLoad = 0.05
 	// ribbonBins is the number of bars that show where in a hash space the load is.
 	ribbonBins = 128
@@ -96,7 +96,7 @@ func drawRibbons(source *clusterv1.RangeMap, nodes []*adminv1.NodeActivity, grou
 	return ribbons
 }
 
-// spread divides a sample's load among the groups and the bins that its points lie in.
+// spread distributes a sample's load over the groups and the histogram bins that its span of the hash space overlaps.
 func spread(s *nodev1.LoadSample, m *clusterv1.Map, groups map[uint64]*groupView, bins *[ribbonBins]float64) {
 	load, points := s.GetLoad().Processors(), float64(s.GetLast()-s.GetFirst())+1
 	for _, part := range m.Cover(s.GetKeyspace(), s.GetFirst(), s.GetLast()+1) {

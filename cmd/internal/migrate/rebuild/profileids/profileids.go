@@ -30,7 +30,7 @@ type Ranger interface {
 }
 
 const (
-	// A profiles section of up to wholeBytes is read in one request. Of a larger section, the last wholeBytes are read first.
+	// A profiles section of up to wholeBytes is read in one request. For a larger section, the first request reads its last wholeBytes.
 	wholeBytes = 256 << 10
 	// These limit the memory used for one dataset: the Parquet footer, and the ID column of one row group.
 	footerBytesMax = 64 << 20
