@@ -62,7 +62,8 @@ func (s *site) wantAdviceAccepted(pattern string) {
 func TestAdviceIsAccepted(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 5, "-groups", "4")
-	// Four groups have twelve pairs of voters, and five nodes make ten pairs, so some pair shares two groups.
+	// Find two nodes that are both voters of two groups. Such a pair must exist: four groups of three voters contain twelve pairs of
+	// nodes, but five nodes form only ten distinct pairs.
 	var ids []string
 	for _, n := range s.nodes {
 		ids = append(ids, n.nodeID())

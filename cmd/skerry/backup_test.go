@@ -61,7 +61,7 @@ func (s *site) wantRestored(from ...string) {
 	mustSkerry(s.t, "inspect", "check", "-data-dir", dir)
 }
 
-// slowPins runs a hook once, between pinning one group and pinning the next.
+// slowPins runs a hook once, after a backup has pinned the state of one group and before it pins the next.
 type slowPins struct {
 	backup.Node
 	first   uint64
@@ -102,7 +102,7 @@ func TestBackupsAreConsistent(t *testing.T) {
 			s.wantRestored(b.Name())
 		}
 	}
-	// A range that moves between the two pins appears in both groups' states, or in neither.
+	// If a range moves after one group's state is pinned and before the other's is, it appears in both states or in neither.
 	for range 2 {
 		r := must(clusterv1.NewMap(s.layout())).Lookup(clusterv1.BlockPoint("a", objectShard))
 		b, _, err := s.take(s.store("backups"), &slowPins{s.s.admin, 2, true, func() {

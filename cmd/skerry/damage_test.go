@@ -31,7 +31,7 @@ func changeStore(dataDir string, group uint64, change func(*kv.DB) error) {
 	must(0, errors.Join(change(must(engine.DB(group))), engine.Close()))
 }
 
-// blockIndexShard makes adding a segment fail, as a bug would: a plain row takes the name of the segment's index shard.
+// blockIndexShard makes adding a segment fail, as a bug would. It stores a plain row under the name that the segment's index shard needs.
 func blockIndexShard(t *testing.T, dataDir string, group uint64, segment *metastorev1.BlockMeta) {
 	key := index.KeyOf(parseID(t, segment), "", segment.GetShard())
 	name := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, key.Point), key.Partition)
@@ -48,8 +48,8 @@ func damageTable(dataDir string, group uint64) {
 		var rows bytes.Buffer
 		return errors.Join(db.View(func(tx *kv.Tx) error { return tx.Copy(&rows) }), db.Restore(&rows))
 	})
-	// The newest table may be the wrong one: a compaction may have merged the group's table, or a flush may have written one for other
-	// groups.
+	// Try the tables from newest to oldest, because the newest may not hold the group's data. A Pebble compaction may have merged the
+	// group's table into another, or a flush may have written a newer table for other groups.
 	for _, table := range slices.Backward(must(filepath.Glob(filepath.Join(dataDir, "store/data/*.sst")))) {
 		whole := must(os.ReadFile(table))
 		damaged := bytes.Clone(whole)
@@ -63,7 +63,7 @@ func damageTable(dataDir string, group uint64) {
 	panic("no table has the group's data in its middle")
 }
 
-// meetsDamage reports whether the store of a stopped node opens, and the digest of a group in it reports damage.
+// meetsDamage reports whether the store of a stopped node opens, but computing the group's digest then finds damage.
 func meetsDamage(dataDir string, group uint64) bool {
 	engine, err := kv.OpenEngine(filepath.Join(dataDir, "store"), kv.EngineOptions{ReadOnly: true})
 	if err != nil {
@@ -262,7 +262,7 @@ func TestBackupOfAStoppedServer(t *testing.T) {
 	if !maps.Equal(before, checksums(dir)) {
 		t.Error("the data directory has changed")
 	}
-	// The log of a server that has only just started is older than the store.
+	// Swap in the Raft log of a new server. That log ends before the last entry that the store has applied.
 	startServe(t, s.path("young"), "-groups", "2").stop()
 	must(0, errors.Join(os.RemoveAll(filepath.Join(dir, "raft")), os.Rename(s.path("young/raft"), filepath.Join(dir, "raft"))))
 	wantExit(t, 1, "but the store holds data up to entry", "inspect", "check", "-data-dir", dir)

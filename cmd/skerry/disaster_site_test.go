@@ -175,8 +175,8 @@ func (s *site) compactAll() {
 	})
 }
 
-// deleteSources deletes the objects of compacted sources, as workers do when tombstones are due. It keeps those that spared
-// selects.
+// deleteSources deletes the objects of compacted source blocks, as workers do when tombstones are due. It keeps the objects for
+// which the given function returns true.
 func (s *site) deleteSources(spared func(i int) bool) {
 	indexed := slices.Concat(s.blocksOf("a"), s.blocksOf("b")) // a source may still be indexed if its job's lease expired
 	for i, block := range s.compacted {
@@ -206,7 +206,7 @@ func (s *site) wantAll() {
 	}
 }
 
-// catchUp completes a restore with the given command, or with skerry rebuild by default, and then calls workOn.
+// catchUp completes a restore with the given command, or with skerry rebuild by default. It then checks the index with s.workOn.
 func (s *site) catchUp(command ...string) string {
 	s.t.Helper()
 	s.says(1, "rebuild-needed", "doctor", "-o", "json")

@@ -236,7 +236,7 @@ func TestReplicaThatDiffersIsReplaced(t *testing.T) {
 	before := s.layout().GetGroups()[1].GetReplicas()
 	spoil(0, "partitions")
 	spoil(2, "stream-timeline")
-	for range 2 { // check twice, since a replacement would happen between the checks
+	for range 2 { // check twice, to detect a wrong replacement of a replica after the first check
 		s.says(1, "DIFFER", "check", "replicas")
 	}
 	s.says(1, "no majority agrees", "doctor")

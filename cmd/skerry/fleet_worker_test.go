@@ -55,7 +55,7 @@ func fleetWorkerMain() {
 	}
 }
 
-// turn advances each job and polls once. After an error the worker's state is unchanged, so the next turn reports it again.
+// turn advances each job and polls once. After an error the worker's state is unchanged, so the next turn sends the same reports again.
 func (w *fleetWorker) turn() error {
 	if err := w.connect(); err != nil {
 		return err

@@ -10,8 +10,8 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 )
 
-// outliveHangups keeps SIGHUP from stopping a server, because people and tools send it to request a reload. A server that runs in
-// a terminal still stops on SIGHUP.
+// outliveHangups keeps SIGHUP from stopping a server, because people and tools send that signal to request a reload. The exception
+// is a server that runs in a terminal, which still stops on SIGHUP.
 func outliveHangups(std cli.Streams, log *zap.Logger) (stop func()) {
 	if std.Terminal {
 		return func() {}

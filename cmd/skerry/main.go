@@ -47,8 +47,8 @@ const (
 	exitPending = 3
 )
 
-// heapSampleBytes is how much is allocated between two samples of the heap profile. Go's default is a quarter of it, and
-// then the samples take more than 1 % of a busy server's CPU time.
+// heapSampleBytes is the number of bytes allocated between two samples of the heap profile. It is four times Go's default, because
+// with the default, sampling takes more than 1 % of a busy server's CPU time.
 const heapSampleBytes = 2 << 20
 
 func main() {

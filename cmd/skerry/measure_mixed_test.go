@@ -53,7 +53,7 @@ func TestBenchMixed(t *testing.T) {
 		if r.Answered == 0 || r.Failed+r.Wrong > 0 {
 			t.Errorf("%s: %d answered, %d failed, %d wrong", r.Scenario, r.Answered, r.Failed, r.Wrong)
 		}
-		// The throttle does not delay the bytes that are already buffered, or its initial burst of a tenth of a second.
+		// Subtract the bytes that the throttle does not delay: those already buffered, and an initial burst of a tenth of a second.
 		if least := (r.BytesPerAnswer - 64<<10 - 50_000) / 500_000; r.Scenario == "mixed slow tenant-24h" && (least <= 0 || float64(r.Latency.At(0))/1e6 < least) {
 			t.Errorf("%g bytes took %d µs", r.BytesPerAnswer, r.Latency.At(0))
 		}

@@ -41,8 +41,8 @@ type commandChecker struct {
 	found int
 }
 
-// check validates the words after "skerry". Arguments and values are checked only if exact is true, because in a sentence other
-// words may follow the command.
+// check validates the words after "skerry". Arguments and values are checked only if the parameter exact is true, because in a
+// sentence the command may be followed by ordinary words.
 func (c *commandChecker) check(line string, exact bool) error {
 	if prose.MatchString(line) {
 		return nil

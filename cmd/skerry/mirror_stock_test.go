@@ -18,8 +18,8 @@ import (
 	"github.com/skerrydb/skerry/proto/raftnode"
 )
 
-// stockMetastore stands in for Pyroscope's own metastore. A Skerry server without a bucket holds its index. In front of it,
-// two replicas offer only metastore.v1, with the limits and gaps of Pyroscope's implementation.
+// stockMetastore stands in for Pyroscope's own metastore. It keeps its index in a Skerry server without a bucket. Two fake replicas
+// in front of that server offer only the metastore.v1 API, with the limits and gaps of Pyroscope's implementation.
 type stockMetastore struct {
 	metastorev1.UnimplementedIndexServiceServer
 	metastorev1.UnimplementedMetadataQueryServiceServer
@@ -131,7 +131,7 @@ func (m *stockMetastore) QueryMetadataLabels(ctx context.Context, r *metastorev1
 	return m.store.QueryMetadataLabels(ctx, r)
 }
 
-// compacted reports whether a tenant has a block of its own. Until then Pyroscope does not know the tenant.
+// compacted reports whether a tenant has a compacted block. Pyroscope does not know a tenant whose data is only in segments.
 func (m *stockMetastore) compacted(ctx context.Context, tenant string) (bool, error) {
 	response, err := m.store.QueryMetadata(ctx, everything(tenant))
 	return slices.ContainsFunc(response.GetBlocks(), func(block *metastorev1.BlockMeta) bool { return block.GetCompactionLevel() > 0 }), err

@@ -65,7 +65,8 @@ func (s *switchover) add(to *serverProcess, block *metastorev1.BlockMeta) {
 	}
 }
 
-// fillJob adds as many segments as one compaction job takes. Their profiles are a second apart, so that a query can be divided.
+// fillJob adds as many segments as one compaction job takes. Their profiles are a second apart, so that a query for them can be split
+// into shorter time ranges.
 func (s *switchover) fillJob(to *serverProcess) (segments []*metastorev1.BlockMeta) {
 	s.t.Helper()
 	for i := range 20 {
@@ -204,7 +205,7 @@ func TestMirrorToSkerry(t *testing.T) {
 	s.worker(old).work(s.fillJob(old))
 	waiting := s.fillJob(old)
 
-	// The first mirror is killed when it has copied segments, and the source compacts these before the second one starts.
+	// Kill the first mirror after it has copied some segments. The source compacts those segments before the second mirror starts.
 	var output lockedBuffer
 	first := startSkerry(t, s.args("mirror"), &output, &output)
 	t.Cleanup(func() { _ = first.Kill() }) // It has ended, unless the test failed.

@@ -28,8 +28,8 @@ func TestTakeoverDoublesNothing(t *testing.T) {
 	for second := range *takeoverSegments {
 		segments = append(segments, w.segment(second))
 	}
-	// Jobs take segments in order of arrival. Importing one at a time makes our jobs start at the first segment. The old metastore's
-	// jobs start at the fourth, so no two jobs are equal.
+	// Jobs take segments in order of arrival. Importing one segment at a time makes Skerry's jobs start at the first segment. The old
+	// metastore's jobs start at the fourth, so no job of Skerry has the same sources as an old job.
 	importing(t, s, exitOK, "-concurrency", "1", "-batch", "1", "-boltdb", source(t, func(db *pyroscopedbtest.Writer) {
 		for _, segment := range segments {
 			db.Add(segment)
@@ -63,7 +63,8 @@ func TestTakeoverDoublesNothing(t *testing.T) {
 	n := uint64(len(unreported))
 	for _, command := range []string{"rebuild -dry-run", "rebuild", "check objects"} {
 		got := scan(0, command)
-		// With more segments, some results were compacted further. Their time ranges then suffice for the verdict compacted.
+		// With more segments, some results were compacted again. Their time ranges alone then give them the verdict "compacted" instead of
+		// "repeated", so count both.
 		if got.Verdicts[rebuild.Repeated]+got.Verdicts[rebuild.Compacted] != n || got.Verdicts[rebuild.Added]+got.Verdicts[rebuild.Missing] > 0 {
 			t.Errorf("%s: %+v", command, got.Counts)
 		}

@@ -49,8 +49,8 @@ func readBlocks(t *testing.T, pattern string) []*metastorev1.BlockMeta {
 	return blocks
 }
 
-// describe formats a block with all references resolved. It includes only the datasets that keep accepts, and only the labels in
-// names.
+// describe formats a block with all references resolved. It includes only the datasets that the function keep accepts, and only the
+// labels with the given names.
 func describe(block *metastorev1.BlockMeta, keep func(tenant string) bool, names []string) string {
 	str := func(ref int32) string { return append(block.StringTable, "")[ref] }
 	var b strings.Builder

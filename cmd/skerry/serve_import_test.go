@@ -265,8 +265,8 @@ func TestImportForgetsJobs(t *testing.T) {
 		return answer
 	}
 	report(metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS)
-	// The worker's slot for the old job is free again. The same blocks form a job of the same name, which the worker may be assigned
-	// with a new token.
+	// The worker's slot for the old job is free again. Skerry plans a new job from the same blocks, so the job has the same name. The
+	// worker may be assigned that job, with a new token.
 	var job *metastorev1.CompactionJob
 	for deadline := time.Now().Add(time.Minute); job == nil; {
 		answer := report(metastorev1.CompactionJobStatus_COMPACTION_STATUS_IN_PROGRESS)

@@ -130,8 +130,8 @@ func TestRebuildGoesOn(t *testing.T) {
 	scanObjects(t, 1, args...)
 	done := blocks[0].Shard
 	write(folder.Path(), done)
-	// A relative -since now means a later time. The resumed run must keep the original time, or the remaining shards would get fewer
-	// blocks than the finished ones.
+	// When the command is repeated, a relative -since means a later time. The resumed run must keep the original time. Otherwise it would
+	// scan a shorter period in the remaining shards than in the finished ones.
 	got := scanObjects(t, 0, since...)
 	want := uint64(0)
 	for _, block := range blocks {
@@ -181,8 +181,8 @@ func TestRebuildLeavesTheDeletedAlone(t *testing.T) {
 	}
 }
 
-// liveBlocks returns copy i of the real blocks. Each level and each copy has its own shards, so no block looks compacted from
-// another.
+// liveBlocks returns the i-th copy of the real blocks. Each level of each copy gets its own shards, so that no block looks like the
+// result of compacting another.
 func liveBlocks(t *testing.T, i uint32) []*metastorev1.BlockMeta {
 	t.Helper()
 	blocks := readBlocks(t, *blockFiles)

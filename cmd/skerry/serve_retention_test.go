@@ -56,8 +56,8 @@ func TestServeAsksBeforeRetentionLeaps(t *testing.T) {
 	if left := s.blocksHeld(); before == 0 || left != before {
 		t.Fatalf("%d blocks of %d are left", left, before)
 	}
-	// The cluster takes over its bucket some time after a client's add. Wait for that, because only the take-over survives the
-	// restart.
+	// The cluster takes over its bucket some time after a client has added a block. Wait for the take-over before restarting, because the
+	// cluster remembers the take-over across a restart, but not that a client has added a block.
 	eventuallySaid(t, "WARNING: objects: objects-unset", "doctor", "-addr", address)
 	s.stop()
 

@@ -30,7 +30,7 @@ type livingMetastore struct {
 
 var errNotTaken = errors.New("not taken")
 
-// add refuses each fifth attempt, and all once the metastore is stopped.
+// add refuses every fifth attempt. Once the metastore is stopped, it refuses all attempts.
 func (m *livingMetastore) add(block *metastorev1.BlockMeta) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -171,8 +171,8 @@ func (s *serverProcess) leavesAlone(held uint64) {
 	}
 }
 
-// This test follows the steps for taking over from Pyroscope while a writer keeps adding. The running metastore must lose no dead
-// letters to the new clusters, and at the end Skerry must have each segment exactly once.
+// This test follows the steps for taking over from Pyroscope while a writer keeps adding. The new clusters must not take any dead
+// letters away from the running metastore. At the end Skerry must have each segment exactly once.
 func TestTakeOverFromALivingMetastore(t *testing.T) {
 	dir := t.TempDir()
 	bucket, err := objects.OpenFolder(dir)

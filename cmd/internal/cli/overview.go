@@ -9,8 +9,8 @@ import (
 // section is a part of the overview of commands.
 type section struct {
 	title string
-	// Lines holds command names, or the first word of a family of commands that share a line. If that word is itself a command, More
-	// is appended to it.
+	// Lines has one entry for each line of the section. An entry is a command name, or the first word that a family of commands
+	// shares. If that word is also a command by itself, the family's entry ends with the suffix More.
 	Lines []string
 }
 

@@ -10,7 +10,8 @@ import (
 // ProgressLine shows progress on one terminal line, which each update overwrites.
 type ProgressLine struct {
 	Std Streams
-	// Lines is the interval between progress lines when there is no terminal, or 0 for none. Told is the time of the last such line.
+	// Lines is the interval between progress lines when there is no terminal, or 0 to print none. The field Told holds the time at
+	// which the last such line was printed.
 	Lines time.Duration
 	Told  time.Time
 
@@ -42,7 +43,7 @@ func ShowProgress(std Streams, work func(progress func(what string, blocks, of u
 	defer line.Clear()
 	return work(func(what string, blocks, of uint64) {
 		if of > 0 {
-			of = max(of, blocks) // the total was counted before the work started
+			of = max(of, blocks) // the total was estimated before the work started, so it may be too low
 			what += fmt.Sprintf(": %s of %s blocks, %d %%", output.Thousands(blocks), output.Thousands(of), 100*blocks/of)
 		}
 		line.Write(what)

@@ -32,7 +32,7 @@ func between[T cmp.Ordered](v *T, low, high T) func() error {
 	}
 }
 
-// noneOrBetween is like between, but also accepts 0, which turns the feature off.
+// noneOrBetween is like the function between, but also accepts 0, which turns the feature off.
 func noneOrBetween(v *time.Duration, low, high time.Duration) func() error {
 	return func() error {
 		if *v != 0 && between(v, low, high)() != nil {
@@ -42,7 +42,7 @@ func noneOrBetween(v *time.Duration, low, high time.Duration) func() error {
 	}
 }
 
-// automaticOrBetween is like between, but also accepts 0, which selects an automatic size.
+// automaticOrBetween is like the function between, but also accepts 0, which selects an automatic size.
 func automaticOrBetween(v *int64, low, high int64) func() error {
 	return func() error {
 		if *v != 0 && between(v, low, high)() != nil {
@@ -108,7 +108,7 @@ func both(first, second func() error) func() error {
 	}
 }
 
-// reachable rejects a listen address on all interfaces unless an advertised address is set, because other nodes could not dial it.
+// reachable rejects a wildcard listen address, such as 0.0.0.0, unless an advertised address is set. Other nodes cannot dial a wildcard.
 func reachable(v, advertised *string, instead string) func() error {
 	return func() error {
 		host, _, err := splitAddress(*v)

@@ -25,8 +25,8 @@ type InForce struct {
 // FromDefault is the origin of a setting that has its default value.
 const FromDefault = "default"
 
-// Explain reads a file and flags as a command would, and returns the effective settings. If command is empty it assumes serve, or node
-// if the file has settings that only node accepts.
+// Explain reads a file and flags as a server command would, and returns the effective settings. If no command is given, it assumes
+// "serve", or "node" if the file has settings that only skerry node accepts.
 func Explain(command Command, file string, args []string, env func(string) (string, bool)) (Server, []InForce, error) {
 	if command == "" {
 		command = likelyCommand(file, env)

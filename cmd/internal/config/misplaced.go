@@ -7,7 +7,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// misplacedDepthMax is deeper than Pyroscope nests any key.
+// misplacedDepthMax limits how deep the search for misplaced keys goes. Pyroscope nests no key this deep.
 const misplacedDepthMax = 8
 
 // findMisplaced reports settings that are indented below an ignored section. The keys of such a section are not checked, so a wrong
@@ -19,11 +19,11 @@ func (r *yamlReader) findMisplaced(section string, node *yaml.Node) {
 	for i := 0; i+1 < len(node.Content) && r.keys <= keysMax; i += 2 {
 		r.keys++
 		key, child := node.Content[i], node.Content[i+1]
-		// An alias or anchor is deliberate: it shares values with another section.
+		// A key with an alias or anchor is not misplaced: it deliberately shares values with another section.
 		if child.Kind == yaml.AliasNode || child.Anchor != "" {
 			continue
 		}
-		// Several components of Pyroscope have a data_dir of their own.
+		// Never report data_dir as misplaced, because several components of Pyroscope have their own key of that name.
 		place := r.rightPlace(section, key.Value, child)
 		if place != "" && hyphens(key.Value) != "data-dir" {
 			r.fault(key, "%s is indented below %s, where it has no effect: it belongs %s", key.Value, section, place)

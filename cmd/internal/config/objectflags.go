@@ -11,8 +11,8 @@ import (
 )
 
 // ObjectFlags registers the storage flags and -config.file for a command that only accesses the object store. The returned function
-// gives the resulting options, or a flags.UsageError. A folder must already exist, because a new, empty one would only hide a wrong
-// path.
+// gives the resulting options, or a flags.UsageError. If the store is a folder, it must already exist: creating an empty one would
+// hide a mistyped path.
 func ObjectFlags(set *flag.FlagSet) func() (objects.Options, error) {
 	o := defaultObjects()
 	all := o.settings()

@@ -86,7 +86,8 @@ func (o Objects) remoteStore() objects.Options {
 	case BackendSwift:
 		options.Remote = o.Swift.options()
 	case BackendCOS:
-		// Drop the bucket name if the endpoint already names the same bucket. The backend rejects any other name given with an endpoint.
+		// A COS endpoint already includes a bucket name, and the backend rejects a separate name beside it. So drop the separate name if
+		// both name the same bucket. If they differ, keep it, so that the backend reports the conflict.
 		same, _ := regexp.MatchString("://"+regexp.QuoteMeta(o.COS.Bucket)+`(-\d+)?\.`, o.COS.Service.Endpoint)
 		options.Remote = o.COS.options()
 		if same {
@@ -96,7 +97,8 @@ func (o Objects) remoteStore() objects.Options {
 	return options
 }
 
-// validate lets the backend check the combination of settings, if each is valid by itself. Opening a backend makes no network request.
+// validate opens the backend so that it checks the combination of settings; this makes no network request. The check is skipped if
+// any single setting is invalid.
 func (o Objects) validate() []error {
 	if o.Backend == BackendFolder || len(o.settings().validate()) > 0 {
 		return nil

@@ -95,7 +95,7 @@ func (f *serverFlags) parse(args []string) error {
 	if len(rest) > 0 {
 		return flags.Usagef("unexpected argument %q", rest[0])
 	}
-	// An unset variable in a script must not turn into a start with defaults.
+	// Reject an empty -config.file. Otherwise an unset variable in a script would start the server with default settings.
 	f.set.Visit(func(given *flag.Flag) {
 		if given.Name == "config.file" && f.file == "" {
 			err = flags.Usagef("-config.file is empty: name a file, or leave the flag out")

@@ -12,7 +12,7 @@ type Process struct {
 	HTTPAddress string
 	// PageDetails says who sees tenant names, queries and settings on the status page while there is no AccessFile.
 	PageDetails string
-	// AdminAddress serves the admin API. If it is empty, the other ports do. Port 0 picks a free port.
+	// AdminAddress is a separate address for the admin API. If it is empty, the other gRPC ports serve that API. Port 0 picks a free port.
 	AdminAddress string
 	// LocalIP is the source address of outgoing connections; empty lets the system choose.
 	LocalIP string

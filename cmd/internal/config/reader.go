@@ -26,7 +26,7 @@ const (
 type yamlReader struct {
 	all settings
 	env func(string) (string, bool)
-	// ofNodes holds the settings of nodes. A router ignores those that appear in Pyroscope's sections.
+	// ofNodes holds the settings that only nodes use. A router ignores them if they appear in one of Pyroscope's sections of the file.
 	ofNodes settings
 	// skip reports which settings and sections to ignore.
 	skip func(name string) bool
@@ -65,7 +65,7 @@ func (r *yamlReader) file(name string) error {
 	if err := r.document(source); err != nil {
 		r.faults = append(r.faults, fmt.Errorf("%s: %w", name, err))
 	}
-	// A copy-and-paste mistake causes confusing errors about keys and lines that look correct, so report it first.
+	// Report odd characters from copy and paste first, because they cause confusing errors about keys and lines that look correct.
 	if cause := textfile.CheckPasted(source); cause != nil && len(r.faults) > 0 {
 		r.faults = slices.Insert(r.faults, 0, fmt.Errorf("%s: %w", name, cause))
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/security/redact"
 )
 
-// Package redact goes by names, so it must recognise the name of each secret setting.
+// Package redact detects secrets by their names, so it must recognise the name of each secret setting.
 func TestEverySecretIsRedacted(t *testing.T) {
 	server, secrets := Default(CommandNode), 0
 	for _, s := range server.settings() {

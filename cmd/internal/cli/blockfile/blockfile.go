@@ -1,18 +1,16 @@
-// Package blockfile reads files of block metadata, one block at a time, in
-// memory bounded by the largest block allowed.
+// Package blockfile reads files of block metadata, one block at a time. Its memory use is bounded by the size limit of one block.
 //
 // The first byte identifies which of three formats a file has:
 //
-//	framed  blocks, each a 4-byte big-endian length and that many bytes of
-//	        protobuf. No length is over BlockBytesMax, so the first byte is
-//	        0 to 6; in protobuf it would name field 0, which does not exist.
-//	JSON    protobuf's JSON mapping: one object, several, or an array of them;
-//	        or a ReadableList. After white space the first byte is { or [. In
-//	        protobuf either would start a group, which the metadata does not use.
-//	bare    one block in protobuf; everything else.
+//	framed  A sequence of blocks, each a 4-byte big-endian length followed by that many bytes of protobuf. No length exceeds
+//	        BlockBytesMax, so the first byte is 0 to 6. A bare block cannot start that way: such a byte would denote protobuf
+//	        field 0, which does not exist.
+//	JSON    Protobuf's JSON mapping (one object, several, or an array of them), or a ReadableList. After white space the first
+//	        byte is { or [. A bare block cannot start that way: both bytes open a protobuf group, and the metadata has none.
+//	bare    A single block in protobuf. Any other first byte means this format.
 //
-// Because the format is known from the first byte, damage is reported with its format and position, and a stream is read only
-// once.
+// Because the first byte decides the format, the input is read only once, and an error can name the format and the position of
+// the damage.
 package blockfile
 
 import (

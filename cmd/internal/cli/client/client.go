@@ -57,7 +57,8 @@ func Flags(set *flag.FlagSet, moreFormats ...string) *Client {
 	return c
 }
 
-// Dial connects to the router or node that the flags name. Calls find services that are at other addresses: see package signpost.
+// Dial connects to the router or node that the flags name. If a service is at another address, calls are redirected there; see
+// package signpost.
 func (c *Client) Dial() (*grpc.ClientConn, error) {
 	if c.Timeout <= 0 {
 		return nil, flags.Usagef("-timeout is %s: want more than 0", c.Timeout)
@@ -165,13 +166,14 @@ func (e *Error) Hint() string {
 	return ""
 }
 
-// Unfounded reports whether the call failed because all nodes of the router are still waiting for a cluster to be created.
+// Unfounded reports whether the call failed because no cluster has been created yet: all nodes that the router reaches are still
+// waiting for skerry init.
 func (e *Error) Unfounded() bool {
 	return e.Status.Code() == codes.Unavailable && strings.HasPrefix(e.Status.Message(), "no node that answers belongs to a cluster")
 }
 
-// Unreachable reports whether the connection failed. A server that cannot reach other nodes returns the same gRPC code, so only
-// the start of the message distinguishes the two cases.
+// Unreachable reports whether the connection to the server failed. The gRPC code cannot show this, because a server that is
+// reachable but cannot reach other nodes returns the same code. So Unreachable checks the start of the message.
 func (e *Error) Unreachable() bool {
 	for _, made := range []string{"connection error", "connection refused", "name resolver error", "error reading server preface"} {
 		if strings.HasPrefix(e.Status.Message(), made) {
@@ -214,7 +216,8 @@ func codeName(code codes.Code) string {
 	return name.String()
 }
 
-// Show writes a result as JSON or as text. In both cases it then returns incomplete, the error for groups that did not respond.
+// Show writes a result as JSON or as text. The last parameter is the error for groups that did not respond, or nil. Show returns
+// that error after writing the result.
 func Show(std cli.Streams, c *Client, document any, text func(io.Writer) error, incomplete error) error {
 	var err error
 	if c.Format.Value == FormatJSON {

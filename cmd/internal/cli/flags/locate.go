@@ -2,18 +2,18 @@ package flags
 
 import "flag"
 
-// Place describes the role that the next argument of an unfinished command line would have.
+// Place describes how the next argument of an unfinished command line would be parsed.
 type Place struct {
 	// Flag is the flag that would take the argument as its value, or nil.
 	Flag *flag.Flag
 	// Positional is the number of positional arguments so far.
 	Positional int
-	// Ended is true after --, when the argument cannot be a flag.
+	// Ended is true after the terminator "--", so the next argument cannot be a flag.
 	Ended bool
 }
 
-// Locate parses an unfinished command line by the rules of Parse, for shell completion. It sets the valid flags, and returns the
-// role of the next argument.
+// Locate parses an unfinished command line by the rules of Parse, for shell completion. It applies the valid flags to the flag
+// set, and reports how the next argument would be parsed.
 func Locate(set *flag.FlagSet, args []string) Place {
 	var place Place
 	for len(args) > 0 {

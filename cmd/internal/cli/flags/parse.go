@@ -55,8 +55,8 @@ func Parse(set *flag.FlagSet, args []string) ([]string, error) {
 			args = args[1:]
 			continue
 		}
-		// Parse one flag at a time. FlagSet.Parse stops silently at "--", so after parsing several flags we could not distinguish that
-		// terminator from a flag value "--".
+		// Parse one flag at a time. FlagSet.Parse stops silently at the terminator "--". If it were given several flags, we could not tell
+		// whether it had consumed "--" as the terminator or as the value of a flag.
 		n := min(width(set, arg), len(args))
 		if err := set.Parse(args[:n]); err != nil {
 			if errors.Is(err, flag.ErrHelp) {

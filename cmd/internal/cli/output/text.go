@@ -74,7 +74,7 @@ func Plural(n uint64, thing string) string {
 	return fmt.Sprintf("%d %ss", n, thing)
 }
 
-// Age formats the time between at and now, both in Unix nanoseconds. It returns "" if at is 0.
+// Age formats how long ago an event happened. Both times are in Unix nanoseconds. It returns "" if the event's time is 0.
 func Age(now, at int64) string {
 	if at == 0 {
 		return ""
@@ -120,8 +120,8 @@ func Short(id string) string {
 // ImportLineInterval is the interval between progress lines when the output is not a terminal.
 const ImportLineInterval = 10 * time.Second
 
-// QuoteForBash escapes text for bash. quote is the quote character that is currently open, or 0. The result is false if the text
-// cannot be written inside that kind of quotes.
+// QuoteForBash escapes text for bash. The parameter quote is the quote character that is open where the text will be inserted, or
+// 0. The boolean result is false if the text cannot be written inside such quotes.
 func QuoteForBash(text string, quote byte) (string, bool) {
 	var quoted strings.Builder
 	for i := range len(text) {

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Integers from unixMillisecondsMin up are read as milliseconds. As seconds they would be after the year 5138, and as milliseconds
-// they start in 1973.
+// Integers of at least unixMillisecondsMin are read as Unix milliseconds instead of seconds. This value is in 1973 if read as
+// milliseconds, but in the year 5138 if read as seconds.
 const unixMillisecondsMin = 100_000_000_000
 
 // Integers from unixMillisecondsMax up are rejected. They are too large for milliseconds, and are probably nanoseconds.

@@ -97,7 +97,7 @@ func showSaved(std cli.Streams, c *client.Client, b backup.Backup, began time.Ti
 	}, nil)
 }
 
-// operating connects to the router, fetches the range map, and calls do with both.
+// operating connects to the router and fetches the range map. It passes an Operator and the map to the given function.
 func operating(ctx context.Context, c *client.Client, do func(bucket.Operator, *clusterv1.RangeMap) error) error {
 	conn, err := c.Dial()
 	if err != nil {

@@ -138,7 +138,7 @@ func (r *recovery) save(ctx context.Context, m *clusterv1.RangeMap, options back
 	if err != nil {
 		return b, err
 	}
-	forced := map[uint64]bool{} // groups whose unreadable replicas -force has skipped; without -force the backup fails instead
+	forced := map[uint64]bool{} // groups in which -force made the backup skip an unreadable replica
 	options.Force, options.Unreadable = r.force, func(group uint64, _ error) { forced[group] = r.force }
 	if b, err = take(ctx, r.std, store, options); err != nil {
 		return b, err
@@ -154,8 +154,8 @@ func (r *recovery) save(ctx context.Context, m *clusterv1.RangeMap, options back
 	return b, nil
 }
 
-// checkSaved fails if the backup holds less of a lost group than the preview showed, unless the group is exempt. A node may have
-// gone down since the preview, and its data would otherwise be dropped silently.
+// checkSaved fails if the backup has less data for a lost group than the preview showed. It does not check the exempt groups.
+// Without this check, the data of a node that went down after the preview would be dropped silently.
 func checkSaved(shown *backup.Cut, saved *nodev1.Manifest, exempt map[uint64]bool) error {
 	for _, part := range saved.GetParts() {
 		id := part.GetGroup().GetGroupId()
@@ -265,8 +265,8 @@ func (r *recovery) groups(ctx context.Context, o bucket.Operator, m *clusterv1.R
 	return r.fill(ctx, o, b)
 }
 
-// replaced reports whether the last recovery has already replaced these groups: its backup is loaded and contains them, and the
-// current map does not.
+// replaced reports whether the last recovery has already replaced the lost groups. That is the case if the recovery's backup is
+// loaded and contains these groups, while the current range map no longer has them.
 func (r *recovery) replaced(ctx context.Context, m *clusterv1.RangeMap, lost []uint64) bool {
 	last := m.GetCluster().GetRestoration()
 	if last.GetClusterId() != m.GetCluster().GetClusterId() || last.Loading() || len(last.GetGroupIds()) != len(lost) {

@@ -12,15 +12,15 @@ import (
 )
 
 const (
-	// The data directory may be a mount point, so the restore is staged in a subfolder of it. Servers refuse to start on a directory
-	// that has files but no identity file.
+	// The data directory may be a mount point, so the restore is staged in a subfolder of it. No server can start on an unfinished
+	// restore, because servers refuse a directory that has files but no identity file.
 	stageName, identityName = "restore-unfinished", "identity.json"
 	// movingName is a file in the staging folder. It lists the entries that are about to be moved into the data directory.
 	movingName = "moving"
 )
 
-// staged calls fill to build a data directory in a staging folder, and moves the result into dir once it is complete. It first
-// removes the leftovers of an earlier attempt.
+// staged builds a data directory in a staging folder by calling the function fill, and moves the result into dir once it is
+// complete. It first removes the leftovers of an earlier attempt.
 func staged(dir string, fill func(stage string) error) error {
 	stage := filepath.Join(dir, stageName)
 	listed, _ := os.ReadFile(filepath.Join(stage, movingName)) // exists only after an interrupted move

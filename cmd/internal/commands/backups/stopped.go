@@ -58,7 +58,7 @@ func saveStopped(ctx context.Context, std cli.Streams, dataDir string, create fu
 		Unreadable: func(group uint64, _ error) { damaged[group] = true },
 	}
 	for _, g := range node.Map().GetGroups() {
-		if g.GetGroupId() != clusterv1.DirectoryGroup { // a restore needs only the map from the directory group
+		if g.GetGroupId() != clusterv1.DirectoryGroup { // the directory group is not saved, because a restore needs only its range map
 			options.Lost = append(options.Lost, g.GetGroupId())
 		}
 	}

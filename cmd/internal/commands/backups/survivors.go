@@ -26,15 +26,15 @@ import (
 // retireTimeout is how long a node may take to stop and restart with an empty data directory.
 const retireTimeout = 2 * time.Minute
 
-// peer is a node that responded. Its client names the node and cluster in each call, so that no other node accepts the call.
+// peer is a node that responded. Its client sends the node id and the cluster id with each call, so that no other node accepts the call.
 type peer struct {
 	nodev1.NodeServiceClient
 	address, cluster string
 	hello            *nodev1.HelloResponse
 }
 
-// greet connects to a node. The connection stays open until ctx ends. The peer's address is that of the node API, whichever port
-// was given.
+// greet connects to a node. The connection stays open until ctx ends. The returned peer has the address of the node API, even if
+// the caller gave another port of the node.
 func (r *recovery) greet(ctx context.Context, address string) (*peer, error) {
 	c := *r.client
 	c.Addr = client.WithPort(strings.TrimSpace(address), signpost.NodePort)
@@ -109,8 +109,8 @@ func (r *recovery) cluster(ctx context.Context, from []string) error {
 	return founding.Restore(ctx, r.std, *r.client, addresses[:min(len(addresses), clusterv1.MaxReplicas)], b, why, r.takeOver)
 }
 
-// begun returns the backup of an interrupted recovery, if a survivor has already left the old cluster. That backup must be reused,
-// because the node that left may have had the most up-to-date replicas.
+// begun returns the backup that an interrupted recovery made, if a surviving node has already left the old cluster. The recovery
+// must then reuse that backup instead of making a new one, because the node that left may have had the most up-to-date replicas.
 func (r *recovery) begun(ctx context.Context) (backup.Backup, bool) {
 	store, err := r.places.Existing(r.to)
 	if err != nil || r.confirm == "" || r.dryRun {

@@ -120,7 +120,7 @@ func (f *benchLives) parts() ([]benchPart, error) {
 	var parts []benchPart
 	for _, groups := range counts {
 		part := benchPart{settings, o}
-		if f.dataDir == "" { // an existing data directory has its own number of groups
+		if f.dataDir == "" { // -groups does not apply to an existing data directory
 			part.options.Target = f.localName(groups)
 		}
 		if part.options.Local, err = f.local(groups); err != nil {

@@ -48,7 +48,7 @@ func (f *benchLocal) declareProcesses(set *flag.FlagSet, groups string) {
 	set.StringVar(&f.workDir, "work-dir", "", "`DIR` directory for the processes' data; default is the system's temporary directory")
 }
 
-// action returns an action that records the given flags for the result file, and then calls run.
+// action wraps the function run in a cli.Action, which first records the command line's flags for the result file.
 func (f *benchLocal) action(set *flag.FlagSet, run func(context.Context, cli.Streams) error) cli.Action {
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) > 0 {
@@ -59,7 +59,7 @@ func (f *benchLocal) action(set *flag.FlagSet, run func(context.Context, cli.Str
 	}
 }
 
-// measure returns an action that measures the targets that parts returns.
+// measure returns a cli.Action that gets the targets from the given function, and measures them.
 func (f *benchLocal) measure(set *flag.FlagSet, parts func() ([]benchPart, error)) cli.Action {
 	return f.action(set, func(ctx context.Context, std cli.Streams) error {
 		made, err := parts()
@@ -103,7 +103,7 @@ func (f *benchLocal) checkLocal() error {
 	return f.check()
 }
 
-// sized applies -repeat and -duration to a size.
+// sized returns the size preset with the overrides from -repeat and -duration.
 func (f *benchLocal) sized(size suite.Size) suite.Size {
 	if f.repeat > 0 {
 		size.Repetitions, size.Rounds = f.repeat, f.repeat

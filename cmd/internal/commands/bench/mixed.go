@@ -17,7 +17,8 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
-// benchMixed measures how queries affect adds and small queries. Those run alone first, and then together with the queries.
+// benchMixed measures how a background load of queries affects adds and small queries. The adds and small queries first run alone,
+// and then together with the background load.
 type benchMixed struct {
 	*benchRun
 	readers, writers     orElse[int]
@@ -102,7 +103,7 @@ func (f *benchMixed) group(callers int, rate float64) pace.Options {
 	return o
 }
 
-// benchGroup is a group of callers, with the name of its runs.
+// benchGroup is a group of callers. Its name labels its runs in the results.
 type benchGroup struct {
 	name string
 	// disturbs marks the background load, whose effect on the other groups is measured.
@@ -142,8 +143,8 @@ func (f *benchMixed) measure(ctx context.Context, m *benchMeasured) error {
 	return nil
 }
 
-// groups returns the groups that have callers. As in production, each group has its own connections, so that the groups compete only
-// in the server. The readers' kind of query is set later.
+// groups returns the groups of callers, omitting empty ones. As in production, each group has its own connections, so the groups
+// compete only inside the server. The kind of query that the readers send is set later.
 func (f *benchMixed) groups(addresses []string, small *scenario.Kind) (groups []benchGroup, hangUp func(), err error) {
 	var hangUps []func()
 	hangUp = func() {
@@ -179,7 +180,8 @@ func (f *benchMixed) groups(addresses []string, small *scenario.Kind) (groups []
 	return groups, hangUp, nil
 }
 
-// together measures the groups concurrently. The readers send queries of the kind asked, which is nil in the phase without readers.
+// together measures the groups of callers concurrently. The parameter asked is the kind of query that the readers send. It is nil
+// in the baseline phase, which has no readers.
 func (f *benchMixed) together(ctx context.Context, m *benchMeasured, groups []benchGroup, asked *scenario.Kind, length time.Duration) error {
 	blocks, step := m.session.Added(), "alone"
 	if asked != nil {
@@ -241,7 +243,7 @@ func (c *slowConn) Read(into []byte) (int, error) {
 	time.Sleep(time.Until(c.free))
 	// Small reads keep the rate even and the sleeps short.
 	n, err := c.Conn.Read(into[:min(len(into), max(1, c.rate/50))])
-	// Allow up to 100 ms of catching up, because sleeps overshoot. Longer idle periods earn no extra credit.
+	// Sleeps take longer than requested, so let the reader make up for at most 100 ms. A longer idle period allows no larger burst.
 	if earliest := time.Now().Add(-100 * time.Millisecond); c.free.Before(earliest) {
 		c.free = earliest
 	}

@@ -170,7 +170,7 @@ func (r *benchRun) check() error {
 	return r.validate()
 }
 
-// known returns the workload settings. With -data, it also returns the earlier result that they come from.
+// known returns the workload settings. With -data, they come from an earlier result file, which is returned too.
 func (r *benchRun) known() (generate.Settings, *result.File, error) {
 	if r.data == "" {
 		settings, err := r.settings(r.blocks)
@@ -236,7 +236,7 @@ func (m *benchMeasured) noteStep(step *result.Step) {
 	m.file.Steps = append(m.file.Steps, *step)
 }
 
-// watch calls measure, and records the resource usage of the target's processes if -pid names them.
+// watch runs one measurement, and records the resource usage of the target's processes if -pid names them.
 func (m *benchMeasured) watch(step string, measure func() error) error {
 	if !m.pids.has(m.target.Name) {
 		return measure()

@@ -184,7 +184,7 @@ func (s *sender) work(ctx context.Context, jobs <-chan job, results chan<- sent)
 	}
 }
 
-// put queues a job. It returns false if ctx ends first.
+// put queues a job. It returns false if ctx ends before the job is queued.
 func put(ctx context.Context, jobs chan<- job, j job) bool {
 	select {
 	case jobs <- j:

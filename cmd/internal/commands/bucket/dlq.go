@@ -117,7 +117,7 @@ func setUpDLQList(set *flag.FlagSet) cli.Action {
 type dlqView struct {
 	Objects  string `json:"objects"`
 	Rejected bool   `json:"rejected"`
-	// LeftAlone is true if the cluster leaves the dead letters to another metastore.
+	// LeftAlone is true if the cluster does not recover the dead letters, because it expects another metastore to do so.
 	LeftAlone bool           `json:"left_alone"`
 	Entries   []dlqEntryView `json:"entries"`
 	Truncated bool           `json:"truncated"`

@@ -44,7 +44,8 @@ type dlqChangeView struct {
 	Entries uint64         `json:"entries"`
 	Bytes   uint64         `json:"bytes,omitempty"`
 	Faults  []dlqFaultView `json:"faults"`
-	// These fields are set only by retry: the number of groups that are being swept now, and the nodes that did not respond.
+	// Only skerry dlq retry sets these fields: the number of groups that are now scanning for dead letters, and the nodes that did
+	// not respond.
 	Groups uint32   `json:"groups_swept,omitempty"`
 	Silent []string `json:"silent_nodes,omitempty"`
 }
@@ -143,7 +144,8 @@ func setUpDLQTakeOver(set *flag.FlagSet) cli.Action {
 			if err != nil {
 				return nil, err
 			}
-			// Data format 1 rejects this change. That matters only if the owner record currently blocks the cluster from using the bucket.
+			// A cluster with data format 1 rejects the take-over request. Send it anyway if the owner record keeps the cluster from using the
+			// bucket, so that the user sees the rejection. Otherwise there is nothing to do.
 			held := slices.ContainsFunc(state.GetNodes(), func(n *nodev1.NodeLiveness) bool { return n.GetReport().GetBucket() != nil })
 			if !state.GetMap().GetCluster().Supports(clusterv1.FeatureTakeOver) && !held {
 				return &cluster.ChangePlan{Nothing: "the cluster has taken over its bucket already"}, nil

@@ -184,8 +184,9 @@ func (i *clusterIndex) blocksOf(ctx context.Context, tenant string, yield func(*
 // tombstonesMax is the largest number of tombstones that a group lists.
 const tombstonesMax = 10_000
 
-// tombstones fetches the cluster's tombstones. An incomplete list causes only a warning. A cluster that was created for a rebuild
-// has no tombstones, and other clusters reject blocks that a block tombstone names.
+// tombstones fetches the cluster's tombstones. An incomplete list causes only a warning, because a rebuild is safe without it. A
+// cluster that was newly created for the rebuild has no tombstones. Any other cluster itself refuses to add a block that is listed
+// in a block tombstone.
 func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []string, error) {
 	var all rebuild.Tombstones
 	warnings := []string{}

@@ -72,7 +72,8 @@ func (k *addsKept) AddBlock(ctx context.Context, _ *metastorev1.AddBlockRequest,
 	return &metastorev1.AddBlockResponse{}, nil
 }
 
-// Rebuilt blocks must not count as client traffic, because the bucket may belong to another running metastore.
+// Adds by a rebuild must not count as client traffic. A client's add makes the cluster take over the bucket, which may still belong
+// to another running metastore.
 func TestRebuiltBlocksAreNoClients(t *testing.T) {
 	kept := &addsKept{}
 	i := &clusterIndex{client: &client.Client{Timeout: time.Minute}, index: kept}

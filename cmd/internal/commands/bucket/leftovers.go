@@ -31,8 +31,8 @@ func (r *LeftoverReport) note(leftover rebuild.Leftover) {
 	r.found = append(r.found, leftover)
 }
 
-// checkWhole fails if the index has not caught up after a restore. Its blocks may still be removed, so they do not prove that an
-// object is redundant.
+// checkWhole fails if the index has not caught up with the bucket after a restore. Blocks may still be removed from such an index,
+// so an indexed block does not prove that another object with the same data is redundant.
 func (i *clusterIndex) checkWhole(ctx context.Context) error {
 	m, err := i.restorer().Map(ctx)
 	if err == nil && m.GetCluster().GetRestoration().Open() {

@@ -49,7 +49,7 @@ func (o Operator) Operate(ctx context.Context, request *nodev1.OperateRequest) (
 // operateWithRetry is Operate with retries, for long enough to outlast an election. The request must be idempotent.
 func (o Operator) operateWithRetry(ctx context.Context, request *nodev1.OperateRequest) error {
 	var last error
-	_ = retry.Transient(ctx, 3*o.Client.Timeout, func() error { // last holds the same error, with hints for the user
+	_ = retry.Transient(ctx, 3*o.Client.Timeout, func() error { // the variable last keeps the same error, with hints for the user
 		_, last = o.Operate(ctx, request)
 		if failed := (*client.Error)(nil); errors.As(last, &failed) {
 			return failed.Status.Err()
@@ -67,7 +67,7 @@ func (o Operator) TakeOver(ctx context.Context, reason string) error {
 	return nil
 }
 
-// Compaction pauses or resumes compaction in all data groups except those in but.
+// Compaction pauses or resumes compaction in all data groups, except for the groups given as the last arguments.
 func (o Operator) Compaction(ctx context.Context, action nodev1.ControlCompactionRequest_Action, but ...uint64) error {
 	m, err := o.Map(ctx)
 	var groups []uint64
@@ -108,8 +108,8 @@ func (o Operator) Finish(ctx context.Context, r *clusterv1.Restoration) (string,
 	case !r.Open():
 		return "nothing to do: no restore is under way", nil
 	}
-	// Ignore cancellation from here on. An interruption between the two steps would leave compaction paused, with no open restore to
-	// explain why.
+	// Ignore cancellation from here on. An interruption after the restore is marked as complete, but before compaction is resumed, would
+	// leave compaction paused for no visible reason.
 	ctx = context.WithoutCancel(ctx)
 	if err := o.operateWithRetry(ctx, backup.Advance(r.GetBackupId(), clusterv1.Restoration_STATE_DONE)); err != nil {
 		return "", err
@@ -123,8 +123,8 @@ func (o Operator) Finish(ctx context.Context, r *clusterv1.Restoration) (string,
 	return "the restore is complete; compaction is running", nil
 }
 
-// Finished returns Finish's message for a restore that is already complete. It does not resume compaction, because an operator may
-// have paused it since.
+// Finished is for a restore that was completed earlier, and returns the same message as Finish. It does not resume compaction,
+// because an operator may have paused it since then.
 func (o Operator) Finished(ctx context.Context) (string, error) {
 	answer, err := client.Call(ctx, o.Client, o.Admin.CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
 	if err != nil {
@@ -148,7 +148,7 @@ func Loaded(b backup.Backup) string {
 	return fmt.Sprintf("restored %s from backup %s\n", output.Plural(blocks, "block"), b.GetId())
 }
 
-// Restored returns the line of Loaded, followed by instructions for completing the restore.
+// Restored returns the same output line as the function Loaded, followed by instructions for completing the restore.
 func Restored(b backup.Backup) string {
 	r := b.Restoration(nil, "")
 	since := ""

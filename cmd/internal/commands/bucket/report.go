@@ -21,7 +21,7 @@ type ScanReport struct {
 	// Resumed is the number of shards that an earlier run had finished.
 	Resumed int `json:"shards_done_before,omitempty"`
 	rebuild.Counts
-	// Removable is the number of doubled blocks that -repair would remove or has removed.
+	// Removable is the number of blocks that -repair would remove or has removed, because all their profiles are also in other blocks.
 	Removable int `json:"removable"`
 	// Leftovers is set only with -delete-leftovers.
 	Leftovers *LeftoverReport `json:"leftovers,omitempty"`
@@ -29,7 +29,7 @@ type ScanReport struct {
 	Restore string `json:"restore,omitempty"`
 	// Warnings describe what the command could not determine.
 	Warnings []string `json:"warnings"`
-	// Findings holds the first objects of each verdict, except for indexed.
+	// Findings lists the first few objects for each verdict, except for the verdict "indexed".
 	Findings []rebuild.Finding `json:"findings"`
 
 	std   cli.Streams
@@ -161,8 +161,8 @@ func (r *ScanReport) writeLeftovers(w io.Writer) (err error) {
 	return err
 }
 
-// repair removes doubled blocks from the index and updates the report. It skips a block if the blocks that duplicate it have
-// changed. The next check examines that block again.
+// repair removes doubled blocks, whose profiles are all in other blocks too, from the index. It updates the report. It skips a block
+// if those other blocks have changed since the scan; the next check examines the skipped block again.
 func (r *ScanReport) repair(ctx context.Context, index rebuild.Remover, repeats []rebuild.Repeat) error {
 	for _, repeat := range repeats {
 		removed, err := rebuild.Remove(ctx, index, repeat)

@@ -30,8 +30,8 @@ func (i *clusterIndex) restorer() Operator {
 	return Operator{Client: i.operator, Admin: i.admin}
 }
 
-// afterRestore checks whether the cluster has an open restore. If so, it configures the rebuild to catch up with the bucket, and
-// returns the restoration.
+// afterRestore checks whether the cluster has an unfinished restore. If so, it configures the rebuild to catch up with the bucket,
+// and returns the cluster's record of the restore.
 func (i *clusterIndex) afterRestore(ctx context.Context, options *rebuild.Options, dropAbsent bool) (*clusterv1.Restoration, error) {
 	m, err := i.restorer().Map(ctx)
 	if noOperatorAccess(err) {
@@ -51,7 +51,8 @@ func (i *clusterIndex) afterRestore(ctx context.Context, options *rebuild.Option
 		return nil, flags.Usagef("the cluster was just restored: run the first rebuild without -tenant and -doubtful")
 	}
 	i.recoversGroups = r.GetClusterId() == m.GetCluster().GetClusterId()
-	// Scan further back than the backup, because a compacted block's id has the time of its oldest source.
+	// Start the scan before the time of the backup. A block that was compacted after the backup can have an older id, because its id
+	// has the time of its oldest source block.
 	if since := time.Unix(0, r.GetSince()); options.Since.After(since) {
 		options.Since = since
 	}
@@ -71,9 +72,9 @@ func noOperatorAccess(err error) bool {
 	return errors.As(err, &failed) && slices.Contains([]codes.Code{codes.Unimplemented, codes.PermissionDenied, codes.Unauthenticated}, failed.Status.Code())
 }
 
-// checkNoRestore fails if the cluster has an open restore, which a rebuild cannot complete without the admin API. Such a rebuild
-// only adds blocks, which is enough for Pyroscope's own metastore and for a cluster that was not restored. The trailer of any
-// index response shows whether a restore is open.
+// checkNoRestore is called when a rebuild has no access to the admin API. It fails if the cluster has an unfinished restore, because
+// completing one needs that API. Without the admin API a rebuild only adds blocks, which is enough for Pyroscope's own metastore
+// and for a cluster that was not restored. The gRPC trailer of any index response shows whether a restore is unfinished.
 func (i *clusterIndex) checkNoRestore(ctx context.Context, noAccess error) error {
 	if _, err := i.Lookup(ctx, "", 0, []string{ulid.Zero.String()}); err != nil {
 		return err
@@ -84,7 +85,8 @@ func (i *clusterIndex) checkNoRestore(ctx context.Context, noAccess error) error
 	return nil
 }
 
-// endRestore completes the restore and resumes compaction, unless the index still has absent or busy blocks.
+// endRestore completes the restore and resumes compaction. It fails instead if the index still has blocks without an object (verdict
+// absent), or blocks that could not be removed yet (verdict busy).
 func (i *clusterIndex) endRestore(ctx context.Context, r *clusterv1.Restoration, report *ScanReport) (err error) {
 	if err := report.failure(rebuild.Absent, rebuild.Busy); err != nil {
 		return fmt.Errorf("%w; compaction stays paused: make sure that this is the cluster's bucket, and see above", err)

@@ -16,8 +16,9 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Catching up with the wrong bucket would add all blocks of another cluster. So the catch-up starts only after the owner record,
-// the backup or the index has confirmed the bucket, or if none of the three offers any evidence.
+// Catching up with the wrong bucket would add all blocks of another cluster to the index. So the bucket is first checked against three
+// sources of evidence: its owner record, the backup and the index. The catch-up starts if one of them confirms the bucket, or if
+// none of them offers any evidence.
 
 const (
 	ownerRecordName, maxOwnerRecordBytes = "skerry-owner.json", 64 << 10
@@ -31,7 +32,7 @@ type ownerRecord struct {
 	Predecessors []string `json:"predecessors"`
 }
 
-// isOf reports whether the owner is the cluster, or one that the cluster was restored from.
+// isOf reports whether the record's owner is the given cluster, or an earlier cluster from which the given one was restored.
 func (r ownerRecord) isOf(c *clusterv1.Cluster) bool {
 	return r.ClusterID == c.GetClusterId() || c.Supersedes(r.ClusterID) || r.ClusterID == c.GetRestoration().GetClusterId()
 }
@@ -89,8 +90,8 @@ func (t *TakeOver) CheckBackup(ctx context.Context, b backup.Backup) error {
 	return nil
 }
 
-// checkIndex verifies the bucket against blocks of the index. It is the last resort, because the index can be queried only after
-// the backup is loaded.
+// checkIndex checks that this is the right bucket by looking for the objects of some indexed blocks. It is the last resort, because
+// the index can be queried only after the backup is loaded.
 func (t *TakeOver) checkIndex(ctx context.Context, index *clusterIndex) error {
 	if t.recognised || t.dropAbsent {
 		return nil
@@ -117,8 +118,8 @@ func (t *TakeOver) checkIndex(ctx context.Context, index *clusterIndex) error {
 	if len(all) == 0 {
 		return nil
 	}
-	// Prefer the oldest blocks of high levels. High levels are compacted last, and a compacted block keeps the time of its oldest
-	// source.
+	// Prefer the oldest blocks of high levels, because they are the most likely to be recognised in the bucket. High levels are
+	// compacted last, and the result of a compaction has the time of its oldest source block.
 	slices.SortFunc(all, func(a, b sample) int {
 		return cmp.Or(cmp.Compare(b.level, a.level), a.location.ID.Compare(b.location.ID))
 	})

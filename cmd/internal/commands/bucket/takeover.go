@@ -34,8 +34,8 @@ the roles are checked before anything is changed.
 `
 
 const (
-	// Blocks cannot be removed while they are in a transfer. If the catch-up finds such blocks, it runs up to busyAttempts times, with
-	// busyPause between the runs.
+	// A block cannot be removed from the index while it is being transferred between groups. If the catch-up finds such blocks, it runs
+	// up to busyAttempts times, and waits for busyPause between the runs.
 	busyAttempts, busyPause = 5, 2 * time.Second
 	// loadedTimeout is how long the cluster may take to report that the backup is loaded.
 	loadedTimeout = time.Minute
@@ -59,14 +59,14 @@ func TakeOverFlags(set *flag.FlagSet) (*TakeOver, backup.Places) {
 	return t, config.PlacesOf(set, t.settings)
 }
 
-// Wanted reports whether -take-over was given. It is false for a nil receiver. All other methods do nothing unless it is true.
+// Wanted reports whether -take-over was given. It returns false for a nil receiver. Without -take-over, all other methods do nothing.
 func (t *TakeOver) Wanted() bool { return t != nil && t.wanted }
 
 // Bucket returns the bucket that Open has opened.
 func (t *TakeOver) Bucket() objects.Bucket { return t.bucket }
 
-// Open opens the bucket, and checks that it can be listed. It must be called before a backup location is opened, because opening
-// one overwrites the bucket's name in the flags.
+// Open opens the cluster's bucket, and checks that it can be listed. Call it before opening a backup location, because that
+// overwrites the bucket name in the shared storage flags.
 func (t *TakeOver) Open(ctx context.Context) error {
 	if !t.Wanted() {
 		if t != nil && t.dropAbsent {
@@ -137,8 +137,8 @@ func (t *TakeOver) Catch(ctx context.Context, std cli.Streams, c *client.Client)
 	return err
 }
 
-// Run takes over the bucket, catches up with it, and resumes compaction. It is safe to repeat. If complete is true, an error only
-// reports individual objects that could not be added.
+// Run takes over the bucket, catches up with it, and resumes compaction. It is safe to repeat. If Run returns true together with an
+// error, the restore is complete, and the error only reports individual objects that could not be added.
 func (t *TakeOver) Run(ctx context.Context, std cli.Streams, c *client.Client, conn *grpc.ClientConn) (complete bool, err error) {
 	index := newClusterIndex(c, conn, "")
 	restoration, err := index.awaitLoaded(ctx)
@@ -182,8 +182,8 @@ func (t *TakeOver) Run(ctx context.Context, std cli.Streams, c *client.Client, c
 	return true, errors.Join(report.write(std.Out), report.failure(index.notRebuilt()...))
 }
 
-// awaitLoaded waits until the cluster reports the backup as loaded, and returns the restoration. It retries because a router
-// returns its own, possibly stale map while the directory has no leader.
+// awaitLoaded waits until the cluster reports the backup as loaded, and returns the cluster's record of the restore. It has to retry,
+// because while the directory has no leader, a router returns its own copy of the range map, which may be stale.
 func (i *clusterIndex) awaitLoaded(ctx context.Context) (restoration *clusterv1.Restoration, err error) {
 	_ = retry.Transient(ctx, loadedTimeout, func() error { // err holds the same error, with hints for the user
 		var m *clusterv1.RangeMap
@@ -205,7 +205,7 @@ func (t *TakeOver) catchUp(ctx context.Context, std cli.Streams, index *clusterI
 	now := time.Now()
 	report := newScanReport(std, t.bucket.String(), defaultListed, now)
 	defer report.clear()
-	// afterRestore moves Since back as far as is needed.
+	// The scan does not really start at the current time: afterRestore moves options.Since back as far as needed.
 	options := rebuild.Options{Since: now, Concurrency: defaultConcurrency, Now: now, Found: report.found, Progress: report.progress}
 	_, err := index.afterRestore(ctx, &options, t.dropAbsent)
 	if err != nil {

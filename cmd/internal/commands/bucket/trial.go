@@ -156,7 +156,7 @@ func (t *trial) lists(ctx context.Context, options objects.ListOptions, want ...
 	}
 }
 
-// errorUnless returns err if that is set. Otherwise it returns an error with the given text if right is false.
+// errorUnless returns err if it is not nil. Otherwise it checks the condition, and returns an error with the given text if that is false.
 func errorUnless(err error, right bool, otherwise string) error {
 	if err == nil && !right {
 		return errors.New(otherwise)
@@ -164,7 +164,7 @@ func errorUnless(err error, right bool, otherwise string) error {
 	return err
 }
 
-// expect returns an error unless err matches want.
+// expect returns an error unless err matches the expected error.
 func expect(err, want error, otherwise string) error {
 	if errors.Is(err, want) {
 		return nil

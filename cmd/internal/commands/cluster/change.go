@@ -59,8 +59,8 @@ func ChangeFlags(set *flag.FlagSet) *change {
 // ChangePlan describes a change that a command requests, and how to wait for it.
 type ChangePlan struct {
 	Action func(*nodev1.OperateRequest)
-	// left briefly describes the remaining work, or returns "" when the change is complete. It returns an error if the change can no
-	// longer complete. left is nil for changes that take effect immediately.
+	// The function left briefly describes the remaining work, or returns "" when the change is complete. It returns an error if the
+	// change can no longer complete. It is nil for changes that take effect immediately.
 	left func(State, *nodev1.OperateResponse) (string, error)
 	// watch is the command that shows the progress of the change.
 	watch string
@@ -110,7 +110,7 @@ type changeView struct {
 	RebalanceID uint32   `json:"rebalance_id,omitempty"`
 }
 
-// Run calls plan to build the change, requests it, waits for it if -wait is given, and prints the outcome.
+// Run builds the change with the given function and sends it to the cluster. It waits if -wait is given, and prints the outcome.
 func (ch *change) Run(ctx context.Context, std cli.Streams, plan func(*Asker) (*ChangePlan, error)) error {
 	if ch.waitTimeout <= 0 {
 		return flags.Usagef("-wait-timeout is %s: want more than 0", ch.waitTimeout)
@@ -192,7 +192,7 @@ func (ch *change) writeSteps(std cli.Streams, view changeView) error {
 	return nil
 }
 
-// finish writes the outcome. The text output includes the closing words only if there was no error.
+// finish writes the outcome. In text output, the final message is printed only if there was no error.
 func (ch *change) finish(std cli.Streams, view changeView, words string, fault error) error {
 	return client.Show(std, ch.client, view, func(w io.Writer) error {
 		if err := ch.writeSteps(std, view); err != nil || fault != nil {

@@ -50,8 +50,8 @@ func Commands() []cli.Command {
 	})
 }
 
-// State is the cluster's state as the directory's leader reports it. If there is no leader, it is the router's partial view. See
-// Whole.
+// State is the cluster's state as the directory's leader reports it. If there is no leader, it is the router's partial view. The
+// method Whole tells the two apart.
 type State struct {
 	*nodev1.ClusterStateResponse
 }

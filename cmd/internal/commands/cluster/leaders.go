@@ -147,8 +147,8 @@ func setUpLeadersTransfer(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// oneID parses the single argument as a numeric id. For errors, what names the kind of id, and list is the command that lists
-// them.
+// oneID parses the single argument as a numeric id. The last two parameters are for error messages: the kind of id, such as "group",
+// and the command that lists the valid ids.
 func oneID(args []string, what, list string) (uint64, error) {
 	if len(args) != 1 {
 		return 0, flags.Usagef("give the number of one %s; see: %s", what, list)

@@ -43,7 +43,8 @@ func nodeStateCommands() []cli.Command {
 }
 
 // stillNeeded returns a warning if stopping the drained node would cost a group its quorum, because another voter is running but
-// does not respond to the group's leader. The check before the drain cannot detect a broken connection between two followers.
+// cannot be reached by the group's new leader. The safety check before the drain misses this case: the two were both followers
+// then, and a broken connection between followers cannot be detected.
 func stillNeeded(state State, node string) string {
 	for _, group := range state.GetMap().GetGroups() {
 		silent := state.report(state.Leader(group.GetGroupId()).Node, group.GetGroupId()).GetSilentFollowers()
@@ -81,13 +82,13 @@ func replicasLeft(state State, node string) string {
 type nodeChange struct {
 	name, summary, detail string
 	state                 clusterv1.NodeState
-	// canEnd is true if -off can revert the change.
+	// canEnd is true if the flag -off can revert the change.
 	canEnd bool
 	// removes is true if the change ends with the node's removal. There is then nothing to do for a node that is already removed.
 	removes bool
 	// left describes the remaining work. It returns "" when the change is complete.
 	left func(state State, node string) string
-	// unsafe explains why the node is still needed after left has returned "". It may be nil, and -force skips it.
+	// The optional function unsafe explains why the node is still needed even though no work remains. -force skips this check.
 	unsafe func(state State, node string) string
 }
 

@@ -97,7 +97,7 @@ func moveText(o *clusterv1.Operation) string {
 		text = copied(p, o.GetPaused() || p.GetWaits() != "")
 	}
 	if o.GetPaused() && o.GetState() == clusterv1.Operation_STATE_RUNNING {
-		return "paused; " + text // the pause is the only reason for waiting
+		return "paused; " + text // omit the reason for waiting, which can only be the pause
 	}
 	if p.GetWaits() != "" {
 		text += "; waiting: " + p.GetWaits()

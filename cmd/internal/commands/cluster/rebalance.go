@@ -102,8 +102,8 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 			switch {
 			case err != nil:
 			case plan.GetResizes():
-				// Send the goal instead of the plan's id. Replicas and leaders are still moving right after nodes have changed, so the cluster
-				// plans again once they have settled.
+				// Send the goal instead of the plan's id, so that the cluster makes a new plan later. Right after nodes have joined or left,
+				// replicas and leaders are still moving, and the cluster plans once they have settled.
 				action.Goal = goal
 				w.left = untilResized(w.left, plan, func() (bool, error) { return stillResizes(ask, std, goal) })
 			case !plan.Empty():
@@ -118,8 +118,8 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// onlySpread adjusts the ChangePlan for a plan without range moves. With -wait, the command still waits for replicas and leaders to be
-// spread.
+// onlySpread adjusts the ChangePlan when the rebalance would move no ranges. With -wait, the command still waits until replicas and
+// leaders are spread evenly over the nodes.
 func onlySpread(ask *Asker, w *ChangePlan, wait bool) error {
 	state, err := ask.Cluster()
 	if status := state.GetRebalance(); wait && (status.GetSpreading() != "" || status.GetSpreadingBlocked() != "") {
@@ -130,7 +130,8 @@ func onlySpread(ask *Asker, w *ChangePlan, wait bool) error {
 	return err
 }
 
-// untilSpread waits for the rebalance that the response names, if it names one, and then for replicas and leaders.
+// untilSpread returns a progress function for -wait. It first waits for the rebalance that the cluster's response names, if any, and
+// then until replicas and leaders are spread over the nodes.
 func untilSpread(std cli.Streams) func(State, *nodev1.OperateResponse) (string, error) {
 	ended := false
 	return func(state State, response *nodev1.OperateResponse) (string, error) {
@@ -152,9 +153,9 @@ func untilSpread(std cli.Streams) func(State, *nodev1.OperateResponse) (string, 
 	}
 }
 
-// untilResized wraps wait with a final check that the groups were resized as previewed. The cluster makes its own plan after the
-// preview. That plan does less if a group is unavailable at that moment, or if a node of an earlier release has become the
-// directory's leader.
+// untilResized extends a progress function with a final check that the number of groups has changed as the preview showed. The
+// check is needed because the cluster makes its own plan after the preview. That plan changes less if a group is unavailable at
+// that moment, or if a node of an earlier release has become the directory's leader.
 func untilResized(
 	wait func(State, *nodev1.OperateResponse) (string, error), preview *nodev1.RebalancePlan, resizes func() (bool, error),
 ) func(State, *nodev1.OperateResponse) (string, error) {
@@ -178,7 +179,8 @@ func untilResized(
 func stillResizes(ask *Asker, std cli.Streams, goal *clusterv1.RebalanceGoal) (bool, error) {
 	plan, err := askPlan(ask, std, goal)
 	if goal.GetStreamGroups() > 0 {
-		// Resizes is set for any number that differs from the cluster's own choice.
+		// The plan's Resizes field cannot be used here: it is set whenever the requested number of stream groups differs from the number
+		// that the cluster would choose.
 		return plan.GetStreamGroupsAfter() != plan.GetStreamGroupsBefore() || len(plan.GetCreatedGroups()) > 0, err
 	}
 	return plan.GetResizes(), err

@@ -231,7 +231,7 @@ func ifSet[T comparable](value T, text string) string {
 
 func unlessZero(n uint32) string { return ifSet(n, strconv.FormatUint(uint64(n), 10)) }
 
-// setNumber returns a parser for a setting or flag whose value is a number from 1 to most.
+// setNumber returns a parser for a setting or flag whose value is a number between 1 and the given maximum.
 func setNumber(to *uint32, most uint64) func(string) error {
 	return func(text string) error {
 		n, err := strconv.ParseUint(text, 10, 32)

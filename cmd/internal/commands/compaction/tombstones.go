@@ -129,7 +129,7 @@ func writeTombstones(std cli.Streams, c *client.Client, answer *adminv1.ListTomb
 	}, silent.Err())
 }
 
-// waits formats the age of a tombstone, or the time until its waiting period starts.
+// waits formats the age of a tombstone. If its deletion delay has not started yet, it formats the time until the delay starts.
 func waits(now time.Time, since int64) string {
 	if to := time.Unix(0, since).Sub(now); to > 0 {
 		return "in " + output.Span(to)

@@ -51,8 +51,8 @@ func bashWords(line, home string) []bashWord {
 	return append(words, bashWord{line[start:], string(text), quote})
 }
 
-// forBash returns the escaped completions that bash substitutes for replaced, which is the end of the word being typed. It omits
-// candidates that cannot be written inside the currently open quotes.
+// forBash escapes the candidates for bash. Bash replaces only the end of the word being typed, given in the parameter replaced, so
+// each result covers only that part. Candidates that cannot be written inside the currently open quotes are omitted.
 func forBash(all []candidate, word bashWord, replaced string) []string {
 	stays, ok := strings.CutSuffix(word.raw, replaced)
 	if !ok {

@@ -111,7 +111,7 @@ func (c *completer) flag(word string) completion {
 	return completion{completeWords, beginning(all, word)}
 }
 
-// value completes the value of a flag. before is the part of the word that precedes the value.
+// value completes the value of a flag. The parameter before is the text that precedes the value in the same word, such as "-name=".
 func (c *completer) value(f *flag.Flag, before, word string) completion {
 	if f.Name == "confirm" {
 		return completion{kind: completeWords} // a confirmation must be typed by hand

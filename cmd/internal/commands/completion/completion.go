@@ -52,9 +52,9 @@ names. If it does not respond within a second, none are offered.
 //	skerry __complete bash REPLACED LINE
 //	skerry __complete zsh|fish [WORD...] UNFINISHED
 //
-// LINE is the command line up to the cursor, and REPLACED is the suffix that bash will replace. The other shells do their own
-// quoting. The output is a completionKind, followed by one line for each candidate. For fish a tab and the description follow the
-// candidate, and for zsh a tab and the text to display.
+// LINE is the command line up to the cursor, and REPLACED is the suffix of LINE that bash will replace. Zsh and fish handle quoting
+// themselves. The output is a completionKind, followed by one line for each candidate. For fish, each line ends with a tab and the
+// candidate's description. For zsh, it ends with a tab and the text to display.
 const CompleteCommand = "__complete"
 
 // AnswerShell implements CompleteCommand.

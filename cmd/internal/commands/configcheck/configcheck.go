@@ -64,7 +64,7 @@ func setUp(set *flag.FlagSet) cli.Action {
 		if server.HasNode() {
 			err = v.examine(server.Node)
 		}
-		// The settings are shown in any case, since a file is often checked on another machine than the server's.
+		// Show the settings even if they cannot be used here, because a file is often checked on a machine other than the server's.
 		if unusable := process.Check(server); unusable != nil {
 			v.unusable = true
 			err = errors.Join(err, fmt.Errorf("skerry %s cannot work with these settings here: %w", server.Command, unusable))

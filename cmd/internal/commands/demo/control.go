@@ -79,7 +79,7 @@ func call(ctx context.Context, std cli.Streams, args []string, what request) (re
 	return r, err
 }
 
-// accept passes connections on until the listener is closed.
+// accept sends incoming connections to the channel until the listener is closed.
 func accept(ctx context.Context, listener net.Listener, callers chan<- net.Conn) {
 	for {
 		conn, err := listener.Accept()
@@ -124,7 +124,7 @@ func (d *demo) addNodes(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("the demo has %d nodes already, and does not grow further; to rebalance again, run: %s rebalance start -wait -addr %s",
 			d.cluster.Size(), shellWord(filepath.Join(d.dir, "skerry")), d.address)
 	}
-	// A rebalance moves nothing to a group that has a voter down, so the killed node comes back early.
+	// Restart the killed node early, because a rebalance moves nothing to a group while one of its voters is down.
 	if d.restart != nil {
 		if err := d.restartNode(ctx); err != nil {
 			return "", err

@@ -11,7 +11,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// tenants and services replace the generator's numbered names. The first ones get the most data.
+// These tenant and service names replace the generator's numbered names. The names at the start of each list get the most data.
 var (
 	tenants = strings.Fields(`storefront payments search streaming logistics ads identity analytics mobile-api messaging maps billing
 		warehouse marketplace gaming support fraud media-encoding ci-builds data-lake notifications partners travel loyalty
@@ -19,7 +19,7 @@ var (
 	services = strings.Fields(`checkout gateway catalog auth cart orders ranking indexer scheduler mailer inventory pricing sessions
 		thumbnails ledger router exporter importer webhooks reports cache feed geocoder uploader reviews coupons invoices shipping
 		tracking audit quota renderer translator archiver crawler notifier sync metrics admin cron`)
-	// In the last growthPeriod, the small grownTenants swap their data volumes with the large shrunkTenants.
+	// During the most recent growthPeriod, the small tenants in grownTenants swap data volumes with the large ones in shrunkTenants.
 	grownTenants  = []string{"ml-inference", "voice-assistant", "iot-gateway"}
 	shrunkTenants = []string{"search", "logistics", "analytics"}
 )
@@ -27,9 +27,9 @@ var (
 const (
 	historyBlocks = 5_000
 	growthPeriod  = 3 * time.Hour
-	// finalLevel is the level that is not compacted further. The history uses it, so that it creates no compaction backlog.
+	// finalLevel is the highest compaction level. The preloaded blocks have this level, so that they create no compaction backlog.
 	finalLevel = 3
-	// historyScale enlarges the objects of the history, so that its few blocks hold about a day of the live load.
+	// historyScale multiplies the object sizes of the preloaded blocks, so that a few blocks add up to about a day of the live load.
 	historyScale = 200
 )
 

@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	// The demo starts with one node in each zone, and add-nodes adds a second one.
+	// The demo starts with one node in each zone, and skerry demo add-nodes adds a second node to each zone.
 	zones = 3
 	// victim is the index of the node that skerry demo kill stops. The status page and the load use only the nodes with lower indexes.
 	victim   = 2
@@ -144,7 +144,7 @@ func (d *demo) start(ctx context.Context) (*load, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The link gives the printed commands a short path that also works under go run, where skerry is not on the PATH.
+	// The printed commands call skerry through a symlink. Its path is short, and also works under go run, where skerry is not on the PATH.
 	backups := filepath.Join(d.dir, "backups")
 	if err := errors.Join(os.Symlink(executable, filepath.Join(d.dir, "skerry")), os.Mkdir(backups, 0o700)); err != nil {
 		return nil, err

@@ -19,7 +19,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// LateOutboxes is the number of oldest outboxes that are examined in each group.
+// LateOutboxes is how many outboxes are examined in each group, starting with the oldest.
 const LateOutboxes = 10
 
 // doctor collects the state of a cluster from a router. Package planner/doctor turns the responses into findings.
@@ -33,14 +33,14 @@ type doctor struct {
 
 func (d *doctor) admin() adminv1.AdminServiceClient { return adminv1.NewAdminServiceClient(d.Conn) }
 
-// examine fills the survey. It fails only if it is interrupted, or if the caller is not authorized.
+// examine collects the cluster's state in d.survey. It fails only if it is interrupted, or if the caller is not authorized.
 func (d *doctor) examine() error {
 	d.survey.Router = d.Client.Addr
 	status, err := client.Call(d.Context, d.Client, d.admin().Status, &adminv1.StatusRequest{})
 	if err != nil {
 		failure := failureOf(err)
 		if failure == nil || failure.Unimplemented {
-			return err // a missing admin API or permission does not show that the router fails its clients
+			return err // not a finding: the router may serve its clients well without an admin API, or while it rejects this caller
 		}
 		d.survey.StatusFailure = failure
 		return nil

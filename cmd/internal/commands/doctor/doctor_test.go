@@ -154,7 +154,7 @@ func TestDoctor(t *testing.T) {
 	}
 }
 
-// The planner cannot import the causes of bucket errors, so it repeats their names. This test keeps the two lists equal.
+// Package planner/doctor cannot import the objects.Cause constants, so it has a copy of their names. This test keeps the two in sync.
 func TestEachCauseOfABucketIsFound(t *testing.T) {
 	for _, cause := range []objects.Cause{
 		objects.CauseDenied, objects.CauseCredentials, objects.CauseClock, objects.CauseRegion,

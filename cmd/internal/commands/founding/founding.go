@@ -272,7 +272,7 @@ func (i *initialization) found(ctx context.Context, out io.Writer, peers *peers,
 			if status.Code(err) != codes.FailedPrecondition {
 				return err
 			}
-			// Once a majority of the founders runs, a node with -join may enter the cluster before this call reaches it.
+			// Once a majority of the initial nodes is running, a node that was started with -join may join by itself before this call reaches it.
 			if hello, _ := peer.node.Hello(ctx, &nodev1.HelloRequest{}); hello.GetClusterId() == plan.clusterID {
 				return nil
 			}
@@ -300,8 +300,8 @@ func replicasOf(m *clusterv1.RangeMap) int {
 	return len(groups[len(groups)-1].GetReplicas())
 }
 
-// retryCall retries an idempotent call while the node is unavailable, for up to the client's timeout. timeout is the overall
-// deadline, which also covers a slow response.
+// retryCall retries an idempotent call while the node is unavailable. Two limits apply: retries stop after the client's timeout, and
+// the parameter timeout is the overall deadline, which includes waiting for a slow response.
 func (i *initialization) retryCall(ctx context.Context, peer *peer, what string, timeout time.Duration, call func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

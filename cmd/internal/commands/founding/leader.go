@@ -11,7 +11,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// directory sends requests to the leader of a new cluster's directory. It uses the node API, so the role node is enough.
+// directory sends requests to the leader of a new cluster's directory. It uses the node API, so the caller needs only the role "node".
 type directory struct {
 	*initialization
 	clusterID string

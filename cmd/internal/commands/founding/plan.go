@@ -75,7 +75,7 @@ type existsError struct {
 	error
 }
 
-// begun returns the first map of the members' cluster, or nil if no member reports it.
+// begun returns the range map with which the given nodes' cluster was created, or nil if none of them reports it.
 func begun(members []greeted) *clusterv1.RangeMap {
 	for _, node := range members {
 		if layout := node.hello.GetFounding(); layout.GetCluster().GetClusterId() == node.hello.GetClusterId() {
@@ -85,7 +85,8 @@ func begun(members []greeted) *clusterv1.RangeMap {
 	return nil
 }
 
-// checkBegun checks that the given nodes are exactly the cluster's initial nodes, or its current nodes if layout is nil.
+// checkBegun checks that the given nodes are exactly the cluster's initial nodes. If the initial layout is unknown (nil), it compares
+// them with the cluster's current nodes instead.
 func checkBegun(cluster string, layout *clusterv1.RangeMap, nodes, rest []greeted) error {
 	known, what := layout.GetNodes(), "was created with"
 	if layout == nil {

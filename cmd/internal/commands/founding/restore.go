@@ -24,8 +24,8 @@ func Restore(ctx context.Context, std cli.Streams, c client.Client, addresses []
 	return i.establish(ctx, std, addresses)
 }
 
-// open finds the backup that -restore names, and verifies all of it. This happens first, because a cluster that was created for
-// one backup cannot load another.
+// open finds the backup that -restore names, and verifies all of it. It must run before the cluster is created, because a cluster
+// that was created for a damaged backup cannot load another one.
 func (i *initialization) open(ctx context.Context, std cli.Streams) error {
 	b, err := i.places.Backup(ctx, i.restore)
 	if err = cmp.Or(err, b.Whole()); err == nil {
@@ -39,7 +39,7 @@ func (i *initialization) open(ctx context.Context, std cli.Streams) error {
 	return i.takeOver.CheckBackup(ctx, b)
 }
 
-// restores selects the backup, and takes the layout from it for all flags that were not given.
+// restores selects the backup to restore. The numbers of groups and replicas come from the backup, unless flags override them.
 func (i *initialization) restores(b backup.Backup, reason string, given map[string]bool) {
 	i.backup, i.reason = &b, reason
 	groups, streams := b.Groups()
@@ -67,8 +67,8 @@ func (i *initialization) checkRestore(plan founding) error {
 	}
 }
 
-// warnUnlessSuperseding warns if the new cluster should supersede the old one but does not. That cannot be fixed later, because
-// only a cluster's first map can record it.
+// warnUnlessSuperseding warns if the new cluster should be recorded as the successor of the old one, but is not. This cannot be fixed
+// later, because only a cluster's first range map can hold that record.
 func (i *initialization) warnUnlessSuperseding(std cli.Streams, plan founding) {
 	cluster := plan.layout.GetCluster()
 	if !i.supersedes || cluster.Supersedes(i.backup.Cluster()) {

@@ -100,8 +100,8 @@ func (p pod) ready() bool { return slices.Contains(p.Status.Conditions, conditio
 
 func (p pod) revision() string { return p.Metadata.Labels["controller-revision-hash"] }
 
-// removed reports whether the container is down after exiting with code 0. A node that the cluster has removed keeps exiting that
-// way.
+// removed reports whether the container is down after exiting with code 0. A node that the cluster has removed exits with that code
+// at every start.
 func (p pod) removed() bool {
 	node := p.node()
 	return node.State.Running == nil && node.LastState.Terminated != nil && node.LastState.Terminated.ExitCode == 0
@@ -133,7 +133,7 @@ func (a *api) pods(ctx context.Context, set statefulSet) (map[string]pod, error)
 	return pods, err
 }
 
-// delete deletes a pod, but not a later one of the same name.
+// delete deletes a pod. It leaves the pod alone if a newer pod of the same name has replaced it.
 func (a *api) delete(ctx context.Context, p pod) error {
 	options := fmt.Appendf(nil, `{"preconditions":{"uid":%q}}`, p.Metadata.UID)
 	_, err := a.call(ctx, http.MethodDelete, "/api/v1/namespaces/"+a.namespace+"/pods/"+p.Metadata.Name, options)

@@ -170,8 +170,8 @@ func (s *setup) scaleOut(ctx context.Context) error {
 	return s.release.run(ctx, "rebalance", "start", "-wait", "-wait-timeout", s.timeout.String(), "-reason", "the Helm release has another number of replicas")
 }
 
-// resized reports whether the cluster has another number of nodes than when it was created, or when its last rebalance
-// began. It also reports true while that rebalance is running, so that a repeated job waits for it.
+// resized reports whether the number of nodes has changed since the last rebalance began or, if there was none, since the cluster was
+// created. It also reports true while that rebalance is running, so that a repeated Helm job waits for it.
 func resized(state cluster.State) bool {
 	last := state.GetRebalance().GetRebalance()
 	since := max(state.GetMap().GetCluster().GetCreatedAt(), last.GetStartedAt())

@@ -130,7 +130,7 @@ func writeRetentionTables(w io.Writer, answer *adminv1.PlanRetentionResponse, si
 		func(w io.Writer) error { return truncated.Write(w, limit) }, silent.Write)
 }
 
-// groupVerdict is a verdict with its group, and the time in that group.
+// groupVerdict is a verdict of retention, together with the id and the current time of the group that made it.
 type groupVerdict struct {
 	group   uint64
 	now     int64
@@ -274,7 +274,7 @@ func writeQuestions(w io.Writer, questions []*nodev1.RetentionQuestion) error {
 	})
 }
 
-// first returns the earliest cutoff among the questions that have the same period as questions[0].
+// first returns the earliest cutoff time among the pending approvals that have the same retention period as questions[0].
 func first(questions []*nodev1.RetentionQuestion) string {
 	until := questions[0].GetUntil()
 	for _, q := range questions {

@@ -57,11 +57,12 @@ func setUpUndo(set *flag.FlagSet) cli.Action {
 		if err != nil || *dryRun {
 			return errors.Join(err, silent)
 		}
-		return errors.Join(silent, scan.Rebuild(ctx, std, oldestUndone(answer))) // scan from the oldest block's time, which is earlier than -since
+		return errors.Join(silent, scan.Rebuild(ctx, std, oldestUndone(answer))) // -since is the time of the removal, but the blocks themselves are older
 	}
 }
 
-// writeUndone reports how many removed shards keep their objects. incomplete is the error for groups that did not respond.
+// writeUndone reports for how many removed shards the deletion of objects was cancelled. The first result is the error for groups
+// that did not respond.
 func writeUndone(w io.Writer, answer *adminv1.UndoRetentionResponse, dry bool) (incomplete, err error) {
 	silent, kept, late := client.NewFailedGroups(), uint64(0), uint64(0)
 	for _, group := range answer.GetGroups() {
@@ -85,8 +86,8 @@ func writeUndone(w io.Writer, answer *adminv1.UndoRetentionResponse, dry bool) (
 	return silent.Err(), silent.Write(w)
 }
 
-// oldestUndone returns the time from which the bucket must be scanned. It returns the zero time, which scans everything, if that
-// time is unknown, as when an interrupted undo is repeated.
+// oldestUndone returns the time from which the bucket must be scanned. That time may be unknown, for example when an interrupted
+// undo is repeated. The result is then the zero time, so the whole bucket is scanned.
 func oldestUndone(answer *adminv1.UndoRetentionResponse) time.Time {
 	oldest := uint64(0)
 	for _, group := range answer.GetGroups() {

@@ -17,7 +17,7 @@ import (
 // Now is the groups' log time.
 const Now = 1_735_787_045_000_000_000
 
-// Ago returns the time d before Now.
+// Ago returns the time that is the given duration before Now.
 func Ago(d time.Duration) int64 { return Now - int64(d) }
 
 // asked reports whether a request covers a group. In the fake cluster, group 2 is busy, group 3 is idle and paused, and group 4 does
