@@ -212,7 +212,7 @@ func TestReportsStandForThemselves(t *testing.T) {
 	})
 }
 
-// A group with no due work gets no offers. A group that reports work but assigns none is not called by every poll.
+// A group with no due work gets no offers. A group that claims to have due work but assigns no jobs is not called again on every poll.
 func TestIdleGroupsAreNotAskedAgainAtOnce(t *testing.T) {
 	for name, test := range map[string]struct {
 		work   fakeWork
@@ -424,7 +424,7 @@ func TestNoGroupStarves(t *testing.T) {
 		}
 		served := map[uint64]int{}
 		polls := 0
-		// After the planner's waiting limit, at least one of four slots goes to the group that has waited longest.
+		// Once a group has waited longer than the planner's limit, at least one slot in four goes to the group that has waited longest.
 		bound := 30 + 2*groups
 		for ; polls < bound && len(served) < groups-1; polls++ {
 			c.queue(2, 0, capacity, 1) // more than workers can do

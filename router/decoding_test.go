@@ -135,7 +135,7 @@ func TestNodeInThisProcessNeedNotCheckAgain(t *testing.T) {
 	}
 }
 
-// 7 million empty records in 14 MiB would be 1 GB of structs.
+// A 14 MiB request with 7 million empty records is refused before decoding, because it would decode into 1 GB of structs.
 func TestCostlyRequestIsRefusedUndecoded(t *testing.T) {
 	c := newFakeCluster(t, 1, 1, 1)
 	conn := public(t, c.start(t, Options{}), Options{}, nil)
@@ -147,7 +147,7 @@ func TestCostlyRequestIsRefusedUndecoded(t *testing.T) {
 	if s := wantCode(t, err, codes.InvalidArgument); !strings.Contains(s.Message(), "memory") {
 		t.Errorf("got %q", s.Message())
 	}
-	// Client and server are both in this process and copy the message.
+	// The limit is generous, because client and server both run in this process and both copy the message.
 	if used := after.TotalAlloc - before.TotalAlloc; used > 200<<20 {
 		t.Errorf("%d MiB were allocated", used>>20)
 	} else {
@@ -204,7 +204,7 @@ func TestRegistrationCopiesDescriptions(t *testing.T) {
 	r := c.start(t, Options{})
 	r.RegisterPublic(wrapped)
 	metastorev1.RegisterIndexServiceServer(plain, &indexService{router: r})
-	// The original handler decodes into a request. A wrapped handler would pass something else.
+	// The generated handler passes a protobuf request to the decode function. A wrapped handler would pass another type.
 	handler := metastorev1.IndexService_ServiceDesc.Methods[0].Handler
 	_, err := handler(&indexService{router: r}, t.Context(), func(v any) error {
 		if _, ok := v.(proto.Message); !ok {

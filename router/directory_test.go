@@ -120,7 +120,7 @@ func TestStatusDoesNotAskRemovedNodes(t *testing.T) {
 	})
 }
 
-// If full disks are why groups have no leader, disk-full is the only finding.
+// If groups have no leader because disks are full, disk-full is the only finding.
 func TestStateWithoutDirectoryNamesFullDisks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 2, 1, 1)

@@ -13,8 +13,8 @@
 //	                   │                     │
 //	internal/rangemap  who owns what    internal/nodeclient  connections to nodes
 //
-// The router's range map may be out of date. A group that gets a misrouted call returns a RouteError with its own range descriptors,
-// and the router corrects its map with them.
+// The router's range map may be out of date. A group that gets a call for a range that it does not own returns a RouteError. That
+// error lists the group's current range descriptors, which the router uses to correct its map.
 //
 // The router never returns partial results: if one group cannot be reached, the whole request fails with UNAVAILABLE. It never decodes
 // the blocks in responses, caches data or writes to disk. It never passes a node's ABORTED, RESOURCE_EXHAUSTED or error detail on to a

@@ -65,7 +65,8 @@ func (r *Router) query(ctx context.Context, call fanout.Call, s *selection, into
 	return err
 }
 
-// report records the cost of a finished query in metrics, the trace, the trailer and the slow-query log, even if it failed.
+// report records the cost of a finished query, whether it succeeded or failed, in the metrics, the trace, the response trailer and
+// the slow-query log.
 func (r *Router) report(ctx context.Context, name string, s *selection, e *adminv1.QueryExplanation, err error) {
 	r.metrics.queried(name, e)
 	traceCost(ctx, e.GetCost())

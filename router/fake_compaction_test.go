@@ -25,7 +25,7 @@ type fakeWork struct {
 	paused bool
 	// generous makes the group assign one job more than it was offered.
 	generous bool
-	// apart makes the group fill no slots in a call with reports, like earlier releases.
+	// If apart is true, the group assigns no new jobs in a call that carries reports, like earlier releases.
 	apart bool
 	// legacy makes the group act like earlier releases: it reports no due work, and assigns no job in the call that creates it.
 	legacy bool
@@ -211,7 +211,7 @@ func (w *fakeWork) fill(slots int, out *nodev1.PollCompactionResponse) (created 
 	return created
 }
 
-// due counts up to 16 jobs, as groups do.
+// due counts the due jobs, but stops at 16, as real groups do.
 func (w *fakeWork) due() *nodev1.DueWork {
 	due, left := &nodev1.DueWork{}, 16
 	for level := uint32(0); level < 3 && left > 0 && !w.paused; level++ {

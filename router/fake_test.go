@@ -188,7 +188,7 @@ type fakeNode struct {
 	id      string
 }
 
-// read checks the range references, and then reads the state in which they were valid.
+// read checks the range references, and calls the given function under the same lock, so that no range can move in between.
 func (n *fakeNode) read(ctx context.Context, call string, group uint64, request any, refs []*clusterv1.RangeRef, read func(*fakeCluster)) error {
 	if err := n.check(ctx, call, group, request, refs...); err != nil {
 		return err

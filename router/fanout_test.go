@@ -227,7 +227,7 @@ func TestFencedAddsFollowTheMap(t *testing.T) {
 			}
 			done <- time.Now()
 		}()
-		time.Sleep(260 * time.Millisecond) // attempts are 64 ms apart at least
+		time.Sleep(260 * time.Millisecond) // by now the backoff between attempts is at least 64 ms
 		c.move(t, keyspace, point, 5-from)
 		c.publish()
 		moved := time.Now()

@@ -64,8 +64,8 @@ func tenantIn(m *clusterv1.Map, group uint64) string {
 	}
 }
 
-// A hanging node delays the writes in flight by a fraction of their timeout, and later writes to any group not at all. It gets calls
-// again once it recovers.
+// A hanging node delays the writes in flight by only a fraction of their timeout. It does not delay later writes to any group. The
+// node gets calls again once it recovers.
 func TestHungNodeCostsWritesLittle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 8, 1, 3)
@@ -361,7 +361,7 @@ func TestHedgedAnswersCountOnce(t *testing.T) {
 		var calls atomic.Int32
 		c.setBefore(func(e entry) error {
 			if e.call == "QueryBlocks" {
-				// The second call ends with the first, in either order.
+				// The hedged call starts later and sleeps less, so both calls end at the same moment, in either order.
 				time.Sleep(time.Duration(2-calls.Add(1)) * 200 * time.Millisecond)
 				time.Sleep(200 * time.Millisecond)
 			}

@@ -20,8 +20,8 @@ import (
 	"github.com/skerrydb/skerry/router/internal/receive"
 )
 
-// RestoreHeader, set to "1", marks a block that is being restored from its object. Like an import, such an add does not count as live
-// writer traffic, so it does not make the cluster take over its bucket.
+// RestoreHeader, set to "1", marks an AddBlock call that restores a block from its object in the bucket. A new cluster takes over
+// its bucket at the first AddBlock call from a live writer. Restores, like imports, do not trigger that takeover.
 const RestoreHeader = receive.RestoreHeader
 
 type indexService struct {
@@ -52,8 +52,8 @@ func (s *indexService) AddBlock(ctx context.Context, request *metastorev1.AddBlo
 	return &metastorev1.AddBlockResponse{}, nil
 }
 
-// addBlock adds an already validated block within the time budget, and reports whether the block is new. With fromClient set, the add
-// makes a new cluster take over the dead letters and placement rules of its bucket.
+// addBlock adds an already validated block, and reports whether the block is new. The parameter budget is the timeout. If fromClient
+// is true, the call also makes a new cluster take over the dead letters and placement rules in its bucket.
 func (r *Router) addBlock(ctx context.Context, block *metastorev1.BlockMeta, encoded []byte, fromClient bool, budget time.Duration) (bool, error) {
 	// All attempts share one request id, so that the group recognizes the retry of an attempt whose response was lost.
 	requestID := binary.LittleEndian.AppendUint64(make([]byte, 0, 16), rand.Uint64())

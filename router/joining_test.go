@@ -100,8 +100,8 @@ func TestRouterChoosesItsClusterAsNodesDo(t *testing.T) {
 	})
 }
 
-// A TCP balancer sends the first connection to a node without a cluster, and later ones to the cluster. This also covers nodes, which
-// find their cluster with the same pool.
+// The router finds its cluster through a TCP load balancer that sends the first connection to a node without a cluster, and later
+// connections to the cluster. The test also covers joining nodes, because they use the same connection pool.
 func TestSeedBehindABalancer(t *testing.T) {
 	backend, later := nodeServer(t, &seedNode{}), nodeServer(t, seedOf(t, "live"))
 	balancer, err := net.Listen("tcp", "127.0.0.1:0")

@@ -16,7 +16,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// watched starts a router that watches the first of the nodes: its seed.
+// watched starts a router that watches the map on node n1, which acts as the node in the router's own process.
 func watched(t *testing.T, c *fakeCluster, registry *prometheus.Registry) *Router {
 	t.Helper()
 	return watchedEach(t, c, registry, time.Hour)
@@ -233,7 +233,7 @@ func TestOtherClustersMapIsRefused(t *testing.T) {
 	})
 }
 
-// Another cluster takes the address of the router's only node: first a copy, then a successor.
+// Another cluster takes over the address of the router's only node: first a copy of the router's cluster, then a cluster that supersedes it.
 func TestRouterOfAReplacedCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 2, 1, 1)

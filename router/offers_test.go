@@ -14,8 +14,8 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// busyGroups returns a cluster with jobs waiting in two groups for the given times, and a router with hints for both. It also returns
-// a progress report for one job of each group.
+// busyGroups returns a cluster in which two groups have jobs that have been waiting since the given times, and a router that knows
+// about this work. It also returns a progress report for one job of each group.
 func busyGroups(t *testing.T, oldest ...time.Duration) (*fakeCluster, *Router, [2]uint64, [2]*metastorev1.CompactionJobStatusUpdate) {
 	c := newFakeCluster(t, 4, 1, 3)
 	r := c.start(t, Options{})
@@ -123,7 +123,8 @@ func TestReportsAreRepeatedWithoutTheOffer(t *testing.T) {
 		if with, without := withOffers(c); with != 1 || without != 1 || len(answer.CompactionJobs) != 3 {
 			t.Errorf("%d reports with an offer, %d without, %d jobs", with, without, len(answer.CompactionJobs))
 		}
-		// The next poll keeps reports and offer apart, or a slow group would lose jobs in every poll.
+		// The next poll must send its reports and its offer in separate calls. Otherwise the jobs that a slow group assigns would be
+		// lost in every poll.
 		mustPoll(t, r, 3, updates[0])
 		if with, _ := withOffers(c); with != 1 {
 			t.Errorf("%d reports with an offer", with)

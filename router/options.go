@@ -28,7 +28,7 @@ type Options struct {
 	// QueryBudget is the timeout of queries and tenant calls. Query-frontends time out after 20 s. Default 18 s.
 	QueryBudget time.Duration
 
-	// PollBudget is the timeout of PollCompactionJobs. Workers time out after 5 s, and then never see the jobs assigned to them. Default 4 s.
+	// PollBudget is the timeout of PollCompactionJobs. Workers time out after 5 s, and never see the jobs in a later response. Default 4 s.
 	PollBudget time.Duration
 	// MaxUpdates limits the job status updates in one poll. Default 50,000.
 	MaxUpdates int
@@ -47,8 +47,8 @@ type Options struct {
 	// ClusterID is the only cluster whose range map the router accepts. By default the first map that is read decides.
 	ClusterID string
 	// RefreshInterval is the time between periodic reads of the range map while the router cannot watch a node for changes. During a
-	// watch the interval is ten times as long. These reads are only a fallback, because groups correct a stale map at once. Default 30
-	// s.
+	// watch the interval is ten times as long. These reads are only a fallback, because groups correct a stale map at once.
+	// Default 30 s.
 	RefreshInterval time.Duration
 	// RefreshTimeout is the timeout for reading the range map from one node. Default 1 s.
 	RefreshTimeout time.Duration
@@ -82,8 +82,8 @@ type Options struct {
 	// MaxConnectionIdle is the idle time after which a connection is closed gracefully. The client reconnects with its next request
 	// and sees no error. Default 15 min.
 	MaxConnectionIdle time.Duration
-	// MaxConnectionAge is the age at which a connection is closed gracefully. Clients otherwise stay with one router forever and never
-	// use new ones. The limit only helps behind a load balancer. Default 0, no limit.
+	// MaxConnectionAge is the age at which a connection is closed gracefully. Without it, clients stay connected to one router
+	// forever and never use newly added routers. The limit only helps behind a load balancer. Default 0, no limit.
 	MaxConnectionAge time.Duration
 	// MaxConnectionAgeGrace is how long requests may still run on a connection that has reached MaxConnectionAge. Default 30 s.
 	MaxConnectionAgeGrace time.Duration

@@ -12,14 +12,15 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// A query that was refused because of overload stays refused for a while. Clients retry each refusal up to 50 times within seconds. If
-// every retry reached the nodes, they would spend more work on refusals than on responses.
+// After nodes refuse a query because of overload, the router itself refuses the same query for a while. Clients retry each refusal
+// up to 50 times within seconds. If every retry reached the nodes, the nodes would spend more work on refusals than on responses.
 //
 //	query ─► refused a moment ago? ── no ─► nodes ─► overloaded? ─► other replicas, at once
 //	              └ yes: UNAVAILABLE                     └ after half a second: UNAVAILABLE
 const (
-	// A refused query stays refused for overloadLasts, but one retry is let through every overloadTries. overloadLasts is longer than
-	// such a retry takes, so a retry that fails extends the period without a gap.
+	// The router refuses a query for the duration overloadLasts, but lets one retry through to the nodes in each interval
+	// overloadTries. Such a retry takes less time than overloadLasts, so if it fails, it extends the refusal period before that
+	// period ends.
 	overloadLasts = 3 * time.Second
 	overloadTries = 100 * time.Millisecond
 	// overloadsMax limits how many refused queries are remembered.
@@ -71,8 +72,8 @@ func (o *overloads) refuse(queryKey uint64) error {
 	return nil
 }
 
-// answered records that a retry succeeded, and lets the next one through at once. It keeps the entry, because otherwise all refused
-// clients would reach the nodes at the same time.
+// answered records that a retry of a refused query succeeded, and lets the next retry through at once. The query stays on the list
+// of refused queries, because otherwise the retries of all refused clients would reach the nodes at the same time.
 func (o *overloads) answered(queryKey uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -17,8 +17,9 @@ import (
 // pollCost is what one job costs in Raft entries and in calls to groups.
 type pollCost struct{ entries, calls float64 }
 
-// steadyCost runs a steady load for a minute. For each router, 100 jobs become due each second in random groups, and four
-// workers with four slots poll as the benchmark's do: at once after a job, else after 50 ms.
+// steadyCost runs a steady load for a minute, and returns the cost per job. For each router, 100 jobs become due each second in
+// random groups, and four workers with four slots each poll for them. Like the benchmark's workers, they poll again at once after a
+// job, and otherwise after 50 ms.
 func steadyCost(t *testing.T, groups, routers int) (cost pollCost) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, groups, 1, 1)
@@ -83,8 +84,9 @@ func workUntil(t *testing.T, r *Router, end time.Time) {
 	}
 }
 
-// A job cannot cost less than a quarter of an entry here, since a poll has four slots. On top of that come about two
-// entries whenever a worker changes groups, which happens a little more often among more groups.
+// The Raft entries and calls per job grow only slightly with the number of groups. The minimum here is a quarter of an entry per
+// job, because one poll fills up to four slots. A worker that switches to another group costs about two more entries, and such
+// switches are a little more frequent with more groups.
 func TestJobsCostAboutTheSameInMoreGroups(t *testing.T) {
 	slowtest.Skip(t)
 	for _, cluster := range []struct {

@@ -28,7 +28,7 @@ func (s *queryService) QueryMetadata(ctx context.Context, request *metastorev1.Q
 	if err != nil {
 		return nil, err
 	}
-	whole := ctx // the context of a node call is cancelled before its response is merged
+	whole := ctx // keep the request's context: that of a node call is cancelled before the responses are merged
 	size := merge.NewSize(s.router.options.MaxAnswerBytes)
 	found := merge.NewBlocks(size)
 	err = s.router.query(ctx, fanout.QueryCall, selection, found,
@@ -71,7 +71,7 @@ func (s *queryService) QueryMetadataLabels(
 	if len(request.GetLabels()) == 0 {
 		return response, nil
 	}
-	whole := ctx // the context of a node call is cancelled before its response is merged
+	whole := ctx // keep the request's context: that of a node call is cancelled before the responses are merged
 	size := merge.NewSize(s.router.options.MaxAnswerBytes)
 	found := merge.NewLabels(size)
 	err = s.router.query(ctx, fanout.QueryLabelsCall, selection, found,
@@ -190,6 +190,6 @@ func (s *selection) tenantsOf(p fanout.Part) []string {
 	return tenants
 }
 
-// tenantBase returns the first point of the tenant span that contains the given point. A range reference for a tenant never extends
-// beyond that span.
+// tenantBase returns the first point of the span that holds all shards of one tenant, given any point in that span. A RangeRef for a
+// tenant never extends beyond that span.
 func tenantBase(point uint64) uint64 { return point &^ (1<<16 - 1) }

@@ -21,8 +21,8 @@ type raftNodeService struct {
 	router *Router
 }
 
-// NodeInfo names the node that leads the directory as the leader, so that all routers show the same one. While there is no
-// such node, the router names itself: Pyroscope's page would otherwise offer to add it as a member.
+// NodeInfo reports the directory's leader as the Raft leader, so that all routers show the same one. While the directory has no
+// known leader, the router reports itself. Otherwise Pyroscope's admin page would offer to add the router as a Raft member.
 func (s *raftNodeService) NodeInfo(ctx context.Context, _ *raftnode.NodeInfoRequest) (*raftnode.NodeInfoResponse, error) {
 	o := s.router.options
 	info := &raftnode.NodeInfo{

@@ -27,8 +27,8 @@ const (
 	maxPlainRequestBytes = 4 << 20
 )
 
-// PublicRegistrar returns a registrar for more services on the server of RegisterPublic. Their requests are bounded by
-// Options.MaxRequestBytes, and count towards Options.RequestsMemoryBytes.
+// PublicRegistrar returns a registrar for adding more services to the server that was passed to RegisterPublic. Their requests are
+// limited by Options.MaxRequestBytes, and count towards Options.RequestsMemoryBytes.
 func (r *Router) PublicRegistrar(server grpc.ServiceRegistrar) grpc.ServiceRegistrar {
 	return r.requests.Registrar(server, receive.Port{MaxBytes: r.options.MaxRequestBytes, MaxBytesOf: r.maxBytesOf, Timeout: receiveTimeout})
 }
@@ -39,7 +39,7 @@ func (r *Router) NodeRegistrar(server grpc.ServiceRegistrar) grpc.ServiceRegistr
 	return r.requests.Registrar(server, receive.Port{Inner: true, MaxBytes: nodeclient.MaxNodeMessage, MaxBytesOf: r.maxBytesOf, Timeout: receiveTimeout})
 }
 
-// maxBytesOf returns the size above which no request of an RPC is valid, so that it need not be read.
+// maxBytesOf returns the maximum size of a valid request for an RPC. Larger requests are refused without being read.
 func (r *Router) maxBytesOf(route string) int {
 	switch route {
 	case metastorev1.IndexService_AddBlock_FullMethodName, nodev1.NodeService_AddBlock_FullMethodName:
@@ -49,7 +49,7 @@ func (r *Router) maxBytesOf(route string) int {
 	case metastorev1.IndexService_GetBlockMetadata_FullMethodName:
 		return min(r.options.MaxIDs, MaxMessageBytes/idBytes)*idBytes + envelopeBytes
 	case metastorev1.CompactionService_PollCompactionJobs_FullMethodName:
-		return math.MaxInt // a poll holds any number of blocks
+		return math.MaxInt // no limit, because a poll may report any number of blocks
 	}
 	if strings.HasPrefix(route, "/"+nodev1.NodeService_ServiceDesc.ServiceName+"/") ||
 		strings.HasPrefix(route, "/"+adminv1.AdminService_ServiceDesc.ServiceName+"/") {

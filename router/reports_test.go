@@ -126,7 +126,8 @@ func TestReportsThatDoNotFitIntoTheBudget(t *testing.T) {
 				}
 				return
 			}
-			// The group omits the accepted jobs, which it does not know. The router keeps only the others.
+			// The group renews no lease for the reports that it accepted, because it does not know these jobs. So the response has
+			// only the assignments that the router renews itself, for the undelivered reports.
 			if err != nil || len(answer.Assignments) != jobs-taken {
 				t.Errorf("%d jobs are kept, %d were taken: %v", len(answer.GetAssignments()), taken, err)
 			}

@@ -121,8 +121,8 @@ func (r *Router) Maps() *MapSource { return r.source }
 // Ready reports whether the router can serve requests: a range map is loaded, and Fault returns nil.
 func (r *Router) Ready() bool { return r.source.Ready() && r.Fault() == nil }
 
-// Fault returns an error while another cluster responds in place of the router's own, or while the seeds lead to two clusters and the
-// router has chosen neither. An error that wraps ErrSuperseded is permanent, and the process should exit.
+// Fault returns an error in two cases: another cluster responds in place of the router's own cluster, or the seeds belong to two
+// clusters and the router has chosen neither. An error that wraps ErrSuperseded is permanent, and the process should exit.
 func (r *Router) Fault() error { return r.watcher.Fault() }
 
 // SetServing sets the status of the health service. A new router is serving. Set the status to false before the process shuts down.

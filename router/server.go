@@ -24,14 +24,15 @@ const maxConnectionIdle = 15 * time.Minute
 // maxNodeStreams limits the calls on one connection to a node. It is high because a router uses a single connection.
 const maxNodeStreams = 100_000
 
-// streamWorkers is the number of reused goroutines that serve calls; their stacks have already grown. Further calls get a new goroutine.
+// streamWorkers is the number of goroutines that are reused to serve calls, which avoids growing a new stack for each call. If all
+// are busy, a call gets a new goroutine.
 const streamWorkers = 64
 
 // ServerOptions returns the options for a gRPC server of the public API: the codec, the interceptors, and the size limits and
 // keepalive rules that Pyroscope's clients expect. The logger and the registerer may be nil.
 //
-// The node API may share the server. Its calls are measured and protected against panics too. The concurrency limits apply only to
-// public calls, because two saturated routers could otherwise wait for each other.
+// The node API may be served on the same server. Its calls are then also measured and protected against panics, but the concurrency
+// limits do not apply to them. Otherwise two saturated routers could each wait for the node in the other's process.
 func ServerOptions(options Options, log *zap.Logger, registerer prometheus.Registerer) ([]grpc.ServerOption, error) {
 	if err := options.Validate(); err != nil {
 		return nil, err

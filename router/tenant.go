@@ -36,8 +36,8 @@ func (s *tenantService) GetTenants(ctx context.Context, _ *metastorev1.GetTenant
 		tenants []string
 		size    = merge.NewSize(s.router.options.MaxAnswerBytes)
 	)
-	// Read streams first and tenants second. A tenant's data may move from a stream to the tenant's group between the two reads, but
-	// never the other way.
+	// Read streams first and tenants second, so that no tenant is missed. Between the two reads, a tenant's data may move from a
+	// stream to the tenant's group, but never the other way.
 	phases := [][]fanout.Span{{fanout.AllStreams()}, {fanout.AllTenants()}, nil}
 	next := func() ([]fanout.Span, error) {
 		phases = phases[1:]
@@ -61,8 +61,8 @@ func (s *tenantService) GetTenants(ctx context.Context, _ *metastorev1.GetTenant
 	return &metastorev1.GetTenantsResponse{TenantIds: tenants}, nil
 }
 
-// GetTenant returns the time range of a tenant's data. The stats are always set, and are zero for an unknown tenant. The empty tenant
-// selects the segments themselves.
+// GetTenant returns the time range of a tenant's data. The stats are always set, and are zero for an unknown tenant. For the empty
+// tenant id, it returns the time range of the segments, which have no tenant of their own.
 func (s *tenantService) GetTenant(ctx context.Context, request *metastorev1.GetTenantRequest) (*metastorev1.GetTenantResponse, error) {
 	tenant := request.GetTenantId()
 	if !utf8.ValidString(tenant) {
@@ -84,9 +84,10 @@ func (s *tenantService) GetTenant(ctx context.Context, request *metastorev1.GetT
 	return &metastorev1.GetTenantResponse{Stats: found.Answer()}, nil
 }
 
-// DeleteTenant deletes the data that the tenant has stored up to now. "Now" comes from a node whose clock agrees with a majority, and
-// is returned in DeletedUntilTrailer. The call returns once no query can find the data. The tenant's datasets are also hidden in
-// segments that arrive later but were created earlier, by their writer's clock.
+// DeleteTenant deletes the data that the tenant has stored up to now. The deletion time comes from a node whose clock agrees with a
+// majority, and is returned in DeletedUntilTrailer. The call returns once no query can find the data. The deletion also hides the
+// tenant's datasets in segments that arrive later, if the segment's creation time (by its writer's clock) is before the deletion
+// time.
 //
 // After an error the data may be partly deleted, and retrying is safe. Refusals use INVALID_ARGUMENT, the only code that clients do not retry.
 func (s *tenantService) DeleteTenant(ctx context.Context, request *metastorev1.DeleteTenantRequest) (*metastorev1.DeleteTenantResponse, error) {
@@ -105,8 +106,8 @@ func (s *tenantService) DeleteTenant(ctx context.Context, request *metastorev1.D
 		return nil, err
 	}
 	until := uint64(now.UnixMilli())
-	// Delete in the streams first. If the tenant's group knew of the deletion before a stream's group did, it would refuse blocks that
-	// the stream compacts from segments on both sides of the deletion time.
+	// Delete in the streams first. A stream's group that does not know of the deletion yet may compact segments from before and
+	// after the deletion time into one block. The tenant's group would refuse that block if it already knew of the deletion.
 	for _, where := range []fanout.Span{fanout.AllStreams(), fanout.TenantSpan(tenant)} {
 		err := s.router.fanout.Run(ctx, fanout.DeleteTenantCall, s.router.options.QueryBudget/2, []fanout.Span{where},
 			func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {

@@ -198,7 +198,7 @@ func TestQueriesFindAllDataOnce(t *testing.T) {
 			asked := u.tenants[:1+u.random.IntN(2)]
 			answer, err := (&queryService{router: r}).QueryMetadata(t.Context(), &metastorev1.QueryMetadataRequest{TenantId: asked, Query: "{}"})
 			if status.Code(err) == codes.Unavailable {
-				spent++ // transfers overtook every read, which is rare but allowed
+				spent++ // a new transfer made every read inconsistent, which is rare but allowed
 				continue
 			}
 			if err != nil {

@@ -39,7 +39,7 @@ func transferCluster(t testing.TB) (*fakeCluster, fakePair) {
 	}
 }
 
-// inOrder makes the calls of one kind finish in the given order of groups, and runs between after each.
+// inOrder makes the calls of one kind finish in the given order of groups. It calls the function between after each of them.
 func (c *fakeCluster) inOrder(call string, groups []uint64, between func(i int)) {
 	turns := make([]chan struct{}, len(groups)+1)
 	for i := range turns {
@@ -143,7 +143,8 @@ func TestTransfersUsuallyTakeNoExtraRound(t *testing.T) {
 	}
 }
 
-// The tenant is read before it accepts a transfer, and the stream after it has dropped it. Only the tenant's point is reread.
+// The query reads the tenant's group before that group accepts a transfer, and reads the stream after the stream has dropped the
+// transfer. Only the tenant's point is read again.
 func TestTenantBehindIsReadAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, pair := transferCluster(t)
@@ -229,7 +230,8 @@ func TestTransfersThatNeverFit(t *testing.T) {
 	}
 }
 
-// A stream with a new incarnation is not mistaken for one that is behind, and its transfers are not mistaken for old ones.
+// When a stream restarts its transfer numbers in a new incarnation, the router does not treat the stream's response as stale, nor
+// its new transfers as already accepted.
 func TestTransfersOfANewIncarnation(t *testing.T) {
 	c, pair := transferCluster(t)
 	r := c.start(t, Options{})
@@ -413,7 +415,8 @@ func strictly(ctx context.Context) context.Context {
 	return metadata.NewIncomingContext(ctx, metadata.Pairs(StrictHeader, "1"))
 }
 
-// Segments are added to two streams in turn between the reads of those streams. A strict query must still see a snapshot.
+// After a query has read the first of two streams, one segment is added to the first stream and then one to the second. A strict
+// query must still see a snapshot, so it must not return only the later segment.
 func TestStrictQueriesAreSnapshots(t *testing.T) {
 	for _, strict := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

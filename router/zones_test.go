@@ -96,7 +96,7 @@ func TestProgressIsAskedLessOftenInLargeClusters(t *testing.T) {
 			calls[nodes] = len(c.calls("GroupStatus"))
 		})
 	}
-	// The three nodes with a replica of the group are asked.
+	// Only the three nodes that have a replica of the group are polled.
 	if calls[3] < 24 || calls[9] == 0 || calls[9] > calls[3]/2 {
 		t.Errorf("calls in nine seconds, by the nodes of the cluster: %v", calls)
 	}

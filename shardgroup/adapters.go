@@ -9,8 +9,9 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
-// The Raft host and the cluster member call back into the node through the adapters in this file. They are created before most
-// of the components that they call, and Node must not export the callback methods.
+// The Raft host and the cluster member call back into the node through the adapters in this file. Adapters are needed for two
+// reasons: the host and the member are created before most of the components that they call, and the callbacks must not become
+// exported methods of Node.
 
 // forHost implements the callbacks of the Raft host.
 type forHost struct{ node *Node }

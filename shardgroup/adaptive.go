@@ -52,8 +52,8 @@ func (n *Node) SpreadDatasets(options adaptive.Options) error {
 	return err
 }
 
-// Counting returns a callback that counts the block if the add succeeds and is no duplicate. It returns nil if there is nothing
-// to count.
+// Counting returns a callback for the result of an AddBlock command. The callback counts the block for adaptive placement, unless
+// the command failed or the block was a duplicate. Counting returns nil if there is nothing to count.
 func (a *adaptivePlacement) Counting(block *metastorev1.BlockMeta) func(*raftlogv1.Result) {
 	counters := a.counters.Load()
 	sample := counters.Sample(block)

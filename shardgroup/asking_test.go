@@ -133,7 +133,7 @@ func wantQuestion(t *testing.T, node *shardgroup.Node, left, reason string) {
 	}
 }
 
-// Data that arrives past its period waits for an approval, even if it is only an hour overdue.
+// Data that has already expired when it is added is deleted only after an approval, even if it expired only an hour ago.
 func TestExpiredArrivalsAsk(t *testing.T) {
 	clock := newClock(blockTime.Add(31*24*time.Hour + 13*time.Hour))
 	node, m, _ := openAt(t, func(o *shardgroup.Options) { o.Now, o.RetentionInterval = clock.now, time.Millisecond })
@@ -149,7 +149,7 @@ func TestExpiredArrivalsAsk(t *testing.T) {
 	}
 }
 
-// A period that is shorter than a partition waits for one approval, which later partitions do not need again.
+// A retention period that is shorter than a partition needs approval once. Later partitions then expire without another approval.
 func TestShortPeriodsAskOnce(t *testing.T) {
 	node, m, clock := openAt(t, func(o *shardgroup.Options) {
 		o.RetentionInterval, o.Retention = time.Millisecond, retention.Defaults()
@@ -195,7 +195,7 @@ func TestJumpOfTheClockAsks(t *testing.T) {
 	await(t, "the next removal", func() bool { return blocksLeft(t, node) == "" })
 }
 
-// Deletions that need approval are shown and can be approved, even if they lie far beyond the first sweep's budget.
+// Deletions that need approval are shown and can be approved, even if there are far more rows before them than one sweep may read.
 func TestApprovalsReachAll(t *testing.T) {
 	var shorter atomic.Bool
 	node, m, clock := openAt(t, func(o *shardgroup.Options) {

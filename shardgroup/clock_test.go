@@ -78,7 +78,8 @@ func TestSilenceNeedsNoClock(t *testing.T) {
 		start(name)
 	}
 	for silent := false; !silent; {
-		// The directory's leader measures the silence, so it must have heard from the victim and must not be the victim itself.
+		// The directory's leader measures how long a node has been silent. So the node to be stopped must not be that leader, and
+		// must have sent it a heartbeat.
 		off.Store(0)
 		counts, victim := f.state().GetLeaderNodeId(), "b"
 		if f.node(victim).ID() == counts {

@@ -38,8 +38,8 @@ func (n *Node) alone() bool {
 	return true
 }
 
-// ClockFault returns an error if the node's clock is known to be wrong, or if the cluster's clocks have no majority. The node
-// keeps serving in that case, because adds and queries need no clock.
+// ClockFault returns an error if the node's clock is known to be wrong, or if no majority of the nodes agrees on the time. The node
+// keeps serving in both cases, because adding and querying blocks do not depend on the clock.
 func (n *Node) ClockFault() error { return n.clock.fault() }
 
 func (c *clockWatch) fault() error {
@@ -51,8 +51,8 @@ func (c *clockWatch) fault() error {
 	return nil
 }
 
-// Time returns the node's wall clock time. If a majority of the nodes is known to disagree with that clock, it returns their
-// time.
+// Time returns the node's wall clock time. If a majority of the nodes is known to disagree with that clock, it returns the
+// majority's time instead.
 func (n *Node) Time() time.Time { return n.clock.Time() }
 
 // wall returns the current time for a Hello response, or the reason why the clock is not trusted.

@@ -19,8 +19,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// Hello is served in every phase of the node's life. It refuses callers that the cluster has removed or replaced, so that they
-// learn of it before they start a replica.
+// Hello is served in every phase of the node's life. It refuses calls from nodes that the cluster has removed or replaced, so that
+// those nodes find out before they start a replica.
 func (s service) Hello(_ context.Context, request *nodev1.HelloRequest) (*nodev1.HelloResponse, error) {
 	n := s.node
 	clusterID := n.ClusterID()
@@ -180,7 +180,7 @@ func (s service) RangeMap(ctx context.Context, request *nodev1.RangeMapRequest) 
 	g := s.node.host.Replica(clusterv1.DirectoryGroup)
 	if g == nil && !request.GetForwarded() {
 		if s.node.ClusterID() == "" {
-			// Routers retry while a map is unavailable. They must not wait for an operator to bootstrap a cluster, so use another code.
+			// Do not return UNAVAILABLE, which routers would retry. They must fail instead of waiting until an operator bootstraps a cluster.
 			return nil, status.Error(codes.FailedPrecondition, s.node.member.Waiting().Error())
 		}
 		return membership.Forward(ctx, s.node.member, func(ctx context.Context, client nodev1.NodeServiceClient) (*nodev1.RangeMapResponse, error) {

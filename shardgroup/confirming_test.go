@@ -32,8 +32,8 @@ func (b *unreadableBlocks) Attributes(ctx context.Context, name string) (objects
 	return b.Bucket.Attributes(ctx, name)
 }
 
-// Workers report success whether or not they deleted anything. The tombstones of a deleted tenant are handed out until
-// the bucket shows that the objects are gone, and other tombstones are dropped at the first report.
+// Workers report success whether or not they deleted anything. So a deleted tenant's tombstones are handed out repeatedly, until a
+// check of the bucket shows that the objects are gone. Other tombstones are dropped at the first report of success.
 func TestDeletedTenantsObjectsAreChecked(t *testing.T) {
 	node, m, clock := openAt(t, func(o *shardgroup.Options) { o.HeartbeatInterval, o.RetentionInterval = 10*time.Millisecond, -1 })
 	bucket := &unreadableBlocks{Bucket: openBucket(t)}
@@ -82,7 +82,7 @@ func TestDeletedTenantsObjectsAreChecked(t *testing.T) {
 		}
 	}
 
-	// report lets a worker report all tombstones as done, and then lets the check become due.
+	// The function report makes a worker report all tombstones as done, and then advances the clock until the bucket check is due.
 	report := func(reports uint32) {
 		t.Helper()
 		clock.advance(time.Hour)

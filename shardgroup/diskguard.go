@@ -42,7 +42,8 @@ type diskGuard struct {
 	member   *membership.Member
 	log      *zap.Logger
 	fail     func(error)
-	// life and background belong to the node, and bound the goroutine that hands over leadership. shedding is set while it runs.
+	// The fields life and background are the node's context and wait group, used for the goroutine that hands over leadership. The
+	// field shedding is true while that goroutine runs.
 	life       context.Context
 	background *sync.WaitGroup
 	shedding   atomic.Bool
@@ -84,7 +85,7 @@ func (g *diskGuard) onDisk(status disk.Status) {
 // Synced notes how long a sync of the Raft log took.
 func (g *diskGuard) Synced(took time.Duration) { g.watchdog.Synced(g.dir, took) }
 
-// Room returns the free bytes of the disk, and how many of them must stay free. If that is unknown, it returns unlimited space.
+// Room returns the free bytes of the disk, and how many of them must stay free. If the free space is unknown, it is reported as unlimited.
 func (g *diskGuard) Room() (free, kept uint64) {
 	if g.watchdog == nil {
 		return math.MaxUint64, 0

@@ -32,6 +32,6 @@ func RemovedAt(err error) (time.Time, bool) { return fault.RemovedAt(err) }
 // returns that subdirectory. Nothing is deleted. After a crash, another call completes the work.
 func SetAside(dir string) (string, error) { return cluster.SetAside(dir) }
 
-// Retire is like SetAside, for a node that failed with ErrRetired and has been closed. The new node waits for a cluster
-// regardless of its options, and keeps the default object folder.
+// Retire is like SetAside, for a node that failed with ErrRetired and has been closed. It leaves the default object store folder in
+// place. The new node then waits for a cluster, even if its options tell it to bootstrap one.
 func Retire(dir string) (string, error) { return cluster.Retire(dir) }

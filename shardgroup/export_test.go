@@ -238,7 +238,7 @@ func (n *Node) AwaitingApproval() float64 {
 	return n.gathered("skerry_retention_index_shards_awaiting_approval", "")
 }
 
-// RunningTimeStands reports whether the log time of data groups stays the same while pass moves the clock.
+// RunningTimeStands calls the given function, which must advance the clock, and reports whether the log time of data groups stayed the same.
 func (n *Node) RunningTimeStands(pass func()) bool {
 	before := n.clock.Report().GetRunning()
 	pass()

@@ -88,10 +88,12 @@ func (n *Node) leadDirectory(ctx context.Context, epoch uint64) {
 	leading.Wait()
 }
 
-// RecoverDeadLetters starts to recover the dead letters that writers left in the bucket. Recovery runs once per interval, for
-// the groups that the node leads. With an interval of 0, operators can list dead letters but none are recovered automatically.
-// From then on the node also obeys the bucket's owner record. The method may be called once, at any time; recovery runs until
-// the node is closed.
+// RecoverDeadLetters starts to recover the dead letters that writers left in the bucket. Recovery runs once per interval, for the
+// groups that the node leads, until the node is closed. With an interval of 0, operators can list dead letters but none are
+// recovered automatically.
+//
+// After this call the node also obeys the bucket's owner record, which names the only cluster that may have objects deleted. The
+// method may be called at any time, but only once.
 func (n *Node) RecoverDeadLetters(bucket objects.Bucket, interval time.Duration) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -45,7 +45,7 @@ func (c *fleetClocks) disturb(ctx context.Context, random *rand.Rand) {
 }
 
 // fleetTimes records when leases and tombstone delays started in real time, to check that wrong clocks do not shorten them. Each
-// time is taken before the poll that caused it, so a slow machine cannot make anything look early.
+// start time is taken before the poll is sent, so on a slow machine a lease or delay can only look longer than it was.
 type fleetTimes struct {
 	// leases has the time of the last lease renewal, for jobs that have reported only progress.
 	leases map[string]time.Time
@@ -67,8 +67,9 @@ func (f *fleet) reports(sent time.Time, updates []*metastorev1.CompactionJobStat
 	}
 }
 
-// roughly returns the part of a short duration that must really have passed. The slack is needed because leaders' log times
-// differ by up to a heartbeat's round trip, which is long on a busy machine. The injected clock jumps are hours.
+// roughly returns how much real time must at least pass for a short duration of log time. The tolerance is needed because the log
+// times of leaders differ by up to a heartbeat's round trip, which is long on a busy machine. It cannot hide the injected clock
+// jumps, which are hours long.
 func roughly(d time.Duration) time.Duration { return d / 2 }
 
 // answered checks a poll response against real time. The caller must hold the lock.

@@ -30,7 +30,7 @@ func NewFounding(layout FoundingLayout) (*clusterv1.RangeMap, error) {
 		return nil, errors.New("create a cluster: no nodes")
 	}
 	o := Options{Groups: layout.Groups, StreamGroups: layout.StreamGroups}.withDefaults()
-	// The records that nodes return about themselves have no state yet, so fill in the default.
+	// A node's description of itself has no State yet, so fill in the default.
 	var nodes []*clusterv1.Node
 	for _, node := range layout.Nodes {
 		node = proto.CloneOf(node)

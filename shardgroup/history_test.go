@@ -31,9 +31,8 @@ type blockOp struct {
 	add   bool // false for a read
 }
 
-// blockModel is a register for each block, from absent to present. A read whose
-// outcome is unknown is not recorded; an add whose outcome is unknown ends
-// after everything else, or never.
+// blockModel models each block as a register that changes from absent to present. A read whose outcome is unknown is not recorded.
+// An add whose outcome is unknown is recorded as ending after all other calls, so it may take effect at any later time, or never.
 var blockModel = porcupine.Model{
 	Partition: func(history []porcupine.Operation) [][]porcupine.Operation {
 		byBlock := map[uint64][]porcupine.Operation{}

@@ -9,8 +9,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Segments that a tenant's deletion left empty are handled by a single job, and their objects are deleted. A segment stays if it
-// has data of other tenants, or if its metadata never listed any data.
+// Segments that have no data left after a tenant's deletion are handled by a single job, and their objects are deleted. A segment is
+// kept if it has data of other tenants, or if its metadata never listed any datasets.
 func TestSegmentsOfDeletedTenants(t *testing.T) {
 	node, m, _ := openAt(t, nil)
 	var hollow []string

@@ -68,7 +68,7 @@ func TestStraysOutliveTheirGroup(t *testing.T) {
 	}
 }
 
-// A RECEIVE that arrives after its move has ended does not keep the target waiting for ever.
+// A move's RECEIVE step that arrives after the move has ended does not leave the target group waiting for data forever.
 func TestLateReceiveIsCleared(t *testing.T) {
 	t.Parallel() // the test spends most of its time waiting
 	s := newMoveSite(t, 1, 2)

@@ -15,8 +15,8 @@ func at(api string) func(*shardgroup.Options) {
 	return func(o *shardgroup.Options) { o.APIAddress = api }
 }
 
-// If two processes run on copies of a data directory, one is refused before it starts a replica. The process that starts later
-// is refused while the other one responds. An outdated copy is always refused, however often it tries.
+// If two processes run on copies of a data directory, one is refused before it starts a replica. The process that starts later is
+// refused as long as the earlier one still responds. An outdated copy is always refused, however often it tries.
 func TestCopiesAreRefused(t *testing.T) {
 	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)

@@ -15,8 +15,9 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Machines with local disks are upgraded one after the other, each as soon as the last one is ready. No repair timer may
-// run, and no node may be ready before its groups can lose the next one.
+// Machines are upgraded one after the other and lose their local disks, each as soon as the previous one is ready. The new nodes
+// must take over without waiting for the repair delay. A new node must not report ready until its groups can survive the loss of the
+// next machine.
 func TestEmptyNodesTakeOverOneAfterTheOther(t *testing.T) {
 	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
@@ -82,7 +83,7 @@ func (f *crew) awaitStop(name string, may chan<- string) {
 func TestStopsWaitForTheQuorum(t *testing.T) {
 	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
-	// A node gives up after 15 heartbeats without a leader, which must not happen on a busy machine.
+	// AwaitStop gives up after 15 heartbeat intervals without a leader. Use a long interval, so that a busy machine does not cause that.
 	f.change = func(o *shardgroup.Options) { o.HeartbeatInterval = time.Second }
 	f.found("a", "b", "c")
 	may := make(chan string, 3)

@@ -135,14 +135,16 @@ func TestLeadersSpreadAndDrain(t *testing.T) {
 	names := []string{"a", "b", "c"}
 	settled := func() bool {
 		state := f.state()
-		// The plan is also empty while a new group has a leader but no identity yet. Its activation then changes the map.
+		// An empty controller plan is not enough: the plan is also empty while a new group has a leader but no identity yet. That
+		// group's activation would change the map later.
 		creating := slices.ContainsFunc(state.GetMap().GetGroups(), func(g *clusterv1.Group) bool {
 			return g.GetState() == clusterv1.GroupState_GROUP_STATE_CREATING
 		})
 		return state != nil && !creating && len(state.GetPlan()) == 0 && leads(f.node("a")) > 0 && leads(f.node("b")) > 0 && leads(f.node("c")) > 0 &&
 			leads(f.node("a"))+leads(f.node("b"))+leads(f.node("c")) == 7
 	}
-	// The plan is empty during a transfer, too. No transfer is left once the weights are even; the leader of the streams weighs two.
+	// The plan is also empty during a leadership transfer, so check that the nodes' weights are even, which means that no transfer
+	// is left. Each group that a node leads adds 1 to its weight, except the group with the streams, which adds 2.
 	even := func() bool {
 		var weights [3]int
 		for i, name := range names {

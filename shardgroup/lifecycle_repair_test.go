@@ -110,7 +110,7 @@ func TestReplicasLeaveAndComeBack(t *testing.T) {
 	})
 	f.stop("a")
 	f.stop("b")
-	// Only node d is left, so no quorum can confirm the removals. Node c gets a map which says that its replicas should go.
+	// Only node d is running, so no quorum can confirm a removal. Start node c with a map that tells it to remove its replicas.
 	writeFile(t, filepath.Join(f.dir, "c", "map.pb"), string(content))
 	var questions atomic.Int64
 	c, err := f.open("c", func(o *shardgroup.Options) {

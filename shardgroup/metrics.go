@@ -22,7 +22,7 @@ type metrics struct {
 	mapVersion prometheus.Gauge
 	heartbeats *prometheus.CounterVec
 	reporting  prometheus.Gauge
-	// misdirected counts calls that were refused because they were addressed to another node, or to none.
+	// misdirected counts calls that were refused because they were addressed to another node, or did not name a target node.
 	misdirected *prometheus.CounterVec
 	actions     *prometheus.CounterVec
 	moves       *prometheus.CounterVec

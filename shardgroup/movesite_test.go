@@ -266,8 +266,8 @@ func (s *site) held(tenant string) (blocks int) {
 	return blocks
 }
 
-// A range accepts writes while the target of its move has no majority. It also does while the move is paused, and after the move
-// is cancelled, which works without the target.
+// A range keeps accepting writes while the target group of its move has no majority, while the move is paused, and after the move is
+// cancelled. Cancelling works even though the target group is unavailable.
 func TestMovesWaitForTheirTarget(t *testing.T) {
 	t.Parallel() // the test spends most of its time waiting
 	s := newMoveSite(t, 1, 2)

@@ -38,8 +38,8 @@ func serveNode(t *testing.T, node *shardgroup.Node, options ...grpc.ServerOption
 	return channel
 }
 
-// A node serves only calls that are addressed to it. Routers of the first release do not name their target. They are served
-// until the data format is raised, and their calls block that raise.
+// A node serves only calls that are addressed to it. Routers of Skerry's first release do not name a target node. Their calls are
+// served until the data format is raised, and the format cannot be raised while such calls arrive.
 func TestCallsSayWhomTheyMean(t *testing.T) {
 	f := newCrew(t)
 	node, err := f.open("a", nil)

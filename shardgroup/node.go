@@ -92,8 +92,8 @@ func Open(_ context.Context, options Options, log *zap.Logger, registerer promet
 	return n, nil
 }
 
-// assemble opens the data directory and creates the components that the features depend on. It starts no replica. For recordWork
-// see raft.Options.
+// assemble opens the data directory and creates the components that the features depend on. It starts no replica. The parameter
+// recordWork sets raft.Options.RecordWork.
 func assemble(options Options, recordWork int64, log *zap.Logger, registerer prometheus.Registerer) (*Node, error) {
 	if err := options.Validate(); err != nil {
 		return nil, err
@@ -271,8 +271,9 @@ func (n *Node) WaitReady(ctx context.Context) error {
 	}
 }
 
-// AwaitStop returns nil when the node can stop without any group losing its quorum, or when waiting cannot help. The node keeps
-// serving meanwhile, and must be closed afterwards. If the context ends first, the error says what the call was waiting for.
+// AwaitStop blocks until the node can stop without any group losing its quorum, or until it is clear that waiting cannot help. It
+// then returns nil. The node keeps serving during the wait, and must be closed afterwards. If the context ends first, the error says
+// what the call was waiting for.
 func (n *Node) AwaitStop(ctx context.Context) error { return n.member.AwaitStop(ctx) }
 
 // Drain hands over the leadership of all groups before a shutdown. A handover takes milliseconds, so writers need not wait for
@@ -330,7 +331,8 @@ func (n *Node) Close() error {
 	return unlessBlocked(n.shutDown, n.host.WritesBlocked)
 }
 
-// unlessBlocked calls run and returns its result. It calls blocked once a second, and stops waiting if that returns an error.
+// unlessBlocked calls the function run and returns its result. While waiting, it calls the function blocked once a second. If
+// blocked returns an error, unlessBlocked stops waiting and returns that error.
 func unlessBlocked(run, blocked func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- run() }()

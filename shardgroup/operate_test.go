@@ -101,7 +101,7 @@ func TestListsAreBounded(t *testing.T) {
 	if err != nil || len(limited.GetKeys()) != 3 || !limited.GetTruncated() {
 		t.Errorf("got %v, %v", limited, err)
 	}
-	// The first pass asks about data that has been due for over an hour, so the clock stops short of that.
+	// The first retention pass needs approval for data that expired over an hour ago, so advance the clock to only 30 minutes past expiry.
 	due := blockTime.Truncate(retention.PartitionDuration).Add(retention.PartitionDuration + retention.Defaults().Grace + 31*24*time.Hour)
 	clock.advance(due.Sub(clock.now()) + 30*time.Minute)
 	plan := planRetention(t, node, 0)

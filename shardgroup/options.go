@@ -33,15 +33,15 @@ type Options struct {
 	RaftListenAddress string
 	// Where routers and other nodes reach this node's API; recorded in the directory.
 	APIAddress string
-	// IP is the address that the host names in RaftAddress and APIAddress resolve to. Other nodes use it until their DNS servers
-	// return the new address. It may be empty.
+	// IP is the address that the host names in RaftAddress and APIAddress resolve to. After the address has changed, other nodes use
+	// this value while their DNS servers still return the old one. It may be empty.
 	IP string
 	// Failure domain of the node; recorded in the directory.
 	Zone string
 	// Version is the human-readable version of the build. It is recorded in the directory.
 	Version string
-	// Found makes a node with an empty data directory bootstrap a single-node cluster. Otherwise such a node waits until it is
-	// included in a new cluster (NodeService.Found), or until it can join one at the addresses in Join.
+	// Found, if true, makes a node with an empty data directory bootstrap (found) a single-node cluster. Otherwise such a node waits
+	// until it is included in a new cluster (NodeService.Found), or until it can join a cluster at the addresses in Join.
 	Found bool
 	// Join lists node API addresses of the cluster to join.
 	Join []string
@@ -50,8 +50,8 @@ type Options struct {
 	Resolve func(ctx context.Context, addresses []string) []string
 	// Peers returns the client of the node at an API address. It must not block. If it is nil, the node cannot reach other nodes.
 	Peers func(address string) (nodev1.NodeServiceClient, error)
-	// NamedPeers is like Peers, for calls that name the node they are addressed to; see nodev1.NamedClient. By default Peers is
-	// used, and the identity of the responding node is not checked.
+	// NamedPeers is like Peers, but its clients' calls carry the id of the intended node; see nodev1.NamedClient. If it is nil,
+	// Peers is used, and the identity of the responding node is not checked.
 	NamedPeers func(address string, meant nodev1.Names, demanded bool) (nodev1.NodeServiceClient, error)
 	// Raft's transport. Default: dragonboat's own.
 	Transport config.TransportFactory
@@ -59,12 +59,12 @@ type Options struct {
 	Certificates func() []*nodev1.CertificateReport
 	// Workers lists the compaction-workers that poll the router in the same process, for the status page. It may be nil.
 	Workers func() []*nodev1.Worker
-	// OpenPorts returns the settings of ports that other machines can use without authentication, for diagnoses. It may be nil.
+	// OpenPorts returns the names of the settings whose ports other machines can use without authentication, for diagnostics. It may be nil.
 	OpenPorts func() []string
 	// BackupFolderError returns the reason why the node cannot use the folder of scheduled backups, for diagnostics. It may be nil.
 	BackupFolderError func() string
-	// ObjectsUnset is true if no object store is configured, so that RecoverDeadLetters gets a local folder to which no writer
-	// writes. It is used for diagnostics.
+	// ObjectsUnset is true if no object store is configured. The bucket passed to RecoverDeadLetters is then a local folder that no
+	// segment-writer uses. This field is used for diagnostics.
 	ObjectsUnset bool
 	// Disk has the thresholds at which the disk counts as slow, stalled, almost full and full.
 	Disk disk.Options
@@ -101,15 +101,17 @@ type Options struct {
 	QueryTimeout time.Duration
 	// Tracing receives spans of reads and proposals. It may be nil.
 	Tracing trace.TracerProvider
-	// Compaction configures compaction. The number of blocks per job at each level must equal queue.Full, because the queue is
-	// ordered for these numbers; the cluster's settings can raise the number for segments. Only an entirely zero value is replaced
-	// by schedule.Defaults, so start from those to change single fields.
+	// Compaction configures compaction. If the whole struct is zero, schedule.Defaults is used. Single zero fields get no default,
+	// so start from schedule.Defaults to change one field. The number of blocks per job at each level must equal the level's entry
+	// in queue.Full, because the order of the compaction queue depends on these numbers. The cluster's settings can raise the number
+	// for segments.
 	Compaction schedule.Config
-	// Retention configures retention. Its Periods apply to tenants without overrides, unless OverridesPath or Periods below provide
-	// them. Only an entirely zero value is replaced by retention.Defaults.
+	// Retention configures retention. Retention.Periods applies to tenants without overrides, unless the periods come from
+	// Options.OverridesPath or Options.Periods. If the whole struct is zero, retention.Defaults is used. Single zero fields get no
+	// default.
 	Retention retention.Config
-	// Time between two sweeps of a group for expired data, and before the first one.
-	// Default 15 minutes; negative: nothing expires.
+	// RetentionInterval is the time between two sweeps of a group for expired data, and also the delay before the first sweep.
+	// Default 15 minutes. If it is negative, nothing expires.
 	RetentionInterval time.Duration
 	// OverridesPath names Pyroscope's runtime overrides file, which has the retention periods of tenants. Nothing expires until the
 	// file has been loaded successfully once. It may be empty.

@@ -107,8 +107,8 @@ func TestPollCycle(t *testing.T) {
 	}
 }
 
-// wantDeletion checks that objects are handed out for deletion only after the tombstone delay, plus the time during which they
-// wait to be attached to another job.
+// wantDeletion checks that objects are handed out for deletion only after two delays: the tombstone delay, and the time during which
+// a tombstone waits for a compaction job that it could be attached to.
 func wantDeletion(t *testing.T, node *shardgroup.Node, clock *testClock, ids []string) {
 	t.Helper()
 	clock.advance(44 * time.Minute)
@@ -296,7 +296,7 @@ func TestReportsOnly(t *testing.T) {
 	}
 }
 
-// A group counts only the work that a poll would get, and hands out new jobs in the call that creates them.
+// The due work that a group reports includes only jobs that a poll would get. New jobs are assigned in the same call that creates them.
 func TestDueWork(t *testing.T) {
 	node, m, clock := openAt(t, nil)
 	ask := func(slots uint32, entries uint64) (response *nodev1.PollCompactionResponse) {

@@ -137,8 +137,8 @@ func TestNothingExpiresWithoutPeriods(t *testing.T) {
 	await(t, "the removal", func() bool { return blocksLeft(t, node) == "" })
 }
 
-// The cluster state reports errors in a node's overrides file. Error text that a protobuf message cannot carry must not block
-// the node's heartbeats.
+// The cluster state reports errors in a node's overrides file. An error text with invalid UTF-8, which protobuf strings cannot hold,
+// must not make the node's heartbeats fail.
 func TestFaultsOfOverridesAreReported(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "over\xffrides.yaml")
 	writeFile(t, path, "overrides:\n  anna:\n    retention-period: 90d\n")
@@ -163,7 +163,7 @@ func TestFaultsOfOverridesAreReported(t *testing.T) {
 	await(t, "word of the missing file", func() bool { return strings.Contains(finding("overrides-unusable"), "no such file") })
 }
 
-// With a small budget per sweep, each sweep continues where the previous one ended.
+// If one sweep may read only a few rows, each sweep continues where the previous one ended.
 func TestSweepsGoOn(t *testing.T) {
 	unknown := errors.New("ask later")
 	known := make(chan struct{})

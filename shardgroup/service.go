@@ -8,7 +8,7 @@ import (
 
 // service implements the node API. It serves the calls about the cluster and its members; the embedded features serve the rest.
 type service struct {
-	// Embedding the Unsafe variant makes the build fail if a method of the API is missing.
+	// Unlike UnimplementedNodeServiceServer, this type has no default methods, so the build fails if a method of the API is missing.
 	nodev1.UnsafeNodeServiceServer
 	*features
 	node *Node
@@ -23,7 +23,7 @@ func (n *Node) service() service { return service{features: &n.features, node: n
 // ownService is the node API for calls of the node to itself.
 type ownService struct{ service }
 
-// AcceptTransfers skips decoding and validating the blocks, because the node's own relays send only validated blocks.
+// AcceptTransfers skips decoding and validating the blocks, because the transfers that a node sends to itself contain only validated blocks.
 func (s ownService) AcceptTransfers(ctx context.Context, request *nodev1.AcceptTransfersRequest) (*nodev1.AcceptTransfersResponse, error) {
 	return s.AcceptOwnTransfers(ctx, request)
 }

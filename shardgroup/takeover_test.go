@@ -56,7 +56,8 @@ func leaveLetters(t *testing.T, bucket objects.Bucket) (left []*metastorev1.Bloc
 	return left
 }
 
-// reported waits until the directory's leader has reports of all groups, and these show blocks or no blocks, as requested.
+// reported waits until the directory's leader has reports from all groups. If the parameter blocks is true, the reports must show at
+// least one block, and otherwise none.
 func (f *crew) reported(blocks bool) {
 	f.t.Helper()
 	await(f.t, "reports", func() bool {

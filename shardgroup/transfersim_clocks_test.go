@@ -113,8 +113,8 @@ type simDurations struct {
 	tombstones map[string]time.Time
 }
 
-// early returns how much earlier than due an event happens. It checks nothing once ranges have moved, because a group that
-// receives a range adopts the later log time of the two groups.
+// early returns how long before its due time an event happens. Once any range has moved it returns 0, which disables the check,
+// because a group that receives a range adopts the sender's log time if that is later than its own.
 func (s *transferSim) early(due time.Time) time.Duration {
 	if s.stats.copies > 0 {
 		return 0

@@ -36,8 +36,8 @@ type simStep struct {
 	step  *raftlogv1.MoveStep
 }
 
-// simDriver copies a range, acting as the leader of its group or as a deposed leader that does not know it. It is a coroutine,
-// so other events can happen between any two of its steps.
+// simDriver copies a range. It acts as the leader of the range's group, or as a former leader that does not know that it was
+// replaced. It is a coroutine, so other events can happen between any two of its steps.
 type simDriver struct {
 	*transferSim
 	operation *clusterv1.Operation
@@ -155,7 +155,7 @@ func (s *transferSim) drive(d *simDriver) {
 	}
 }
 
-// call starts a driver call that copies the range, or that holds it as for a paused move.
+// call starts the driver's coroutine, which either copies the range or holds the copy, as it would for a paused move.
 func (d *simDriver) call() {
 	work := d.copier.Run
 	if d.chance(10) && !d.moves.calm {

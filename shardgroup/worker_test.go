@@ -38,8 +38,8 @@ var blockTime = time.Date(2026, 11, 2, 0, 0, 0, 0, time.UTC)
 // sourceLabel is the label that names a dataset's original block, and survives all compactions.
 const sourceLabel = "source"
 
-// testBlock returns a block with a dataset for each of the tenants. If the block belongs to a tenant, the dataset is that
-// tenant's.
+// testBlock returns a test block. A tenant's block gets one dataset of that tenant. A segment (empty tenant) gets one dataset for
+// each name in the list of tenants.
 func testBlock(serial int, tenant string, shard, level uint32, tenants ...string) *metastorev1.BlockMeta {
 	id := ulid.ULID{}
 	if err := id.SetTime(uint64(blockTime.UnixMilli()) + uint64(serial)); err != nil {

@@ -73,7 +73,7 @@ func (s *Service) Operate(ctx context.Context, request *adminv1.OperateRequest) 
 	default:
 		return nil, status.Errorf(codes.InvalidArgument, "request_id has %d bytes; leave it out, or give 16", len(operation.GetRequestId()))
 	}
-	// The strings will be stored, and our codec has not checked that they are valid UTF-8. proto.Marshal does.
+	// The operation's strings will be stored, so they must be valid UTF-8. Our codec does not check that, but proto.Marshal does.
 	if _, err := proto.Marshal(operation); err != nil {
 		return nil, status.Errorf(codes.InvalidArgument, "the operation cannot be encoded: %v", err)
 	}
@@ -125,7 +125,8 @@ func (s *Service) ClusterState(ctx context.Context, _ *adminv1.ClusterStateReque
 		return nil, err
 	}
 	if s.options.RouterFault != nil {
-		// If another cluster has replaced ours, the fallback would report all nodes as lost and wrongly advise a recovery.
+		// If another cluster has replaced ours, return an error. A description built without the directory would list all nodes as
+		// lost, and wrongly advise a recovery.
 		if err := s.options.RouterFault(); err != nil {
 			return nil, status.Error(codes.FailedPrecondition, err.Error())
 		}

@@ -104,7 +104,8 @@ func (s *Service) ImportTombstones(ctx context.Context, request *adminv1.ImportT
 	}
 	positions, order := map[owner][]int{}, []owner{}
 	for i, tombstone := range request.GetTombstones() {
-		// A tombstone must name either blocks or a shard. The group reports it if it names neither or both.
+		// A tombstone must name either blocks or a shard. One that names neither or both is still forwarded, and the group reports
+		// it as invalid.
 		of := owner{tombstone.GetBlocks().GetTenant(), tombstone.GetBlocks().GetShard()}
 		if shard := tombstone.GetShard(); shard != nil {
 			of = owner{shard.GetTenant(), shard.GetShard()}

@@ -41,7 +41,7 @@ type Options struct {
 	Budget, LongBudget time.Duration
 	Calls              int // limit of concurrent calls to nodes
 	MaxAnswerBytes     int
-	// RouterFault returns an error if another cluster answers in place of the router's. It may be nil.
+	// RouterFault returns an error if nodes of another cluster respond instead of those of the router's own cluster. It may be nil.
 	RouterFault func() error
 	// Workers lists the compaction-workers that poll this router.
 	Workers func() []*nodev1.Worker

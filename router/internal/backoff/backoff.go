@@ -10,7 +10,8 @@ import (
 // Pace is the first and the longest delay of a backoff. Each delay is twice the previous one.
 type Pace struct{ First, Last time.Duration }
 
-// RetryPace is the backoff after a failed call. Like overloadPace, it is part of the error contract between groups and routers.
+// RetryPace returns the backoff delays after a failed call. These delays and those of overloadPace are part of the contract that
+// says how routers react to the errors of groups.
 func RetryPace() Pace    { return Pace{2 * time.Millisecond, 500 * time.Millisecond} }
 func overloadPace() Pace { return Pace{50 * time.Millisecond, 2 * time.Second} }
 

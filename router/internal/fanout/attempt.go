@@ -21,16 +21,16 @@ const (
 	tooLate = 5 * time.Millisecond
 )
 
-// attempt is the retry state that decides which replica gets the next call for a part.
+// attempt is the retry state of one Part of a request. It decides which replica is called next.
 type attempt struct {
 	again    string   // the replica to call again, if any
 	tried    []string // replicas that have failed in this pass over the group
 	timeouts int      // number of attempts that timed out
 }
 
-// bound returns the timeout of one attempt, or 0 for none. A hanging replica thus costs only a fraction of the request's time. The
-// timeout doubles after the first attempt times out, and the third attempt has none: if other replicas are slow too, more attempts
-// would only add load. Writes to a busy group get more time; see giveUps.
+// bound returns the timeout of one attempt, or 0 for none. With this timeout, a hanging replica uses up only a fraction of the
+// request's time. The second attempt gets twice the timeout of the first. After two timeouts there is no limit: if other replicas
+// are slow too, more attempts would only add load. Writes to a busy group get more time; see giveUps.
 func (j *job) bound(ctx context.Context, group uint64, replicas, timeouts int) time.Duration {
 	deadline, ok := ctx.Deadline()
 	if !ok || j.first == 0 || replicas < 2 || timeouts >= 2 {
@@ -207,8 +207,9 @@ func (j *job) hedge(ctx context.Context, m *clusterv1.Map, p Part, first string,
 	}
 }
 
-// growStack gives a new goroutine the stack that a read needs, while the stack has few frames. Otherwise it grows two or
-// three times deep inside gRPC or Pebble, and each time the runtime adjusts every frame.
+// growStack grows a new goroutine's stack to the size that a read needs, while the stack is still shallow and cheap to copy.
+// Otherwise the stack would grow two or three times during deep calls in gRPC or Pebble, and each time the runtime would have to
+// adjust every frame.
 //
 //go:noinline
 func growStack(at int) byte {

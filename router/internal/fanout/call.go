@@ -5,11 +5,12 @@ type Call struct {
 	// Name labels metrics, traces and log lines.
 	Name   string
 	target target
-	// If once is set, an attempt is never abandoned for another one, because its result would be lost.
+	// If the field once is true, the router never abandons a slow attempt to try another replica, because the result of the
+	// abandoned attempt would be lost.
 	once bool
 }
 
-// target says which replica of a group gets a call. Without a target it goes to any replica, one at a time.
+// target says which replica of a group gets a call. With the zero value, the call goes to any replica, and never to two at once.
 type target int
 
 const (
@@ -17,7 +18,7 @@ const (
 	hedgedReplica target = iota + 1
 	// preferLeader calls go to the leader if the router knows it. Followers may answer them too.
 	preferLeader
-	// onlyLeader calls are answered by the leader alone, so a response shows who leads.
+	// onlyLeader calls can only be answered by the leader, so a successful response also tells the router which node leads.
 	onlyLeader
 )
 
@@ -49,9 +50,10 @@ var (
 
 	ControlCall = Call{Name: "ControlCompaction", target: preferLeader}
 	ImportCall  = Call{Name: "ImportTombstones", target: preferLeader}
-	// Nodes of older releases answer a WaitingCall although they do not lead.
+	// WaitingCall is not marked onlyLeader, because followers that run an older release answer it too.
 	WaitingCall = Call{Name: "TransferStatus", target: preferLeader}
-	// Retention goes by what the leader has seen of its clock. A follower that started after a jump does not know of it.
+	// Retention calls prefer the leader, because retention depends on the clock jumps that the leader has seen. A follower that
+	// started after a jump does not know about it.
 	PlanRetentionCall    = Call{Name: "PlanRetention", target: preferLeader}
 	ApproveRetentionCall = Call{Name: "ApproveRetention", target: preferLeader}
 

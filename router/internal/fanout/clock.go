@@ -18,9 +18,9 @@ import (
 // clockTimeout is the timeout for reading the clock of one node.
 const clockTimeout = time.Second
 
-// Now returns the current time from a node whose clock agrees with a majority. The router's own clock is not checked against any
-// other. Nodes are tried in turn, recently unresponsive ones last. Nodes of the first release do not report a time; if no responding
-// node does, Now falls back to the router's clock.
+// Now returns the current time from a node whose clock agrees with a majority of the nodes. It asks a node because nothing verifies
+// the router's own clock. Nodes are tried in turn, and recently unresponsive ones come last. Nodes that run Skerry's first release
+// do not report a time. If none of the responding nodes reports one, Now falls back to the router's clock.
 func (f *Fanout) Now(ctx context.Context, budget time.Duration) (time.Time, error) {
 	ctx, cancel := context.WithTimeout(ctx, budget)
 	defer cancel()

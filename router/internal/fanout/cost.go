@@ -17,7 +17,8 @@ import (
 	"github.com/skerrydb/skerry/router/internal/nodeclient"
 )
 
-// explainedGroups limits a query explanation to the slowest groups. The explanation is sent in a gRPC trailer, whose size is limited.
+// explainedGroups is the maximum number of groups that a query explanation lists; the slowest ones are kept. The explanation is sent
+// in a gRPC trailer, whose size is limited.
 const explainedGroups = 200
 
 // Cost accumulates the cost of one request. Requests that are not measured pass a nil *Cost.

@@ -27,14 +27,15 @@ const (
 	repeat
 	// elsewhere retries on another replica of the same group after a backoff.
 	elsewhere
-	// backOffOverload retries after a longer backoff, because the replica is overloaded. Reads instead try the other replicas at once, and then fail.
+	// backOffOverload retries after a longer backoff, because the replica is overloaded. Reads do not back off: they try the other
+	// replicas immediately, and fail if those are overloaded too.
 	backOffOverload
 	// surface returns the error to the client, because retrying cannot help.
 	surface
 )
 
-// verdict classifies a node's response. The reason in the RouteError detail decides, or the gRPC code if there is no detail. The error
-// text is never used.
+// verdict is the classification of a node's response. It is based on the reason in the error's RouteError detail, or on the gRPC
+// code if there is no such detail. It never depends on the error text.
 type verdict struct {
 	action action
 	// outcome is the label value in skerry_router_attempts_total.
@@ -139,8 +140,8 @@ func (e *spentError) Error() string { return e.cause.Error() }
 func (e *spentError) Unwrap() error { return e.cause }
 
 // edge converts an error into the one that the client gets. Pyroscope's clients retry every code except INVALID_ARGUMENT up to 50
-// times, follow leader hints in error details, and do not handle ABORTED. So edge drops all details, and returns only
-// INVALID_ARGUMENT, UNAVAILABLE, INTERNAL, CANCELLED or DEADLINE_EXCEEDED.
+// times, follow leader hints in error details, and do not handle ABORTED. This function therefore drops all details, and returns
+// only INVALID_ARGUMENT, UNAVAILABLE, INTERNAL, CANCELLED or DEADLINE_EXCEEDED.
 func (f *Fanout) edge(caller, inner context.Context, name string, err error) error {
 	var spent *spentError
 	s := nodeclient.AsStatus(err)
@@ -158,9 +159,9 @@ func (f *Fanout) edge(caller, inner context.Context, name string, err error) err
 	return status.Error(codes.Internal, s.Message())
 }
 
-// Ended returns the error for a request that ran out of time: the caller's context error if the caller's deadline was the limit, and
-// UNAVAILABLE if the router's own timeout was. A node may notice a deadline slightly before the router's timer fires, so Ended checks
-// which deadline is earlier rather than which has passed.
+// Ended returns the error for a request that ran out of time. If the caller's deadline expired, that is the caller's context error.
+// If the router's own timeout expired, it is UNAVAILABLE. To tell the two apart, Ended checks which deadline is earlier, not which
+// has passed, because a node may report an expired deadline slightly before the router's timer fires.
 func (f *Fanout) Ended(caller, inner context.Context, name string, err error) error {
 	if caller.Err() != nil {
 		return status.FromContextError(caller.Err()).Err()

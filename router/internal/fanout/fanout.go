@@ -67,11 +67,13 @@ type Part struct {
 	received prometheus.Counter
 }
 
-// Ask sends one call for one part. It runs concurrently, and two replicas may get the same part. So it must not store the response
-// itself, but returns a Take that does. It may return a nil Take if duplicate responses do no harm.
+// Ask sends the call for one Part to one node. Ask functions run concurrently, and a hedge may send the same Part to two replicas.
+// An Ask must therefore not store the response itself. Instead it returns a Take function that stores it. The Take may be nil if
+// duplicate responses do no harm.
 type Ask func(ctx context.Context, node nodev1.NodeServiceClient, p Part) (Take, error)
 
-// Take stores a response. It runs once for each point of the hash space, concurrently with the Takes of other parts.
+// Take stores the response for one Part. Only one Take runs for any given point of the hash space, but the Takes of different Parts
+// run concurrently.
 type Take func() error
 
 // panicText is the log message for a panic during a call to a node.
@@ -102,14 +104,15 @@ func New(
 	}
 }
 
-// Run gets exactly one successful response for every point of the spans from its owner, or returns an error for the client (see edge).
-// The budget is the timeout of the whole request.
+// Run calls the groups that own the spans, until each point in the spans is covered by exactly one successful response. If that
+// fails, it returns an error that can be passed to the client (see edge). The parameter budget is the timeout of the whole request.
 func (f *Fanout) Run(ctx context.Context, call Call, budget time.Duration, spans []Span, ask Ask) error {
 	return f.Rounds(ctx, call, budget, spans, nil, func() ([]Span, error) { return nil, nil }, ask)
 }
 
-// Rounds is like Run, but then repeats with the spans that next returns, until next returns none. All rounds share the budget. No
-// response is stored after its round has ended. The calls are added to cost, which may be nil.
+// Rounds is like Run, but can run several rounds. After each round it calls the function next, which returns the spans of the next
+// round, or none to stop. One timeout covers all rounds. No response is stored after its round has ended. If cost is not nil, the
+// calls are counted in it.
 func (f *Fanout) Rounds(ctx context.Context, call Call, budget time.Duration, spans []Span, cost *Cost, next func() ([]Span, error), ask Ask) error {
 	inner, cancel := context.WithTimeout(ctx, budget)
 	defer cancel()
@@ -126,8 +129,8 @@ func (f *Fanout) Rounds(ctx context.Context, call Call, budget time.Duration, sp
 	return nil
 }
 
-// RunEach is like Run for requests whose parts are independent. A failed part does not cancel the others. Instead, lost is called with
-// its spans and error, possibly concurrently.
+// RunEach is like Run, for requests whose parts are independent. A failed part does not cancel the others. Instead, the callback
+// lost receives the spans and the error of that part. The callback may be called concurrently.
 func (f *Fanout) RunEach(ctx context.Context, call Call, spans []Span, ask Ask, lost func([]Span, error)) {
 	if len(spans) == 0 {
 		return
@@ -149,8 +152,8 @@ type job struct {
 	first time.Duration       // timeout of the first attempt; 0 for none
 }
 
-// serve retries until the spans have a response. Spans that belong to several groups are divided, and each part gets its own retry
-// loop. So a reroute by one group never causes another call to the other groups.
+// serve sends the call for the spans, and retries until it gets a response. If the spans belong to several groups, they are divided
+// and each part gets its own retry loop. Rerouting one part therefore never repeats the calls for the other parts.
 func (j *job) serve(ctx context.Context, spans []Span, pauses backoff.Backoff) error {
 	failures, reroutes := 0, 0
 	begun := time.Now()
@@ -194,7 +197,8 @@ func (j *job) serve(ctx context.Context, spans []Span, pauses backoff.Backoff) e
 				err = j.pause(ctx, p, err, pauses.Overload)
 				break
 			}
-			// Another replica may have capacity. Try each once without a backoff, so that the client gets a refusal quickly.
+			// Another replica may have capacity. Try each replica once, without a backoff, so that the client is refused quickly if
+			// all are overloaded.
 			next.tried = append(next.tried, node)
 			if len(next.tried) < len(askable(m.Group(p.Group))) && time.Since(begun) < overloadRetryTimeout {
 				continue
@@ -209,8 +213,8 @@ func (j *job) serve(ctx context.Context, spans []Span, pauses backoff.Backoff) e
 			failures++
 			if failures%max(1, len(askable(m.Group(p.Group)))) == 0 {
 				next.tried = nil
-				// Every replica has failed, so the replicas may have moved. Refresh the map in the background only, because a leader
-				// election is the more likely cause.
+				// Every replica has failed, so the group may have moved to other nodes. Refresh the map, but do not wait for the
+				// result, because a leader election is the more likely cause.
 				j.Source.RefreshSoon()
 			}
 			err = j.pause(ctx, p, err, pauses.Retry)
@@ -253,8 +257,8 @@ func (j *job) pause(ctx context.Context, p Part, cause error, pause func(context
 	return &spentError{fmt.Errorf("group %d: %w", p.Group, cause)}
 }
 
-// divide serves the parts concurrently. The first error cancels the other parts, and is returned once they have ended. Under RunEach,
-// errors go to the lost callback instead.
+// divide serves the parts concurrently. The first error cancels the other parts, and is returned once they have ended. For a request
+// started by RunEach, errors are passed to the callback job.lost instead.
 func (j *job) divide(ctx context.Context, parts []Part, pauses backoff.Backoff) error {
 	all, ctx := errgroup.WithContext(ctx)
 	for _, p := range parts {

@@ -17,8 +17,8 @@ import (
 	"github.com/skerrydb/skerry/router/internal/nodeclient"
 )
 
-// Group sends a call to the group with the given id, regardless of the ranges that it owns. It tries each replica at most once. After
-// an error it continues only if again is nil or returns true.
+// Group sends a call to the group with the given id, regardless of the ranges that it owns. It tries each replica at most once. If
+// the function again is not nil, it must return true for an error before the next replica is tried.
 func (f *Fanout) Group(ctx context.Context, call Call, id uint64, slots chan struct{}, again func(error) bool, ask Ask) (err error) {
 	defer f.background.Recover(panicText, call.Name, &err)
 	j := &job{Fanout: f, call: call, ask: ask, slots: slots}
@@ -47,8 +47,8 @@ func (f *Fanout) Group(ctx context.Context, call Call, id uint64, slots chan str
 // directoryBound is the timeout of the first attempt of a call to the directory; see job.bound.
 const directoryBound = 2 * time.Second
 
-// Directory sends a call to the directory's leader, with retries, so the call must be idempotent. A refusal keeps its code and text,
-// because the error is for an operator.
+// Directory sends a call to the directory's leader. It retries, so the call must be idempotent. If the leader refuses the call, its
+// status code and message are returned unchanged, because an operator will read them.
 func (f *Fanout) Directory(ctx context.Context, call Call, budget time.Duration, ask Ask) (err error) {
 	inner, cancel := context.WithTimeout(ctx, budget)
 	defer cancel()

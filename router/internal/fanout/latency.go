@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// towards95th updates an estimate of the 95th percentile of latencies, which is 0 at first, with one more call. The
-// estimate rises nineteen times as far for a slower call as it falls for a faster one, so it settles where one call of
-// twenty is slower.
+// towards95th updates an estimate of the 95th percentile latency with the duration of one more call. An estimate of 0 means that
+// nothing has been measured yet. A call that is slower than the estimate raises it by 19 steps, and a faster call lowers it by one
+// step. The estimate therefore settles at the value that one call in 20 exceeds.
 func towards95th(estimate, took time.Duration) time.Duration {
 	estimate = cmp.Or(estimate, hedgeFirst*2/3)
 	step := estimate / 200
@@ -26,8 +26,8 @@ const (
 	hedgeLatest  = 2 * time.Second
 	// hedgeFirst is the delay before any latency has been measured.
 	hedgeFirst = 200 * time.Millisecond
-	// hedgeShare is the average number of hedges allowed per call, and hedgeBurst the size of the token bucket. If all calls are slow
-	// at once, the cause is load, and more hedges would add to it.
+	// Hedges are rate-limited by a token bucket: hedgeShare is the average number of hedges allowed per call, and hedgeBurst is the
+	// bucket's size. The limit is needed because load can make all calls slow at once, and hedging them all would add more load.
 	hedgeShare = 0.05
 	hedgeBurst = 20
 )
@@ -43,7 +43,7 @@ func newHedges() *hedges {
 	return &hedges{tokens: hedgeBurst, usual: map[string]time.Duration{}}
 }
 
-// delay adds a call's share of tokens, and returns how long to wait before hedging the call.
+// delay adds the tokens that one call earns to the bucket, and returns how long to wait before hedging the call.
 func (h *hedges) delay(call string) time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -74,14 +74,14 @@ func (h *hedges) allow() bool {
 }
 
 const (
-	// giveUpShare is the average fraction of writes that may be abandoned and retried. giveUpBurst allows for all writes that are in
-	// flight when a leader starts to hang.
+	// giveUpShare is the average fraction of writes that may be abandoned and retried. giveUpBurst is how many may be abandoned at
+	// once. It is large enough for all writes that are in flight when a leader starts to hang.
 	giveUpShare = 0.05
 	giveUpBurst = 256
 )
 
-// giveUps decides when a write attempt is abandoned and proposed again. That helps if the leader hangs, but adds to its load if it is
-// only busy.
+// giveUps decides when a slow write attempt is abandoned and sent again. Resending helps if the leader hangs, but adds to the
+// leader's load if it is merely busy.
 type giveUps struct {
 	mu    sync.Mutex
 	spent float64
@@ -94,8 +94,8 @@ type groupCall struct {
 	call  string
 }
 
-// after counts a write and returns the timeout of its attempt: twice the group's 95th percentile, but no less than least. It returns
-// 0, for no timeout, if too many writes have been abandoned recently.
+// after counts a write and returns the timeout of its attempt: twice the group's 95th percentile latency, or the given minimum if
+// that is longer. It returns 0, meaning no timeout, if too many writes have been abandoned recently.
 func (g *giveUps) after(write groupCall, least time.Duration) time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -51,7 +51,7 @@ type replicas struct {
 	// rests holds the time until which each failed replica is avoided.
 	rests map[replicaKey]time.Time
 	turns int64
-	// fronts holds each group's applied index, and behind whether a replica lagged at its last status call.
+	// The map fronts holds each group's highest applied index. The map behind records whether a replica was lagging at its last status call.
 	fronts map[uint64]front
 	behind map[replicaKey]bool
 }
@@ -59,7 +59,7 @@ type replicas struct {
 // host is the router's view of one node, across all its groups.
 type host struct {
 	calls atomic.Int64 // calls in flight
-	// suspect is set from a call that the node did not respond to until a successful probe.
+	// suspect is set when the node fails to respond to a call, and cleared when a health probe succeeds.
 	suspect bool
 	// asked is set while a GroupStatus call to the node is in flight. askedAt is when the last one started.
 	asked   bool
@@ -98,9 +98,11 @@ func askable(group *clusterv1.Group) []*clusterv1.Replica {
 	return group.GetReplicas()
 }
 
-// choose returns the node for the next attempt. In order of preference, that is the node that the attempt wants to call again, the
-// known leader for a write, a replica in the router's zone for a read, and any untried replica. ok is false if the group has no
-// replica.
+// choose returns the node for the next attempt, and false if the group has no replica. The order of preference is:
+//   - the replica to be retried (attempt.again);
+//   - for a write, the known leader;
+//   - for a read, a replica in the router's zone;
+//   - any replica that has not been tried yet.
 func (r *replicas) choose(m *clusterv1.Map, group *clusterv1.Group, call Call, a attempt) (node string, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -120,7 +122,7 @@ func (r *replicas) choose(m *clusterv1.Map, group *clusterv1.Group, call Call, a
 	return r.pick(group, a.tried)
 }
 
-// another returns a healthy replica other than first for a hedge, or "" if there is none.
+// another chooses the replica for a hedge: a healthy one other than the replica that was called first. It returns "" if there is none.
 func (r *replicas) another(group *clusterv1.Group, first string, tried []string) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -154,8 +156,8 @@ func (r *replicas) answered(call Call, group uint64, node string) {
 	}
 }
 
-// failed records a failed call. The replica is avoided for a while, and so is the whole node if the error has no RouteError detail. If
-// the replica was the known leader, the next call looks the leader up again.
+// failed records a failed call, so that the replica is avoided for a while. If the error has no RouteError detail, all replicas on
+// that node are avoided. If the replica was the known leader, the next call looks the leader up again.
 func (r *replicas) failed(m *clusterv1.Map, call Call, group uint64, node string, err error) {
 	if node == "" {
 		return
@@ -182,7 +184,7 @@ func (r *replicas) failed(m *clusterv1.Map, call Call, group uint64, node string
 	}
 }
 
-// overtaken records that a replica was much slower than the hedge sent to another one.
+// overtaken records that a replica was much slower than the second replica to which its call was hedged.
 func (r *replicas) overtaken(m *clusterv1.Map, group uint64, node string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -264,7 +266,8 @@ func (r *replicas) leader(m *clusterv1.Map, group *clusterv1.Group) string {
 	}
 	known, age := r.leaders[id], leaderAge
 	node := known.node
-	// Check that the node still has a replica. If not, it returns NOT_OWNER, and that error does not clear the cached leader.
+	// Check that the cached leader still has a replica of the group. A node without one returns NOT_OWNER, and that error does not
+	// clear the cache.
 	member := slices.ContainsFunc(group.GetReplicas(), func(replica *clusterv1.Replica) bool { return replica.GetNodeId() == node })
 	if !member || !r.isUsable(id, node) {
 		node = ""
@@ -295,9 +298,9 @@ func (r *replicas) leads(group uint64, node string) {
 	r.leaders[group] = leader{node, r.leaders[group].term, time.Now()}
 }
 
-// suspect makes all groups avoid an unresponsive node until it responds to a probe. The first probe is sent at once, so a live node
-// with one hanging group is back within milliseconds. A stopped node costs each request in flight one attempt, and later requests
-// nothing, however many groups it has.
+// suspect makes the router avoid an unresponsive node, for calls to all groups, until the node responds to a health probe. The first
+// probe is sent at once, so a live node on which only one group hangs is used again within milliseconds. If the node has stopped,
+// each request in flight wastes one attempt on it and later requests waste none, however many groups the node has.
 func (r *replicas) suspect(m *clusterv1.Map, node string) {
 	h := r.host(node)
 	if h.suspect {

@@ -42,7 +42,7 @@ func TestLeaderThatLeftIsNotAsked(t *testing.T) {
 	}
 }
 
-// A replica that stops applying entries is detected, whatever the offset between the status calls to different nodes.
+// A replica that stops applying entries is detected as lagging, however far apart in time the status calls to the different nodes are.
 func TestFrozenReplicasAreBehind(t *testing.T) {
 	for later := time.Duration(0); later < progressAge; later += progressAge / 10 {
 		r := newReplicas(nil, nil, nil, "zone", nil)

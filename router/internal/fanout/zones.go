@@ -10,13 +10,14 @@ import (
 )
 
 const (
-	// A router with a zone polls the applied indexes of progressNodes nodes in each progressAge, as long as it serves reads. In a
-	// larger cluster each node is polled less often. Otherwise these calls would grow with the square of the cluster size.
+	// While a router with a zone serves reads, it polls nodes for their applied indexes, at a rate of progressNodes nodes per
+	// progressAge. In a larger cluster each node is therefore polled less often. Otherwise the total number of these calls would
+	// grow with the square of the cluster size.
 	progressAge   = time.Second
 	progressNodes = 3
-	// A replica is behind if it has not applied an entry that another replica had applied behindAfter earlier.
+	// A replica counts as lagging if it has not applied an entry that another replica applied at least behindAfter ago.
 	behindAfter = progressAge / 2
-	// Reads spill over to another zone when the local node has spillCalls more calls in flight than a node there.
+	// Reads go to another zone when the node in the router's zone has spillCalls more calls in flight than a node in that other zone.
 	spillCalls = 16
 )
 
@@ -24,7 +25,7 @@ const (
 type front struct {
 	// due is an index that was seen long enough ago that every replica should have applied it.
 	due uint64
-	// next will replace due. It was the highest known index at the time at.
+	// The field next is the future value of the field due. It is the highest index that was known at the time stored in the field at.
 	next   uint64
 	at     time.Time
 	newest uint64

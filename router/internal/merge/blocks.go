@@ -18,8 +18,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Blocks collects the blocks of a query, as one sorted list for each response. For each point of the hash space it holds only the
-// blocks of the latest read.
+// Blocks collects the blocks of a query, as one sorted list for each group's response. If a point of the hash space is read more
+// than once, only the blocks from the latest read are kept.
 type Blocks struct {
 	size *Size
 
@@ -60,7 +60,8 @@ func (f *Blocks) drop(which func(*nodev1.EncodedBlock) bool) {
 	}
 }
 
-// placeOf returns the point at which a block was read: its stream's point if it is in an outbox, and its own point otherwise.
+// placeOf returns the point of the hash space where a block was found: the point of its stream if the block is waiting in an outbox,
+// and otherwise the point of its own tenant and shard.
 func placeOf(block *nodev1.EncodedBlock) (clusterv1.Keyspace, uint64) {
 	if block.GetTransfer() != 0 {
 		return clusterv1.BlockPoint("", block.GetShard())
@@ -68,8 +69,9 @@ func placeOf(block *nodev1.EncodedBlock) (clusterv1.Keyspace, uint64) {
 	return clusterv1.BlockPoint(block.GetTenant(), block.GetShard())
 }
 
-// visible merges the lists. It omits outbox blocks whose transfer the tenant's group had already accepted, because that group's
-// response holds the same data. The caller must have reread all stale points.
+// visible merges the lists of blocks. It omits a block in a stream's outbox if the tenant's group had already accepted that block's
+// transfer, because the response of the tenant's group then holds the same data. The caller must first reread all points that the
+// method stale returns.
 func (f *Blocks) visible() ([]*nodev1.EncodedBlock, error) {
 	waiting := func(block *nodev1.EncodedBlock) bool { return block.GetTransfer() != 0 }
 	if slices.ContainsFunc(f.lists, func(list []*nodev1.EncodedBlock) bool { return slices.ContainsFunc(list, waiting) }) {

@@ -38,7 +38,8 @@ func NewByID(list *metastorev1.BlockList, size *Size) *ByID {
 // First returns the span of the first round, which is the blocks' own point.
 func (f *ByID) First() []fanout.Span { return f.places[:1] }
 
-// Missing returns the ids that have not been found yet. It takes the lock because the loser of a hedge may call it during the next round.
+// Missing returns the ids that have not been found yet. It takes the lock because the slower of two hedged calls may still be
+// running, and may call Missing, during the next round.
 func (f *ByID) Missing() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -20,10 +20,10 @@ import (
 )
 
 const (
-	// maxRereads limits the extra reads that make the source and destination of transfers consistent. A second reread is needed only
-	// if a transfer was issued and accepted during the first.
+	// maxRereads limits the extra reads that a query makes until the sending and receiving groups of each transfer give consistent
+	// responses. A second reread is needed only if a transfer was issued and accepted during the first reread.
 	maxRereads = 5
-	// maxCollects limits the complete reads of a strict query, which needs two consecutive reads with the same result.
+	// maxCollects limits how often a strict query reads all its data. Such a query succeeds once two consecutive reads give the same result.
 	maxCollects = 5
 )
 
@@ -195,8 +195,8 @@ func NewSize(limit int) *Size { return &Size{limit: int64(limit)} }
 // Left returns how many bytes a node may still send. It never returns 0, because nodes treat 0 as no limit.
 func (a *Size) Left() uint64 { return uint64(max(1, a.limit-a.used.Load())) }
 
-// Add counts bytes and returns an error above the limit. The code is INVALID_ARGUMENT, because a retry cannot help and clients retry
-// all other codes.
+// Add counts bytes, and returns an error if the total exceeds the limit. The error has the code INVALID_ARGUMENT, because a retry
+// cannot help and clients retry all other codes.
 func (a *Size) Add(bytes int) error {
 	if a.used.Add(int64(bytes)) > a.limit {
 		return status.Errorf(codes.InvalidArgument,

@@ -13,8 +13,8 @@ import (
 	typesv1 "github.com/skerrydb/skerry/proto/types/v1"
 )
 
-// Labels collects the label sets of a query from all groups. Duplicates are dropped, so it does no harm to read data on both sides of
-// a transfer, or to read a point twice.
+// Labels collects the label sets of a query from all groups. Duplicates are dropped, so it does no harm to read the same data twice,
+// such as from both the sending and the receiving group of a transfer.
 type Labels struct {
 	size *Size
 

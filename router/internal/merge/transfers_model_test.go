@@ -338,7 +338,8 @@ func (m model) check(s modelState) string {
 			return fmt.Sprintf("duplicate: segment %d, %d times", i, counts[i])
 		case counts[i] == 0 && s.must&bit != 0 && retired&bit == 0:
 			return fmt.Sprintf("missing: segment %d", i)
-		// A label query may return removed data, because the stream reports its outbox's labels until it learns of the acceptance.
+		// A label query may return removed data, because a stream keeps reporting the labels in its outbox until it learns that the
+		// transfer was accepted.
 		case counts[i] > 0 && s.mustNot&bit != 0 && !m.labels:
 			return fmt.Sprintf("back again: segment %d", i)
 		}

@@ -17,7 +17,7 @@ type transferPair struct {
 	tenant string
 }
 
-// source and destination are the points that hold the pair's data.
+// The methods source and destination return the points of the hash space that the pair's transfers leave from and arrive at.
 func (p transferPair) source() fanout.Span      { return fanout.PointSpan("", p.stream) }
 func (p transferPair) destination() fanout.Span { return fanout.PointSpan(p.tenant, p.stream) }
 
@@ -33,8 +33,8 @@ func issuedOf(row *nodev1.IssuedWatermark) watermark {
 	return watermark{row.GetIncarnation(), row.GetIssued()}
 }
 
-// finishedOf returns the last transfer that a stream has finished. It returns the zero watermark if the current incarnation has
-// finished none, so that nothing is required of the tenant's group.
+// finishedOf returns the last transfer that a stream has finished. If the stream's current incarnation has finished none, it returns
+// the zero watermark, so that any response from the tenant's group counts as recent enough.
 func finishedOf(row *nodev1.IssuedWatermark) watermark {
 	if row.GetFinished() == 0 {
 		return watermark{}
@@ -85,8 +85,8 @@ func (w *watermarks) issuedByPair() map[transferPair]*nodev1.IssuedWatermark {
 	return found
 }
 
-// stale lists the points that were read too early to be consistent with the other side of their transfers. The lists are sorted and
-// have no duplicates.
+// stale lists the points of the hash space that must be read again: they were read before a transfer that the response from the
+// transfer's other side already reflects. The lists are sorted and have no duplicates.
 type stale struct{ streams, tenants []fanout.Span }
 
 func (s stale) spans() []fanout.Span { return slices.Concat(s.streams, s.tenants) }

@@ -34,8 +34,9 @@ const (
 // and servers do.
 const MaxMessageBytes = 100 << 20
 
-// These constants configure connections between routers and nodes. A gRPC client pings at most every 10 s, but NodePingTimeout also
-// sets TCP_USER_TIMEOUT. So a dead host is detected after 3 s if there is traffic, and after 13 s if there is none.
+// These constants configure connections between routers and nodes. gRPC does not let a client ping more often than every 10 s.
+// However, NodePingTimeout also sets TCP_USER_TIMEOUT, which limits how long sent data may stay unacknowledged. So a dead host is
+// detected after 3 s if there is traffic, and after 13 s if there is none.
 const (
 	NodePing        = 10 * time.Second
 	NodePingTimeout = 3 * time.Second
@@ -52,8 +53,8 @@ func StaticSeeds(clients ...nodev1.NodeServiceClient) Seeds {
 	return func() []nodev1.NodeServiceClient { return clients }
 }
 
-// Seeds returns Seeds that yield the given clients first (such as the node in this process), and then the nodes at the addresses.
-// Names are looked up on every call; see Resolve.
+// Seeds returns a Seeds function. That function lists the given clients first (such as the node in this process), and then the nodes
+// at the addresses. It looks up host names on every call; see Resolve.
 func (p *Pool) Seeds(addresses []string, first ...nodev1.NodeServiceClient) Seeds {
 	return func() []nodev1.NodeServiceClient {
 		clients := slices.Clone(first)
@@ -67,12 +68,12 @@ func (p *Pool) Seeds(addresses []string, first ...nodev1.NodeServiceClient) Seed
 	}
 }
 
-// Resolve expands each name with several IP addresses, such as a headless service, into one address for each node. These have the form
-// NAME:PORT@IP, for which Client connects to the IP and verifies the certificate against the name. All other addresses are returned
-// unchanged, as are names whose lookup takes more than a second and has never succeeded.
+// Resolve expands each host name that has several IP addresses, such as a headless service, into one address for each node. An
+// expanded address has the form NAME:PORT@IP: Client connects to the IP, and verifies the certificate against the name. All other
+// addresses are returned unchanged. So is a name whose lookup takes more than a second and has never succeeded before.
 //
-// Each call starts a new search for nodes, so connections to the returned addresses are
-// renewed, about once a second at most: a TCP balancer may then choose another node.
+// Callers use Resolve to search for nodes, so it also reconnects to the returned addresses, at most about once a second. That lets a
+// TCP load balancer choose another node.
 func (p *Pool) Resolve(ctx context.Context, addresses []string) []string {
 	found := resolve(ctx, p.resolver.LookupNetIP, addresses)
 	for _, address := range found {

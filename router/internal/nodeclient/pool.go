@@ -47,7 +47,7 @@ type namedNodes interface {
 	nodeIn(cluster *clusterv1.Cluster, node *clusterv1.Node) (nodev1.NodeServiceClient, error)
 }
 
-// Of returns the client of a node in a map. Its calls carry the cluster and node ids if nodes supports that.
+// Of returns the client of a node in a map. If the Nodes implementation supports it, the client's calls carry the cluster and node ids.
 func Of(nodes Nodes, m *clusterv1.Map, node *clusterv1.Node) (nodev1.NodeServiceClient, error) {
 	if n, ok := nodes.(namedNodes); ok {
 		return n.nodeIn(m.Proto().GetCluster(), node)
@@ -55,12 +55,12 @@ func Of(nodes Nodes, m *clusterv1.Map, node *clusterv1.Node) (nodev1.NodeService
 	return nodes.NodeClient(node)
 }
 
-// Retainer is implemented by Nodes that hold resources for each node. The router calls Retain periodically, so that they can release
-// those of nodes that have left the map.
+// Retainer is an optional interface for a Nodes implementation that holds resources for each node. The router calls Retain
+// periodically, so that the implementation can release the resources of nodes that have left the map.
 type Retainer interface{ Retain(m *clusterv1.Map) }
 
-// WithOwn is implemented by Nodes that may have a node in the same process. Own returns a nil client if there is none. The router
-// prefers to watch the range map on that node, which is cheapest.
+// WithOwn is an optional interface for a Nodes implementation whose process may also run a node. The method Own returns that node,
+// or a nil client if there is none. The router prefers to watch the range map on that node, because that is cheapest.
 type WithOwn interface {
 	Own() (nodeID string, client nodev1.NodeServiceClient)
 }
@@ -113,7 +113,7 @@ type connection struct {
 	demanded bool
 	named    nodev1.NodeServiceClient
 
-	// The fields below are used by renew. place is the resolver that gives gRPC the address to dial.
+	// The fields below are used by Pool.renew. The field place is the resolver that gives gRPC the address to dial.
 	place  *manual.Resolver
 	dialed string
 	called atomic.Bool // a call was made since the last renewal
@@ -141,7 +141,7 @@ func NewPool(options PoolOptions) (*Pool, error) {
 	dial := append(DialOptions(options.Tracing),
 		grpc.WithTransportCredentials(transport),
 		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
-			// If gRPC's timeout ends this attempt first, the lookup goes on, and the next attempt uses it.
+			// If gRPC times out this connection attempt during the DNS lookup, the lookup continues, and the next attempt uses its result.
 			return p.resolver.DialNode(ctx, dialer, address)
 		}),
 		grpc.WithNoProxy(), grpc.WithDisableServiceConfig(), grpc.WithDisableRetry(),
@@ -210,7 +210,8 @@ func (p *Pool) connection(address string) (*connection, error) {
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", address, err)
 	}
-	// This client names no node, but its headers still show that the caller's release supports named calls.
+	// This client's calls are not addressed to a specific node id. Their headers still tell the node that the caller runs a release
+	// that supports such addressing.
 	c.channel, c.client = channel, nodev1.NamedClient(channel, nodev1.Names{}, false)
 	p.connections[address] = c
 	return c, nil
@@ -292,8 +293,8 @@ func (c *connection) stream(
 	return stream, err
 }
 
-// Nodes returns a Nodes that connects to the address in each node's record. For the node ownID, which runs in this process, it uses
-// the client own instead. Pass "" and nil if there is no such node.
+// Nodes returns a Nodes implementation that connects to the address in each node's record. If a node runs in this process, pass its
+// id and client as ownID and own, and that client is used instead of a connection. Otherwise pass "" and nil.
 func (p *Pool) Nodes(ownID string, own nodev1.NodeServiceClient) Nodes {
 	return pooledNodes{p, ownID, own}
 }

@@ -9,16 +9,16 @@ import (
 	"google.golang.org/grpc/resolver"
 )
 
-// renewAfter is the average minimum interval between renewals of a connection. The interval has jitter, so that processes that
-// alternate at a round-robin balancer do not always get the same backend.
+// renewAfter is the minimum interval between two renewals of a connection, before jitter. Without jitter, processes that reconnect
+// in turn through a round-robin load balancer could always get the same backend.
 const renewAfter = time.Second
 
 // renewalKey is the key of an attribute whose change makes gRPC treat an address as new and reconnect.
 type renewalKey struct{}
 
-// renew makes later calls to a seed address use a new connection. The address may be a TCP balancer, which keeps one backend for the
-// life of a connection, and that backend may be the caller itself or a node without a cluster. Calls in flight finish on the old
-// connection. Connections to a specific node are never renewed.
+// renew makes later calls to a seed address use a new connection. The address may belong to a TCP load balancer, which pins each
+// connection to one backend. That backend may be useless as a seed: the caller itself, or a node without a cluster. Calls in flight
+// finish on the old connection. Connections to a specific node are never renewed.
 func (p *Pool) renew(address string) {
 	p.mu.Lock()
 	c, now := p.connections[address], time.Now()

@@ -16,21 +16,22 @@ import (
 )
 
 const (
-	// A hint is valid for hintLifePerGroup times the number of groups, within these bounds. So a router sends at most
-	// four probes a second to up to 20 groups, and a probe finds about as many new jobs in a large cluster as in a small one.
+	// A hint (a group's cached amount of due work) expires after hintLifePerGroup times the number of groups, clamped between
+	// hintLifeMin and hintLifeMax. The group is then probed again. With up to 20 groups, a router therefore sends at most four
+	// probes a second in total, and a probe finds about as many new jobs in a large cluster as in a small one.
 	hintLifePerGroup         = 250 * time.Millisecond
 	hintLifeMin, hintLifeMax = time.Second, 5 * time.Second
 	// A group whose call failed is probed again after this time.
 	failureRest = 2 * time.Second
-	// After this many empty offers in a row, a group's hint is ignored until the group is probed or gets reports. Otherwise a group
-	// that reports due work but never assigns it would attract the slots of every poll.
+	// After this many offers in a row have returned no job, a group's hint is ignored until the group is probed or receives job
+	// reports. Otherwise every poll would offer its slots to a group that claims to have due work but never assigns it.
 	emptyOffersMax = 2
-	// After a call with both reports and an offer fails, the group gets them in separate calls for this long.
+	// If a call that combines job reports with an offer of slots fails, reports and offers go to that group in separate calls for this long.
 	apartFor = 30 * time.Second
 )
 
-// hints caches how much compaction work is due in each group. Every response of a group replaces its hint, so losing the cache only
-// costs probes.
+// hints caches how much compaction work is due in each group. Every response from a group replaces that group's hint, so losing the
+// cache only causes extra probes.
 type hints struct {
 	mu     sync.Mutex
 	m      *clusterv1.Map // the map whose groups are listed
@@ -45,7 +46,7 @@ type hint struct {
 	probing bool
 	// emptyOffers counts consecutive offers that returned no job.
 	emptyOffers int
-	// failed is when a call last failed. failedTogether is the same for calls with both reports and an offer.
+	// The field failed is when a call last failed. failedTogether is when a call that combined reports with an offer last failed.
 	failed, failedTogether time.Time
 }
 
@@ -71,8 +72,8 @@ func (h *hints) follow(m *clusterv1.Map) {
 	})
 }
 
-// startProbes returns up to limit groups whose hints have expired, the oldest first. The caller must call learn or fail
-// for each.
+// startProbes returns the groups whose hints have expired, oldest first, up to the given limit. For each returned group, the caller
+// must call either hints.learn or hints.fail.
 func (h *hints) startProbes(limit int) []uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -99,8 +100,9 @@ func (g *hint) lastCall() time.Time {
 	return g.updated
 }
 
-// startOffers divides a worker's slots among groups. reportsTo is the group that gets the poll's reports, or 0. Other polls treat the
-// offered jobs as taken until the caller ends each offer with finishOffer, fail or withdraw.
+// startOffers divides a worker's free slots among groups. reportsTo is the group that receives the poll's job reports, or 0. Other
+// polls treat the jobs that would fill these slots as taken, until the caller ends each offer by calling hints.finishOffer,
+// hints.fail or hints.withdraw.
 func (h *hints) startOffers(slots int, reportsTo uint64) []offers.Offer {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -117,7 +119,8 @@ func (h *hints) startOffers(slots int, reportsTo uint64) []offers.Offer {
 	return chosen
 }
 
-// change releases the slots of an offer, if any, and applies update to the group's hint. It does nothing if the group has left the map.
+// change releases the slots of an offer, if any, and calls the function update on the group's hint. It does nothing if the group has
+// left the map.
 func (h *hints) change(offer offers.Offer, update func(*hint)) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -147,10 +150,10 @@ func (h *hints) finishOffer(offer offers.Offer, jobs int, response *nodev1.PollC
 	})
 }
 
-// withdraw ends an offer that its group has not considered.
+// withdraw ends an offer that was not sent, or that the group did not act on.
 func (h *hints) withdraw(offer offers.Offer) { h.change(offer, func(*hint) {}) }
 
-// fail ends an offer or a probe without a response. The group gets no offers until it responds again.
+// fail ends an offer or a probe that got no response. The group gets no offers until it responds again.
 func (h *hints) fail(offer offers.Offer) {
 	h.change(offer, func(g *hint) { g.Due, g.updated, g.failed, g.probing = nil, time.Time{}, time.Now(), false })
 }
@@ -160,8 +163,9 @@ func (h *hints) keepApart(group uint64) {
 	h.change(offers.Offer{Group: group}, func(g *hint) { g.failedTogether = time.Now() })
 }
 
-// keptApart reports whether a group must get its reports without an offer. That is also the case until the group responds for the
-// first time, or again after a failure, so that probes do not delay its reports.
+// keptApart reports whether job reports must be sent to a group without an offer in the same call. This is true for a while after
+// keepApart. It is also true while the group has never responded, or has not responded since a failure: an offer would then need a
+// probe first, which would delay the reports.
 func (h *hints) keptApart(group uint64) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()

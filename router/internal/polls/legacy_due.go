@@ -9,8 +9,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// guessDue estimates the due work of a group whose leader runs a release that does not count it. Waiting jobs are due.
-// Queued blocks count as one more job, unless the group's last offer was empty.
+// guessDue estimates a group's due work from its backlog, for leaders that run an older release and do not report due work. Every
+// waiting job counts as due. A level's queued blocks count as one more job, unless the last offer to the group returned no job.
 func guessDue(backlog []*nodev1.LevelBacklog, afterEmptyOffer bool, now time.Time) []offers.Work {
 	var due []offers.Work
 	for _, level := range backlog {

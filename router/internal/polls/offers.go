@@ -29,7 +29,8 @@ const (
 	probeTimeout = 500 * time.Millisecond
 )
 
-// offer fills slots with jobs, the most urgent first. It never fails: the worker gets the jobs that were obtained.
+// offer fills the worker's free slots with jobs, the most urgent first. It never fails: if some groups do not respond, the worker
+// gets the jobs from the others.
 func (p *poll) offer(ctx context.Context, slots int) {
 	m := p.fanout.Source.Map()
 	if slots <= 0 || m == nil {
@@ -51,7 +52,7 @@ func (p *poll) offer(ctx context.Context, slots int) {
 		for i := 1; i < len(chosen); i++ {
 			all.Go(func() { taken[i] = p.offerGroup(ctx, calls, chosen[i]) })
 		}
-		taken[0] = p.offerGroup(ctx, calls, chosen[0]) // on this goroutine, whose stack has already grown
+		taken[0] = p.offerGroup(ctx, calls, chosen[0]) // run one offer on this goroutine, whose stack has already grown
 		all.Wait()
 		for _, n := range taken {
 			slots -= n
@@ -67,9 +68,9 @@ func (p *poll) withdrawUnsent() {
 	p.unsent = nil
 }
 
-// reportWithOffer sends the reports in one call with an offer, which saves the group a Raft entry, and returns whether
-// the group took them. It does so only if one group gets all reports: then no other group can fail the poll, which would
-// lose the jobs.
+// reportWithOffer sends the worker's job reports and an offer of its free slots in one call, which saves the group a Raft entry. It
+// returns whether the group accepted the reports. The calls are combined only if all reports go to one group. With several groups,
+// one could fail the poll after another had assigned jobs, and the worker would never receive those jobs.
 func (p *poll) reportWithOffer(ctx context.Context, slots int) bool {
 	m := p.fanout.Source.Map()
 	if slots == 0 || m == nil || len(p.updates) > reportsWithOffer || timeWithOffer(ctx) < withReportsMin {
@@ -108,8 +109,8 @@ func (p *poll) reportWithOffer(ctx context.Context, slots int) bool {
 	return true
 }
 
-// timeWithOffer is the timeout of a call with reports and an offer. The other half of the time is kept for sending the
-// reports alone if that call fails.
+// timeWithOffer returns the timeout of a call that combines reports with an offer: half of the remaining time. The other half is
+// kept for sending the reports alone if that call fails.
 func timeWithOffer(ctx context.Context) time.Duration {
 	deadline, _ := ctx.Deadline()
 	return time.Until(deadline) / 2
@@ -142,7 +143,8 @@ func (p *poll) sendOffer(
 	return response, err
 }
 
-// takeOffered keeps the jobs of a response and ends the offer. The group may also have filled slots that reports freed.
+// takeOffered adds the jobs in a group's response to the poll, and ends the offer. Besides the offered slots, the group may have
+// filled the slots that the worker's reports freed.
 func (p *poll) takeOffered(offer offers.Offer, freed int, response *nodev1.PollCompactionResponse) (taken int) {
 	taken = p.take(offer.Group, offer.Slots+freed, response.GetPoll())
 	p.hints.finishOffer(offer, taken, response)
@@ -189,7 +191,8 @@ func (p *poll) probe(ctx context.Context, m *clusterv1.Map) {
 	all.Wait()
 }
 
-// call sends a request to the leader of its group. After an error it tries another replica if again is nil or allows it.
+// call sends a request to the leader of the request's group. After an error it may try another replica, but only if the function
+// again is nil or returns true for that error.
 func (p *poll) call(
 	ctx context.Context, call fanout.Call, calls chan struct{}, again func(error) bool, request *nodev1.PollCompactionRequest,
 ) (response *nodev1.PollCompactionResponse, err error) {
@@ -208,8 +211,9 @@ func (p *poll) missed(err error, phase string) {
 	p.miss(err)
 }
 
-// untouched reports whether an error proves that the replica did nothing, so that the offer may go to another replica. Otherwise a
-// retry could assign jobs twice, and the jobs in the lost response would wait until their leases expire.
+// untouched reports whether an error proves that the replica did not act on an offer, so that it is safe to retry on another
+// replica. After any other error the replica may have assigned jobs. A retry would then assign more, and the jobs in the lost
+// response would wait until their leases expire.
 func untouched(err error) bool {
 	return fanout.RouteError(nodeclient.AsStatus(err)).GetReason() == clusterv1.RouteError_REASON_NOT_READY
 }

@@ -30,7 +30,7 @@ type place struct {
 
 // reports is a batch of job status updates that is sent with one call to each group.
 type reports struct {
-	// byPoint holds the indexes of the updates by their job's point, and spans lists those points.
+	// byPoint maps the hash space point of each job to the indexes of the job's updates. The field spans lists the same points.
 	byPoint map[place][]int
 	spans   []fanout.Span
 }
@@ -75,7 +75,8 @@ func (p *poll) report(ctx context.Context) {
 	all.Wait()
 }
 
-// divide returns one batch for all groups whose updates fit into a single call, and a queue of batches for each other group.
+// divide splits the updates into batches. The groups whose updates fit into a single call share one batch. Every other group gets
+// its own queue of batches.
 func (p *poll) divide(m *clusterv1.Map) (together *reports, queues [][]*reports) {
 	together = &reports{}
 	for _, part := range fanout.Cover(m, p.reports.spans) {
@@ -121,8 +122,8 @@ func (p *poll) queue(mine []int) []*reports {
 	return queue
 }
 
-// sendInTurn sends the batches one after another, and stops when the next one is unlikely to finish in time. A call that times out
-// would make the router suspect a healthy node.
+// sendInTurn sends the batches one after another. It stops early if the next batch is unlikely to finish in time, because a call
+// that times out would make the router treat a healthy node as unresponsive.
 func (p *poll) sendInTurn(ctx context.Context, queue []*reports) {
 	longest := time.Duration(0)
 	for _, next := range queue {
@@ -175,8 +176,8 @@ func (p *poll) updatesAt(places []int) []*metastorev1.CompactionJobStatusUpdate 
 	return updates
 }
 
-// reported records a group's response to some updates, and returns how many slots they freed. An assignment that comes with its job is
-// new, so it is not counted as a renewal.
+// reported records a group's response to a batch of updates, and returns how many slots the updates freed. Assignments in the
+// response count as lease renewals, except those for which the response also contains the job itself: these are new jobs.
 func (p *poll) reported(mine []int, answer *nodev1.PollCompactionResponse) (freed int) {
 	p.metrics.updates.WithLabelValues("routed").Add(float64(len(mine)))
 	given := map[string]bool{}

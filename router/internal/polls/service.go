@@ -25,8 +25,8 @@ import (
 const (
 	// pollSlotsMax caps the slots that one poll fills, whatever the worker requests. No real worker has this many threads.
 	pollSlotsMax = 1024
-	// keptLease is the lease in assignments that the router makes up when a group does not respond. The real expiry is unknown, and
-	// workers ignore the value.
+	// keptLease is the lease duration in the assignments that the router returns on behalf of a group that does not respond. The
+	// router does not know the real expiry time, but workers ignore the value anyway.
 	keptLease = 15 * time.Second
 )
 
@@ -76,7 +76,8 @@ func (s *Service) PollCompactionJobs(ctx context.Context, request *metastorev1.P
 	defer cancel()
 	p := newPoll(s, request.GetStatusUpdates())
 	defer p.withdrawUnsent()
-	// The jobs in a late response are lost, so the last part of the budget is reserved for sending the response.
+	// If the response reaches the worker too late, the jobs in it are lost. So the last part of the timeout is reserved for sending
+	// the response.
 	start := time.Now()
 	s.workers.note(ctx, request, start)
 	deadline, _ := inner.Deadline()
@@ -114,14 +115,14 @@ type poll struct {
 	points  []fanout.Span // the point of each update's job; zero for ignored updates
 	reports reports
 	probed  bool
-	// unsent holds offers that were chosen early, and must wait until the groups have accepted all reports.
+	// unsent holds the offers that were chosen before the reports were sent. They are held back until the groups have accepted all reports.
 	unsent []offers.Offer
 
 	mu       sync.Mutex
 	answered []bool // for each update, whether it was delivered or ignored
 	lost     error  // the first error that left an update undelivered
 	freed    int
-	kept     int // jobs that the router reassigned itself because their group did not respond
+	kept     int // jobs whose assignment the router renewed itself, because their group did not respond
 	heard    int // calls that got a response
 	unserved int // calls that failed with UNIMPLEMENTED
 	renewed  []*metastorev1.CompactionJobAssignment
@@ -137,7 +138,8 @@ func newPoll(s *Service, updates []*metastorev1.CompactionJobStatusUpdate) *poll
 		tenant, shard, _, err := metastorev1.ParseJobName(update.GetName())
 		switch {
 		case err != nil || !utf8.ValidString(update.GetName()):
-			// No job can have this name, so the slot is free. If the update is a SUCCESS, the worker has already counted the slot as free.
+			// No job can have this name, so count its slot as free. Skip that for a SUCCESS update, whose slot the worker has
+			// already counted as free.
 			p.answered[i] = true
 			if !strange[update.GetName()] && update.GetStatus() != metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS {
 				p.freed++
@@ -145,7 +147,8 @@ func newPoll(s *Service, updates []*metastorev1.CompactionJobStatusUpdate) *poll
 			strange[update.GetName()] = true
 			s.metrics.updates.WithLabelValues("unknown").Inc()
 		case !readable(update.GetCompactedBlocks()):
-			// Forwarding this result would fail the call for all other updates, in every poll. The job is reassigned when its lease expires.
+			// Drop this result. Forwarding it would fail the whole call to the group, including the other updates, and would do so
+			// again in every poll. The job is reassigned when its lease expires.
 			p.answered[i] = true
 			s.metrics.updates.WithLabelValues("bad").Inc()
 			s.log.Warn("a compaction result is not UTF-8 and is ignored; the job will be assigned again: look at the worker that reported it",
@@ -222,8 +225,8 @@ func (p *poll) miss(err error) {
 	}
 }
 
-// answer builds the response, with renewed leases before new ones. Urgent jobs come first, because a worker that gets too many jobs
-// drops the last ones.
+// answer builds the response. It lists renewed leases before new assignments, and urgent jobs before others, because a worker that
+// gets too many jobs drops the last ones.
 func (p *poll) answer() *metastorev1.PollCompactionJobsResponse {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -17,8 +17,8 @@ var (
 	errOwnNode     = errors.New("the node of this process has not joined that cluster")
 )
 
-// take adopts a map that a node has sent. The first map decides for good which cluster the router serves, so that choice is checked by
-// the same rules that a new node follows.
+// take adopts a map that a node has sent. The first map permanently decides which cluster the router serves, so its cluster is first
+// checked by the same rules that a new node applies before it joins one.
 func (s *Source) take(ctx context.Context, m *clusterv1.RangeMap) error {
 	if s.cluster == "" && s.Map() == nil {
 		err := s.checkFirstCluster(ctx, m.GetCluster().GetClusterId())
@@ -32,8 +32,9 @@ func (s *Source) take(ctx context.Context, m *clusterv1.RangeMap) error {
 	return s.adopt(m)
 }
 
-// checkFirstCluster returns an error unless the router may serve the cluster. If the process has a node, it must be that node's
-// cluster. Otherwise it must be the only cluster among the seeds, ignoring superseded clusters and unresponsive seeds.
+// checkFirstCluster returns an error unless the router may serve the given cluster. If this process runs a node, the cluster must be
+// that node's cluster. Otherwise no seed may belong to another cluster. Unresponsive seeds and seeds of superseded clusters are
+// ignored.
 func (s *Source) checkFirstCluster(ctx context.Context, id string) error {
 	if own := s.ownNode(); own != nil {
 		hello := s.greet(ctx, []nodev1.NodeServiceClient{own})[0]

@@ -23,9 +23,9 @@ var (
 // responds more often than that.
 const strandedAfter = watchPing + watchPingTimeout
 
-// Fault returns why a router with a map cannot serve: its cluster was superseded, or another cluster has taken over the addresses of
-// its nodes. A router never switches clusters by itself, because the other one may be a test copy. Before the first map, Fault returns
-// an error if the seeds belong to two clusters.
+// Fault returns the reason why the router cannot serve, or nil. Once the router has a map, the reason is that its cluster was
+// superseded, or that another cluster has taken over the addresses of its nodes. A router never switches clusters by itself, because
+// the other cluster may be a test copy. Before the first map, Fault returns an error if the seeds belong to two clusters.
 func (w *Watcher) Fault() error {
 	if conflict := w.source.conflict.Load(); conflict != nil && !w.source.Ready() {
 		return *conflict
@@ -61,7 +61,8 @@ func (w *Watcher) identifyNodes() {
 // identifiedNodes limits how many of the map's nodes one check calls.
 const identifiedNodes = 8
 
-// clientsToIdentify returns the seeds and a sample of the map's nodes, because a node that survived a disaster may not be a seed.
+// clientsToIdentify returns the seeds and a sample of the map's nodes. The sample is included because the only nodes that survived a
+// disaster may not be seeds.
 func (w *Watcher) clientsToIdentify(m *clusterv1.Map) []nodev1.NodeServiceClient {
 	clients := slices.Clone(w.source.seeds())
 	nodes := slices.DeleteFunc(slices.Clone(m.Proto().GetNodes()), (*clusterv1.Node).Gone)

@@ -13,9 +13,9 @@ import (
 // ErrOtherCluster means that a node's map belongs to another cluster.
 var ErrOtherCluster = errors.New("range map of another cluster")
 
-// learn overlays range descriptors on a map. At each point the higher epoch wins, and the map wins a tie, so a hint from a lagging
-// replica never replaces newer information. If a hint covers part of a range, the remainder keeps its old epoch. Its group corrects
-// that later if it is wrong.
+// learn overlays hints (range descriptors from groups) on a map. At each point the range with the higher epoch wins, and the map
+// wins a tie, so a hint from a lagging replica never replaces newer information. If a hint covers only part of a range, the rest of
+// the range keeps its old epoch. If that is wrong, the group corrects it when the router next calls it for that part.
 //
 // It returns the map itself if no point changed its owner or epoch.
 func learn(m *clusterv1.Map, hints []*clusterv1.Range) (*clusterv1.Map, error) {
@@ -50,7 +50,7 @@ func succeed(current, fetched *clusterv1.Map) (*clusterv1.Map, error) {
 	}
 	merged, err := learn(newer, older.Proto().GetRanges())
 	if err != nil {
-		// The older map has a range with a higher epoch, but the newer map no longer has that range's group.
+		// The older map has a range with a higher epoch, but that range's group is no longer in the newer map. Use the newer map unchanged.
 		return newer, nil
 	}
 	return merged, nil
@@ -78,7 +78,7 @@ func overlay(base, hints []*clusterv1.Range) (result []*clusterv1.Range, changed
 		cuts = append(cuts, r.GetLo())
 	}
 	for _, r := range hints {
-		// A Hi of 0 means the end of the space. As a cut it only duplicates the first cut of base, so it is harmless.
+		// A Hi of 0 means the end of the space. Adding it as a cut is harmless, because the first range in base already adds a cut at 0.
 		cuts = append(cuts, r.GetLo(), r.GetHi())
 	}
 	slices.Sort(cuts)

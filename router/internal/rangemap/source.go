@@ -31,7 +31,7 @@ var ErrNoMap = errors.New("no range map")
 // NoClusterError means that nodes respond, but none of them belongs to a cluster yet.
 type NoClusterError struct {
 	told string
-	// certain is set if every seed responded, so that only an operator can fix the error.
+	// certain is set if every seed responded. Waiting longer then cannot help, because an operator must first create a cluster.
 	certain bool
 }
 
@@ -39,8 +39,8 @@ func (e *NoClusterError) Error() string {
 	return "no node that answers belongs to a cluster: " + e.told
 }
 
-// noClusterTimeout is how long Await waits for unresponsive seeds to start, while the other seeds have no cluster. It is shorter than
-// the timeout of CLI commands.
+// noClusterTimeout is how long Await waits for unresponsive seeds to start, when none of the responding seeds belongs to a cluster.
+// It is shorter than the timeout of CLI commands.
 const noClusterTimeout = 3 * time.Second
 
 // Source keeps the range map. It reads the map from nodes and applies corrections from groups, and never reverts to an older range
@@ -179,7 +179,8 @@ func (s *Source) Learn(hints []*clusterv1.Range) {
 	}
 	learnt, err := learn(current, hints)
 	if err != nil {
-		// For example, the hint names a group that is newer than the map. The caller sees that the map is unchanged, and refreshes it.
+		// This happens, for example, if a hint names a group that the map does not list yet. The caller then sees that the map is
+		// unchanged, and refreshes it.
 		s.log.Info("cannot use a group's descriptors", zap.Error(err))
 		return
 	}

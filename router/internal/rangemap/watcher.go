@@ -31,9 +31,9 @@ const (
 	watchStable = 10 * time.Second
 	// While a watch is open, the map is also polled once in this many refresh intervals.
 	watchedPollTurns = 10
-	// watchAvoidFor is how long a node stays the last choice after its watch has failed.
+	// watchAvoidFor is how long a node is tried last as the node to watch, after a watch on it has failed.
 	watchAvoidFor = time.Minute
-	// watchLag is how long the watch may lag behind a map that was read elsewhere.
+	// watchLag is how long the watch may take to deliver a map version that the router has already got by other means.
 	watchLag = 2 * time.Second
 )
 
@@ -60,7 +60,8 @@ type Watcher struct {
 	version uint64
 	// fresh is when a node last sent the map or confirmed that it is current.
 	fresh time.Time
-	// successor is the id of a cluster that has superseded the router's. foreign is the id of any other cluster that responds in its place.
+	// The field successor is the id of a cluster that has superseded the router's cluster. The field foreign is the id of any other
+	// cluster that responds in place of the router's cluster.
 	successor, foreign string
 
 	identifying atomic.Bool
@@ -93,12 +94,12 @@ func (w *Watcher) Start() {
 	w.source.background.Start(w.watchNodes)
 }
 
-// failuresMin is the number of consecutive failed refreshes, about ten seconds' worth, before a warning is logged. Fewer are normal
-// while starting nodes elect leaders, and groups correct an old map anyway.
+// failuresMin is how many refreshes in a row must fail before a warning is logged, which takes about ten seconds. A few failures are
+// normal while newly started nodes elect leaders, and groups correct an old map anyway.
 const failuresMin = 7
 
-// poll refreshes the map periodically, for the case that no node can be watched and no group sends corrections. During a watch it
-// polls less often, to detect a watched node that is out of date.
+// poll refreshes the map periodically, in case no node can be watched and no group sends corrections. While a watch is open, it
+// still refreshes the map, but less often, to detect that the watched node is out of date.
 func (w *Watcher) poll(ctx context.Context) {
 	var failures int
 	for turn := 0; ; turn++ {
@@ -109,7 +110,8 @@ func (w *Watcher) poll(ctx context.Context) {
 			w.suspectWatch(ctx)
 		}
 		if turn > 0 && w.source.ownNode() == nil {
-			// The watched node may belong to a superseded cluster without knowing it. If this process has a node, that node does the check.
+			// Check for a successor cluster, because the watched node may not know that its cluster has been superseded. If this
+			// process runs a node, that node makes the check instead.
 			w.identifyNodes()
 		}
 		if tidy, ok := w.source.nodes.(nodeclient.Retainer); ok && w.source.Ready() {
@@ -140,7 +142,8 @@ func (w *Watcher) watching() bool {
 	return w.end != nil
 }
 
-// suspectWatch ends the watch if, after watchLag, it still has not delivered a map version that was read elsewhere.
+// suspectWatch checks whether the router has a newer map version than the watch has delivered. If so, it waits for watchLag, and
+// ends the watch if that version has still not arrived on it.
 func (w *Watcher) suspectWatch(ctx context.Context) {
 	w.mu.Lock()
 	end, have, m := w.end, w.version, w.source.Map()
@@ -196,8 +199,9 @@ type candidate struct {
 	open func() (nodev1.NodeServiceClient, error)
 }
 
-// candidates returns the nodes to watch, in order: the node in this process, the nodes of the map (shuffled to spread routers over
-// them), and the seeds. Nodes that failed recently come last. Old entries are removed from failed.
+// candidates returns the nodes to watch, in order: the node in this process, the nodes of the map (shuffled, so that routers watch
+// different nodes), and the seeds. Nodes that failed recently come last. It also deletes expired entries from the given map of
+// failure times.
 func (w *Watcher) candidates(failed map[string]time.Time) []candidate {
 	var all []candidate
 	add := func(node string, client nodev1.NodeServiceClient) {

@@ -13,7 +13,7 @@ const (
 	callBytes = 16 << 10
 	// smallBytes is the memory up to which a call counts as small. Adding a segment takes far less.
 	smallBytes = 2 << 20
-	// tinyBytes is the memory up to which a public call counts as tiny, and may use the last part of the budget that is open to clients.
+	// tinyBytes is the memory up to which a public call counts as tiny. Tiny calls may fill the Budget further than other public calls.
 	tinyBytes = 512 << 10
 )
 
@@ -28,14 +28,15 @@ const (
 
 // Budget bounds the memory of all requests of a process, from their first byte until their handlers return.
 //
-// A call never waits for memory, because a waiting call would hold what its client has sent so far. Instead, the last
-// part of the budget is kept for the calls that matter most. Each kind of call may fill the budget up to its mark:
+// A call never waits for memory, because while waiting it would hold on to the data that its client has already sent. Instead, the
+// last part of the budget is reserved for the most important calls. Each kind of call may fill the budget up to the fraction shown
+// below. "Inner" calls are those on the port for nodes and operators.
 //
 //	0 ──────────────── 12/16 ──── 13/16 ──── 14/16 ──── 15/16 ──── 16/16
 //	                   large,     large,     small,     tiny,      small,
 //	                   public     inner      public     public     inner
 //
-// Queries never count as tiny. Thousands of them may wait for their turn, and must not take the room of adds.
+// Queries never count as tiny. Thousands of them may be queued, and they must not use up the memory that AddBlock calls need.
 type Budget struct {
 	bytes int64
 	used  atomic.Int64
@@ -91,7 +92,7 @@ func (m *method) mark(bytes int64) int64 {
 	return m.budget.bytes / 16 * sixteenths
 }
 
-// take reserves bytes, and reports false if that would fill the budget beyond the mark.
+// take reserves bytes. It reserves nothing and returns false if the total in use would exceed the parameter mark.
 func (b *Budget) take(bytes, mark int64) bool {
 	for {
 		used := b.used.Load()

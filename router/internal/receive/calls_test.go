@@ -8,7 +8,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// The metric labels distinguish overload from failures, and a rebuild from segment-writers, because alerts depend on that.
+// The metric labels distinguish overload from other failures, and the AddBlock calls of skerry rebuild from those of
+// segment-writers. Alerts depend on both distinctions.
 func TestLabelsOfCalls(t *testing.T) {
 	const add, query = "/metastore.v1.IndexService/AddBlock", "/metastore.v1.MetadataQueryService/QueryMetadata"
 	m := newCallMetrics()

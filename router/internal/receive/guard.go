@@ -262,7 +262,7 @@ func (l *limiter) drop(at int) {
 	l.waiting = slices.Delete(l.waiting, at, at+1)
 }
 
-// tenantOf returns the tenant whose share a request uses: the first tenant that it names, or "" if it names none.
+// tenantOf returns the tenant that a request counts against in the limiter: the first tenant in the request, or "" if there is none.
 func tenantOf(request any) string {
 	switch r := request.(type) {
 	case interface{ GetTenantId() string }:

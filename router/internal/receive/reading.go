@@ -29,8 +29,9 @@ import (
 //	                                  length   as it      what decoding allocates
 //	                                           grows
 
-// wire is the stream that gRPC stores in a call's context. Its type is internal to gRPC, so these methods may disappear in a later
-// release. If they do, gRPC receives requests itself, outside the budget, and this package's tests fail.
+// wire holds the methods that this package uses on the stream that gRPC stores in a call's context. The stream's type is internal to
+// gRPC, so these methods may disappear in a later gRPC release. Requests would then be received by gRPC itself, without counting
+// towards the memory budget, and this package's tests would fail.
 type wire interface {
 	// ReadMessageHeader fills a buffer of any length, as io.ReadFull does.
 	ReadMessageHeader([]byte) error
@@ -43,7 +44,7 @@ type wire interface {
 const (
 	// pieceBytes is how much of a request must arrive within the port's timeout.
 	pieceBytes = 256 << 10
-	// Requests up to pooledBytes are read into a pooled buffer. The pool's next size is 1 MiB.
+	// Requests up to pooledBytes are read into a pooled buffer. A larger request would take the pool's next buffer size, which is 1 MiB.
 	pooledBytes = 32 << 10
 	// unpackerBytes covers the state of a decompressor, and the buffer that it fills.
 	unpackerBytes = 192 << 10
@@ -63,7 +64,7 @@ type call struct {
 
 	receiveFunc func(any) error
 	timer       *time.Timer
-	// timedOut is set if the timer has fired. Its function may still be running, so the call is not reused.
+	// timedOut is set if the timer has fired. The timer's callback may still be running, so this struct must not be reused.
 	timedOut bool
 }
 
@@ -124,7 +125,8 @@ func (c *call) receive(message any) error {
 	return c.decode(unpacked, message)
 }
 
-// readRest reads a message and the end of the stream. Anything after the message would stay in gRPC's buffers uncounted.
+// readRest reads the body of a message, and checks that the stream ends after it. Any further data would stay in gRPC's buffers
+// without counting towards the memory budget.
 func (c *call) readRest(data []byte) error {
 	for piece := range slices.Chunk(data, pieceBytes) {
 		if err := c.read(piece); err != nil {
@@ -141,7 +143,7 @@ func (c *call) readRest(data []byte) error {
 	return err
 }
 
-// read fills a buffer within the timeout, so that a client that stops sending does not keep its part of the budget.
+// read fills a buffer, and fails if the port's timeout expires first. Otherwise a client that stops sending would keep its reserved memory.
 func (c *call) read(into []byte) error {
 	if c.timer == nil {
 		c.timer = time.AfterFunc(c.port.Timeout, c.timeOut)
@@ -164,7 +166,7 @@ func (c *call) timeoutStatus() *status.Status {
 	return status.Newf(codes.Unavailable, "the next part of the request did not arrive within %s", c.port.Timeout)
 }
 
-// incomplete gives an early end of the stream the code that gRPC gives it.
+// incomplete converts a premature end of the stream into the status code that gRPC itself would return.
 func incomplete(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return status.Error(codes.Internal, "the call ended before its request was complete")
@@ -223,7 +225,8 @@ func (u *unpacking) Read(into []byte) (int, error) {
 	return n, err
 }
 
-// admit reserves the decompressed size twice, because the pieces are finally copied into one buffer.
+// admit checks the size decompressed so far, and reserves twice that much memory, because the decompressed pieces are copied into
+// one buffer at the end.
 func (u *unpacking) admit() error {
 	size := max(u.size, u.stated)
 	if err := u.call.checkSize(size, " or more when unpacked"); err != nil {
@@ -266,7 +269,8 @@ func (c *call) refuseMemory(needed, mark int64) error {
 		text = fmt.Sprintf("the request needs at least %d bytes of memory, and one request may take %d: send less, or raise -limits.max-requests-bytes",
 			needed, mark)
 	}
-	// Routers and nodes treat RESOURCE_EXHAUSTED as overload, so they keep the work and retry later. They would not after the other codes.
+	// Use RESOURCE_EXHAUSTED for calls to the node API. Routers and nodes treat only this code as overload, after which they keep
+	// the work and retry later.
 	if strings.HasPrefix(c.route, "/"+nodev1.NodeService_ServiceDesc.ServiceName+"/") {
 		code = codes.ResourceExhausted
 	}

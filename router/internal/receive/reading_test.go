@@ -214,7 +214,7 @@ func TestLargeRequestsAreRefusedEarly(t *testing.T) {
 	waitForUse(t, budget, 0, 0)
 }
 
-// Large requests leave room for small ones, and clients leave room for nodes.
+// Large requests cannot use up the memory reserved for small ones, and public clients cannot use up the memory reserved for nodes.
 func TestSmallAndInnerCallsKeepTheirRoom(t *testing.T) {
 	budget := NewBudget(64*mib, zap.NewNop())
 	public, inner := servePort(t, budget, Port{}), servePort(t, budget, Port{Inner: true})

@@ -15,7 +15,7 @@ import (
 
 // Port describes what a gRPC port accepts.
 type Port struct {
-	// Inner marks a port for nodes and operators. Its calls may use a part of the budget that clients cannot fill.
+	// Inner marks a port for nodes and operators. Its calls may also use a reserved part of the memory budget that public calls cannot use.
 	Inner bool
 	// MaxBytes limits every request, both compressed and decompressed.
 	MaxBytes int
@@ -25,8 +25,8 @@ type Port struct {
 	Timeout time.Duration
 }
 
-// Registrar returns a registrar whose services receive their requests within the budget and the port's limits. Interceptors do not see
-// refused calls. Client-streaming RPCs are registered unchanged.
+// Registrar wraps a server so that the services registered on it receive their requests within the memory budget and the port's
+// limits. A call that is refused for these reasons never reaches the interceptors. Client-streaming RPCs are registered unchanged.
 func (b *Budget) Registrar(server grpc.ServiceRegistrar, port Port) grpc.ServiceRegistrar {
 	return registrar{server, b, port}
 }
