@@ -30,7 +30,7 @@ const (
 	BatchFull
 	// BatchAged means that the job has Have blocks, and that the oldest has waited too long, since time At.
 	BatchAged
-	// SpanClosed means that the job ends after Have blocks, because the next block's creation time is too far from theirs.
+	// SpanClosed means that the job has only Have blocks, because the next block was created too long before or after them.
 	SpanClosed
 	// ReturnedDue means that the job retries Have blocks of a failed job. Want is the number of this attempt.
 	ReturnedDue
@@ -66,8 +66,8 @@ const (
 	AssignedAgain
 	// LeaseHeld means that a worker holds the job's lease until time At.
 	LeaseHeld
-	// FailuresExhausted means that the job has failed Have times and the limit is Want. Unless its worker reports, the job is
-	// given up at time At.
+	// FailuresExhausted means that the job has failed Have times, and the limit is Want. The job will be given up at time At,
+	// unless its worker reports before then.
 	FailuresExhausted
 	// Renewed means that the job's worker reported progress, so the lease now lasts until time At.
 	Renewed
@@ -111,13 +111,14 @@ const (
 	RecentData
 	// OlderPartition means that an older partition of the same tenant and shard still has live blocks. It starts at time At.
 	OlderPartition
-	// BudgetUsed means that the sweep has used up its budget, and leaves the rest to the next sweep.
+	// BudgetUsed means that the sweep has reached its limit on removals, blocks or rows read, and leaves the rest to the next sweep.
 	BudgetUsed
 	// SweepsStoodStill means that data past the retention period For needs approval, because the last sweep (at time At) was too
 	// long ago.
 	SweepsStoodStill
 	// PeriodShortened means that data past the retention period For needs approval, because the period seems to have been
-	// shortened. By this period the last sweep (at time At) should have removed the data, but kept it.
+	// shortened. The evidence is that the last sweep (at time At) kept the data, although it would have removed it under the
+	// current period.
 	PeriodShortened
 	// RemovalUndone means that data past the retention period For needs approval, because an operator undid removals at time At.
 	RemovalUndone

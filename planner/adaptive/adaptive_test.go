@@ -314,12 +314,13 @@ func TestStatisticsResume(t *testing.T) {
 			built, now = feed(next, flows, now, 1)
 			for i, d := range built.Datasets {
 				for j, usage := range d.Usage {
-					// By the time the resumed rate expires, it has decayed to 1/32 of its value.
+					// The usage may dip by 4%: the rate taken over from the previous manager is dropped when it has decayed to
+					// 1/32 of its value.
 					if was := last.Datasets[i].Usage[j]; float64(usage) < 0.96*float64(was)-1 || usage > was+1 {
 						t.Fatalf("%s: dataset %d: %v, was %v", mode, i, d.Usage, last.Datasets[i].Usage)
 					}
 				}
-				// A rate's first sample takes effect only when the second one arrives.
+				// The deviation may dip too, because the first sample of a moving average takes effect only when the second one arrives.
 				if was := last.Datasets[i].StdDev; d.StdDev*10 < was*9 || d.StdDev > was+2 {
 					t.Fatalf("%s: dataset %d: deviation %d, was %d", mode, i, d.StdDev, was)
 				}
@@ -413,7 +414,8 @@ func TestRulesResume(t *testing.T) {
 	if got, want := build(), "a/x 0 8 2; b/x 4 5 0; "; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	// The decay window started when the rules were made, and ends after 19 minutes. Its peak then applies for one more window.
+	// The first decay window started when the rules were made, and ends after 19 minutes. The highest shard count of that window
+	// then applies for one more window.
 	for _, c := range []struct {
 		minute time.Duration
 		want   string

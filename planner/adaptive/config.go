@@ -25,8 +25,8 @@ import (
 type Deviation string
 
 const (
-	// AsPyroscope imitates Pyroscope, which feeds the deviation into a per-second rate at each rule update. The published value
-	// is therefore too small, by a factor of the update interval in seconds.
+	// AsPyroscope imitates Pyroscope, which treats the deviation as an amount per update interval and converts it to an amount
+	// per second. The published value is therefore the true one divided by the update interval in seconds.
 	AsPyroscope Deviation = "pyroscope"
 	// Exact publishes the true standard deviation.
 	Exact Deviation = "exact"
@@ -36,7 +36,8 @@ const (
 type Config struct {
 	// Window is the half-life of the smoothed rates.
 	Window time.Duration
-	// A rate expires after StatsRetention without a sample. A rule expires after RulesRetention without a rate.
+	// A byte rate expires after StatsRetention without new samples. A dataset's rule expires once the dataset has been absent
+	// from the statistics for RulesRetention.
 	StatsRetention, RulesRetention time.Duration
 	Deviation                      Deviation
 	// MaxRates and MaxRules limit the number of tracked rates and of rules.
@@ -97,16 +98,16 @@ type Limits struct {
 	TenantShards uint64
 	// MinDatasetShards and MaxDatasetShards bound the number of shards per dataset. If they conflict, the maximum wins.
 	MinDatasetShards, MaxDatasetShards uint64
-	// UnitBytes is the rate, in bytes per second, that one shard should receive of a dataset. With 0, a dataset always gets the
+	// UnitBytes is how many bytes per second of one dataset a single shard should receive. If it is 0, a dataset always gets the
 	// minimum number of shards.
 	UnitBytes uint64
 	// If a dataset grows twice within BurstWindow, that counts as a burst, and the dataset gets more shards than it needs now.
 	BurstWindow time.Duration
-	// A dataset shrinks only to the most shards that it needed during the last one to two DecayWindow periods.
+	// DecayWindow delays shrinking. A dataset keeps the highest shard count that it needed in the current and the previous window.
 	DecayWindow   time.Duration
 	LoadBalancing Balancing
-	// IngestionTenantShards is the number of segment-writers or ingesters that distributors use for the tenant; 0 means all. The
-	// tenant may have at least this many shards.
+	// IngestionTenantShards is the number of segment-writers or ingesters that distributors use for the tenant; 0 means all.
+	// TenantShards is raised to at least this number.
 	IngestionTenantShards uint64
 }
 

@@ -26,9 +26,10 @@ type ruled struct {
 	balancing                   adaptiveplacement.LoadBalancing
 }
 
-// NewRuler returns a Ruler that continues from earlier rules; before may be nil. The shard counts of those rules are kept for at
-// least one decay window from their creation. Their expiry time starts now, because nothing could renew them in the meantime.
-// Malformed rules are skipped.
+// NewRuler returns a Ruler that continues from the given earlier rules, which may be nil. Malformed rules are skipped.
+//
+// An inherited rule keeps its shard count for at least one decay window after the rules were created. The countdown to its expiry
+// restarts now, because no Ruler was running that could have renewed the rule.
 func NewRuler(config Config, before *adaptiveplacement.PlacementRules, now planner.Time) *Ruler {
 	r := &Ruler{config: config, datasets: map[dataset]*ruled{}}
 	created := min(planner.Time(before.GetCreatedAt()), now)
@@ -140,15 +141,16 @@ func (b *rulesBuilder) add(name dataset, d *ruled) {
 const maxMultiplier = 16
 
 // allocation tracks the number of shards of one dataset over time. The number rises with usage immediately, and falls slowly.
-// During repeated growth it overshoots, because a dataset that is being rolled out would otherwise move at each step. The zero
-// value is ready to use.
+// When it rises repeatedly, as during the rollout of a service, extra shards are added in advance, so that the dataset is not
+// redistributed at each step. The zero value is ready to use.
 type allocation struct {
 	// shards is the last result of observe.
 	shards uint64
 	// multiplier amplifies growth during a burst.
 	multiplier uint64
 	burst      planner.Time // time of the last increase
-	// previousMin and currentMin are the most shards needed in the previous and in the current decay window.
+	// previousMin and currentMin are lower bounds for the result: the highest shard count needed in the previous and in the
+	// current decay window.
 	previousMin, currentMin uint64
 	decay                   planner.Time // start of the current decay window
 }
@@ -185,7 +187,7 @@ func (a *allocation) grow(target uint64, now planner.Time, limits Limits) uint64
 	return min(target, MaxShards)
 }
 
-// needed returns the number of shards required for a usage, if each shard takes one unit.
+// needed returns the number of shards required for a usage, if each shard takes unit bytes per second.
 func needed(usage, unit uint64) uint64 {
 	if unit == 0 {
 		return 1
@@ -205,9 +207,11 @@ func total(usages []uint64) uint64 {
 	return sum
 }
 
-// Skewed reports whether fingerprint balancing loads a dataset's shards so unevenly that round-robin is better. shards is the
-// target number of shards. Skewed returns false if the actual number is far from the target, because the usages mean little while
-// the dataset moves. It also requires a minimum usage, because round-robin makes queries and compaction more expensive.
+// Skewed reports whether fingerprint balancing loads a dataset's shards so unevenly that round-robin is better.
+//
+// The parameter shards is the number of shards that the dataset should have. If the dataset uses far more or far fewer, it is
+// still being redistributed and its usages mean little, so the result is false. The result is also false if no shard has a high
+// usage, because round-robin makes queries and compaction more expensive.
 func Skewed(usages []uint64, deviation float64, shards, unit uint64) bool {
 	if len(usages) < 2 || shards == 0 {
 		return false
@@ -225,7 +229,7 @@ func Skewed(usages []uint64, deviation float64, shards, unit uint64) bool {
 	return deviation/(sum/float64(len(usages))) >= 0.5
 }
 
-// balance chooses a dataset's load balancing strategy. before is its previous strategy.
+// balance chooses a dataset's load balancing strategy, given its previous one.
 func balance(before adaptiveplacement.LoadBalancing, stats *adaptiveplacement.DatasetStats, shards uint64, limits Limits) adaptiveplacement.LoadBalancing {
 	if fixed := limits.LoadBalancing.fixed(); fixed != adaptiveplacement.LoadBalancing_LOAD_BALANCING_UNSPECIFIED {
 		return fixed

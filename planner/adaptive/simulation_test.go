@@ -14,8 +14,8 @@ import (
 
 var seeds = flag.Int("seeds", 2, "simulations to run")
 
-// world simulates datasets with steady write rates, distributors that follow the rules, and nodes that count the bytes. Managers
-// change, and nodes restart or become unreachable.
+// world simulates datasets with steady write rates, distributors that follow the rules, and nodes that count the bytes. The
+// manager, which publishes the rules, is replaced from time to time, and nodes restart or become unreachable.
 type world struct {
 	random *rand.Rand
 	now    planner.Time

@@ -33,8 +33,9 @@ func (d dataset) compare(other dataset) int {
 	return cmp.Or(strings.Compare(d.tenant, other.tenant), strings.Compare(d.name, other.name))
 }
 
-// source is a key together with the node that counted its bytes. Each node needs its own rate, because nodes are polled at
-// different times, and a rate drops samples older than its last one. Rates are linear, so they can be summed.
+// source is a key together with the node that counted its bytes. Each node needs its own moving average, because nodes are polled
+// at different times, and a shared average would drop samples that arrive out of order. The averages are linear, so their sum is
+// the key's total rate.
 type source struct {
 	by string
 	Key
@@ -73,8 +74,7 @@ func (s *Statistics) Len() int { return len(s.rates) }
 // Dropped returns the number of samples that were dropped because there were too many rates.
 func (s *Statistics) Dropped() uint64 { return s.dropped }
 
-// Add records the bytes that a node (by) counted for a key between the times from and to. Shard 0 means "no shard" and is
-// ignored.
+// Add records the bytes that the given node counted for a key during a time interval. Shard 0 means "no shard" and is ignored.
 func (s *Statistics) Add(by string, key Key, bytes uint64, from, to planner.Time) {
 	if key.Shard == 0 || bytes == 0 {
 		return
@@ -84,7 +84,7 @@ func (s *Statistics) Add(by string, key Key, bytes uint64, from, to planner.Time
 		s.dropped++
 		return
 	}
-	// Record all bytes at the start of the interval. When the rate is read at its end, they are spread over the whole interval.
+	// Record all bytes at the start of the interval. Reading the rate at the end of the interval then averages them over its length.
 	f.add(float64(bytes), from, s.config.Window)
 }
 
@@ -103,8 +103,9 @@ func (s *Statistics) follow(of source, now planner.Time) *followed {
 	return f
 }
 
-// Resume initializes the rates from statistics that a previous manager published. The rates do not decay for the time since then,
-// because no samples were collected. Statistics older than StatsRetention and malformed entries are ignored.
+// Resume initializes the rates from statistics that a previous manager published. No decay is applied for the time since they
+// were published, because nobody collected samples during that time. Statistics older than StatsRetention and malformed entries
+// are ignored.
 func (s *Statistics) Resume(stats *adaptiveplacement.DistributionStats, now planner.Time) {
 	created := min(planner.Time(stats.GetCreatedAt()), now)
 	if now.Sub(created) > s.config.StatsRetention {
@@ -198,7 +199,7 @@ type owned struct {
 	owner string
 }
 
-// dataset adds the dataset that all the keys belong to, and returns it with its usages.
+// dataset adds one dataset, given all of its keys, and returns it with its usages.
 func (b *builder) dataset(keys []Key, sums map[Key]float64) (*adaptiveplacement.DatasetStats, []float64) {
 	tenant := keys[0].Tenant
 	if n := len(b.stats.Tenants); n == 0 || b.stats.Tenants[n-1].GetTenantId() != tenant {
@@ -237,9 +238,9 @@ const resolution = time.Second
 // rate is an exponentially weighted moving average per second. The zero value is ready to use.
 type rate struct {
 	last planner.Time
-	// mean is the rate per second at the time last.
+	// mean is the rate per second as of the timestamp in the field last.
 	mean float64
-	// sum is the total of the samples since the time last, inclusive. They are not part of mean yet.
+	// sum is the total of the samples taken at or after that timestamp. They are not part of mean yet.
 	sum float64
 }
 

@@ -6,14 +6,15 @@
 // Make reads the block queue, the batches returned by failed jobs, the state of the outboxes and the tombstones through View, and
 // returns a Plan. It changes nothing. Workers and leases are handled by package schedule.
 //
-//	queue, per level and key (tenant, shard)          jobs
-//	  full key: as many blocks as a job takes  ─┐
-//	  aged key: its oldest block waited long   ─┼──► oldest first, lowest level first
-//	  given back by a failed job, back-off over┘        + up to 2 tombstones each
-//	  tombstones that found no such job in time ────► jobs without blocks
+//	source of work                                     result
+//	  a queue with enough blocks for a job     ─┐
+//	  a queue whose oldest block is overdue    ─┼────► jobs: lowest level first, then oldest first,
+//	  a failed job's blocks, after a back-off  ─┘      each with up to 2 tombstones
+//	  tombstones that no such job took in time ──────► jobs without blocks
 //
-// The cost of Make does not depend on the length of the queue. It needs one seek and at most BlocksMax+1 rows for each job, and a
-// few seeks for each level. Make skips at most SkipsMax rows per level for full outboxes.
+// There is one queue for each level, tenant and shard. The cost of Make does not depend on the length of the queues. It needs one
+// seek and at most BlocksMax+1 rows for each job, and a few seeks for each level. Make also skips rows whose stream has a full
+// outbox, but at most SkipsMax per level.
 package compaction
 
 import (
@@ -26,8 +27,8 @@ import (
 
 // Level holds the limits for jobs whose source blocks have the same compaction level.
 type Level struct {
-	// BlocksMax is the maximum number of blocks in a job, at least 1. A queue with this many blocks is due immediately. The view
-	// must be able to list such queues; see View.FullKeys.
+	// BlocksMax is the maximum number of blocks in a job, at least 1. A queue with this many blocks is due immediately.
+	// View.FullKeys must support this number as its threshold.
 	BlocksMax int
 	// AgeMax is how long a queue's oldest block may wait. After that, the queue is due even if it cannot fill a job.
 	AgeMax time.Duration

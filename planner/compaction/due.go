@@ -23,8 +23,9 @@ func (d *Due) Add(jobs int, queued planner.Time) {
 	d.Jobs += jobs
 }
 
-// CountDue counts the jobs that Make could create at one level, up to limit. It reads keys and batches but no blocks, so
-// the count is an estimate for a key with blocks for several jobs. It is zero only if Make would create none.
+// CountDue counts the jobs that Make could create at one level, up to limit. It reads the summaries of the queues and the batches
+// of failed jobs, but no blocks. The count is therefore an estimate if a queue has enough blocks for several jobs. It is zero
+// only if Make would create no job.
 func CountDue(view View, config Config, now planner.Time, level uint32, limit int) (Due, error) {
 	m := maker{view: view, config: config, now: now, jobsMax: limit, outboxFull: map[uint32]bool{}}
 	due := Due{Level: level}

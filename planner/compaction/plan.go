@@ -163,7 +163,8 @@ func (m *maker) visit(key Key) (more bool, err error) {
 	return true, m.take(openKey{Key: key})
 }
 
-// drain plans jobs for the open queues and returned batches that are older than until. If until is nil, it plans all of them.
+// drain plans jobs for the partly consumed queues and the batches of failed jobs that are older than the given key. If the key is
+// nil, it plans jobs for all of them.
 func (m *maker) drain(until *Key) error {
 	for !m.full() {
 		batchFirst := len(m.returned) > 0 && (len(m.open) == 0 || m.returned[0].NotBefore <= m.open[0].Oldest)
@@ -231,8 +232,8 @@ func (m *maker) take(key openKey) error {
 
 func (m *maker) aged(oldest planner.Time) bool { return oldest.Add(m.rules.AgeMax) < m.now }
 
-// batch reads the blocks of one job, and returns the next queued block, if any. closed reports that the next block was left out
-// because its creation time would exceed SpanMax.
+// batch reads the blocks of one job, and also returns the next queued block, if any. The result closed is true if that block was
+// left out because the creation times of the job's blocks would then be more than SpanMax apart.
 func (m *maker) batch(key openKey) (batch []Place, next *Place, closed bool, err error) {
 	var span span
 	var bytes uint64
@@ -282,7 +283,7 @@ func (m *maker) add(job Job) {
 	m.plan.Jobs = append(m.plan.Jobs, job)
 }
 
-// openKey is a queue that this plan has partly consumed. The field after is the last block taken.
+// openKey is a queue from which this plan has already taken some blocks, together with the position of the last block taken.
 type openKey struct {
 	Key
 	after Place

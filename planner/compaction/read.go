@@ -14,8 +14,9 @@ type View interface {
 	// OldestKeys lists the keys of a level that have blocks queued, by the time of
 	// their oldest block, then shard, then tenant.
 	OldestKeys(level uint32) iter.Seq2[Key, error]
-	// FullKeys lists the keys that have at least blocksMin blocks and whose oldest block was queued at or after the time from.
-	// The order is that of OldestKeys. An implementation that indexes full keys by a different threshold must return an error.
+	// FullKeys lists the keys that have at least blocksMin blocks and whose oldest block was queued at or after the given time.
+	// The order is that of OldestKeys. An implementation that keeps an index for one fixed threshold must return an error if
+	// blocksMin differs from that threshold.
 	FullKeys(level uint32, blocksMin int, from planner.Time) iter.Seq2[Key, error]
 	// Blocks lists the queued blocks of a key in arrival order (by time, then id), starting after the given place. The zero Place
 	// starts at the beginning.

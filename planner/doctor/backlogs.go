@@ -136,8 +136,8 @@ func (d *review) examineObjects(nodes []*adminv1.NodeDLQ) {
 	d.find(finding)
 }
 
-// lettersLeftAlone returns the finding for a bucket that the cluster has not taken over. Old dead letters make it a warning,
-// because they show that no other metastore recovers them either.
+// lettersLeftAlone returns the finding for a bucket that the cluster has not taken over. The finding is a warning if the bucket
+// has old dead letters, because these show that no other metastore recovers them either.
 func lettersLeftAlone(status *nodev1.GetDLQStatusResponse) *nodev1.Finding {
 	finding := &nodev1.Finding{
 		Severity: info, Code: "dead-letters-left", Subject: "objects",
@@ -235,7 +235,8 @@ func age(now, at int64) string {
 	return waited(time.Duration(max(0, now-at)))
 }
 
-// waited formats a duration like the commands that show these backlogs. Unlike span, it uses days and no leading zeros.
+// waited formats a duration in the same way as the CLI commands that show these backlogs. Unlike the function span, it uses days
+// and no leading zeros.
 func waited(d time.Duration) string {
 	const day = 24 * time.Hour
 	switch {

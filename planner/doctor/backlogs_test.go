@@ -8,7 +8,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Dead letters need no action as long as another metastore recovers them.
+// If another metastore recovers the bucket's dead letters, doctor must not ask the operator to act.
 func TestLettersLeftAlone(t *testing.T) {
 	const now = int64(24 * time.Hour)
 	for waiting, want := range map[time.Duration]nodev1.Finding_Severity{

@@ -112,7 +112,7 @@ func (d *diagnosis) leaders() {
 			high = &d.Nodes[i]
 		}
 	}
-	// Tolerate a difference of twice the heaviest leader, plus the directory's leader, which is never moved for balance.
+	// Tolerate a difference of twice the weight of the heaviest leader. Add 1 for the directory's leader, which balancing never moves.
 	usual, counted := 5, "streams count twice"
 	for _, weight := range d.picture.Weights {
 		usual, counted = max(usual, 5+2*weight.Leader), "weighed by their adds"

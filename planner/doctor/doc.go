@@ -4,9 +4,10 @@
 //
 // Its callers only collect the facts. Each caller has its own entry point and input:
 //
-//	the directory's leader        Diagnose          the picture that package placement plans with
-//	a router without that leader  WithoutDirectory  its map, and the nodes' responses
-//	skerry doctor                 Survey.Findings   the responses of one router
+//	caller                            entry point       input
+//	the directory's leader            Diagnose          the cluster snapshot (placement.Picture)
+//	a router that cannot reach it     WithoutDirectory  the router's map, and the nodes' responses
+//	the command skerry doctor         Survey.Findings   the responses of one router
 //
 // The package changes nothing, and does not report problems that resolve themselves within seconds.
 package doctor

@@ -32,8 +32,9 @@ func (d *diagnosis) groupStopped(g placement.GroupHealth) bool {
 	return finding != nil
 }
 
-// stoppedFinding returns the finding for a group that has lost its majority to stopped voters, or nil if a majority remains.
-// recovery is the command that recovers all groups without a majority, or empty if it is unknown.
+// stoppedFinding returns the finding for a group that has lost its majority because voters have stopped, or nil if a majority
+// remains. The parameter recovery is the CLI command that recovers all groups without a majority, or empty if that command is
+// unknown.
 func stoppedFinding(groupID uint64, voters int, failures []*nodev1.ReplicaFailure, recovery string) *nodev1.Finding {
 	if len(failures) == 0 || 2*(voters-len(failures)) > voters {
 		return nil
@@ -80,8 +81,8 @@ func (d *diagnosis) replicaFailure(g placement.GroupHealth, r placement.ReplicaH
 	d.find(warning, "replica-damaged", subject, failure.GetError(), "reads of the damaged data go to other replicas, or fail", remedy)
 }
 
-// findStoppedGroups reports stopped groups from the nodes' responses to the router. It is used when the directory is unavailable.
-// Its finding replaces any that only say that the group has no leader.
+// findStoppedGroups reports stopped groups, based on the nodes' responses to the router. It is used when the directory is
+// unavailable. The finding for a stopped group replaces the less specific finding that the group has no leader.
 func (d *review) findStoppedGroups() {
 	byReplica := map[uint64]*nodev1.ReplicaFailure{}
 	for _, node := range d.Status.GetNodes() {

@@ -25,7 +25,7 @@ func (d *diagnosis) groups() {
 				d.noQuorum(g)
 			}
 		case g.Creating:
-		case g.Leader == 0: // then the members are unknown too, because only a leader reports them
+		case g.Leader == 0: // without a leader the members are unknown too, so this case must come first
 			d.findTogether(g.ID, critical, "no-leader", fmt.Sprintf("%d of %d voters alive, but none leads", g.Alive, g.Voters),
 				"the group accepts no blocks and serves no up-to-date queries; if it lasts, voters cannot reach each other",
 				"skerry nodes; look at the network between the nodes")

@@ -96,7 +96,7 @@ func (d *diagnosis) cutOff(n placement.NodeHealth) {
 		`look for "cannot be reached by Raft" in the logs of all nodes; check -raft.advertise-address, DNS, firewalls and certificates`)
 }
 
-// clocks reports the nodes whose clock is wrong, or that no majority of clocks agrees.
+// clocks reports each node whose clock is wrong. It also reports a cluster in which no majority of the nodes agrees on the time.
 func (d *diagnosis) clocks() {
 	split := false
 	for _, n := range d.Nodes {

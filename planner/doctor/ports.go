@@ -13,8 +13,8 @@ func portsCause(settings []string) string {
 	return "other machines need no credentials for -" + strings.Join(settings, ", -")
 }
 
-// openPorts reports the ports that other machines can use without authentication. It is only advice,
-// because the network may protect them.
+// openPorts reports the ports that other machines can use without authentication. The finding is only advice, because the network
+// may already block access to these ports.
 func (d *diagnosis) openPorts() {
 	open, onlyHTTP := alike{}, alike{}
 	for _, n := range d.Nodes {

@@ -31,8 +31,9 @@ func (d *diagnosis) recovery() string {
 	return "skerry recover " + strings.Join(lost, " ")
 }
 
-// replacement returns advice for a stopped node whose data is lost. skerry replace copies from the other replicas. So while a
-// group needs the node for its majority, the command is rejected, and would lose data if forced.
+// replacement returns advice for a stopped node whose data is lost. The usual advice is skerry replace, which rebuilds the node's
+// replicas from the other replicas. But if a group has no majority without the node, that command is rejected, and forcing it
+// would lose data.
 func (d *diagnosis) replacement(node string) string {
 	remaining := slices.ContainsFunc(d.Nodes, func(n placement.NodeHealth) bool { return n.ID != node && !d.row(n.ID).Gone() })
 	if !remaining {

@@ -76,8 +76,7 @@ func (d *diagnosis) unanswered(questions []*nodev1.RetentionQuestion) {
 	}
 }
 
-// undeleted reports objects of deleted tenants that workers claim to have deleted, but whose deletion the bucket does not
-// confirm.
+// undeleted reports objects of deleted tenants that still exist, or cannot be checked, although a worker reported them as deleted.
 func (d *diagnosis) undeleted(groups []*nodev1.UndeletedObjects) {
 	const consequence = "data of a deleted tenant may remain in the bucket; the tombstones stay, and workers get them again"
 	for _, u := range groups {

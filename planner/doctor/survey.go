@@ -28,7 +28,7 @@ type Survey struct {
 	BucketFaults map[string]BucketFault
 	Transfers    *adminv1.TransferStatusResponse
 	Compaction   *adminv1.CompactionStatusResponse
-	// Later holds a second check. It is made only if a copy of the cluster map was outdated at the first.
+	// Later holds the result of a second check, which is made only if the first check found an outdated copy of the cluster map.
 	Later *LaterLook
 }
 
@@ -137,7 +137,7 @@ func (d *review) examineLeaders() {
 		}
 	}
 	for _, group := range d.Status.GetMap().GetGroups() {
-		// The directory has a finding of its own.
+		// Skip the directory (group 1), because a separate finding covers it.
 		if id := group.GetGroupId(); id > 1 && !leads[id] {
 			d.find(&nodev1.Finding{
 				Severity: critical, Code: "no-leader", Subject: fmt.Sprintf("group %d", id),
@@ -171,7 +171,7 @@ func (d *review) examineNodes() {
 			Command:     "see whether it runs, and whether the router can reach its address; see: skerry nodes",
 		}
 		if live.GetAlive() {
-			// The node may have died just now, because the directory takes a few seconds to notice.
+			// The directory considers the node alive, but it takes a few seconds to notice a failure, so the node may have just died.
 			finding.Consequence = fmt.Sprintf("it was alive %s ago: if it still is, this router does not reach it, and calls that need it fail here",
 				time.Duration(live.GetSilentFor()).Round(100*time.Millisecond))
 		}
@@ -239,7 +239,8 @@ type copyOfMap struct {
 	version uint64
 }
 
-// behind returns the map copies that, at the latest check, were older than the directory's map at the first check.
+// behind returns the copies of the cluster map that are outdated. It compares their versions at the latest check with the version
+// that the directory had at the first check.
 func (s Survey) behind() []copyOfMap {
 	status, state, want := s.Status, s.State, s.State.GetMap().GetCluster().GetMapVersion()
 	if s.Later != nil {

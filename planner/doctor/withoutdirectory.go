@@ -11,8 +11,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// WithoutDirectory returns the findings of a router that cannot reach the directory's leader, for the given reason. The router
-// has called each node in the map directly, and statuses holds the responses in the map's order.
+// WithoutDirectory returns the findings of a router that cannot reach the directory's leader; reason says why it cannot. The
+// router has called each node in the map directly, and statuses holds the responses in the map's order.
 func WithoutDirectory(m *clusterv1.Map, statuses []*adminv1.NodeStatus, reason string) (findings []*nodev1.Finding) {
 	alive, full, led := map[string]bool{}, map[string]bool{}, map[uint64]bool{}
 	disks := map[string]*nodev1.DiskReport{}
@@ -159,7 +159,7 @@ func members(m *clusterv1.Map, group *clusterv1.Group, alive, full map[string]bo
 	return up, strings.Join(steps, "; ")
 }
 
-// whereIs returns a node's address for use in a message. A node has no address while another node uses its last one.
+// whereIs returns a node's address for use in a message. The address is unknown if another node has taken it over.
 func whereIs(node *clusterv1.Node) string {
 	if address := node.GetApiAddress(); address != "" {
 		return address

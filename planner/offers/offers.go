@@ -1,8 +1,8 @@
 // Package offers decides which groups get the free slots of a worker's poll.
 //
-// Each group that gets slots pays a Raft entry for the assignment and another for the worker's reports. So the slots go to as few
-// groups as possible: all of them to the group with the most urgent due work, and to the next group only those that the first
-// cannot fill.
+// Each group that gets slots has to write one Raft entry for the assignment and another for the worker's reports. So the slots go
+// to as few groups as possible. The group with the most urgent work gets as many slots as it has due jobs, and only the rest go
+// to the next group.
 //
 // This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package offers
@@ -18,8 +18,8 @@ const (
 	// ageTolerance is the largest age difference at which work of one level counts as equally urgent. Without it, the workers of
 	// all routers would queue at the group with the oldest block, and switch groups at nearly every poll.
 	ageTolerance = 5 * time.Second
-	// A group gets a slot once its work has waited for overdueAfter because other groups had work of lower levels. Such overdue
-	// groups together get one slot in every overdueShare.
+	// Work of lower levels goes first, which could starve a group that only has work of higher levels. Such a group becomes
+	// overdue after waiting for overdueAfter. A fraction 1/overdueShare of all slots is reserved for overdue groups.
 	overdueAfter = 30 * time.Second
 	overdueShare = 4
 )
@@ -59,8 +59,8 @@ type Offer struct {
 	Slots int
 }
 
-// Choose divides the slots of a poll among groups, lowest level first and oldest work first within a level. That is
-// the order in which each group hands out its own jobs, so a tenant's share does not depend on the size of its group.
+// Choose divides the slots of a poll among groups, lowest level first and oldest work first within a level. Each group hands out
+// its own jobs in the same order, so a tenant's share of the workers does not depend on the size of its group.
 //
 // Groups without due work get no offer. If any group gets one, the offers add up to the poll's slots.
 func Choose(groups []Group, poll Poll, now time.Time) []Offer {
@@ -91,7 +91,8 @@ func Choose(groups []Group, poll Poll, now time.Time) []Offer {
 		}
 		give(next.group, min(next.Jobs, left))
 	}
-	// The first group gets the leftover slots: more jobs may have become due since it counted, and a larger offer costs nothing.
+	// The most urgent group gets the leftover slots. More of its jobs may have become due since it reported its count, and a
+	// larger offer costs nothing.
 	give(queue[0].group, left)
 	return offers
 }
@@ -126,7 +127,7 @@ func byUrgency(groups []Group, poll Poll) []candidate {
 }
 
 // overdue lists the groups that have waited too long because all their work is above the given level, longest wait first. Groups
-// with work at that level are left out, because the order by age will reach them.
+// with work at that level are left out: within a level the oldest work goes first, so they will get their turn anyway.
 func overdue(groups []Group, level uint32, now time.Time) []Group {
 	var late []Group
 	for _, group := range groups {

@@ -13,8 +13,9 @@ import (
 // balancer evens out replicas and leaders across the nodes, when there is no more urgent work.
 type balancer struct{ *world }
 
-// gain is how much a move reduces three sums of squares. In order of importance, they measure a group's replicas per zone, the
-// stream replicas per node, and the weight per node. Balancing terminates because each move lowers the first sum that it changes.
+// gain measures how much a move improves the balance. Each field is the decrease of a sum of squares. In order of importance, the
+// squared values are the group's replicas per zone, the stream replicas per node, and the weight per node. Balancing terminates
+// because each move lowers one of the sums without changing a more important one.
 type gain struct{ zones, streams, load int }
 
 func (a gain) exceeds(b gain) bool {
@@ -102,9 +103,11 @@ func (w balancer) bestMove() (best move) {
 	return best
 }
 
-// weightGain returns half of the decrease in the sum of squared node weights if the given weight moves between two nodes. Measured
-// weights are noisy, so with them a move only counts if the target stays 10% lighter than the source was. The directory's weight
-// is then too small to be worth a move.
+// weightGain returns how much the balance improves if the given weight moves between two nodes: half of the decrease in the sum
+// of squared node weights.
+//
+// Measured weights are noisy. When they are in use, a move counts as a gain only if the target node ends up 10% lighter than the
+// source node was before. Moving the directory then never counts as a gain, because its weight is too small.
 func (w *world) weightGain(g *group, weight, from, to int) int {
 	by := from - to - weight
 	if len(w.Weights) > 0 && (by <= from/10 || g.id == DirectoryGroup) {
@@ -250,8 +253,8 @@ func (w balancer) transferred(g *group) bool {
 	return slices.ContainsFunc(w.actions, func(a Action) bool { return a.Group == g.id && a.Kind == TransferLeader })
 }
 
-// balanceLeaders spreads leaders over the nodes that may lead. Each transfer improves the spread of stream leaders, or else that
-// of leader weights, so balancing terminates.
+// balanceLeaders spreads leaders over the nodes that may lead. Balancing terminates, because each leader transfer either spreads
+// the leaders of stream groups more evenly, or leaves that spread unchanged and evens out the nodes' leader weights.
 func (w balancer) balanceLeaders() {
 	if w.settings.GetLeaderBalanceOff() || !w.settled || w.Unsteady {
 		return

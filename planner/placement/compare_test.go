@@ -10,8 +10,8 @@ import (
 )
 
 func TestDifferences(t *testing.T) {
-	// Each word is a replica, and its characters are the digests of the tables x and y. "-" is an empty table, and "?" an
-	// unreadable one.
+	// In a key, each word describes one replica, and its characters are the digests of the tables x and y. "-" is an empty table,
+	// and "?" an unreadable one.
 	for held, want := range map[string]string{
 		"11":             "majority ",
 		"11 11 11":       "majority ",

@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// judgeContact marks the replicas that run but do not respond to their leader. Their nodes' own reports cannot show this, because
-// reports do not use Raft's connections. Leaders of older releases do not report silent followers.
+// judgeContact marks the replicas that run but do not respond to their leader. It relies on the leader's report. The report of
+// the follower's node cannot show the problem, because reports do not travel over Raft's connections. Leaders of older releases
+// do not report silent followers.
 func (w *world) judgeContact(g *group) {
 	leader := g.leading()
 	if leader == nil {
@@ -19,7 +20,7 @@ func (w *world) judgeContact(g *group) {
 		if r == nil || !r.member() || !r.runs() {
 			continue
 		}
-		// Ignore silence from before the node came back, because the leader's report may be older than that.
+		// The leader's report may date from before the follower's node came back, so count only the silence since it came back.
 		r.silent, r.silence = true, time.Duration(nanoseconds)
 		if since := w.Nodes[r.nodeID].HeardSince; since != 0 {
 			r.silence = min(r.silence, w.Now.Sub(since))
@@ -29,7 +30,8 @@ func (w *world) judgeContact(g *group) {
 			alive -= yes(r.voter)
 		}
 	}
-	// A leader that cannot reach a majority is about to step down, and may itself be the node that is cut off.
+	// Mark no follower as cut off if the leader cannot reach a majority. That leader is about to step down, and may itself be the
+	// node that is cut off.
 	if alive < quorum(voters) {
 		return
 	}
@@ -48,7 +50,7 @@ func (g *group) quorumWithout(leaving *replica) bool {
 	return answering(voters, leaving) >= quorum(len(voters)-1)
 }
 
-// answering counts the voters that respond to their leader, leaving out the replica except.
+// answering counts the voters that respond to their leader, not including the given replica.
 func answering(voters []*replica, except *replica) int {
 	n := 0
 	for _, r := range voters {

@@ -14,6 +14,7 @@
 // members are unknown or it has no quorum. No step reduces the number of failures that a group survives, unless an operator's
 // request leaves no alternative.
 //
-// Balancing always terminates. The ordering that selects a surplus voter also decides whether a move starts. Each optional move
-// improves the spread over zones, or keeps it and improves the spread over nodes.
+// Balancing always terminates. A move starts only if the rule that later picks the voter to remove would pick an old replica, and
+// not the new one. Each optional move either improves the spread over zones, or leaves it unchanged and improves the spread over
+// nodes.
 package placement

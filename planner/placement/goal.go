@@ -9,11 +9,12 @@ import (
 
 func compare[T cmp.Ordered](a, b T) int { return cmp.Compare(a, b) }
 
-// goal returns the number of voters that a group should have: its replication factor, or fewer if there are not enough nodes.
-// With soon, it also counts nodes that may become eligible again.
+// goal returns the number of voters that a group should have: its replication factor, or fewer if there are not enough nodes. If
+// the parameter soon is true, nodes that may become eligible again count too.
 //
-// A group never grows to an even number of voters, which survives no more failures than one voter less, and fails more often. But
-// a group that had more voters keeps two, because a second copy of the data is better than none.
+// A group never grows to an even number of voters. For example, four voters survive no more failures than three, and one of them
+// fails more often. But a shrinking group keeps two voters rather than one, because a second copy of the data is better than
+// none.
 func (w *world) goal(g *group, soon bool) int {
 	most := w.most(g, soon)
 	voters, _ := g.count()
@@ -192,8 +193,8 @@ func ChooseNodes(p Picture, c Config) ([]string, error) {
 	return nodes, nil
 }
 
-// nodesForGroup chooses the nodes of a new group. They are compared by their number of replicas and not by weight,
-// because the group will weigh as much as others once it is filled.
+// nodesForGroup chooses the nodes of a new group. It compares nodes by their number of replicas and not by their weight, because
+// the new group will weigh as much as the others once it has received data.
 func (w *world) nodesForGroup(streams bool) []string {
 	want := min(Factor(w.settings, 0), w.eligible)
 	if want%2 == 0 {

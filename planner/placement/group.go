@@ -28,7 +28,8 @@ type group struct {
 	streams bool
 	// small is set if the group has so few blocks that copying it is quick.
 	small bool
-	// arriving is the newest replica if the group has more replicas than its goal, and nil otherwise.
+	// arriving is the replica that is replacing another one: the newest replica of a group that has more replicas than it should.
+	// Otherwise it is nil.
 	arriving *replica
 	// moving is set while a range moves into or out of the group.
 	moving bool
@@ -50,7 +51,7 @@ type replica struct {
 	removed        bool
 	// report is nil if the node has never reported this replica.
 	report *nodev1.GroupReplica
-	// A silent replica runs, but has not responded to its leader recently. If that lasts, it is also cutOff. See judgeContact.
+	// silent is set if the replica runs, but has not responded to its leader recently. cutOff is set if that persists. See judgeContact.
 	silent, cutOff bool
 	silence        time.Duration
 }
@@ -131,8 +132,8 @@ func (g *group) replica(id uint64, on string, nodes map[string]*node) *replica {
 	return r
 }
 
-// readReports finds the newest membership and leader in the reports. Any replica's report of a membership can be trusted, however
-// old, because an applied membership is committed.
+// readReports finds the newest membership and leader in the reports. A replica reports only a membership that it has applied, so
+// even an old report from a follower shows a membership that was really committed.
 func (g *group) readReports(reports map[uint64]*nodev1.GroupReplica, nodes map[string]*node) {
 	term := uint64(0)
 	for _, id := range slices.Sorted(maps.Keys(reports)) {
@@ -225,8 +226,8 @@ func (g *group) setArriving(r *replica) {
 	g.arriving = r
 }
 
-// crowding returns the stream replicas and the weight on a replica's node, without the undecided moves of other groups. Stream
-// replicas are counted only for a group with streams.
+// crowding returns the number of stream replicas and the total weight on a replica's node. It leaves out the new replicas of
+// other groups that have not chosen a replica to remove yet. If this group has no streams, the first result is 0.
 func (g *group) crowding(r *replica) (streams, load int) {
 	streams, load = r.node.streams-r.node.arrivingStreams, r.node.load-r.node.arrivingLoad
 	if r == g.arriving {

@@ -68,7 +68,8 @@ type ReplicaHealth struct {
 	Voter bool
 	// Alive means that the replica runs and is not cut off. CaughtUp means that its applied index is close to the leader's.
 	Alive, CaughtUp bool
-	// A Silent replica runs, but has not responded to its leader for the duration Silence. After a few seconds it is also CutOff.
+	// Silent is set if the replica runs, but has not responded to its leader recently; Silence says for how long. After a few
+	// seconds of silence, CutOff is set too.
 	Silent, CutOff bool
 	Silence        time.Duration
 	// Behind is the number of log entries by which the replica lags its leader.

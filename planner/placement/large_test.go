@@ -10,7 +10,8 @@ import (
 	"github.com/skerrydb/skerry/planner/placement/drawing"
 )
 
-// large builds a cluster in which each group is on three consecutive nodes. words returns the attributes of each node.
+// large builds a cluster in which each group is on three consecutive nodes. The function words returns a node's attributes in the
+// syntax of package drawing.
 func large(t testing.TB, nodes, groups int, words func(node int) string) placement.Picture {
 	t.Helper()
 	var lines []string

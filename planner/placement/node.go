@@ -25,7 +25,7 @@ type node struct {
 	replaced bool
 	// cutOff is set if one of the node's replicas runs, but does not respond to its leader.
 	cutOff bool
-	// seasoned is set if the node has been reporting for long enough to receive leaders for balance.
+	// seasoned is set if the node has been reporting for long enough that balancing may move leaders to it.
 	seasoned bool
 	// slow is set if the disk is much slower than most others. The node then gets leaders and replicas only as a last resort.
 	slow bool
@@ -53,7 +53,8 @@ func newNode(row *clusterv1.Node, p Picture, c Config, repairAfter time.Duration
 	}
 	n.replaced = replaced && !n.alive
 	n.dead = !n.alive && n.silent >= repairAfter || n.replaced && repairAfter != math.MaxInt64
-	// The waiting time guards against flapping nodes. It is skipped for a node that has reported continuously since it joined.
+	// Balancing moves leaders to a node only after a waiting time (Config.Seasoned), in case the node is flapping. A node that
+	// has reported continuously since it joined does not have to wait.
 	fresh := row.GetJoinedAt() != 0 && view.HeardSince.Sub(planner.Time(row.GetJoinedAt())).Abs() <= 2*c.AliveWithin
 	n.seasoned = n.alive && (view.HeardSince == 0 || fresh || p.Now.Sub(view.HeardSince) >= c.Seasoned)
 	return n
@@ -155,9 +156,9 @@ func settled(p Picture, c Config) bool { return p.Since == 0 || p.Now.Sub(p.Sinc
 // A disk counts as slow only if its syncs take at least slowBy times the median.
 const slowBy = 4
 
-// compareDisks marks the nodes whose disk is slow, and also much slower than the median of the live nodes. If most disks are
-// equally slow, moving leaders gains nothing, because a write waits for a majority of disks. Nodes of the first release do not
-// report their sync time, so their own verdict is used.
+// compareDisks marks a node as slow if the node reports a slow disk, and that disk is also much slower than the median of the
+// live nodes. If most disks are equally slow, moving leaders gains nothing, because a write waits for a majority of disks. Nodes
+// of Skerry's first release do not report their sync time, so they are marked whenever they report a slow disk.
 func (w *world) compareDisks() {
 	var syncs []time.Duration
 	for _, n := range w.nodes {

@@ -141,8 +141,8 @@ func (w *world) weigh(g *group) {
 		if r.node != nil && r.role != leavingRole {
 			r.node.hold(g, 1)
 		}
-		// Count learners that are catching up or have not started. A cut-off learner receives nothing, so it must not delay
-		// repairs.
+		// Count the learners that are catching up or have not started, because their number is limited. A learner that is cut off
+		// from its leader receives no data. It is not counted, so that it does not delay repairs.
 		if r.role == learnerRole && r.trouble() == "" && !r.cutOff && !(r.member() && g.caughtUp(r, w.c.GapMax)) {
 			w.countLearner(g)
 		}
@@ -219,7 +219,7 @@ type Picture struct {
 	// Weights holds the extra weight of groups with much load or data. If it is empty, replicas and leaders are balanced by
 	// count.
 	Weights map[uint64]Weight
-	// Unsteady is set while the weights are about to change. Nothing is then moved for balance.
+	// Unsteady is set while the weights are about to change. Balancing moves no replicas or leaders during that time.
 	Unsteady bool
 }
 
@@ -241,7 +241,7 @@ type Config struct {
 	LearnerSilence time.Duration
 	// Settle is how long a new controller waits for reports before it starts any change. Changes in progress continue.
 	Settle time.Duration
-	// Seasoned is how long a node must have been reporting before it receives leaders for balance, unless it has just joined.
+	// Seasoned is how long a node must have been reporting before balancing moves leaders to it, unless it has just joined.
 	Seasoned time.Duration
 	// GapMax is how many log entries a replica may lag its leader and still become a voter or the leader.
 	GapMax uint64
@@ -251,8 +251,8 @@ type Config struct {
 	// up in addition to AddsMax. If SmallAddsMax is 0, no group counts as small.
 	SmallBlocks  uint64
 	SmallAddsMax int
-	// EvacuationsMax limits the leaders that one plan moves off nodes that must not lead. BalanceMax limits those moved for
-	// balance.
+	// EvacuationsMax limits the leaders that one plan moves off nodes that must not lead. BalanceMax limits the leaders that one
+	// plan moves to even out the nodes.
 	EvacuationsMax int
 	BalanceMax     int
 }

@@ -27,7 +27,8 @@ func JudgeRanges(p Picture, c Config, operations []*clusterv1.Operation) Ranges 
 		return out
 	}
 	for _, n := range w.nodes {
-		// Copied data is temporarily in both the log and the store, and half of the free space is kept in reserve.
+		// A node can take a quarter of its free space: half is kept in reserve, and copied data is temporarily stored twice, in
+		// the Raft log and in the store.
 		if disk := n.report.GetDisk(); disk.GetTotalBytes() > 0 {
 			out.Room[n.id] = disk.GetFreeBytes() / 4
 		}
@@ -74,8 +75,8 @@ func (g *group) unfit() string {
 	return ""
 }
 
-// closed returns the reason why a range would be worse off in this group than in a healthy group with the given number of voters,
-// or "" if it would not be.
+// closed returns the reason why the group must not receive ranges, or "" if it may. A group must not receive ranges if it is less
+// healthy than a group that has the given number of voters, all alive and with good disks.
 func (g *group) closed(most int) string {
 	voters, alive := g.count()
 	slow := 0

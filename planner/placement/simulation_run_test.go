@@ -141,8 +141,8 @@ func (s *cluster) wanted() error {
 	return s.streamsSpread(usable)
 }
 
-// streamsSpread checks the spread of stream groups. Nodes of one zone differ by less than two stream replicas. The node that
-// leads a stream group has less than two stream leaders more than any of the group's other nodes.
+// streamsSpread checks that stream groups are spread evenly. Within a zone, the nodes' counts of stream replicas differ by at
+// most one. A node that leads a stream group leads at most one more stream group than each of that group's other nodes.
 func (s *cluster) streamsSpread(usable int) error {
 	replicas, leaders := map[string]int{}, map[string]int{}
 	groups := slices.DeleteFunc(slices.Clone(s.m.Groups), func(g *clusterv1.Group) bool { return s.weight(g.GroupId) == 1 })

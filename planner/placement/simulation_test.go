@@ -210,7 +210,7 @@ func (s *cluster) pick() *machine {
 	return s.machines[ids[s.random.IntN(len(ids))]]
 }
 
-// live counts a group's voters on machines that are running, or were within the given number of rounds.
+// live counts a group's voters whose machine is running now, or was running within the given number of rounds.
 func (s *cluster) live(r *raft, within int) int {
 	n := 0
 	for id, on := range r.members.Voters {

@@ -192,7 +192,7 @@ func (s *cluster) mayRemove(r *raft, a placement.Action) error {
 			usable++
 		}
 	}
-	// Ignore a replica that was promoted by a delayed action after the planner had given it up.
+	// Skip this check for a replica that became a voter only through a delayed action, after the planner had decided to remove it.
 	if want := min(3, usable); s.counted[a.Replica] && len(rest.Voters) < want-1+want%2 {
 		return fmt.Errorf("%d voters would be left, on %s with %d usable nodes: removed before added", len(rest.Voters), on, usable)
 	}

@@ -7,9 +7,9 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// Spreading describes the work that is left until replicas and leaders are as evenly spread as currently possible. left is empty
-// when there is nothing to wait for. blocked names a problem that prevents further spreading, if there is one. `skerry rebalance
-// start -wait` uses it.
+// Spreading describes the work that remains until replicas and leaders are as evenly spread as currently possible. The first
+// result is empty when there is nothing to wait for. The second result names a problem that prevents further spreading, if there
+// is one. `skerry rebalance start -wait` uses this function.
 func Spreading(p Picture, c Config) (left, blocked string) {
 	w := newWorld(p, c)
 	if w == nil {
@@ -25,7 +25,7 @@ func Spreading(p Picture, c Config) (left, blocked string) {
 		changing += yes(!steady || slices.ContainsFunc(g.rows, func(r *replica) bool { return r.role != voterRole && !r.failed() }))
 		electing += yes(g.leading() == nil || g.members == nil)
 	}
-	// The plan is made without the waiting times, since steps that only wait for them are still to come.
+	// Plan with all waiting times turned off, because a step that is only delayed by one of them is still remaining work.
 	unsteady := p.Unsteady
 	p.Unsteady, c.Settle, c.Seasoned = false, 0, 0
 	actions, _ := Plan(p, c)

@@ -81,8 +81,8 @@ func (g *group) otherVoterRow(r *replica) bool {
 
 func (w stepper) shouldGiveUp(r *replica) bool { return w.giveUpReason(r) != "" }
 
-// giveUpReason returns the reason to give up on a learner, or "". A learner that cannot start is kept until it has a replacement,
-// because otherwise the same node would be chosen again.
+// giveUpReason returns the reason to give up on a learner, or "". A learner that cannot start is kept until it has a replacement.
+// If it were removed first, the replacement would be placed on the same node again.
 func (w stepper) giveUpReason(r *replica) string {
 	switch {
 	case r.node == nil || r.node.trouble() != "":
@@ -182,8 +182,8 @@ func (w stepper) advanceLearners(g *group) bool {
 	return false
 }
 
-// awaitsPair reports whether a learner must wait for a second one, so that the group grows from one odd number of voters to the
-// next.
+// awaitsPair reports whether a learner's promotion must wait for a second learner. Promoting two together takes the group from
+// one odd number of voters to the next.
 func (w stepper) awaitsPair(g *group) bool {
 	voters, _ := g.count()
 	if voters%2 == 0 || w.goal(g, false) < voters+2 {
@@ -234,7 +234,8 @@ func (w stepper) dismiss(g *group) bool {
 			if goal > w.goal(g, false) {
 				w.note("group %d: replica %d is to go since %s; %s", g.id, r.id, r.trouble(), w.noTarget(g))
 			}
-		// A voter on a silent node may come back, so remove it only after its replacement votes.
+		// Remove the voter only if the group then survives more failures. A voter on a silent node may come back, so it stays
+		// until its replacement has become a voter.
 		case after > now:
 			w.setRole(g, r, leavingRole, "%s", r.trouble())
 			return true
@@ -243,7 +244,7 @@ func (w stepper) dismiss(g *group) bool {
 	r := w.surplus(g)
 	switch {
 	case r == nil:
-	case !r.voter && r.alive() && w.Unsteady: // wait: the learner may have been chosen by weights that this controller does not have yet
+	case !r.voter && r.alive() && w.Unsteady: // wait: an earlier controller may have added the learner based on weights that this one lacks
 	case !r.voter:
 		w.setRole(g, r, leavingRole, "it is not needed any more")
 		g.decideMove(r)
@@ -259,8 +260,8 @@ func (w stepper) dismiss(g *group) bool {
 }
 
 // dismissFailed starts to remove a replica that has stopped permanently or is damaged, so that the group gets a new one, on the
-// same node if necessary. This happens only once per group and node process, because a bad disk or release would also break the
-// next replica.
+// same node if necessary. If a second replica of the group fails in the same node process, it is not removed this way, because a
+// bad disk or a faulty release would also break the next one.
 func (w stepper) dismissFailed(g *group) bool {
 	for _, r := range g.rows {
 		failure := r.report.GetFailure()
@@ -336,12 +337,13 @@ func (w *world) surplus(g *group) *replica {
 	return g.worst(kept)
 }
 
-// movable reports whether the group's replicas may move for balance. A single voter must not move in a two-node cluster: halfway
-// through the move, the group would look like one that should keep two voters.
+// movable reports whether balancing may move the group's replicas. In a two-node cluster, a group with a single voter must stay
+// where it is. Halfway through a move it would have two voters, and the function goal would then keep both.
 func (w *world) movable(g *group) bool { return w.most(g, false) != 2 || w.goal(g, false) == 2 }
 
 // worst returns the replica that should be removed first. That is a damaged replica, or else the one whose removal gives the best
-// spread: over zones, then of stream replicas, then of weight. The same choice is used to start a move and to finish it.
+// balance. The spread over zones matters most, then the nodes' stream replicas, then their weights. The planner uses this
+// function both to decide whether to start a move and to choose the replica to remove at its end.
 func (g *group) worst(kept []*replica) *replica {
 	in := zones(kept)
 	// Avoid removing the directory's leader, because a new controller starts no changes for a while.

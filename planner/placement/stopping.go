@@ -6,8 +6,9 @@ import (
 	"strings"
 )
 
-// StopObstacle returns the reason why a node should not stop yet, or "" if it may. A node should wait if a group has a quorum
-// with it and none without it. Waiting cannot help a group of one or two voters. No node waits if all live nodes want to stop.
+// StopObstacle returns the reason why a node should not stop yet, or "" if it may. A node should wait if stopping it would cost a
+// group its quorum. Groups with one or two voters are ignored, because they lose their quorum however long the node waits. No
+// node waits if all live nodes want to stop.
 func StopObstacle(p Picture, c Config, id string) string {
 	w := newWorld(p, c)
 	if w == nil {

@@ -23,29 +23,31 @@ type Record struct {
 	Undone planner.Time
 	// Jump is how far the wall clock has jumped ahead of the monotonic clock since the last pass.
 	Jump time.Duration
-	// Standing lists the periods shorter than a partition that were approved before the last pass; see Plan.Standing.
+	// Standing lists the earlier approvals of very short retention periods, which stay valid across passes; see Plan.Standing.
 	Standing []Approval
 }
 
 const (
 	// jumpMax is the largest jump of the clock that needs no approval. Time daemons correct clocks by small steps.
 	jumpMax = 10 * time.Minute
-	// firstPassSlack is how long data may have been expired at a group's first pass without needing an approval. A cluster that
-	// upgrades from data format 1 has no record of a pass, but has data that expired since its last sweep.
+	// At a group's first pass, data that expired less than firstPassSlack ago is removed without an approval. This serves
+	// clusters that upgrade from data format 1: they have no record of a pass, but do have data that expired since their last
+	// sweep.
 	firstPassSlack = time.Hour
 	// standingMax bounds Plan.Standing.
 	standingMax = 100
 )
 
-// Approval permits removing data that has the retention period Period and ended by Until. An empty Tenant means all tenants.
+// Approval permits the removal of data that has the given retention period and that ends no later than the time Until. An empty
+// Tenant means all tenants.
 type Approval struct {
 	Period time.Duration
 	Until  planner.Time
 	Tenant string
 }
 
-// Question is a request for an operator's approval. It covers the expired data that has the retention period Period and ended by
-// Until. The data is kept until the approval is given.
+// Question is a request for an operator's approval. It covers the expired data that has the given retention period and that ends
+// no later than the time Until. The data is kept until the approval is given.
 type Question struct {
 	Period time.Duration
 	Until  planner.Time
@@ -74,11 +76,12 @@ func (s *sweep) lastPassUnreliable() bool {
 	return r != nil && (r.Undone != 0 || r.Jump > jumpMax || r.At != 0 && r.At.Add(s.config.Leap) < s.Now)
 }
 
-// confirmed reports whether the clock can be trusted after a complete sweep. That is so if an operator gave an approval, or if
-// some partition is too recent to expire, which shows that the writers' clocks agree.
+// confirmed reports whether the clock can be trusted after a complete sweep. It can if an operator gave an approval. It also can
+// if some partition is too recent to expire, because partition times come from the writers' clocks, which then agree with this
+// clock.
 //
-// For a day after an undo only an approval counts, because index shards may still be coming back. The same holds after a clock
-// jump, because the writers' clocks may have jumped too.
+// Only an approval counts for a day after an operator has undone removals, because index shards may still be coming back. Only an
+// approval counts after a clock jump too, because the writers' clocks may have jumped as well.
 func (s *sweep) confirmed() bool {
 	r := s.config.Record
 	if len(r.Approvals) > 0 {
@@ -87,8 +90,8 @@ func (s *sweep) confirmed() bool {
 	return r.Jump <= jumpMax && s.Stopped.Code == planner.PartitionOpen && (r.Undone == 0 || r.Undone.Add(s.config.Leap) < s.Now)
 }
 
-// needsApproval returns the reason why a removal needs an approval, or Unknown if it needs none. If the index shard had to wait for an
-// older partition, waited is the time when that partition expired.
+// needsApproval returns the reason why a removal needs an approval, or Unknown if it needs none. If the index shard could not be
+// removed before an older partition, the parameter waited is the time when that partition expired.
 func (s *sweep) needsApproval(row Row, c claim, waited planner.Time) planner.Reason {
 	r := s.config.Record
 	if r == nil {
@@ -117,7 +120,7 @@ func (c claim) matches(a Approval) bool {
 	return a.Period == c.period && (a.Tenant == "" || a.Tenant == c.tenant)
 }
 
-// standing returns the approvals of short periods that are still in use, the newest last.
+// standing returns the approvals of retention periods that are shorter than a partition and still configured, the newest last.
 func (s *sweep) standing() []Approval {
 	r, periods := s.config.Record, s.config.Periods
 	if r == nil {

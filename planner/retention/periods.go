@@ -68,13 +68,14 @@ func (p Periods) Validate() error {
 	return nil
 }
 
-// marker returns the cutoff for a retention period: data before the cutoff has expired. ends is false for a period of 0.
+// marker returns the cutoff for a retention period: data before the cutoff has expired. The second result is false for a period
+// of 0, which never expires.
 func marker(now planner.Time, period time.Duration) (at planner.Time, ends bool) {
 	return now.Add(-period), period > 0
 }
 
-// endsBefore reports whether data that ends at millis (Unix milliseconds, inclusive) lies entirely before moment. Data times come
-// from clients, so it must not overflow for any value.
+// endsBefore reports whether data with the given end time (Unix milliseconds, inclusive) lies entirely before the given moment.
+// End times come from clients, so the comparison must not overflow for any value.
 func endsBefore(millis int64, moment planner.Time) bool {
 	const perMilli = int64(time.Millisecond)
 	whole, rest := int64(moment)/perMilli, int64(moment)%perMilli

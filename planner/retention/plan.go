@@ -14,9 +14,11 @@ type Config struct {
 	Periods Periods
 	// Grace is how long a partition is kept beyond its end plus the retention period, to allow for late blocks.
 	Grace time.Duration
-	// EmptyAfter applies to index shards whose segments have all been compacted. Such a shard is removed EmptyAfter plus Grace
-	// after its partition ends. With 0, it is kept as if it still held its data. Its tombstone deletes all remaining objects in
-	// the shard's folder, so EmptyAfter must exceed the time allowed for recovering segments that were never indexed.
+	// EmptyAfter applies to index shards whose segments have all been compacted. Such a shard is removed once its partition has
+	// been over for EmptyAfter plus Grace. If EmptyAfter is 0, the shard is kept as if it still held its data.
+	//
+	// Removing the shard deletes all remaining objects in its folder, including segments that were never indexed. EmptyAfter must
+	// therefore exceed the time allowed for recovering such segments.
 	EmptyAfter time.Duration
 	// RemovalsMax, BlocksMax and RowsMax limit one sweep: the index shards removed, the blocks in them, and the rows read
 	// (including the per-tenant rows of segments). Each is at least 1. A sweep always evaluates at least one index shard.
@@ -27,7 +29,7 @@ type Config struct {
 	Explain bool
 	// Record is the progress of retention. If it is nil, the sweep never requires an approval.
 	Record *Record
-	// Leap is how long a removal may be overdue before it needs an approval.
+	// Leap is how long ago data may have expired and still be removed without an approval.
 	Leap time.Duration
 }
 
@@ -59,8 +61,8 @@ func (c Config) Validate() error {
 	return errors.Join(faults...)
 }
 
-// Plan is the result of one sweep. Each removal is valid only while its index shard keeps its revision. The state machine rejects
-// stale removals individually.
+// Plan is the result of one sweep. A removal is valid only as long as the revision of its index shard is unchanged. The state
+// machine rejects a stale removal without rejecting the others.
 type Plan struct {
 	Now planner.Time
 	// Remove is in the order of removal: oldest partition first.
@@ -75,11 +77,11 @@ type Plan struct {
 	Stopped planner.Reason
 	// Questions lists the removals that need an operator's approval, shortest retention period first.
 	Questions []Question
-	// Doubtful means that too much time seems to have passed since the last pass, and that nothing confirms the clock. A pass
-	// that includes this sweep must not be recorded as the last pass.
+	// Doubtful means that the clock may be wrong: too much time seems to have passed since the last pass, and neither an approval
+	// nor recent data confirms the time. A pass that includes this sweep must not be recorded as the last pass.
 	Doubtful bool
-	// Standing lists the approved periods that are shorter than a partition, for the next Record. Such a period needs an approval
-	// once, and again only after it has been out of use.
+	// Standing lists the approved retention periods that are shorter than a partition; it is stored in the next Record. Such a
+	// short period needs an approval only once. It needs a new one if it is removed from the settings and configured again later.
 	Standing []Approval
 }
 
@@ -154,7 +156,8 @@ type chain struct {
 
 // progress is the state of one chain (the partitions of a tenant and data shard) during a sweep.
 type progress struct {
-	// stuck is set if a partition with live blocks is kept, which blocks all newer ones. at is that partition.
+	// stuck is set if the sweep keeps a partition with live blocks, which prevents the removal of all newer ones. The next field
+	// holds the start time of that partition.
 	stuck bool
 	at    planner.Time
 	// asks is the reason why that partition needs an approval, if it does.
@@ -195,8 +198,8 @@ func (s *sweep) judge(row Row) error {
 		if err != nil {
 			return err
 		}
-		// Request approval for imported data now, even if it must wait for an older partition. A later sweep could no longer
-		// recognize it as imported.
+		// If the data had already expired when it arrived, as after an import, request the approval now, even if an older
+		// partition must be removed first. A later sweep could no longer tell that the data arrived expired.
 		arrived := func(c claim) bool { return s.needsApproval(row, c, before.due).Code == planner.ArrivedExpired }
 		if !before.stuck || before.asks.Code != planner.Unknown || slices.ContainsFunc(s.claims, arrived) {
 			asks = s.asks(row, before)
@@ -227,8 +230,9 @@ func (s *sweep) judge(row Row) error {
 	return nil
 }
 
-// before returns the chain's state, which says whether a partition must wait for an older one. Partitions that this sweep has
-// seen are tracked in s.chains. For partitions before the sweep's start, it queries the view once per chain.
+// before returns the state of a chain, which says whether a partition must wait for an older one to be removed. The partitions
+// that this sweep has seen are tracked in s.chains. For partitions before the sweep's starting position, the method queries the
+// view once per chain.
 func (s *sweep) before(link chain, partition planner.Time) (progress, error) {
 	known, asked := s.chains[link]
 	if asked {
@@ -275,7 +279,7 @@ func (s *sweep) tenantExpired(partition planner.Time, tenant string, dataEnd int
 	case !endsBefore(dataEnd, marker):
 		return false, planner.Reason{Code: planner.RecentData, Name: tenant, At: fromMillis(dataEnd), For: period}
 	}
-	// Data times are inclusive milliseconds.
+	// dataEnd is the last millisecond that has data, so the data ends one millisecond later.
 	s.claims = append(s.claims, claim{tenant, period, max(closes, fromMillis(dataEnd).Add(time.Millisecond))})
 	return true, planner.Reason{Code: planner.Expired, At: marker, For: period}
 }

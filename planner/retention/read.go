@@ -3,17 +3,18 @@
 //
 // This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 //
-//	marker of a tenant = now − its period
+// A tenant's cutoff is the current time minus its retention period. An index shard is removed if both its data and the grace
+// period after its partition end before the cutoff:
 //
-//	─────┬──────────────┬─────────────┬───────────────────► creation time
-//	     │  partition   │    grace    │ marker: removed, if its data also ends before
+//	─────┬──────────────┬─────────────┬─────┬─────────────► creation time
+//	     │  partition   │    grace    │   cutoff
 //
 // A removed shard leaves a tombstone, which makes a worker delete all objects in the shard's folder that were created before the
 // partition's end. So the partitions of one tenant and shard are removed oldest first, and none is removed while an older one
 // still has live blocks.
 //
 // Segments hold data of many tenants, most of which belong to other groups. A sweep therefore uses the tenants recorded for the
-// segments, not the tenants that this group owns. Segments are kept while any tenant in them would keep its data.
+// segments, not the tenants that this group owns. Segments are kept until the data of every tenant in them has expired.
 //
 // A sweep reads no blocks. It only needs the data time bounds of each index shard.
 package retention
@@ -58,7 +59,7 @@ type Row struct {
 	Blocks, Bytes uint64
 	// Revision changes whenever the index shard changes.
 	Revision uint64
-	// Born is the index of the Raft entry that created the index shard, or of a later entry.
+	// Born is the index of the Raft entry that created the index shard. It may be higher than the true index, but never lower.
 	Born uint64
 }
 
@@ -73,8 +74,9 @@ type TenantEnd struct {
 // PartitionDuration is the length of a partition. It must never change.
 const PartitionDuration = 6 * time.Hour
 
-// TombstoneName returns the name of an index shard's tombstone. Names cannot collide: segments use the empty tenant, which is not
-// a valid tenant, and the name contains a space, unlike the job names that compaction tombstones use.
+// TombstoneName returns the name of an index shard's tombstone. The name is unique. Tombstones of segments differ from those of
+// tenants because they use the empty tenant name, which no tenant can have. Compaction tombstones are named after their jobs, and
+// job names contain no space, whereas this name does.
 func TombstoneName(place Place) string {
 	start := time.Unix(0, int64(place.Partition)).UTC().Format("2006-01-02 15:04:05")
 	return fmt.Sprintf("%s (%v)-T%s-S%d", start, PartitionDuration, place.Tenant, place.Shard)

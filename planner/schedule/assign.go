@@ -62,8 +62,8 @@ func (p *poll) assignExpired(level uint32) error {
 	return nil
 }
 
-// assignClass reassigns the expired jobs of one failure count: the lowest existing count that is at least failures. It returns
-// the failure count to continue with.
+// assignClass reassigns the jobs with an expired lease that share one failure count. It picks the lowest count that any job has,
+// starting from the given count. It returns the failure count at which the next call should start.
 func (p *poll) assignClass(level, failures uint32) (next uint32, err error) {
 	class, found := failures, false
 	for job, err := range p.view.Jobs(level, InProgress, failures) {
@@ -157,8 +157,8 @@ type failedJobs struct {
 	jobs     []Job
 }
 
-// failedClass returns at most limit jobs whose lease expired before the given time. It only looks at one failure count: the
-// lowest existing count that is at least failures.
+// failedClass returns at most limit jobs whose lease expired before the given time. All of them share one failure count: the
+// lowest that any job has, starting from the given count.
 func (p *poll) failedClass(level uint32, status Status, failures uint32, before planner.Time, limit int) (failedJobs, error) {
 	class := failedJobs{failures: FailuresCap}
 	any := false
@@ -221,8 +221,8 @@ func (p *poll) removeAndRetry(job Job, code planner.Code) error {
 	return nil
 }
 
-// splitSources splits the source blocks of a failed job into two batches. After a few rounds, a block that cannot be compacted is alone
-// in its batch and no longer delays other blocks.
+// splitSources splits the source blocks of a failed job into two batches. If one block keeps making jobs fail, a few such splits
+// leave it alone in its batch, where it no longer delays other blocks.
 func (p *poll) splitSources(plan compaction.Job) []compaction.Batch {
 	attempts := plan.Attempts + 1
 	notBefore := p.Now.Add(p.config.backoff(attempts))

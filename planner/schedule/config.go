@@ -4,13 +4,13 @@
 //
 // This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 //
-//	           create                assign: new token, lease
-//	queue ───────────► unassigned ───────────────────────────► in progress ──┐ renew
-//	  ▲                     ▲  ▲                                │   │   ▲    │
-//	  │                     │  └── bad result, failure + 1 ─────┘   │   └────┤
-//	  │                     │                                       │        │ lease ended:
-//	  │ back-off, in halves │                        success: gone ◄┘        │ assign again,
-//	  └─────────────────────┴──────── given up after FailuresMax ◄───────────┘ failure + 1
+// A job goes through these states:
+//   - It is created from queued blocks, and is unassigned at first.
+//   - An assignment gives it a new token and a lease, which its worker then renews.
+//   - If the worker reports success, the job is removed.
+//   - If the lease expires, that counts as a failure, and the job is assigned again.
+//   - If the result is invalid, that counts as a failure, and the job becomes unassigned.
+//   - After FailuresMax failures it is given up. Its blocks are split into two halves, which get new jobs after a back-off.
 //
 // The scheduler never uses a worker's clock or name. It identifies the owner of a job only by the job's token.
 package schedule

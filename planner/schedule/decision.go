@@ -11,10 +11,11 @@ import (
 // Decision holds all changes of one poll. It is applied atomically. If one of its preconditions no longer holds, nothing is
 // applied and the poll is decided again. The preconditions are:
 //   - LastToken is the highest token issued.
-//   - The job of every Ref exists and has the same revision. This implies that a job that is given up, or completes without some
-//     of its sources, still has the tombstones and sources that the decision names.
+//   - The job of every Ref exists and has the same revision. The job therefore still has the tombstones and source blocks that
+//     the decision releases, if it is given up or completes without some of its sources.
 //   - No existing job has the name of a created job.
-//   - The sources of a created job are still in their queue or, if Attempts is above 0, are a batch of that name.
+//   - The source blocks of a created job are still in their queue. For a retry (Attempts > 0), they still form a batch that has
+//     the job's name.
 //   - The tombstones of a created job are not attached to another job.
 type Decision struct {
 	// Now is the log time of the decision. All times below are derived from it.
@@ -31,8 +32,8 @@ type Decision struct {
 
 	// Reports holds the outcome of each status update, in request order.
 	Reports []Report
-	// Slots is the number of slots to fill: the worker's free slots, plus those of jobs that it must drop after a rejected
-	// report.
+	// Slots is the number of slots to fill: the worker's free slots, plus one for each job that the worker must drop because its
+	// report was rejected.
 	Slots int
 	// Stopped explains why no more jobs were created.
 	Stopped planner.Reason
@@ -66,8 +67,8 @@ type Completion struct {
 	// Tenant and Shard are those of the job.
 	Tenant string
 	Shard  uint32
-	// Sources are the blocks that NewBlocks replace. They get a tombstone with the job's name. Both lists are empty if the worker
-	// found nothing to do.
+	// Sources are the blocks that NewBlocks replace. The source blocks get a tombstone with the job's name. Sources and NewBlocks
+	// are both empty if the worker found nothing to do.
 	Sources   []string
 	NewBlocks []*metastorev1.BlockMeta
 	// Return holds the planned source blocks that were not replaced, and will be retried. The state machine leaves out blocks

@@ -38,7 +38,7 @@ func CountDue(view View, config Config, now planner.Time, limit int) ([]compacti
 	return levels, nil
 }
 
-// roomToCreate returns how many jobs may be created, up to limit, if failed jobs are evicted for them.
+// roomToCreate returns how many jobs may be created, up to limit, assuming that failed jobs are evicted to make room.
 func (p *poll) roomToCreate(limit int) (int, error) {
 	jobs, err := p.view.JobsCount()
 	if err != nil {
@@ -49,8 +49,9 @@ func (p *poll) roomToCreate(limit int) (int, error) {
 	return free + len(evictable), err
 }
 
-// countExisting adds to due the existing jobs of its level that a poll would assign or give up, until due has limit jobs. It runs
-// the real steps of a poll and discards the decision, so that the count always agrees with a poll.
+// countExisting counts the existing jobs of one level that a poll would assign or give up, and adds them to the given Due until
+// its count reaches limit. It runs the real steps of a poll and discards the decision, so that the count always agrees with a
+// poll.
 func (p poll) countExisting(due *compaction.Due, limit int) error {
 	if int(due.Level) >= len(p.config.Compaction.Levels) {
 		return nil
@@ -72,7 +73,8 @@ func (p poll) countExisting(due *compaction.Due, limit int) error {
 	if due.Jobs > 0 || p.config.FailuresMax == 0 {
 		return nil
 	}
-	// Only a poll with free slots gives up exhausted jobs. So count one such job, to make a router offer a slot.
+	// Jobs that have failed too often are given up only during a poll with free slots. So count one such job as due work, which
+	// makes a router offer this group a slot.
 	for _, status := range []Status{Unassigned, InProgress} {
 		exhausted, err := p.overdueJobs(due.Level, status, 1-due.Jobs)
 		if err != nil {

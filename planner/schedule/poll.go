@@ -15,8 +15,8 @@ type Request struct {
 	// Capacity is the number of jobs that the worker can start.
 	Capacity uint32
 	Updates  []Update
-	// ReportsOnly means that no job is assigned, created or given up. The caller first offers the slots (Decision.Slots) to other
-	// groups.
+	// ReportsOnly means that only the worker's reports are handled: no job is assigned, created or given up. The caller sets it
+	// in order to offer the free slots (Decision.Slots) to other groups first.
 	ReportsOnly bool
 }
 
@@ -27,8 +27,8 @@ type Update struct {
 	Status metastorev1.CompactionJobStatus
 	// Result is set only on success, and may be nil even then.
 	Result *metastorev1.CompactedBlocks
-	// Missing lists the source blocks whose objects the caller found to be missing from the bucket, if it checked. The scheduler
-	// has no other way to learn why a job succeeded without new blocks.
+	// Missing lists the source blocks whose objects are missing from the bucket. It is empty if the caller did not check. This
+	// list is the only way for the scheduler to learn why a job succeeded without new blocks.
 	Missing []string
 }
 

@@ -26,7 +26,8 @@ func (p *poll) reports(updates []Update) error {
 		p.Reports = append(p.Reports, Report{update.Name, reason})
 		switch reason.Code {
 		case planner.UnknownJob, planner.StaleToken, planner.NotLeased, planner.BadStatus:
-			// The worker will drop the job, which frees a slot. If it reported success, it has already counted that slot as free.
+			// The worker will drop the job, which frees a slot. But a worker that reported success has already included that slot
+			// in its capacity.
 			if update.Status != metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS {
 				p.Slots++
 			}
@@ -65,8 +66,8 @@ func (p *poll) report(update Update) (planner.Reason, error) {
 	return reason, nil
 }
 
-// repeated handles a success report for a job that does not exist. It distinguishes a retry after a lost response from a job that
-// never existed or that another worker finished.
+// repeated handles a success report for a job that does not exist. The worker may be repeating its report because the response
+// was lost. The method tells that case apart from a job that never existed or that another worker finished.
 func (p *poll) repeated(update Update) (planner.Reason, error) {
 	token, found, err := p.view.Completed(update.Name)
 	switch {

@@ -93,7 +93,7 @@ func TestInvariantsCanFail(t *testing.T) {
 	}
 }
 
-// after returns a planner whose decisions are modified by change.
+// after returns a planner that passes each of its decisions through the given function.
 func after(change func(*schedule.Decision)) Planner {
 	return func(view schedule.View, config schedule.Config, now planner.Time, request schedule.Request) (schedule.Decision, error) {
 		d, err := schedule.Poll(view, config, now, request)

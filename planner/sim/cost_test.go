@@ -28,7 +28,7 @@ var shapes = []shape{
 }
 
 // queued builds tables with n queued blocks, and with the maximum number of failed jobs, leases and tombstones. All work is due
-// at the returned time, but little of it is due one second after start.
+// at the returned time. One second after the simulation's start time, only a little of it is due.
 func queued(n int, s shape) (*Tables, schedule.Config, planner.Time) {
 	config := schedule.Defaults()
 	config.Compaction.JobsMax = 0

@@ -9,8 +9,8 @@ import (
 	"github.com/skerrydb/skerry/planner/schedule"
 )
 
-// Routers offer slots only to groups that count due work. Work that the count misses would never run, and counting too much would
-// attract useless offers. So the count must agree with a poll in every state that the simulation reaches.
+// Routers offer slots only to groups for which CountDue finds work. Work that it misses would never run, and counting too much
+// would attract useless offers. So CountDue must agree with a real poll in every state that the simulation reaches.
 func TestDueWorkIsWhatAPollWouldDo(t *testing.T) {
 	slowtest.Skip(t)
 	const limit = 4

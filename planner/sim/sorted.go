@@ -41,7 +41,7 @@ func (s *sorted[T]) drop(row T) (found bool) {
 	return found
 }
 
-// from lists the rows starting at index at.
+// from lists the rows, starting at the given index.
 func (s *sorted[T]) from(at int) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		s.reads.Seeks++

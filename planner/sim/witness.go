@@ -223,7 +223,7 @@ func (w *witness) priorities(d schedule.Decision, changed map[string]bool) error
 	return nil
 }
 
-// noneBelow checks that no due work of a lower level was passed over for this job.
+// noneBelow checks that the decision did not create this job while leaving due work of a lower level without a job.
 func (w *witness) noneBelow(d schedule.Decision, job compaction.Job) error {
 	if len(job.Sources) == 0 {
 		return nil
@@ -234,7 +234,7 @@ func (w *witness) noneBelow(d schedule.Decision, job compaction.Job) error {
 	return nil
 }
 
-// due looks for due work that the decision puts in no job. It only considers levels lower than below.
+// due looks for work that is due, but for which the decision creates no job. It considers only the levels under the given level.
 func (w *witness) due(d schedule.Decision, below int) (what string, due bool) {
 	taken := map[string]bool{}
 	for _, job := range d.Create {

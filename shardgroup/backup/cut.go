@@ -21,13 +21,14 @@ const (
 	sessionRenewal = 30 * time.Second
 )
 
-// errRetryable marks failures that a new attempt with a new cut may avoid.
+// errRetryable marks failures that may go away if the backup pins the groups' states again and retries.
 var errRetryable = errors.New("the backup is incomplete")
 
-// Cut is a consistent set of pinned states, one for each group. The nodes keep these states until Close.
+// Cut is a consistent set of snapshots, one for each group. The nodes keep ("pin") these states until Close is called.
 type Cut struct {
 	Map *clusterv1.RangeMap
-	// Lost lists the groups that are being recovered. For these, the most advanced replica is used, even if it lacks entries.
+	// Lost lists the groups that are being recovered. For each of them the cut uses the replica that has applied the most Raft
+	// entries, even if that replica lacks the latest ones.
 	Lost []uint64
 	// States has the pinned state of each group, by group id. A lost group may have none.
 	States map[uint64]*nodev1.PinnedGroup
@@ -36,10 +37,11 @@ type Cut struct {
 	// Unread explains, by node id, why a voter of a lost group returned no state.
 	Unread map[string]string
 
-	// owned has, by group, the ranges for which the group's state is authoritative. saved is the subset that goes into the backup.
+	// owned holds, for each group, the ranges for which the group's state is authoritative. saved holds those of them that go
+	// into the backup.
 	owned, saved map[uint64][]*clusterv1.RangeRef
 
-	// unreadable has the replicas that the cut must skip. unpinned has the voters of lost groups that could not be pinned.
+	// unreadable holds the replicas that the cut must skip. unpinned holds the voters of lost groups whose state could not be pinned.
 	unreadable map[replicaName]unreadableReplica
 	unpinned   []*nodev1.PinnedGroup
 
@@ -51,8 +53,8 @@ type Cut struct {
 	renewing sync.WaitGroup
 }
 
-// NewCut pins all data groups while the delivery of transfers is paused. If lost is not empty, only the ranges of those groups are
-// saved.
+// NewCut pins the states of all data groups while the delivery of transfers is paused. If any lost groups are given, the backup
+// includes only the ranges of those groups.
 func NewCut(ctx context.Context, reach Reach, m *clusterv1.RangeMap, lost []uint64) (*Cut, error) {
 	return newCut(ctx, reach, m, lost, nil)
 }
@@ -171,8 +173,8 @@ func (e *unreadError) Error() string {
 
 func (e *unreadError) Unwrap() error { return errRetryable }
 
-// pinLost pins the most advanced replica of each lost group, which is safe because every applied entry was committed. A replica that
-// is known to differ from the majority is used only as a last resort.
+// pinLost pins, for each lost group, the replica that has applied the most Raft entries. That is safe without a quorum, because
+// every applied entry was committed. A replica that is known to differ from the majority is used only as a last resort.
 func (c *Cut) pinLost(ctx context.Context, away map[string]error) error {
 	states, faults := c.pinAll(ctx, func(string) *nodev1.PinRequest { return &nodev1.PinRequest{Hold: true, Stale: true, GroupIds: c.Lost} })
 	if len(c.nodes) == 0 {
@@ -203,8 +205,8 @@ func (c *Cut) pinLost(ctx context.Context, away map[string]error) error {
 	return errors.Join(slices.Collect(maps.Values(faults))...)
 }
 
-// tile assigns each point to the state that has it at the highest epoch. Two states have the same point if its range moved between
-// their pins.
+// tile decides which pinned state is authoritative for each part of the hash space. If a range moved while the groups were being
+// pinned, two states contain it, and the one with the higher range epoch wins.
 func (c *Cut) tile() error {
 	m, err := clusterv1.NewMap(c.Map)
 	if err != nil {

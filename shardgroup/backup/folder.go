@@ -15,9 +15,9 @@ const folderLag = 2 * time.Minute
 
 // checkFolder returns an error if scheduled backups go to a folder that this machine does not see.
 //
-// If a volume is not mounted or not shared, the same path leads to the machine's own disk. The folder must therefore exist, and must
-// contain the last backup that the directory recorded there, or a later one. To confirm that a new volume is the right one, an
-// operator takes a manual backup to it.
+// If a volume is not mounted or not shared, its path leads to the machine's own disk instead. To detect that, the check requires
+// that the folder exists, and that it contains the last backup that the cluster has recorded for it, or a later one. After
+// switching to a new volume, an operator makes the check pass by taking a manual backup to it.
 func (p Places) checkFolder(ctx context.Context, cluster *clusterv1.Cluster) error {
 	place, last := cluster.GetSettings().GetBackupTo(), cluster.GetBackup()
 	if place == "" {
@@ -43,7 +43,7 @@ func (p Places) checkFolder(ctx context.Context, cluster *clusterv1.Cluster) err
 	if err != nil {
 		return err
 	}
-	// The list of recent ids still includes backups that an operator has removed since.
+	// Use the list of recent ids first, because it still names a backup that an operator has removed in the meantime.
 	recent, err := store.recent(ctx, cluster.GetClusterId())
 	if err != nil || slices.ContainsFunc(recent, func(id string) bool { return id >= last.GetId() }) {
 		return err

@@ -39,8 +39,9 @@ func (s Store) cleanUpIfFull(ctx context.Context, cluster string, failure error)
 	return failure
 }
 
-// trim prunes old backups when no new backup could be made, so that lowering backup-keep frees space in a full destination. It removes
-// nothing unless the newest scheduled backup is intact. Like Remove, it deletes manifests before it takes the lock.
+// trim prunes old backups when no new backup could be made, so that lowering the setting backup-keep frees space in a full
+// destination. It removes nothing unless the newest scheduled backup is intact. It deletes manifests before it takes the lock,
+// because writing the lock may need that space.
 func (s Store) trim(ctx context.Context, cluster string, keep int, progress Progress) error {
 	all, err := s.entries(ctx, cluster)
 	if err != nil || len(all) <= keep {

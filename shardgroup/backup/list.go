@@ -15,8 +15,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// recentMax is the number of backup ids in a cluster's "recent" object. That object exists because listings of some stores lag behind
-// writes and deletions, while reads by name are always up to date.
+// recentMax is the number of backup ids in a cluster's "recent" object. That object exists because, in some object stores,
+// listings lag behind writes and deletions, while reading an object by name always gives the current content.
 const recentMax = 32
 
 func recentOf(cluster string) string { return cluster + "/recent" }
@@ -108,8 +108,8 @@ func (s Store) List(ctx context.Context) ([]Entry, error) {
 	return all, nil
 }
 
-// Find returns the backup with the given id. If id is empty, it returns the newest backup, provided that all backups belong to one
-// cluster or to its predecessors.
+// Find returns the backup with the given id. If id is empty, it returns the newest backup, provided that all backups belong to
+// one cluster or to older clusters that it has replaced.
 func (s Store) Find(ctx context.Context, id string) (Entry, error) {
 	all, err := s.List(ctx)
 	if err != nil {
@@ -143,8 +143,8 @@ func (s Store) Find(ctx context.Context, id string) (Entry, error) {
 	return Entry{}, fmt.Errorf("%[1]s has backups of several clusters: name one, such as %[1]s/%[2]s; see: skerry backup list %[1]s", s.Place, newest[0].ID)
 }
 
-// withoutPredecessors drops the backups of clusters that another cluster has replaced. It returns nothing if a manifest cannot be
-// read, so that the user has to choose a backup.
+// withoutPredecessors drops the backups of clusters that another cluster has replaced. If a manifest cannot be read, it returns
+// no backups, which forces the user to name one explicitly.
 func (s Store) withoutPredecessors(ctx context.Context, entries []Entry) []Entry {
 	var backups []Backup
 	for _, e := range entries {
@@ -163,8 +163,9 @@ func (s Store) withoutPredecessors(ctx context.Context, entries []Entry) []Entry
 	return current
 }
 
-// succeeds reports whether b's cluster has replaced the cluster whose newest backup is old. A finished restore counts only if the old
-// cluster has made no backup since, because otherwise both clusters may be in use.
+// succeeds reports whether b's cluster has replaced another cluster, given that cluster's newest backup. Having been restored
+// from the other cluster counts as replacing it only if the other cluster has made no backup since. Otherwise both clusters may
+// be in use.
 func (b Backup) succeeds(old Backup) bool {
 	cluster := b.GetMap().GetCluster()
 	if cluster.Supersedes(old.Cluster()) {

@@ -15,19 +15,20 @@ import (
 )
 
 const (
-	// stepBytes limits one restore step, and stepsBytes the pending steps of all groups together. itemBytes is the overhead that is
-	// counted for each item.
+	// stepBytes limits the size of one restore step. stepsBytes limits the total size of the pending steps of all groups.
+	// itemBytes is the overhead that is added to the size of each item.
 	stepBytes, stepsBytes, itemBytes = 1 << 20, 64 << 20, 256
 	// stepTimeout limits a step on one replica. stepRetryTimeout limits all attempts at the step, across the group's replicas.
 	stepTimeout, stepRetryTimeout = 10 * time.Second, time.Minute
-	// tokenLeap is added to the last job token. It exceeds the number of tokens that the old cluster can have issued after the backup.
+	// tokenLeap is added to the backup's last compaction job token, so that no token is issued twice. It exceeds the number of
+	// tokens that the old cluster can have issued after the backup.
 	tokenLeap = 1 << 40
-	// idMargin is how much older the time in a block's id may be than the block's object.
+	// idMargin is the longest assumed delay between the time in a block's id and the writing of the block's object.
 	idMargin = 48 * time.Hour
 )
 
-// WrittenAt returns the wall-clock time at which a replica's last entry was written. If the lag of the replica's log time is unknown,
-// the real time may be later.
+// WrittenAt returns the wall-clock time at which a replica's last entry was written. If it is unknown how far the replica's log
+// time lagged behind the wall clock, the real time may be later than the result.
 func WrittenAt(g *nodev1.PinnedGroup) int64 { return g.GetMarks().GetLogTime() + g.GetLag() }
 
 // Restoration returns the record that the directory keeps while the given groups are restored from this backup.
@@ -36,9 +37,10 @@ func (b Backup) Restoration(groups []uint64, reason string) *clusterv1.Restorati
 		State: clusterv1.Restoration_STATE_LOADING, BackupId: b.GetId(), Place: b.Store.Place, ClusterId: b.Cluster(),
 		TakenAt: b.GetTakenAt(), GroupIds: groups, Reason: reason,
 	}
-	// The replicas that a recovery read may have been behind. When their time is uncertain, Since errs early, so that the catch-up
-	// reads more of the bucket. TakenAt errs late, because otherwise the catch-up could mistake newer data for a source of a block in
-	// the backup.
+	// A backup made by a recovery may come from replicas that were behind, so the time of its data can be uncertain. Both times
+	// below guide the later catch-up with the bucket. Since is then chosen early, so that the catch-up reads more of the bucket.
+	// TakenAt is chosen late, because otherwise the catch-up could mistake newer data for the source of a compacted block in the
+	// backup.
 	earliest := r.TakenAt
 	for _, part := range b.GetParts() {
 		g := part.GetGroup()
@@ -54,8 +56,8 @@ func (b Backup) Restoration(groups []uint64, reason string) *clusterv1.Restorati
 	for _, t := range b.Tables() {
 		since = min(since, cmp.Or(int64(t.GetOldestWaiting()), since))
 	}
-	// A backup of some groups lacks the compaction queues of the other groups. Those groups may compact blocks of any age and send
-	// them to a lost group, so Since stays 0.
+	// A backup of only some groups lacks the compaction queues of the other groups. Those groups may compact blocks of any age
+	// and send them to a lost group. So r.Since stays 0, and the catch-up covers blocks of every age.
 	if len(b.GetMissing()) == 0 && b.GetKind() != nodev1.Manifest_KIND_GROUPS {
 		r.Since = max(0, time.UnixMilli(since).Add(-idMargin).UnixNano())
 	}
@@ -65,8 +67,8 @@ func (b Backup) Restoration(groups []uint64, reason string) *clusterv1.Restorati
 	return r
 }
 
-// Load fills the groups that the map's restoration names, and puts them into service. Each group always gets the same items in the
-// same order, so a repeated Load skips the items that the group already has.
+// Load loads the backup into the groups that the cluster map lists as being restored, and puts them into service. Each group
+// always gets the same items in the same order, so a repeated Load skips the items that the group already has.
 func (b Backup) Load(ctx context.Context, reach Reach, target *clusterv1.RangeMap, progress Progress) error {
 	m, err := clusterv1.NewMap(target)
 	if err != nil {

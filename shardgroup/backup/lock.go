@@ -32,8 +32,8 @@ func holderOf(cluster string) string { return cluster + "/holder" }
 
 var errLockLost = fmt.Errorf("the backup lock could not be renewed for %s", lockLost)
 
-// locked runs do while no other process writes or removes backups of the cluster. Deletions need the lock because a table that no
-// manifest names may belong to a backup in progress.
+// locked runs the given function while no other process writes or removes backups of the cluster. Deleting tables needs the lock
+// too: a table that no manifest names looks unused, but may belong to a backup in progress.
 func (s Store) locked(ctx context.Context, cluster string, progress Progress, do func(context.Context) error) error {
 	folder, own := locksOf(cluster), rand.Text()
 	release := func() {
@@ -78,11 +78,12 @@ func (s Store) locked(ctx context.Context, cluster string, progress Progress, do
 
 // tryLock writes its own lock before it looks for others, so of two competing writers at least one sees the other.
 //
-// Listings may lag. Each writer therefore also writes the "holder" object, which is read by name, and waits until the listing shows
-// its own lock. If that wait times out, a competitor has had time to overwrite "holder", and only its last writer proceeds.
+// That alone is not enough, because listings may lag. Each writer therefore also writes its lock's name to the "holder" object,
+// which is read by name, and then waits until the listing shows its own lock. If that wait times out, any competitor has had time
+// to overwrite "holder" as well. Only the writer whose name is in "holder" at the end proceeds.
 //
-// Older releases write neither "holder" nor "recent". If the store's listings keep the order of writes, the wait makes the locks and
-// manifests of those releases visible too.
+// Older releases write neither "holder" nor "recent", so their locks and manifests can only be found by listing. If objects
+// appear in listings in the order in which they were written, they are visible once this writer's own lock is.
 func (s Store) tryLock(ctx context.Context, cluster, own string) (alone bool, err error) {
 	if err := s.Bucket.Put(ctx, locksOf(cluster)+own, []byte("\n")); err != nil {
 		return false, fmt.Errorf("write to %s: %w", s.Place, err)
@@ -132,8 +133,9 @@ func (s Store) awaitListed(ctx context.Context, cluster, own string) (map[string
 	}
 }
 
-// takenBy reports whether another writer's lock exists and is being renewed, and deletes that lock if it is stale. It compares only
-// the store's own timestamps. It reads both locks by name, because a listing may not show a recent renewal or release.
+// takenBy reports whether another writer's lock exists and is being renewed, and deletes that lock if it is stale. It measures
+// that lock's age against the caller's own lock, so it uses only the object store's timestamps. It reads both locks by name,
+// because a listing may not show a recent renewal or release.
 func (s Store) takenBy(ctx context.Context, cluster, other, own string) (bool, error) {
 	if other == "" || other == own {
 		return false, nil

@@ -30,7 +30,8 @@ func (m mark) less(other mark) bool {
 	return cmp.Or(cmp.Compare(m.incarnation, other.incarnation), cmp.Compare(m.number, other.number)) < 0
 }
 
-// sides holds the marks of a pair: finished and issued come from the stream's group, accepted from the tenant's group.
+// sides holds how far a pair's transfers have progressed. The stream's group records the last transfer that it has issued and the
+// last that it has finished. The tenant's group records the last transfer that it has accepted.
 type sides struct {
 	finished, accepted, issued mark
 	deletedUntil               uint64
@@ -63,8 +64,9 @@ func (b Backup) marks(ctx context.Context) (marks, error) {
 	})
 }
 
-// consistent checks that finished ≤ accepted ≤ issued for every pair. If accepted is lower, some blocks are in neither group. If it is
-// higher, some data is both in a tenant's blocks and in the segments that they were made from.
+// consistent checks that the transfer numbers of every pair satisfy finished ≤ accepted ≤ issued. If accepted < finished, some
+// blocks are in neither the stream's group nor the tenant's group. If accepted > issued, some data is in the backup twice: in a
+// tenant's blocks, and in the segments that those blocks were made from.
 func (m marks) consistent() error {
 	for of, s := range m {
 		if s.accepted.less(s.finished) || s.issued.less(s.accepted) {
@@ -83,8 +85,9 @@ func (m marks) delivered(t *raftlogv1.OutgoingTransfer) bool {
 
 // renewed returns the marks that streams and tenants get after a restore, in a deterministic order.
 //
-// A restored stream starts its next incarnation, and the tenant's mark moves to that incarnation so that nothing older is accepted. If
-// the stream is not restored, the tenant's mark is raised to the last transfer that the stream has finished.
+// A restored stream starts a new incarnation, in which its transfer numbers restart. The tenant's mark moves to that incarnation,
+// so that no transfer of an older incarnation is accepted. If the stream is not restored, the tenant's mark is raised to the last
+// transfer that the stream has finished.
 func (m marks) renewed(restored func(*raftlogv1.Saved) bool) (items []*raftlogv1.Saved) {
 	next := map[uint32]uint64{}
 	for of, s := range m {

@@ -53,7 +53,7 @@ func (b Backup) Prepare(first *clusterv1.RangeMap, reason string) error {
 	return b.Whole()
 }
 
-// Advance returns the request that moves the restoration from backup id to the given state.
+// Advance returns the request that sets the state of a restoration. The id is that of the backup that is being restored.
 func Advance(id string, to clusterv1.Restoration_State) *nodev1.OperateRequest {
 	return &nodev1.OperateRequest{RequestId: requestID(), Action: &nodev1.OperateRequest_AdvanceRestoration{
 		AdvanceRestoration: &clusterv1.Restoration{BackupId: id, State: to},
@@ -71,7 +71,8 @@ func recording(record *clusterv1.BackupRecord) *nodev1.OperateRequest {
 
 func requestID() []byte { return []byte(rand.Text()[:16]) }
 
-// Fill runs Load on a cluster that was bootstrapped after Prepare. founders has the clients of the initial nodes, by node id.
+// Fill runs Load on a new cluster that was bootstrapped with the map from Prepare. The map founders holds the clients of the
+// initial nodes, by node id.
 func (b Backup) Fill(ctx context.Context, founders map[string]nodev1.NodeServiceClient, first *clusterv1.RangeMap, progress Progress) error {
 	if err := b.Load(ctx, func(id string) (Node, error) { return founders[id], nil }, first, progress); err != nil {
 		return err

@@ -11,8 +11,9 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// OldestWaiting returns the oldest block of each compaction queue, highest levels first. These blocks identify the backup's bucket
-// even after they are compacted, because the id of a job's result has the time of the job's oldest source.
+// OldestWaiting returns the oldest block of each compaction queue, highest levels first. The caller can use these blocks to check
+// that a bucket belongs to the backup. That works even if they have been compacted since, because the id of a compacted block has
+// the same timestamp as the id of its oldest source.
 func (b Backup) OldestWaiting(ctx context.Context) ([]blockobject.Location, error) {
 	type sample struct {
 		level    uint32

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// attempts is the number of cuts that a backup tries. Each attempt reuses the tables that earlier attempts wrote.
+	// attempts is how often a backup is tried, each time with newly pinned states. An attempt reuses the tables that earlier ones wrote.
 	attempts = 5
 	// nodesAtOnce is the number of nodes that are read in parallel.
 	nodesAtOnce = 4
@@ -32,7 +32,7 @@ type Options struct {
 	// Map returns the cluster's map. The result may be slightly out of date.
 	Map  func(context.Context) (*clusterv1.RangeMap, error)
 	Kind nodev1.Manifest_Kind
-	// Lost is documented at Cut.Lost, and Survivors at nodev1.Manifest.
+	// Lost lists the groups that are being recovered; see Cut.Lost. Survivors lists the surviving nodes; see nodev1.Manifest.
 	Lost      []uint64
 	Survivors []*clusterv1.Node
 	Version   string
@@ -125,7 +125,8 @@ func (w *writer) attempt(ctx context.Context, s Store) (Backup, error) {
 	return b, markFull(b.publish(ctx))
 }
 
-// copy saves the mark tables of all groups if marks is true, and their other tables otherwise. Each node reads one group at a time.
+// copy saves one kind of table for all groups: the tables of transfer marks if the parameter marks is true, and all other tables
+// otherwise. Each node reads one group at a time.
 func (w *writer) copy(ctx context.Context, cut *Cut, b Backup, marks bool) error {
 	byNode := map[string][]*nodev1.BackupPart{}
 	for _, part := range b.GetParts() {

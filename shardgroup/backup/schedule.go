@@ -15,7 +15,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Both intervals are shortened if backups are scheduled more often.
+// These two intervals are upper limits. Shorter ones are used if backups are scheduled very frequently.
 const (
 	// backupRetry is the delay between a failed backup and the next attempt.
 	backupRetry = 5 * time.Minute
@@ -41,14 +41,14 @@ type Schedule struct {
 	version string
 	log     *zap.Logger
 
-	// Run sets node and reach.
+	// The fields node and reach are set by Run.
 	node  Host
 	reach Reach
 
 	// watched and folderError are the time and the error of the last folder check.
 	watched     time.Time
 	folderError atomic.Pointer[string]
-	// overdue receives the result of a folder check that has timed out. overduePlace is the folder of that check.
+	// If a folder check has timed out but is still running, overdue will receive its result, and overduePlace is its folder.
 	overdue      chan error
 	overduePlace string
 
@@ -90,7 +90,8 @@ func (s *Schedule) Run(ctx context.Context, node Host, reach Reach) {
 	}
 }
 
-// watchFolder checks the backup folder on every node, so that `skerry doctor` reports an unshared volume before the leader changes.
+// watchFolder checks the backup folder. It runs on every node, so that `skerry doctor` reports a node that lacks the volume
+// before that node becomes the directory's leader and has to take the backups.
 func (s *Schedule) watchFolder(ctx context.Context, cluster *clusterv1.Cluster) {
 	if time.Since(s.watched) < min(cluster.GetSettings().BackupEveryOrDefault(), folderInterval) {
 		return
@@ -132,8 +133,8 @@ func (s *Schedule) FolderError() string {
 	return ""
 }
 
-// due reports whether a scheduled backup should start now. Backups to other destinations do not count. A restored cluster inherits the
-// destination, but does not write to it while the original cluster may still be in use.
+// due reports whether a scheduled backup should start now. Earlier backups count only if they went to the configured destination.
+// A restored cluster inherits that destination, but does not write to it while the original cluster may still be in use.
 func (s *Schedule) due(cluster *clusterv1.Cluster, now time.Time) bool {
 	place, every, last := cluster.GetSettings().GetBackupTo(), cluster.GetSettings().BackupEveryOrDefault(), cluster.GetBackup()
 	if place == "" || cluster.GetRestoration().Loading() || cluster.MayBeCopy() {
@@ -178,7 +179,8 @@ func (s *Schedule) backUp(ctx context.Context, cluster *clusterv1.Cluster) error
 	return nil
 }
 
-// trimIfFull removes the backups beyond backup-keep if failure means that the destination is full. It always returns that failure.
+// trimIfFull removes the backups in excess of the setting backup-keep, if the given error means that the destination is full. Its
+// result always includes that error.
 func (s *Schedule) trimIfFull(ctx context.Context, cluster *clusterv1.Cluster, failure error) error {
 	if !errors.Is(failure, ErrFull) {
 		return failure

@@ -4,9 +4,9 @@ import "time"
 
 // gathering is the batching state of a range that recently received a batch.
 //
-// With more ranges, each range gets fewer transfers in a given time, yet every batch costs its group a Raft entry. After a batch, a
-// range therefore waits until enough transfers have accumulated, or for a time that grows with the number of ranges. A range that has
-// had no recent batch does not wait.
+// Every batch costs the receiving group a Raft entry, and the more ranges there are, the fewer transfers each batch would hold.
+// After sending a batch to a range, the loop therefore delays the next one until enough transfers have accumulated. The longest
+// delay grows with the number of ranges. There is no delay for a range that has had no recent batch.
 type gathering struct {
 	// since is when the last batch was planned.
 	since time.Time
@@ -42,7 +42,8 @@ func (p *planner) gathers(key rangeKey) bool {
 	return true
 }
 
-// startGathering starts the wait of each range that has a batch in the finished plan, and forgets ranges without a recent batch.
+// startGathering is called when a plan is finished. It starts the delay for each range that has a batch in the plan, and drops
+// the state of ranges without a recent batch.
 func (p *planner) startGathering() {
 	if p.config.GatherEach == 0 {
 		return

@@ -18,7 +18,7 @@ type Pair struct {
 	Tenant string
 }
 
-// Mark is a position in a chain. Transfer numbers restart in each new incarnation of the stream.
+// Mark is a position in a chain. Transfer numbers restart whenever the stream starts a new incarnation, for example after a restore.
 type Mark struct{ Incarnation, Number uint64 }
 
 // Compare orders marks.
@@ -83,11 +83,12 @@ type Config struct {
 	Acks int
 	// ScanRows is the approximate limit on the rows and pairs that one plan examines.
 	ScanRows int
-	// These fields bound the backoff of a group and of a pair, which doubles with each failure.
+	// These fields bound two backoffs, which double with each failure: that of a destination group, and that of a single pair.
 	BackoffMin, BackoffMax         time.Duration
 	PairBackoffMin, PairBackoffMax time.Duration
-	// After a batch, a range waits until it has GatherTransfers new transfers. The wait is limited to GatherEach times the number of
-	// ranges that the loop sends to, and to GatherMax. Zero values, as in Defaults, turn the wait off.
+	// After a batch, the next batch to the same range is delayed until GatherTransfers new transfers have accumulated. The delay
+	// is at most GatherEach times the number of ranges that the loop sends to, and never more than GatherMax. Zero values, as in
+	// Defaults, turn the delay off.
 	GatherTransfers       int
 	GatherEach, GatherMax time.Duration
 	// Random returns a number in [0, 1), which adds jitter to the backoff.
@@ -129,8 +130,8 @@ type found struct {
 	incarnation uint64
 }
 
-// rangeKey identifies a tenant range. It includes the epoch because, after a split, the map and a hint may name different ranges with
-// the same start.
+// rangeKey identifies a tenant range. It includes the epoch because, after a split, two different ranges can have the same start:
+// the old one in the map, and the new one that a group has reported (see Hints).
 type rangeKey struct{ group, lo, epoch uint64 }
 
 func keyOf(group uint64, ref *clusterv1.RangeRef) rangeKey {
@@ -140,7 +141,7 @@ func keyOf(group uint64, ref *clusterv1.RangeRef) rangeKey {
 // chain is the loop's state for one pair.
 type chain struct {
 	pair Pair
-	// point is where the pair's rows are stored at the destination.
+	// point is the hash space position at which the destination stores the pair's rows.
 	point uint64
 	// accepted is the highest mark that the destination has reported.
 	accepted Mark
@@ -148,7 +149,8 @@ type chain struct {
 	acked Mark
 	// last is the latest transfer found in the outbox. It is reset to zero when an ack removes that transfer.
 	last Mark
-	// unsent has the numbers of the transfers that were found in last's incarnation and are not known to be accepted.
+	// unsent holds the numbers of the transfers that were found in the outbox and are not known to be accepted. They all belong
+	// to the incarnation c.last.Incarnation.
 	unsent []uint64
 	// inFlight is set while a batch with one of the pair's transfers is in flight.
 	inFlight bool
@@ -167,7 +169,7 @@ func (c *chain) found(at Mark) {
 	c.last, c.unsent = at, append(c.unsent, at.Number)
 }
 
-// unacked reports whether the destination has accepted a waiting transfer that no ack has named yet.
+// unacked reports whether the outbox holds a transfer that the destination has accepted, but that has not been acked yet.
 func (c *chain) unacked(incarnation uint64) bool {
 	current := c.accepted.Incarnation == incarnation && c.last.Incarnation == incarnation
 	return current && c.accepted.Number > 0 && c.accepted.Number <= c.last.Number && c.accepted.Compare(c.acked) > 0
@@ -217,8 +219,8 @@ func (b *Batch) full(config Config) bool {
 
 func (b *Batch) key() rangeKey { return keyOf(b.Group, b.Range) }
 
-// sort puts the transfers in the order of their rows at the destination. Each command then reads and writes neighbouring
-// rows, which is faster than rows from all over the range. The transfers of a chain keep their order.
+// sort puts the transfers in the order of their rows at the destination. The Raft command that accepts them then reads and writes
+// neighbouring rows, which is faster than accessing rows from all over the range. The transfers of a chain keep their order.
 func (b *Batch) sort() {
 	type place struct {
 		point uint64
@@ -240,7 +242,7 @@ type Plan struct {
 	Batches []*Batch
 	// Acks must be proposed to the sender's own group. If there are any, the caller must call AckEnded afterwards.
 	Acks []*raftlogv1.TransferAck
-	// Again is when the earliest backoff or wait ends, so that a new plan may find work. It is zero if nothing is waiting.
+	// Again is when to make the next plan: the time at which the earliest backoff or batching delay ends. It is zero if there is none.
 	Again time.Time
 	// More is set if the plan reached Config.ScanRows. The next plan continues from there.
 	More bool

@@ -234,7 +234,7 @@ func TestBatchesByDestination(t *testing.T) {
 	if len(plan.Batches) != 3 {
 		t.Fatalf("%d batches, want one for each of three ranges", len(plan.Batches))
 	}
-	// The point of stream 2 comes before that of stream 1.
+	// Stream 2 is sent before stream 1, because its position in the hash space is lower.
 	b.want(names(plan.Batches...), "2/ax/1", "2/ax/2", "1/ax/1", "1/ay/1", "1/bx/2", "1/bx/3", "1/bx/4")
 	// All transfers are in flight, so a second plan sends nothing.
 	if again := b.plan(); len(again.Batches)+len(again.Acks) > 0 {
@@ -262,7 +262,8 @@ func TestBatchesByDestination(t *testing.T) {
 	}
 }
 
-// A sender pauses after each plan unless the plan is Crowded. Without that exception the pause would limit the throughput.
+// A plan that could not fit all work must be marked as Crowded. The sender pauses after every other plan, and pausing with work
+// left would limit the throughput.
 func TestCrowdedPlans(t *testing.T) {
 	for what, c := range map[string]struct {
 		bound           func(*delivery.Config)
@@ -456,7 +457,8 @@ func TestRoutesChange(t *testing.T) {
 	}
 }
 
-// After a split, the hint for the lower part and the old range have the same start. Their transfers must not share a batch.
+// After a split, the new lower range (known from a hint) starts at the same point as the old range (still in the map). Transfers
+// to these two ranges must not share a batch.
 func TestRangesWithOneBeginning(t *testing.T) {
 	b := newBench(t, nil)
 	b.outbox.issue(1, "ax", 1)

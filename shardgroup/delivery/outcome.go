@@ -40,7 +40,8 @@ func (l *Loop) Delivered(now time.Time, batch *Batch, outcomes []*raftlogv1.Acce
 		}
 		switch {
 		case i+1 < len(batch.chains) && batch.chains[i+1] == c:
-			// Only the outcome of a chain's last transfer counts, because the earlier transfers may have closed a gap.
+			// This is not the chain's last transfer in the batch. Only the last outcome counts, because the earlier transfers may
+			// have closed a gap.
 		case fault == nil:
 			c.backoff, c.alone = backoff{}, false
 		default:

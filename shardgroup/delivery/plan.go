@@ -26,17 +26,17 @@ type lack int
 
 const (
 	nothing lack = iota
-	// room means that the pair needs space in a batch, or a free slot for a new batch.
+	// A pair that lacks room needs space in a batch, or a free slot for a new batch.
 	room
-	// attempt means that the pair needs a free slot for retrying a failed group.
+	// A pair that lacks an attempt needs one of the slots for retrying a failed group.
 	attempt
 	lacks
 )
 
 // Plan decides, from one snapshot of the outboxes, which transfers to send and which to ack. The returned batches count as in flight.
 //
-// Pairs are served in the order in which they started to wait. Pairs that did not fit into the previous plan come first, and the other
-// pairs that it examined come last, so no stream starves.
+// Pairs are served in the order in which they started to wait. A plan first examines the pairs that the previous plan did not
+// reach or had no room for, and then the others, so no stream starves.
 func (l *Loop) Plan(now time.Time, outbox Outbox, route Route) (Plan, error) {
 	p := &planner{Loop: l, now: now, outbox: outbox, route: route, open: map[rangeKey]*Batch{}}
 	found, err := p.discover()
@@ -144,8 +144,8 @@ func (p *planner) serve() (bool, error) {
 	return all, failed
 }
 
-// look plans the sends and acks of one pair, and reports whether the pair still has transfers. lacking is set only if none of the
-// transfers could be sent, so that a pair that was just served moves to the back of the queue.
+// look plans the sends and acks of one pair, and reports whether the pair still has transfers. It reports a missing resource only
+// if none of the transfers could be sent. A pair that was served in part therefore moves to the back of the queue.
 func (p *planner) look(c *chain) (waiting bool, lacking lack, err error) {
 	pair := c.pair
 	waits := c.inFlight || p.pausing(&c.backoff)
@@ -207,8 +207,8 @@ func (p *planner) lookAtChain(pair Pair, c *chain, waits bool) (waiting bool, la
 	return waiting, nothing, nil
 }
 
-// transfersOf lists a pair's waiting transfers. Unless the pair has failed, it skips accepted transfers, which can be acked without a
-// read.
+// transfersOf lists a pair's waiting transfers. It skips the accepted ones, because they can be acked without being read. If the
+// pair's last delivery has failed, it lists all of them.
 func (p *planner) transfersOf(pair Pair, c *chain) iter.Seq2[Row, error] {
 	finder, finds := p.outbox.(Finder)
 	incarnation := p.found[pair.Stream].incarnation
@@ -221,7 +221,7 @@ func (p *planner) transfersOf(pair Pair, c *chain) iter.Seq2[Row, error] {
 			at := Position{pair.Stream, number, pair.Tenant}
 			transfer, err := finder.Find(at)
 			if transfer == nil && err == nil {
-				continue // another relay has already delivered this transfer
+				continue // another sender has already delivered this transfer
 			}
 			if !yield(Row{at, incarnation, transfer}, err) {
 				return
@@ -251,8 +251,9 @@ func (p *planner) ack(pair Pair, upTo Mark) {
 	}
 }
 
-// send adds a row to a batch. The batch argument holds the chain's previous row, or is nil. If the row must wait, send returns a nil
-// batch and the missing resource, which is `nothing` if the row only waits for a backoff or delay to end.
+// send adds a row to a batch. The batch argument is the batch that holds the chain's previous row, or nil. If the row must wait,
+// send returns a nil batch and the missing resource. If the row only waits for a backoff or delay to end, that resource is the
+// constant `nothing`.
 func (p *planner) send(c *chain, row Row, batch *Batch) (*Batch, lack, error) {
 	group, ref, known := p.route(row.pair())
 	if !known {
@@ -313,8 +314,8 @@ func (p *planner) waitsUntil(end time.Time) bool {
 	return true
 }
 
-// roomFor reports whether a batch may be sent to a range now, and otherwise which resource is missing. The resource is `nothing` if
-// the range is gathering transfers, or if its group is in backoff or already has a retry in flight.
+// roomFor reports whether a batch may be sent to a range now, and otherwise which resource is missing. It returns false with the
+// constant `nothing` if the range is waiting for more transfers, or if its group is in backoff or already has a retry in flight.
 func (p *planner) roomFor(key rangeKey) (bool, lack) {
 	full := p.inFlight >= p.config.Concurrency || p.busy[key]
 	d := p.groups[key.group]

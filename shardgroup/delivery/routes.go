@@ -9,7 +9,8 @@ import (
 // hintsMax limits the number of hints that are kept.
 const hintsMax = 1024
 
-// Hints holds ranges that groups reported in refusals and that are newer than the map. The zero value is empty.
+// Hints holds ranges that are newer than the cluster map. A group reports such ranges when it refuses a misrouted batch. The zero
+// value is empty.
 type Hints struct{ ranges []*clusterv1.Range }
 
 // Learn adds the ranges that a refusal reported.

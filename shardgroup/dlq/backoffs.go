@@ -60,7 +60,7 @@ func (t *backoffs) failed(name string, err error) {
 	}
 	row.failures++
 	row.err = shorten(err.Error())
-	// The factor stays below 1, so that the first backoff ends before the next sweep.
+	// The jitter factor stays below 1. The first backoff is one sweep interval by default, and must end before the next sweep.
 	row.notBefore = t.now().Add(time.Duration((0.5 + rand.Float64()/2.1) * float64(pause)))
 }
 

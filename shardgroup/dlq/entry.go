@@ -15,8 +15,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// outcome is the result of an attempt to recover an entry, and the value of the metric's status label. Outcomes that Pyroscope also
-// has use Pyroscope's names.
+// outcome is the result of an attempt to recover an entry, and the value of the metric's status label. Where Pyroscope has the
+// same outcome, its label value is used.
 type outcome string
 
 const (
@@ -35,7 +35,7 @@ const (
 	objectMissing outcome = "object_missing"
 	// tooLarge means that the entry exceeds the size limit for metadata. The entry stays in the queue.
 	tooLarge outcome = "too_large"
-	// quarantined means that adding the entry's block has stopped a replica before.
+	// quarantined means that an earlier attempt to add the entry's block made a replica stop.
 	quarantined outcome = "quarantined"
 )
 
@@ -150,7 +150,7 @@ func (s *sweep) readEntry(e objects.Entry, k blockobject.Location) (*metastorev1
 	return block, content, "", nil
 }
 
-// failed returns o and err, unless the real cause of the error is that the leadership or the sweep has ended.
+// failed returns the given outcome and error, unless the real cause of the error is that the leadership or the sweep has ended.
 func (s *sweep) failed(o outcome, err error) (outcome, error) {
 	switch {
 	case s.lane.ctx.Err() != nil:
@@ -161,7 +161,7 @@ func (s *sweep) failed(o outcome, err error) (outcome, error) {
 	return o, err
 }
 
-// decode parses and validates an entry's content. bad is empty if the content is valid.
+// decode parses and validates an entry's content. The returned outcome is empty if the content is valid.
 func decode(content []byte) (block *metastorev1.BlockMeta, bad outcome, fault error) {
 	if len(content) == 0 {
 		return nil, empty, errors.New("it is empty")
@@ -190,9 +190,9 @@ func check(block *metastorev1.BlockMeta) error {
 	return metastorev1.CheckLimits(block)
 }
 
-// phantom reports whether the block is old enough to have been indexed, compacted, deleted and forgotten. That can happen if an add
-// succeeded but its writer got no response. The index remembers a compacted block for only a day after its tombstone is gone, and
-// before data format 8 not at all.
+// phantom reports whether the block is so old that it may already have been indexed, compacted and deleted. A dead letter exists
+// for such a block if AddBlock succeeded but the writer got no response. The index may no longer recognize the block as a
+// duplicate: it remembers a compacted block for only a day after its tombstone is gone, and before data format 8 not at all.
 func (s *sweep) phantom(e objects.Entry, block *metastorev1.BlockMeta) bool {
 	past := s.recovery.options.Now().Add(-s.recovery.options.TombstoneDelay)
 	id, err := metastorev1.ParseID(block.GetId())
@@ -209,8 +209,8 @@ func (s *sweep) objectExists(ctx context.Context, block *metastorev1.BlockMeta) 
 	return err
 }
 
-// add adds a block to the group that owns it. An entry in the folder of the wrong tenant or shard may belong to another group.
-// ErrMoved from that other group does not end the sweep.
+// add adds a block to the group that owns it. If the entry is in the folder of the wrong tenant or shard, that may be a different
+// group than the one being swept. ErrMoved from such a group does not end the sweep.
 func (s *sweep) add(k blockobject.Location, block *metastorev1.BlockMeta, content []byte) error {
 	if !s.owns(home(k.Shard, k.Directory)) {
 		return fmt.Errorf("%w: the range has another owner", ErrMoved)
@@ -227,7 +227,8 @@ func (s *sweep) add(k blockobject.Location, block *metastorev1.BlockMeta, conten
 // finishGrace is how long writes and deletions of objects may continue after the leadership has ended.
 const finishGrace = time.Second
 
-// finishing returns a context that outlives the leadership by finishGrace, for changes that are correct under any leader.
+// finishing returns a context that outlives the leadership by finishGrace. It is for changes to the bucket that are correct even
+// if another node has become the leader.
 func (s *sweep) finishing() (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.lane.ctx), s.recovery.options.Timeout)
 	unwatch := context.AfterFunc(s.lane.ctx, func() { time.AfterFunc(finishGrace, cancel) })
@@ -265,9 +266,9 @@ func (s *sweep) moveAside(name string, content []byte, why outcome, fault error)
 
 // move copies an entry to a new key, and then deletes the old key.
 //
-// Another process may move the same entry the opposite way at the same time: operators move entries into the queue, and sweeps move
-// them out. The two deletions would then remove both copies. Each mover therefore checks its target afterwards and rewrites it if it
-// is missing.
+// Another process may move the same entry the opposite way at the same time: operators move entries into the queue, and sweeps
+// move them out. Each process would then delete the other's copy, and the entry would be lost. Each therefore checks its new key
+// afterwards, and writes the entry again if it is missing.
 func move(ctx context.Context, bucket objects.Bucket, from, to string, content []byte) error {
 	if err := bucket.Put(ctx, to, content); err != nil {
 		return err

@@ -35,13 +35,14 @@ func parseEither(name string) (blockobject.Location, bool) {
 	return parseAside(name)
 }
 
-// rejected converts a queued entry's key to its rejected key, and restored converts back. Both expect a key with the right prefix.
+// rejected converts the key of a queued entry to the key that it has once rejected. The function restored does the reverse.
+// Neither checks the prefix of its argument.
 func rejected(name string) string { return RejectedPrefix + strings.TrimPrefix(name, Prefix) }
 func restored(name string) string { return Prefix + strings.TrimPrefix(name, RejectedPrefix) }
 
-// home returns the point whose owner sweeps a folder of entries. Nearly all entries under "anonymous" are segments, so the owner of
-// the stream sweeps that folder. An entry's content decides which group gets the block, so a tenant that is really named "anonymous"
-// works too.
+// home returns the hash space position of a folder of entries. The group that owns this position sweeps the folder. Nearly all
+// entries under "anonymous" are segments, so that folder gets the position of the shard's stream. A tenant that is really named
+// "anonymous" still works, because an entry's content, and not its folder, decides which group gets the block.
 func home(shard uint32, directory string) (clusterv1.Keyspace, uint64) {
 	if directory == blockobject.AnonymousDirectory {
 		directory = ""

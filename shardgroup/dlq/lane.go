@@ -15,7 +15,8 @@ type lane struct {
 	// ctx ends when the leadership ends.
 	ctx      context.Context
 	backoffs *backoffs
-	// cursor is the last folder of the previous sweep if that sweep reached Options.Folders. Only the planning goroutine uses it.
+	// cursor is the folder after which the next sweep continues. It is set if the previous sweep stopped at the limit
+	// Options.Folders. Only the planning goroutine uses it.
 	cursor string
 
 	running sync.WaitGroup
@@ -67,8 +68,8 @@ func (l *lane) interval() {
 	l.due = l.due || !l.busy
 }
 
-// start sweeps folders in a new goroutine. full means that the lane has more folders than one sweep may take. whole means that the
-// listing of folders succeeded. Only the planning goroutine calls start, and only for idle lanes.
+// start sweeps folders in a new goroutine. The flag full means that the lane has more folders than one sweep may take. The flag
+// whole means that all folders could be listed. Only the planning goroutine calls start, and only for idle lanes.
 func (l *lane) start(folders []string, full, whole bool, workers int, bytes int64) {
 	whole = whole && !full && l.cursor == ""
 	l.cursor = ""
@@ -132,7 +133,7 @@ func (r *Result) keep(before Result) {
 	r.Pending = max(r.Pending, known)
 }
 
-// settle stores a result. whole means that the sweep saw all entries of the group. The caller holds l.mu.
+// settle stores a result. The flag whole means that the sweep saw all entries of the group. The caller holds l.mu.
 func (l *lane) settle(result Result, whole bool) {
 	l.backoffs.swept(whole)
 	switch {

@@ -25,8 +25,8 @@ const (
 // Folders lets operators inspect and change the queue. It does not need a Recovery, so any process can use it.
 type Folders struct{ Bucket objects.Bucket }
 
-// List returns the queued entries, or the rejected entries if aside is true, whose keys sort after the given key. If there are more
-// than limit, next is the key to pass as after in the next call.
+// List returns the queued entries whose keys sort after the given key. If aside is true, it returns rejected entries instead. If
+// there are more entries than limit, it also returns the key to pass to the next call.
 func (f Folders) List(ctx context.Context, aside bool, after string, limit int) (entries []objects.Entry, next string, err error) {
 	prefix, parse := Prefix, blockobject.ParseDeadLetter
 	if aside {
@@ -103,14 +103,15 @@ type Fault struct {
 type Done struct {
 	Entries uint64
 	Bytes   int64
-	// Next is the key to pass as after in the next call, if more entries remain.
+	// Next is set if more entries remain. Pass it to the next call as the parameter `after`.
 	Next   string
 	Faults []Fault
 }
 
-// Retry moves the rejected entries with the given keys back into the queue. Without keys, it moves up to PageMax entries that sort
-// after the key after. Entries that are already queued are left unchanged. A block's quarantine ends only if its key is named
-// explicitly, which works even if the entry was purged.
+// Retry moves the rejected entries with the given keys back into the queue. If no keys are given, it moves up to PageMax rejected
+// entries, starting behind the key in the parameter `after`. Entries that are already queued are left unchanged.
+//
+// Retry ends a block's quarantine only if the block's key is given explicitly. That works even if the entry was purged.
 func (f Folders) Retry(ctx context.Context, keys []string, after string, dryRun bool) (Done, error) {
 	return f.change(ctx, keys, after, func(name string) (int64, error) {
 		if strings.HasPrefix(name, Prefix) {

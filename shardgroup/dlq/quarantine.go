@@ -13,9 +13,9 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// errQuarantined is the reason for rejecting a block whose add has stopped a replica. Neither its dead letter nor a rebuild adds such
-// a block again. The quarantine record is in the bucket, because the bucket outlives the group and the cluster, and a restored backup
-// may be older than the failure.
+// errQuarantined is the reason for rejecting a block that made a replica stop when it was added. Such a block is not added again,
+// either from its dead letter or by a rebuild. The quarantine record is kept in the bucket and not in the index: the bucket
+// outlives the group and the cluster, and an index restored from a backup may be older than the failure.
 
 var errQuarantined = errors.New("adding the block has stopped a replica; once the cause is fixed, pass this key to skerry dlq retry")
 
@@ -23,8 +23,8 @@ func quarantineKey(id ulid.ULID) string {
 	return blockobject.QuarantinePrefix + id.String() + "/reason.txt"
 }
 
-// Quarantine records that adding a block has stopped a replica. It also stores the block as a rejected entry, so that operators can
-// see it, and can retry it to end the quarantine. Quarantine is idempotent.
+// Quarantine records that a replica stopped when it tried to add the block. It also stores the block as a rejected entry, so that
+// operators can see it, and can retry it to end the quarantine. Quarantine is idempotent.
 func (f Folders) Quarantine(ctx context.Context, block *metastorev1.BlockMeta, reason string) error {
 	id, err := ulid.Parse(block.GetId())
 	if err != nil {

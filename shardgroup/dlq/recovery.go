@@ -18,8 +18,8 @@ import (
 var (
 	// ErrInvalid is wrapped by Cluster.Add for a block that can never be added.
 	ErrInvalid = errors.New("invalid metadata")
-	// ErrMoved is wrapped by Cluster.Add if the block's group has another leader, or its point has another owner. That leader or owner
-	// then recovers the entry.
+	// ErrMoved is wrapped by Cluster.Add if another node now leads the block's group, or another group now owns the block's
+	// range. The new leader or owner then recovers the entry.
 	ErrMoved = errors.New("another node is responsible")
 )
 
@@ -48,19 +48,20 @@ type Options struct {
 	// TombstoneDelay is the age after which an entry's block may already have been indexed, compacted and forgotten. An older entry is
 	// added only if its object exists.
 	TombstoneDelay time.Duration
-	// Workers limits the process's concurrent object operations, and is shared evenly among the groups that have entries. Four times
-	// as many entries may be waiting to be added. The default is 256.
+	// Workers limits the process's concurrent object store operations. The limit is divided evenly among the groups that have
+	// entries. The number of entries in progress, including those that wait to be added, may be four times as high. The default
+	// is 256.
 	Workers int
-	// Bytes limits the metadata in memory, and is shared like Workers. An entry larger than its group's share is processed alone. The
-	// default is 128 MiB.
+	// Bytes limits the size of the metadata in memory. The limit is divided evenly among the groups that have entries. An entry
+	// larger than its group's share is processed alone. The default is 128 MiB.
 	Bytes int64
 	// Timeout limits each read of an object, add of a block and change of an object, including the object store client's own retries.
 	// The default is 30 s.
 	Timeout time.Duration
 	// ListTimeout limits the wait for the next name or page of a listing. The default is 45 s.
 	ListTimeout time.Duration
-	// BackoffMin and BackoffMax bound the delay before a failed entry is retried, which doubles with each failure. The defaults are 1
-	// and 40 intervals.
+	// BackoffMin and BackoffMax bound the delay before a failed entry is retried, which doubles with each failure. The defaults
+	// are Interval and 40 times Interval.
 	BackoffMin, BackoffMax time.Duration
 	// Folders limits the folders in one sweep of a group. The next sweep continues with the rest. The default is 4,096.
 	Folders int
@@ -73,8 +74,8 @@ const (
 	defaultBytes   = 128 << 20
 	// These constants bound one group's share of the workers.
 	groupWorkersMin, groupWorkersMax = 4, 64
-	// entriesPerWorker is the number of entries in progress for each worker. Adds wait for the disk, and more concurrent adds share
-	// each fsync.
+	// entriesPerWorker is the number of entries in progress for each worker. It is above 1 because adding a block waits for an
+	// fsync, and blocks that are added concurrently share one fsync.
 	entriesPerWorker = 4
 	defaultFolders   = 4096
 	// backoffsMax limits the number of failed entries that are tracked for each group.

@@ -19,7 +19,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Other programs may implement Cluster with only the methods of the first release, so these methods must remain sufficient.
+// Other programs may implement Cluster with only the methods that it had in the first release, so it must not require more.
 var _ dlq.Cluster = interface {
 	Owner(keyspace clusterv1.Keyspace, point uint64) (group uint64, known bool)
 	Add(ctx context.Context, block *metastorev1.BlockMeta, encoded []byte) error

@@ -23,7 +23,7 @@ type GroupStatus struct {
 	Group uint64
 	// Result is that of the last finished sweep.
 	Result
-	// StuckSince is the time since which no sweep has reduced the number of pending entries. It is zero while that number is falling.
+	// StuckSince is when the number of pending entries stopped falling. It is zero while that number is falling or is 0.
 	StuckSince time.Time
 	Sweeping   bool
 }

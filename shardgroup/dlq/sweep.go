@@ -180,7 +180,7 @@ func (s *sweep) logResult(result string) {
 	s.log.Info("recovered dead letters", fields...)
 }
 
-// budget is a semaphore for bytes. A request larger than the whole budget waits until the whole budget is free.
+// budget is a semaphore that counts bytes. A request for more than the total capacity waits until all of the capacity is free.
 type budget struct {
 	mu    sync.Mutex
 	size  int64

@@ -13,7 +13,7 @@ import (
 const (
 	byLoad  = iota // CPU cores
 	bySize         // bytes
-	byWidth        // fraction of the hash space; predicts future data while there is none
+	byWidth        // fraction of the hash space; stands in for the size while there is no data yet
 	measures
 )
 
@@ -24,7 +24,7 @@ func (v vector) plus(o vector) vector  { return vector{v[0] + o[0], v[1] + o[1],
 func (v vector) minus(o vector) vector { return vector{v[0] - o[0], v[1] - o[1], v[2] - o[2]} }
 func (v vector) most() float64         { return max(v[0], v[1], v[2]) }
 
-// over divides v by whole, measure by measure. The result is 0 where whole is 0.
+// over divides each measure of v by the same measure of the argument. Division by 0 gives 0.
 func (v vector) over(whole vector) (parts vector) {
 	for m := range v {
 		if whole[m] > 0 {
@@ -43,7 +43,8 @@ type atom struct {
 	lo    uint64
 	load  *nodev1.Load
 	width float64
-	// server is the group that serves the atom now, home has it once running operations end, and owner has it after the plan.
+	// These are group ids: the group that serves the atom now (server), the group that will have it once the running operations
+	// end (home), and the group that will have it after the plan (owner).
 	server, home, owner uint64
 	// pinned is set if the atom's range is in a running operation, so that the plan cannot move it.
 	pinned bool
@@ -58,8 +59,8 @@ func holder(atoms []*atom, point uint64) int {
 	return sort.Search(len(atoms), func(i int) bool { return atoms[i].lo > point }) - 1
 }
 
-// atoms divides a keyspace into atoms. It cuts at each range boundary and each sample, and also into the given number of equal
-// parts.
+// atoms divides a keyspace into atoms. It cuts at each range boundary and at the start of each load sample. It also makes evenly
+// spaced cuts that divide the keyspace into the given number of parts.
 func (c Cluster) atoms(keyspace clusterv1.Keyspace, survey Survey, parts int) []*atom {
 	ranges := c.ranges(&clusterv1.RangeRef{Keyspace: keyspace})
 	samples := slices.DeleteFunc(slices.Clone(survey.Samples), func(s *nodev1.LoadSample) bool { return s.GetKeyspace() != keyspace })
@@ -84,7 +85,7 @@ func (c Cluster) atoms(keyspace clusterv1.Keyspace, survey Survey, parts int) []
 			ranges = ranges[1:]
 		}
 		a := &atom{lo: lo, load: &nodev1.Load{}, server: ranges[0].GetGroupId(), home: ranges[0].GetGroupId(), pinned: ranges[0].GetOperationId() != 0}
-		// A range that is moving counts for its target group. Otherwise the plan would send that group even more.
+		// A range that is moving counts as part of its target group. Otherwise the plan would overfill that group.
 		if a.pinned && copies(c.operation(ranges[0])) {
 			a.home = c.operation(ranges[0]).GetAfter()[0].GetGroupId()
 		}
@@ -93,7 +94,8 @@ func (c Cluster) atoms(keyspace clusterv1.Keyspace, survey Survey, parts int) []
 		}
 		a.owner, atoms[i] = a.home, a
 	}
-	// Process single-point samples first. Their block counts determine how the read load of wider samples is divided.
+	// Process the samples that cover a single point first. The read load of a sample that covers several atoms is then divided
+	// among them by the block counts from the first pass.
 	for _, spans := range []bool{false, true} {
 		for _, s := range samples {
 			if spans == (s.GetLast() > s.GetFirst()) {
@@ -120,8 +122,8 @@ func spread(load *nodev1.Load, among []*atom) {
 	}
 }
 
-// A tenant larger than this fraction of a group's share may be split by shard. Smaller tenants stay whole, because each extra
-// part adds an RPC to each of their queries.
+// A tenant may be split by shard if it is larger than this fraction of the amount that each group should have. Smaller tenants
+// stay in one group, because each additional group adds an RPC to every query of the tenant.
 const largeTenant = 0.5
 
 // wholeTenants merges the adjacent atoms of each tenant that is not large, where they belong to the same group.

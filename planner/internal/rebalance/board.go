@@ -11,19 +11,21 @@ import (
 
 // Gains and costs are measured in shares. One share is the amount that each group should have.
 const (
-	// loadWeight is how much more excess load counts than excess data.
+	// loadWeight is the factor by which a group's excess load counts more than its excess data.
 	loadWeight = 2
 	// These are the costs of copying one share, of a range split, and of a split inside a tenant.
 	copyCost, cutCost, tenantCutCost = 0.2, 0.005, 0.02
-	// A move must gain gainLeast more than it costs. For plans that fill new groups, fillGainLeast applies instead.
+	// The gain of a move must exceed its cost by at least gainLeast, or by fillGainLeast in a plan that fills new groups.
 	gainLeast, fillGainLeast = 0.05, 0.001
-	// A plan is worthwhile if some group is off its share by more than tolerance, and the plan improves it by at least relief.
+	// A plan is worthwhile if some group differs from its share by more than the tolerance (first value), and the plan reduces
+	// that difference by at least the second value.
 	tolerance, relief = 0.2, 0.1
-	// The search tries about cutsPerShare split points per share, and about startsMost start points per run of atoms.
+	// These limit the search for a move. It tries about cutsPerShare split positions per share, and about startsMost start
+	// positions in each run of adjacent atoms.
 	cutsPerShare, startsMost = 64, 128
 )
 
-// A measure is ignored unless the groups' total exceeds these values: 0.01 cores and 64 KiB.
+// A measure is ignored unless its total over all groups exceeds a minimum: 0.01 cores for load, and 64 KiB for size.
 var countsFrom = vector{byLoad: 0.01, bySize: 64 << 10}
 
 // board assigns the atoms of one keyspace to groups.
@@ -41,7 +43,8 @@ type board struct {
 	share vector
 }
 
-// groupShare is one group's load and size, in shares, before (had) and during (has) planning.
+// groupShare holds one group's load and size, measured in shares. The field had is the value before planning, and the field has
+// is the current value.
 type groupShare struct {
 	Group
 	id       uint64
@@ -50,7 +53,7 @@ type groupShare struct {
 	atoms []int
 }
 
-// newBoard prepares to assign atoms among the given groups. fixed is additional load of each group that cannot move.
+// newBoard prepares to assign atoms to the given groups. The parameter fixed is each group's additional load, which cannot be moved.
 func (m *planning) newBoard(keyspace clusterv1.Keyspace, atoms []*atom, groups []uint64, fixed map[uint64]vector, ignored ...int) *board {
 	b := &board{planning: m, keyspace: keyspace, atoms: atoms}
 	var whole []vector
@@ -76,9 +79,9 @@ func (m *planning) newBoard(keyspace clusterv1.Keyspace, atoms []*atom, groups [
 	return b
 }
 
-// fairShare returns the amount that each group should have, which is normally the mean. An indivisible item above the mean gets a
-// group to itself, and the other groups share the rest. The result is at least a quarter of the mean, because a smaller rest is
-// not worth evening out.
+// fairShare returns the amount that each group should have, which is normally the mean. If an indivisible item is larger than the
+// mean, it is assumed to get a group to itself, and the result is the mean of the remainder over the other groups. The result is
+// never below a quarter of the overall mean, because a smaller remainder is not worth evening out.
 func fairShare(whole []vector, measure, groups int) float64 {
 	rest := 0.0
 	for _, v := range whole {
@@ -100,7 +103,7 @@ func excess(has vector) float64 {
 	return loadWeight*max(0, has[byLoad]-1) + max(0, has[bySize]-1) + max(0, has[byWidth]-1)
 }
 
-// reassignment is a proposed move of adjacent atoms to another group. first and end index the source group's atoms.
+// reassignment is a proposed move of adjacent atoms to another group. The moved atoms are atoms[first:end] of the source group.
 type reassignment struct {
 	to         *groupShare
 	first, end int
@@ -126,7 +129,7 @@ func (b *board) even() {
 	}
 }
 
-// cut is a position in a group's atoms at which a reassignment may start or end. It holds the totals of the atoms before it.
+// cut is a position in a group's list of atoms at which a reassignment may start or end, with the total load and size up to there.
 type cut struct {
 	at     int
 	before vector
@@ -134,7 +137,7 @@ type cut struct {
 	cost   float64
 }
 
-// stretches returns the possible split points of each run of adjacent atoms that a group can give away.
+// stretches finds the runs of adjacent atoms that a group can give away, and returns the positions at which each run may be split.
 func (b *board) stretches(h *groupShare) (all [][]cut) {
 	var cuts []cut
 	var here cut
@@ -225,8 +228,8 @@ func (b *board) give(from *groupShare, d reassignment) {
 	b.reassignments++
 }
 
-// judge undoes the reassignments if they are not worthwhile, unless insists is set. It also records the groups whose imbalance is
-// large enough for an automatic rebalance.
+// judge undoes the reassignments if they improve the balance too little, unless the caller insists on keeping them. It also
+// records the groups whose imbalance is large enough for an automatic rebalance.
 func (b *board) judge(insists bool) {
 	worth := insists
 	for measure := range measures {

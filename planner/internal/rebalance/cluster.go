@@ -1,8 +1,11 @@
 // Package rebalance decides which parts of the hash spaces go to which groups, and when.
 //
-//	nodes ─► groups to create or remove ─┐
-//	samples ─► atoms ────────────────────┴─► streams: how many groups, then even ─► tenants: even ─► Plan
-//	Pilot: has the imbalance lasted? ─► the directory's record ─► new groups, splits, moves, merges, removals
+// Planning has three stages. It decides which groups to create or remove. It chooses how many groups hold streams, and balances
+// the streams among them. Then it balances the tenants. The unit of balancing is the atom, a span of hash space whose load is
+// known from the nodes' samples.
+//
+// If an imbalance persists, the Pilot stores a Plan in the directory. It then carries the plan out step by step: it creates
+// groups, splits, moves and merges ranges, and removes groups.
 //
 // The package reads no clock and does no I/O. Nodes use it through package placement, which assesses the groups' health for it.
 package rebalance
@@ -39,14 +42,14 @@ type Cluster struct {
 	NewGroup NewGroup
 }
 
-// NewGroup holds the nodes for a new group without streams, and for one with streams. Both are empty if the group would
-// have fewer voters than the others.
+// NewGroup holds two choices of nodes for a new group: Nodes if the group will have no streams, and StreamNodes if it will. Both
+// are empty if the new group would have fewer voters than the existing groups.
 type NewGroup struct{ Nodes, StreamNodes []string }
 
 // Group is the health and location of a data group.
 type Group struct {
-	// Unfit is the reason why the group can neither give up nor receive ranges. Closed is the reason why it can only give them
-	// up. Both are empty for a healthy group.
+	// Unfit is the reason why the group can neither give up nor receive ranges. Closed is the reason why it cannot receive
+	// ranges, though it can still give them up. Both are empty for a healthy group.
 	Unfit, Closed string
 	// Leaving is set while the group is being removed.
 	Leaving bool
@@ -63,8 +66,8 @@ func (g Group) Refusal() string {
 	return g.Closed
 }
 
-// Survey holds the measurements of all nodes: the requests that each node served, and the size of each range, counted once.
-// Samples refer to hash points and not to groups, so they stay valid when ranges move.
+// Survey holds the measurements of all nodes: the requests that each node served, and the size of each range (from one replica
+// only). Samples refer to positions in the hash space and not to groups, so they stay valid when ranges move.
 type Survey struct {
 	Samples []*nodev1.LoadSample
 	// Missing lists the groups whose size no node could report.

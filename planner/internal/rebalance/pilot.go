@@ -17,24 +17,30 @@ import (
 const (
 	// looks is how many times the load is surveyed within one rebalance-after period.
 	looks = 10
-	// These are multiples of the setting rebalance-after. An automatic rebalance waits for restFactor periods after a stop, and
-	// before it moves the same data again. A rebalance is stuck after stuckFactor periods without progress.
+	// These are multiples of the setting rebalance-after. No automatic rebalance starts for restFactor periods after a rebalance
+	// was stopped, and none moves data that has already moved within that time. A rebalance counts as stuck after stuckFactor
+	// periods without progress.
 	restFactor, stuckFactor = 6, 2
-	// newGroupsTimeout is how long planning waits for all groups to become healthy, which takes new groups a moment.
+	// newGroupsTimeout is how long planning waits for all groups to become healthy. Newly created groups need a moment for that.
 	newGroupsTimeout = 30 * time.Second
 )
 
-// Pilot decides when to start a rebalance, and returns its steps one by one. It only remembers how long conditions have lasted,
-// so after a leader change a new Pilot restarts its timers and continues a running rebalance. The zero value is ready to use. It
-// is not safe for concurrent use.
+// Pilot decides when to start a rebalance, and returns its steps one by one. The progress of a rebalance is kept in the
+// directory; the Pilot itself only remembers how long conditions such as an imbalance have lasted. After a leader change, a new
+// Pilot therefore continues a running rebalance, but its timers start from zero.
+//
+// The zero value is ready to use. A Pilot is not safe for concurrent use.
 type Pilot struct {
 	// plan comes from the last survey. looked and version are the time and the map version of that survey.
 	plan    Plan
 	looked  planner.Time
 	version uint64
-	// These fields hold the time since which a condition has lasted: a group is unbalanced (uneven), streams need more groups
-	// (spreading), there are too few groups (short), the group count should change (resizing), the rebalance is blocked
-	// (waiting).
+	// Each of these fields holds the time at which a condition became true:
+	//   - uneven: a group is unbalanced.
+	//   - spreading: the streams must be spread over more groups.
+	//   - short: the cluster has too few groups.
+	//   - resizing: the number of groups should change.
+	//   - waiting: the rebalance is blocked.
 	uneven                              map[uint64]planner.Time
 	spreading, short, resizing, waiting planner.Time
 	// asked is the map version at which the last step was proposed.
@@ -50,7 +56,8 @@ func (c Cluster) off() bool {
 	return c.settings().GetRebalance() == clusterv1.RebalanceMode_REBALANCE_MODE_OFF || !c.Map.GetCluster().Supports(clusterv1.FeatureRebalancing)
 }
 
-// since returns the start time of a condition: known if it was already true, now if it just became true, and 0 if it is false.
+// since updates the time at which a condition became true. It returns 0 if the condition is false. Otherwise it returns the
+// previously known time, or the current time if there is none.
 func (c Cluster) since(known planner.Time, is bool) planner.Time {
 	if !is {
 		return 0
@@ -88,8 +95,8 @@ func (p *Pilot) knows(c Cluster) bool {
 	return p.looked != 0 && !c.off() && c.Now.Sub(p.looked) <= max(c.settings().RebalanceAfterOrDefault(), time.Minute)
 }
 
-// advises reports whether a rebalance is recommended. It is if every survey for a whole rebalance-after period found the same
-// group unbalanced, or found that the number of groups should change.
+// advises reports whether a rebalance is recommended. That is the case if, for a whole rebalance-after period, every survey found
+// the same group unbalanced, or every survey found that the number of groups should change.
 func (p *Pilot) advises(c Cluster) bool {
 	if !p.knows(c) || c.Rebalance.Open() || p.plan.Empty() {
 		return false
@@ -109,10 +116,11 @@ func (p *Pilot) holdsBack(c Cluster) string {
 		return "the cluster was restored: skerry rebuild comes first"
 	case c.Busy:
 		return "waiting for replicas to catch up, or for a group to be removed"
-	case p.plan.spreads: // streams near their limit of adds cannot wait
+	case p.plan.spreads: // urgent: the stream groups are near their limit of AddBlock calls per second
 		return ""
 	case p.plan.GetResizes() && c.mixedReleases():
-		// A leader of an earlier release would create no groups, and would gather the streams again.
+		// If a node of an earlier release became the directory's leader, it would create no groups, and would move the streams
+		// back into fewer groups.
 		return "nodes run different releases: the number of groups changes once all run the same"
 	case c.Rebalance.GetState() == clusterv1.Rebalance_STATE_STOPPED && lately(c.Rebalance.GetEndedAt()):
 		return fmt.Sprintf("the last rebalance was stopped less than %s ago", rest)
@@ -191,7 +199,8 @@ func (p *Pilot) adoptPlan(c Cluster) *Step {
 	return c.steer(clusterv1.Rebalance_STATE_STOPPED, strings.Join(append([]string{why}, p.plan.GetNotes()...), "; "))
 }
 
-// progress returns the rebalance's progress. It counts as blocked if the map has not changed since the last step was proposed.
+// progress returns the rebalance's progress. If the map has not changed since the last step was proposed, the directory has not
+// accepted that step, and the rebalance counts as blocked.
 func (p *Pilot) progress(c Cluster) progress {
 	progress := c.progress()
 	if progress.step != nil && progress.step.GetExpectedMapVersion() == p.asked {

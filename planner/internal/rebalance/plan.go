@@ -17,9 +17,9 @@ type Plan struct {
 	*nodev1.RebalancePlan
 	// uneven lists the groups that are unbalanced enough to justify an automatic rebalance.
 	uneven []uint64
-	// spreads is set if the plan spreads streams over more groups because they are near their limit of adds.
+	// spreads is set if the plan spreads the streams over more groups because the current groups are near their AddBlock rate limit.
 	spreads bool
-	// short is set if the streams need more groups than the cluster has, and explains that.
+	// short is a message that says that the streams need more groups than the cluster has. It is empty if there are enough groups.
 	short string
 	// resizeReason says why the plan changes the number of groups or of stream groups. It is empty if it does not.
 	resizeReason string
@@ -42,15 +42,15 @@ type planning struct {
 	mean   vector
 	// surplus lists the groups that are to give away all their ranges and be removed.
 	surplus []uint64
-	// room is the remaining disk space of each node. full maps a group to its node that had no room for a move.
+	// room is the remaining disk space of each node. The map full holds, by group, the node whose disk had no space for a move.
 	room          map[string]uint64
 	full          map[uint64]string
 	reassignments int
 	plan          Plan
 }
 
-// urgentFrom returns the load and size that the fullest group must reach before an imbalance matters: the load of a fifth of a
-// group's add limit, or 128 MiB.
+// urgentFrom returns the load or size that the fullest group must reach before an imbalance matters. The load is that of adding
+// blocks at a fifth of the rate limit (the setting group-adds). The size is 128 MiB.
 func (c Cluster) urgentFrom() vector {
 	return vector{(&nodev1.Load{Adds: float64(c.settings().GroupAddsOrDefault()) / 5}).Processors(), 128 << 20, math.Inf(1)}
 }
@@ -83,7 +83,7 @@ func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 		ofTenants = wholeTenants(ofTenants, m.mean)
 		m.evenStreams(ofStreams, count, held(ofTenants))
 		for _, a := range ofStreams {
-			a.width = 0 // stream widths must not count as tenant hash space
+			a.width = 0 // the share of the stream keyspace must not count when tenants are balanced
 		}
 		m.vacate(ofTenants, m.groups, m.isSurplus)
 		b := m.newBoard(tenants, ofTenants, m.groups, held(ofStreams))
@@ -96,7 +96,8 @@ func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 		return cmp.Or(cmp.Compare(b.Keyspace, a.Keyspace), cmp.Compare(has[b.FromGroup].over(m.mean).most(), has[a.FromGroup].over(m.mean).most()))
 	})
 	m.listGroupChanges(created, slices.Concat(ofStreams, ofTenants))
-	// Record an operator's number of stream groups even if no range moves. Otherwise the next plan would change it.
+	// If the operator asked for a different number of stream groups than the planner would choose, the request must be recorded
+	// even if no range moves. Otherwise the next plan would change the number.
 	m.plan.Resizes = m.plan.Resizes || count.want != c.countStreamGroups(nil, count.have, sum(ofStreams).GetAdds()).want
 	m.explain(ofTenants)
 	c.predict(m.plan.RebalancePlan, slices.Concat(ofStreams, ofTenants))
@@ -120,8 +121,9 @@ func held(atoms ...[]*atom) map[uint64]vector {
 	return by
 }
 
-// choose selects the groups that take part in the plan. A group that cannot receive ranges takes part only if it has more than
-// the mean. Otherwise the plan would reserve a share that the group cannot take.
+// choose selects the groups that take part in the plan. A group that cannot receive ranges takes part only if its load or size is
+// above the mean, so that it has something to give away. Including an emptier one would reserve a share for it that it cannot
+// receive.
 func (m *planning) choose(survey Survey, has map[uint64]vector) {
 	mean := func(groups []uint64) (mean vector) {
 		for _, id := range slices.Concat(groups, m.surplus) {
@@ -258,7 +260,7 @@ func (c Cluster) predict(plan *nodev1.RebalancePlan, atoms []*atom) {
 	plan.After = &nodev1.Skew{Load: skew(after, byLoad, groupsAfter), Size: skew(after, bySize, groupsAfter)}
 }
 
-// Outdated returns an error if a plan that is based on an older map and survey must no longer be executed.
+// Outdated returns an error if the cluster has changed so much since a plan was made that the plan must not be executed.
 func (c Cluster) Outdated(plan *nodev1.RebalancePlan, older *clusterv1.RangeMap, survey Survey) error {
 	if !slices.EqualFunc(older.GetRanges(), c.Map.GetRanges(), func(a, b *clusterv1.Range) bool {
 		return a.GetRangeId() == b.GetRangeId() && a.GetOperationId() == b.GetOperationId()

@@ -9,8 +9,8 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// WantedGroups returns the number of data groups that suits the number of nodes. It is 0 while every node holds every group,
-// because more groups cannot spread any work then.
+// WantedGroups returns the number of data groups that suits the number of nodes. It returns 0 if the cluster is so small that
+// every node has a replica of every group, because more groups would not spread any work then.
 func (c Cluster) WantedGroups() int {
 	if c.Capacity.Nodes <= c.settings().ReplicationFactorOrDefault() {
 		return 0
@@ -43,9 +43,11 @@ func (c Cluster) withNewGroups() (Cluster, []uint64) {
 	return c, ids
 }
 
-// surplusGroups returns the groups that rebalances created and that the nodes no longer need, newest first. At least keep groups
-// remain. Groups that an operator added after the last such group do not count towards the wanted number, because otherwise a
-// rebalance would undo the operator's change.
+// surplusGroups returns the groups that rebalances created and that the cluster no longer needs, newest first. The parameter keep
+// is the minimum number of groups that must remain.
+//
+// If an operator added groups after the newest group that a rebalance created, these groups are treated as an intended extra.
+// Otherwise a rebalance would undo the operator's change by removing as many other groups.
 func (c Cluster) surplusGroups(keep int) []uint64 {
 	var ids []uint64
 	groups := c.staying()
@@ -64,9 +66,10 @@ func (c Cluster) surplusGroups(keep int) []uint64 {
 	return ids
 }
 
-// createGroup returns the step that creates the next missing group. A rebalance creates groups only before its first operation,
-// so nodes that join later wait for the next plan. step is nil if no group is missing, or if none can be created. In that case,
-// waits gives the reason if the rebalance needs the group.
+// createGroup returns the step that creates the next missing group. The step is nil if no group is missing, or if none can be
+// created. If the plan needs a group that cannot be created, the second result gives the reason.
+//
+// A rebalance creates groups only before its first operation, so groups for nodes that join later are left to the next plan.
 func (c Cluster) createGroup() (step *Step, waits string) {
 	if c.missingGroups() == 0 || slices.ContainsFunc(c.Operations, c.own) {
 		return nil, ""
@@ -92,9 +95,9 @@ func (c Cluster) createGroup() (step *Step, waits string) {
 
 const noNodesForGroups = "no group can be created: too few nodes can take a replica; see skerry nodes"
 
-// removeGroup returns the step that removes an empty surplus group, or nil. It removes the oldest first. If the newest were
-// removed first, an operator's groups created in between would look like later additions, and the older groups would no longer
-// count as surplus.
+// removeGroup returns the step that removes an empty surplus group, or nil. It removes the oldest surplus group first, because
+// surplusGroups treats an operator's groups as an intended extra if they are newer than all groups that rebalances created.
+// Removing the newest first could turn an operator's groups into such an extra, and the older surplus groups would then stay.
 func (c Cluster) removeGroup() *Step {
 	for _, id := range slices.Backward(c.surplusGroups(0)) {
 		owns := slices.ContainsFunc(c.Map.GetRanges(), func(r *clusterv1.Range) bool { return r.GetGroupId() == id })
@@ -107,7 +110,7 @@ func (c Cluster) removeGroup() *Step {
 	return nil
 }
 
-// groupStep gives a change the request id by which a group is later recognised as created by a rebalance.
+// groupStep wraps a change of a group in a Step. The step's request id later identifies the group as one that a rebalance created.
 func (c Cluster) groupStep(group uint64, change *raftlogv1.DirectoryChange) *Step {
 	step := c.step(nil, "the number of groups follows the number of nodes", change)
 	step.Actor = fmt.Sprintf("rebalance %d", c.Rebalance.GetId())
@@ -115,8 +118,9 @@ func (c Cluster) groupStep(group uint64, change *raftlogv1.DirectoryChange) *Ste
 	return step
 }
 
-// vacate reassigns each run of atoms in a departing group to the emptiest group that can take it. A later step evens the groups
-// out. Nothing is copied twice, because a plan lists only the first and the last owner of an atom.
+// vacate takes all atoms away from the groups that the function leaves selects. Each run of adjacent atoms goes to the emptiest
+// group that can take it. A later stage of planning may reassign the atoms again to balance the groups. That copies nothing
+// twice, because a plan lists only the first and the last owner of an atom.
 func (m *planning) vacate(atoms []*atom, takers []uint64, leaves func(group uint64) bool) {
 	has := held(atoms)
 	for first, end := 0, 0; first < len(atoms); first = end {

@@ -11,8 +11,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Weight is the load that a group puts on a node as a replica and as the leader, beyond the weight of 1 of an empty group. Any
-// replica serves queries, so only adds count towards the leader's weight.
+// Weight is the extra load that a group puts on a node, for each replica and for the leader. It is added to the base weight of 1
+// that even an empty group has. The leader's weight counts only AddBlock calls, because any replica can serve queries.
 type Weight struct{ Replica, Leader int }
 
 // exceeds reports whether w is significantly larger than other: by more than a quarter of w, and by more than 2.
@@ -21,16 +21,19 @@ func (w Weight) exceeds(other Weight) bool {
 }
 
 const (
-	// These are the weights of a group with the mean load and with the mean size. Weights are lower in a small cluster.
+	// A group with the mean load gets meanLoadWeight, and one with the mean size gets meanSizeWeight. In a cluster with little
+	// load or data, the weights are lower.
 	meanLoadWeight, meanSizeWeight = 16, 8
 	// A weight falls only after the load has been lower for this long, so that replicas do not move with the daily cycle.
 	fallsAfter = 25 * time.Hour
 )
 
-// weightTracker derives the groups' weights from their peak usage. That keeps the weights stable, since each change may move replicas.
+// weightTracker derives the groups' weights from their peak usage, which changes less often than their current usage. Weights
+// must be stable, because each change may move replicas.
 type weightTracker struct {
 	peaks map[uint64]*peak
-	// layout (a hash of the ranges) and nodes are from the last survey. first is when this layout was first seen.
+	// These fields hold a hash of the ranges (layout) and the number of nodes at the last survey, and the time at which that hash
+	// was first seen.
 	layout uint64
 	nodes  int
 	first  planner.Time
@@ -38,7 +41,8 @@ type weightTracker struct {
 
 type peak struct {
 	usage
-	// heavier and lighter are the times since which every survey has found the group above, or below, its recorded peak.
+	// heavier is the time since which every survey has found the group's usage above its recorded peak. lighter is the same for
+	// usage below the peak.
 	heavier, lighter planner.Time
 }
 
@@ -70,7 +74,7 @@ func (s *weightTracker) stale(c Cluster) bool {
 	return s.layout != c.layout() || s.nodes != c.Capacity.Nodes
 }
 
-// unit returns the mean peak load and size, to which weights are relative. It is at least urgentFrom.
+// unit returns the groups' mean peak load and size, but at least the values of urgentFrom. Weights are relative to this unit.
 func (s *weightTracker) unit(c Cluster) vector {
 	var all vector
 	for _, id := range slices.Sorted(maps.Keys(s.peaks)) {
@@ -80,11 +84,12 @@ func (s *weightTracker) unit(c Cluster) vector {
 	return vector{max(least[byLoad], all[byLoad]/groups), max(least[bySize], all[bySize]/groups)}
 }
 
-// weigh updates the peaks from a survey:
-//   - All peaks are reset when the ranges change.
+// weigh updates the groups' peak usage from a survey:
+//   - All peaks are reset to the current usage when the ranges change.
 //   - All peaks rise to the current usage when one group has been above its peak for a while, or when the node count changes.
-//   - A peak falls after a day of lower usage, or soon after a reset, in case the first survey caught a burst.
-//   - A group whose size is missing keeps its peak.
+//   - A peak falls after a day of lower usage. Shortly after a reset it falls at once, because the reset may have recorded a
+//     burst.
+//   - A group whose size no node reported keeps its peak.
 func (s *weightTracker) weigh(c Cluster, groups []*nodev1.GroupLoad, missing []uint64) {
 	anew, rises := s.layout != c.layout(), s.nodes != c.Capacity.Nodes
 	s.layout, s.nodes = c.layout(), c.Capacity.Nodes
@@ -118,8 +123,8 @@ func (s *weightTracker) weigh(c Cluster, groups []*nodev1.GroupLoad, missing []u
 	}
 }
 
-// Weights returns the weights of the groups that weigh more than an empty one. steady is false while the weights are about to
-// change; nothing should then be moved for balance.
+// Weights returns the weights of the groups that weigh more than an empty one. The result steady is false while the weights are
+// about to change. No replica or leader should be moved for balance during that time.
 func (p *Pilot) Weights(c Cluster) (weights map[uint64]Weight, steady bool) {
 	runs := c.Rebalance.GetState() == clusterv1.Rebalance_STATE_RUNNING && !p.stuck(c)
 	if c.off() {

@@ -59,7 +59,7 @@ func TestScripts(t *testing.T) {
 type script struct {
 	*world
 	out strings.Builder
-	// plan is the last plan, and of is the map that it was based on.
+	// These are the last plan and the map that it was based on.
 	plan rebalance.Plan
 	of   *clusterv1.RangeMap
 	goal *clusterv1.RebalanceGoal
@@ -166,12 +166,12 @@ func (s *script) do(t *testing.T, words []string) {
 	}
 }
 
-// recorded returns the goal that the controller would store for the operator's goal.
+// recorded returns the goal that the controller would store in the directory when an operator requests the given goal.
 func (s *script) recorded(goal *clusterv1.RebalanceGoal) *clusterv1.RebalanceGoal {
 	return &clusterv1.RebalanceGoal{StreamGroups: cmp.Or(goal.GetStreamGroups(), s.cluster().ChosenStreamGroups())}
 }
 
-// sayGroups prints the data groups. For a stream group it also prints its nodes, and how many of the shards 1 to 64 it has.
+// sayGroups prints the data groups. For a stream group it also prints its nodes, and how many of the first 64 shards it owns.
 func (s *script) sayGroups() {
 	shards := map[uint64]int{}
 	for shard := range uint32(64) {

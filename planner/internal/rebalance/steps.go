@@ -21,8 +21,8 @@ func (c Cluster) own(op *clusterv1.Operation) bool {
 	return c.Rebalance.Open() && op.Rebalance() == c.Rebalance.GetId()
 }
 
-// Pace reports whether an operation is paused because of its rebalance, and how many bytes per second it may copy. 0 means no
-// limit.
+// Pace reports whether an operation is paused because its rebalance is paused. It also returns how many bytes per second the
+// operation may copy; 0 means no limit.
 func (c Cluster) Pace(op *clusterv1.Operation) (paused bool, bytesPerSecond uint64) {
 	if !copies(op) || op.Rebalance() == 0 {
 		return false, 0
@@ -111,7 +111,7 @@ type progress struct {
 	streams bool
 }
 
-// sentAtOnce is how many ranges one node sends at a time. More would only share the same copy rate.
+// sentAtOnce is how many ranges one node sends at a time. Sending more would not be faster, because they share one rate limit.
 const sentAtOnce = 2
 
 func (c Cluster) progress() (p progress) {
@@ -139,7 +139,7 @@ func (c Cluster) progress() (p progress) {
 		}
 	}
 	room := count[nodev1.RebalanceStatus_STAGE_MOVING] < int(cmp.Or(c.Rebalance.GetMovesAtOnce(), c.settings().RebalanceMovesOrDefault()))
-	for _, op := range c.Operations { // wait for a running split, so that a later move does not take the slot of the split's move
+	for _, op := range c.Operations { // a split prepares a move: start no other move meanwhile, or it would take that move's slot
 		if c.own(op) && op.GetKind() == clusterv1.Operation_KIND_SPLIT && !op.Ended() && c.Groups[op.GetGroupId()].Unfit == "" {
 			room, p.waits = false, cmp.Or(p.waits, "a range is being split")
 		}

@@ -8,20 +8,20 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// usableAdds is the fraction of the setting group-adds that a stream group is planned to use.
+// usableAdds is the fraction of a group's AddBlock rate limit (the setting group-adds) that plans may use.
 const usableAdds = 0.75
 
 // streamCount is the number of groups that should share the streams.
 type streamCount struct {
 	have, want int
 	why        string
-	// overloaded is set if the groups that have the streams are near their limit of adds.
+	// overloaded is set if the groups that have the streams are near their AddBlock rate limit.
 	overloaded bool
 }
 
-// countStreamGroups returns how many groups should have streams. The number follows from the nodes, unless an operator chose it
-// or the add rate needs more. It shrinks only to what three times the current add rate would need, so that streams do not move
-// back and forth with the daily cycle.
+// countStreamGroups returns how many groups should have streams. The number depends on the number of nodes, unless an operator
+// chose it or the rate of AddBlock calls needs more groups. When the number shrinks, it stays high enough for three times the
+// current rate, so that streams do not move back and forth with the daily load cycle.
 func (c Cluster) countStreamGroups(goal *clusterv1.RebalanceGoal, have int, adds float64) streamCount {
 	if asked := int(goal.GetStreamGroups()); asked > 0 {
 		return streamCount{have: have, want: asked, why: fmt.Sprintf("streams are to be in %d of the groups", asked)}
@@ -44,7 +44,8 @@ func (c Cluster) countStreamGroups(goal *clusterv1.RebalanceGoal, have int, adds
 	case least > have:
 		return streamCount{have, least, why, groupsFor(adds) > have}
 	case enough < have && (c.automatic() || c.nodeLeftSince(0)):
-		// Unless a node has left, a higher count than the nodes need may be the operator's choice at skerry init.
+		// Shrink only in automatic mode or after a node has left. Otherwise the higher count may be what the operator chose at
+		// skerry init.
 		return streamCount{have: have, want: enough, why: fmt.Sprintf("the nodes and %.0f adds a second need streams in %d of the groups", adds, enough)}
 	}
 	return streamCount{have: have, want: have}
@@ -64,12 +65,13 @@ func (s streamCount) filling(segmentBytes, tenantBytes uint64, groups int) strea
 	return s
 }
 
-// ChosenStreamGroups returns the number of stream groups that an operator gave to an earlier rebalance, or 0 if the
-// nodes have changed too much since. Each manual rebalance records it again, because the directory keeps only the last one.
+// ChosenStreamGroups returns the number of stream groups that an operator requested in an earlier rebalance, or 0 if the nodes
+// have changed too much since then. The directory keeps only the latest rebalance, so each manual rebalance must store the number
+// again.
 func (c Cluster) ChosenStreamGroups() uint32 {
 	chosen, since := c.Rebalance.GetGoal().GetStreamGroups(), c.Rebalance.GetStartedAt()
 	if chosen == 0 && c.Rebalance.GetGoal().GetFill() && !c.Rebalance.Open() {
-		// Filling may have spread the streams by their size, which is the operator's choice too.
+		// A rebalance that filled new groups may have moved streams into them. The resulting number counts as the operator's choice too.
 		chosen = uint32(c.Capacity.StreamGroups)
 	}
 	joined := slices.ContainsFunc(c.Map.GetNodes(), func(n *clusterv1.Node) bool { return n.GetJoinedAt() > since })

@@ -11,12 +11,14 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// presumedShards is the number of shards assumed when idle streams are divided. Pyroscope numbers its shards from 1. So few
-// points are spread unevenly over the hash space, and equal parts of the space would get unequal numbers of shards.
+// presumedShards is the number of shards, numbered from 1 as in Pyroscope, that is assumed when idle streams are divided among
+// groups. Dividing the hash space into equal parts would not work: the hashes of so few shards are spread unevenly, so the parts
+// would get unequal numbers of shards.
 const presumedShards = 64
 
-// shardAtoms cuts the stream keyspace at its shards, and gives each shard the same width. It is used when there is too little
-// load to balance by. It uses the shards that receive adds, or presumedShards if those are too few for the groups.
+// shardAtoms is used when the streams have too little load to be balanced by it. It cuts the stream keyspace at each shard, and
+// makes all shards count equally. It uses the shards that receive new blocks. If these are too few for the number of groups, it
+// assumes presumedShards shards instead.
 func (c Cluster) shardAtoms(survey Survey, groups int) []*atom {
 	var points []uint64
 	for _, s := range survey.Samples {
@@ -83,8 +85,9 @@ func (m *planning) evenStreams(atoms []*atom, count streamCount, ofTenants map[u
 	m.plan.Resizes, m.plan.resizeReason, m.plan.spreads = true, count.why, count.overloaded
 }
 
-// chooseStreamGroups returns up to want groups, in order of their ids. Those with the most streams keep them. A further
-// group is one whose nodes hold the fewest stream replicas, so that few replicas have to move afterwards.
+// chooseStreamGroups returns the groups that should have streams, at most the wanted number, sorted by id. It first picks the
+// groups that already have the most streams. If more are needed, it picks those whose nodes hold the fewest stream replicas, so
+// that few replicas have to move afterwards.
 func (m *planning) chooseStreamGroups(has map[uint64]vector, want int, ofTenants map[uint64]vector) []uint64 {
 	groups := slices.DeleteFunc(slices.Sorted(maps.Keys(has)), m.isSurplus)
 	slices.SortStableFunc(groups, func(a, b uint64) int { return m.lighter(has)(b, a) })

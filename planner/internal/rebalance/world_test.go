@@ -40,10 +40,10 @@ type world struct {
 	pilot rebalance.Pilot
 
 	sources []*source
-	// With waves, the load is noisy and follows the time of day.
+	// If waves is set, the load is noisy and depends on the time of day.
 	waves bool
-	// With follows, the number of groups follows the nodes. Otherwise only the first three nodes count, and scripts create the
-	// groups.
+	// If follows is set, the number of groups depends on the number of nodes. Otherwise only the first three nodes count, and
+	// scripts create the groups.
 	follows bool
 	disks   map[string]*nodev1.DiskReport
 	lost    map[uint64]bool
@@ -102,7 +102,7 @@ func (w *world) join(zone string) {
 	w.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_RegisterNode{RegisterNode: &raftlogv1.RegisterNode{Node: w.newNode(zone)}}})
 }
 
-// setState changes a node's state. Its replicas stay, since this world has no placement.
+// setState changes a node's state. The node keeps its replicas, because this simulation does not move replicas.
 func (w *world) setState(id string, state clusterv1.NodeState) {
 	w.now = w.now.Add(tick)
 	w.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_SetNodeState{SetNodeState: &raftlogv1.SetNodeState{NodeId: id, State: state}}})
@@ -127,7 +127,8 @@ func check(t testing.TB, err error) {
 	}
 }
 
-// apply requires the directory to accept a command, because a Pilot must never propose an invalid or redundant change.
+// apply applies a command to the directory, and fails the test if it is not accepted. A Pilot must never propose an invalid or
+// redundant change.
 func (w *world) apply(kind raftlogv1.Kind, id []byte, payload interface{ MarshalVT() ([]byte, error) }) {
 	w.t.Helper()
 	encoded, err := payload.MarshalVT()
