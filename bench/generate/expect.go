@@ -34,7 +34,8 @@ func (g *Generator) candidates(q *check.Query, first, last uint64) iter.Seq2[uin
 				unsymbolized = true
 			}
 		}
-		// A block's profiles start at most lateMax before its creation time, and end at most spanMax after it.
+		// A block's profiles start no earlier than lateMax before the block's creation time, and end no later than spanMax after that
+		// time.
 		first = max(first, g.search(q.From-spanMax, last))
 		last = min(last, g.search(q.To+lateMax+1, last))
 		for i := first; i < last; i++ {

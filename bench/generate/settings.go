@@ -29,8 +29,8 @@ type Settings struct {
 	// Tenants and Shards may be 0 for the defaults of the shape.
 	Tenants int `json:"tenants"`
 	Shards  int `json:"shards"`
-	// LargeTenant is the fraction of blocks (0 to 1) that belong only to the first tenant. That tenant also gets its normal share of
-	// the other blocks.
+	// LargeTenant is the fraction of blocks (0 to 1) that hold only data of the first tenant. That tenant also appears in the other
+	// blocks, at its normal frequency.
 	LargeTenant float64 `json:"large_tenant,omitempty"`
 	// TenantShards is the number of shards that each tenant writes to, or 0 for all.
 	TenantShards int `json:"tenant_shards,omitempty"`
@@ -107,7 +107,7 @@ type Generator struct {
 
 	tenants, serviceOf, levels, members weights
 	datasets                            [3]weights
-	// residents has the tenants of each shard, unless every tenant writes to all shards.
+	// residents lists, for each shard, the tenants that write to it. It is not set if every tenant writes to all shards.
 	residents []residents
 }
 
@@ -117,7 +117,7 @@ type residents struct {
 	weights weights
 }
 
-// placeTenants gives each tenant TenantShards consecutive shards. Within a shard, tenants keep their relative frequencies.
+// placeTenants assigns each tenant to s.TenantShards consecutive shards. Within a shard, tenants keep their relative frequencies.
 func placeTenants(s Settings, skew float64) []residents {
 	shards, frequencies := make([]residents, s.Shards), make([][]float64, s.Shards)
 	for place := range s.Tenants * s.TenantShards {

@@ -42,25 +42,25 @@ type profiles struct {
 type form struct {
 	tenants, shards, services int
 	tenantSkew, serviceSkew   float64
-	// serviceFormat builds a service name from a word in trades and a number.
+	// serviceFormat is the format string for service names. Its arguments are a word from the list named trades, and a number.
 	serviceFormat string
-	// inTurn gives the datasets of a block consecutive services, so that they all differ.
+	// inTurn, if set, assigns consecutive services to the datasets of a block, so that no service occurs twice in the block.
 	inTurn bool
 	// levels holds the relative frequencies of blocks of levels 0, 1 and 2.
 	levels []float64
-	// datasets weights the number of datasets per block, by level. members weights the number of tenants per segment. In both, index n
-	// holds the weight of the count n+1.
+	// These are probability weights: the field datasets for the number of datasets in a block (by level), and the field members for
+	// the number of tenants in a segment. In both, element n is the weight of the count n+1.
 	datasets [3][]float64
 	members  []float64
 	// profiles lists the possible contents of a dataset, by level. All are equally likely.
 	profiles [3][]profiles
 	// span is the distribution of a block's time range in milliseconds, by level.
 	span [3]spread
-	// index adds an index dataset after each tenant's datasets.
+	// index, if set, adds an index dataset after each tenant's datasets.
 	index bool
-	// One in lateEach blocks is late, by up to lateMax.
+	// One block in every lateEach holds profiles that arrived late, by up to lateMax.
 	lateEach uint64
-	// One in unsymbolizedEach datasets has profiles without symbols.
+	// One dataset in every unsymbolizedEach has profiles without symbols.
 	unsymbolizedEach uint64
 }
 

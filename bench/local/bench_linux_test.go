@@ -111,7 +111,7 @@ func BenchmarkDeadLetterBacklog(b *testing.B) {
 			b.StopTimer()
 			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "letters/s")
 
-			const sweep = 2 * time.Second // a fixed wait, because the end of a sweep of an empty queue is not observable
+			const sweep = 2 * time.Second // a fixed wait, because nothing shows when a sweep that finds no dead letters has ended
 			time.Sleep(sweep)
 			lists := counted(b, c, "skerry_dlq_list_calls_total", "")
 			dlq("retry")
@@ -128,7 +128,7 @@ func writeLetters(b *testing.B, bucket string, old bool) {
 		name = filepath.Join(bucket, filepath.FromSlash(name))
 		must(b, os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name+".new", content, 0o644), os.Rename(name+".new", name))
 	}
-	// The generator's first b.N blocks are spread over the past week, and later ones are from now on.
+	// The generator dates its first b.N blocks over the past week, and all further blocks from the current time on.
 	now, count := time.Now(), uint64(b.N)
 	blocks, err := generate.New(generate.Settings{Blocks: count, End: now.UnixMilli()}.WithDefaults(now))
 	must(b, err)

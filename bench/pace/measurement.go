@@ -22,9 +22,9 @@ const (
 // Measurement holds the counts and latencies of the calls of one run.
 type Measurement struct {
 	mu sync.Mutex
-	// latency counts from a call's scheduled start. service counts from its actual start, and exists only in an open loop. Both cover
-	// calls that succeeded or timed out. Rejected calls are left out, because they are fast. latency also covers unsent calls, with
-	// the delay that they had when they were dropped.
+	// The histogram latency measures from a call's scheduled start. The histogram service measures from its actual start, and exists
+	// only in an open loop. Both cover calls that succeeded or timed out. Rejected calls are left out, because they return quickly.
+	// The histogram latency also covers calls that were never sent, with the delay that they had reached when they were dropped.
 	latency, service *hdrhistogram.Histogram
 	elapsed          time.Duration
 	answered         uint64

@@ -94,7 +94,8 @@ type run struct {
 	call    Call
 	began   time.Time
 	next    atomic.Uint64
-	// turn is a lock. In an open loop, the caller that waits for the next scheduled call holds it.
+	// turn is a channel that serves as a lock. In an open loop, it is held by the one caller that is waiting to make the next
+	// scheduled call.
 	turn chan struct{}
 	m    *Measurement
 }

@@ -21,7 +21,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// slow is a server that responds in a millisecond, but stalls during the second second of the run.
+// slow is a server that responds in a millisecond, but stalls from 1 s to 2 s after the start of the run.
 type slow struct {
 	metastorev1.UnimplementedIndexServiceServer
 	began time.Time

@@ -57,7 +57,7 @@ type Quantile struct {
 // shares lists the quantiles that are stored in result files and plotted.
 var shares = []float64{0, 0.1, 0.2, 0.3, 0.4, 0.5, 0.6, 0.7, 0.75, 0.8, 0.85, 0.9, 0.925, 0.95, 0.975, 0.99, 0.995, 0.999, 0.9995, 0.9999, 1}
 
-// At returns the latency at the first stored quantile that is at least share, or 0 if there is none.
+// At returns the latency of the lowest stored quantile that is at or above the given fraction, or 0 if there is none.
 func (d *Distribution) At(share float64) int64 {
 	for _, q := range d.Quantiles {
 		if q.Share >= share {

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// lookEach is the poll interval. It is short because the cluster reports a move's progress only until the old data is deleted,
-	// which can happen this quickly.
+	// lookEach is the interval between polls of a move's status. It is short because the cluster reports a move's progress only until
+	// the old data is deleted, and a move can get that far within this time.
 	lookEach = 50 * time.Millisecond
 	// callLimit is the timeout of one call.
 	callLimit = 10 * time.Second
@@ -36,8 +36,8 @@ type Range struct {
 	other uint64
 }
 
-// Find picks the stream range that contains the most of the shards 1 to shards. It also picks a destination group, preferably one that
-// has no stream range.
+// Find picks the stream range that holds the largest number of the data shards, which are numbered from 1 up to the given count. It
+// also picks a destination group, preferably one that has no stream range.
 func Find(ctx context.Context, conn grpc.ClientConnInterface, shards int) (*Range, error) {
 	r := &Range{admin: adminv1.NewAdminServiceClient(conn)}
 	state, err := r.state(ctx)

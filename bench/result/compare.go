@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Side is one party to a comparison: a target in a result file.
+// Side is one of the things that a comparison compares: one target (a measured metastore) in one result file.
 type Side struct {
 	Name string
 	File *File

@@ -34,7 +34,7 @@ type File struct {
 	Workload generate.Settings `json:"workload"`
 	Targets  []Target          `json:"targets"`
 	Runs     []Run             `json:"runs"`
-	// Effects compares the runs that have a baseline with that baseline.
+	// Effects shows how background loads affected other calls. Each entry compares runs under such a load with their baseline.
 	Effects []Effect `json:"effects,omitempty"`
 	Steps   []Step   `json:"steps,omitempty"`
 	// Rounds summarizes the steps that were repeated.

@@ -21,8 +21,9 @@ func TestMedian(t *testing.T) {
 		sample         []float64
 		want, low, top float64
 	}{
-		// For 6 values the interval spans all of them (2/64 < 5 %). For 9 it runs from the second smallest to the second largest
-		// (20/512 < 5 %).
+		// With 6 values, the confidence interval spans all of them, and misses the true median with a probability of 2/64. With 9
+		// values, it runs from the second smallest to the second largest, and misses with a probability of 20/512. Both probabilities
+		// are below 5 %.
 		"six":  {[]float64{6, 1, 5, 2, 4, 3}, 3.5, 1, 6},
 		"nine": {[]float64{9, 8, 7, 6, 5, 4, 3, 2, 1}, 5, 2, 8},
 	} {
@@ -41,7 +42,8 @@ func TestMedian(t *testing.T) {
 func TestRatio(t *testing.T) {
 	a := []float64{10, 11, 12, 13}
 	got := result.Ratio(a, []float64{20, 22, 24, 26})
-	// With two samples of 4, the interval runs from the smallest to the largest of the 16 ratios (2/70 < 5 %).
+	// With two samples of 4 values, the confidence interval runs from the smallest to the largest of the 16 pairwise ratios. It misses
+	// the true ratio with a probability of 2/70, which is below 5 %.
 	if math.Abs(got.Estimate-2) > 0.05 || !near(got.Low, 20.0/13) || !near(got.High, 2.6) {
 		t.Errorf("%+v", got)
 	}

@@ -32,10 +32,10 @@ type Scaling struct {
 	Target string `json:"target"`
 	Runs   int    `json:"runs"`
 	Utilization
-	// The lowest and the highest rate of a run.
+	// The lowest and the highest rate among the runs.
 	Least float64 `json:"least_per_second"`
 	Most  float64 `json:"most_per_second"`
-	// The rate divided by that of the first target.
+	// Ratio is this target's rate divided by the first target's rate.
 	Ratio float64 `json:"ratio"`
 	// Jobs counts the compaction jobs of all runs together, by level.
 	Jobs []uint64 `json:"jobs,omitempty"`

@@ -24,8 +24,8 @@ const (
 const (
 	// slots is the number of jobs that a worker holds at a time.
 	slots = 1
-	// quiet ends the compaction step if the server hands out no job for this long, although full jobs remain. It is longer than a
-	// job's lease, so that a lost job is reassigned first.
+	// quiet is a timeout for the compaction step. The step ends if the server hands out no job for this long, even if enough blocks
+	// for a job are still waiting. The timeout is longer than a job's lease, so that a lost job is reassigned before the step ends.
 	quiet = 20 * time.Second
 	// refusalPause is how long a caller backs off after the server rejected its call.
 	refusalPause = 100 * time.Millisecond
@@ -77,8 +77,8 @@ func (r *run) measureLives(ctx context.Context) error {
 	if done.Segments == 0 {
 		return errors.New("no segment was compacted: a job takes 20 segments of one shard, so use more blocks or fewer shards")
 	}
-	// Exclude the time spent waiting for more jobs at the end. Segments that do not fill a job stay uncompacted, so the time of the
-	// adds is scaled down to the number of compacted segments.
+	// Exclude the time spent waiting for more jobs at the end. Segments that are too few to fill a job stay uncompacted. So count only
+	// a part of the time that the adds took, in proportion to the segments that were compacted.
 	compacting.seconds = done.Seconds
 	r.note(lives, float64(done.Segments), compacting.plus(adding, float64(done.Segments)/float64(blocks)), nil)
 	return nil
@@ -89,8 +89,8 @@ func (r *run) prepareQueries(ctx context.Context) error {
 	if err := r.release(); err != nil {
 		return err
 	}
-	// Segments that do not fill a job become due after 36 s. So a slow cluster has compacted them by now, and a fast cluster has not.
-	// Without this step, queries would read twice as many index shards in the fast cluster.
+	// Segments that are too few to fill a job are compacted only after 36 s. By now a slow cluster has compacted them, but a fast
+	// cluster has not. Without this step, queries would read twice as many index shards in the fast cluster.
 	r.Step("remaining segments")
 	_, _, err := r.session.Compact(ctx, scenario.CompactOptions{Slots: slots, Quiet: time.Minute, AllSegments: true}, r.paced(r.Nodes))
 	if err != nil {
@@ -111,8 +111,9 @@ func (r *run) prepareQueries(ctx context.Context) error {
 	return errors.Join(r.noteCalls(queries+", warm-up", o.Callers, m, err), r.limit())
 }
 
-// restart makes all nodes flush their memtables. All cluster sizes get the same blocks, so by now three nodes have flushed most of
-// their data and nine nodes none. That would be unfair, because a memtable read must skip every earlier version of a row.
+// restart restarts all nodes to make them flush their memtables. Clusters of all sizes get the same blocks, so by now a cluster of
+// three nodes has flushed most of its data, and a cluster of nine nodes none. That would be unfair to the larger cluster, because a
+// read from a memtable must skip every earlier version of a row.
 func (r *run) restart(ctx context.Context) error {
 	if r.cluster == nil {
 		return nil

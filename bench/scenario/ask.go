@@ -43,7 +43,7 @@ type asking struct {
 	*pool
 	// The callers are spread over these connections.
 	conns []grpc.ClientConnInterface
-	// wire defers the decoding of a response until its latency has been recorded.
+	// wire, if set, defers the decoding of a response until its latency has been recorded.
 	wire         bool
 	items, bytes atomic.Uint64
 }
@@ -57,14 +57,15 @@ type pool struct {
 	questions []*question
 }
 
-// question is a query with its expected response. base covers the blocks stored at the start, and later covers blocks added since.
+// question is a query with its expected response. The field base covers the blocks that were stored at the start, and the field later
+// covers the blocks that were added since.
 type question struct {
 	query check.Query
 	base  check.Digest
 
 	mu sync.Mutex
-	// later lists the matching blocks that base does not cover, up to the index known. They belong in the response once they have been
-	// added.
+	// The field later lists the matching blocks that are not part of the base digest. The field known is the block index up to which
+	// that list has been calculated. The listed blocks belong in the response once they have been added.
 	known uint64
 	later []laterBlock
 }
@@ -175,8 +176,8 @@ func (a *asking) ask(ctx context.Context, caller int, n uint64) (func() error, e
 	}, nil
 }
 
-// check verifies a response. Matching blocks with an index below sure are required, those below begun are optional, and any other
-// block is an error.
+// check verifies a response. The last two parameters are block indexes from ledger.bounds. Matching blocks below the first index must
+// be in the response, and matching blocks between the two indexes may be. Any other block is an error.
 func (q *question) check(g *generate.Generator, answer []hashedBlock, sure, begun uint64) error {
 	later := q.between(g, begun)
 	var got check.Digest
@@ -204,7 +205,7 @@ func (q *question) check(g *generate.Generator, answer []hashedBlock, sure, begu
 	return explain(g, &q.query, answer, sure, begun)
 }
 
-// between returns the matching blocks that base does not cover and whose index is below begun.
+// between returns the matching blocks that are not part of the base digest and whose index is below the given one.
 func (q *question) between(g *generate.Generator, begun uint64) []laterBlock {
 	q.mu.Lock()
 	defer q.mu.Unlock()

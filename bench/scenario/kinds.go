@@ -21,8 +21,9 @@ const (
 	hour     = int64(time.Hour / time.Millisecond)
 )
 
-// Kinds returns the queries of the standard suite. The first variant of each kind covers the newest time, and the others cover random
-// times. If the workload has a large tenant, tenant-24h queries that tenant, and the other single-tenant kinds avoid it.
+// Kinds returns the queries of the standard suite. The first variant of each kind covers the most recent time range, and the others
+// cover random time ranges. If the workload has a large tenant, the kind tenant-24h queries that tenant, and the other single-tenant
+// kinds query other tenants.
 func Kinds(g *generate.Generator) []Kind {
 	draw := rand.New(rand.NewPCG(g.Settings().Seed, 1))
 	rare := []check.Matcher{{Name: generate.LabelUnsymbolized, Value: "true"}}

@@ -27,10 +27,11 @@ type Compacted struct {
 type CompactOptions struct {
 	// Slots is the number of jobs that a worker holds at a time.
 	Slots int
-	// Compaction ends when no worker has had a job for the duration Quiet. After Session.Track, it also ends when no full job is left.
+	// Quiet is a timeout: compaction ends when no worker has had a job for this long. If Session.Track was called, compaction also
+	// ends as soon as the waiting blocks are too few to fill a job.
 	Quiet time.Duration
-	// AllSegments also waits for the segments that do not fill a job; they become due by age. It has an effect only after
-	// Session.Track.
+	// AllSegments, if set, makes Compact also wait for segments that are too few to fill a job. The server compacts those once they
+	// are old enough. The option has an effect only if Session.Track was called.
 	AllSegments bool
 }
 
@@ -135,8 +136,8 @@ func (w *workers) settleJobs(request *metastorev1.PollCompactionJobsRequest, ans
 	}
 }
 
-// compacts reports whether a job has source blocks. Other jobs only delete objects. They come long after the compaction that replaced
-// those objects, so the benchmark does not wait for them.
+// compacts reports whether a job has source blocks. A job without any only deletes objects. Such jobs come long after the compaction
+// that replaced those objects, so the benchmark does not wait for them.
 func compacts(job *metastorev1.CompactionJob) bool { return len(job.GetSourceBlocks()) > 0 }
 
 func (w *workers) drop(jobs map[string]*heldJob, name string) {

@@ -54,7 +54,7 @@ func (s *Session) Added() uint64 {
 type ledger struct {
 	mu         sync.Mutex
 	next, sure uint64
-	// above holds the acknowledged indexes that are greater than sure.
+	// above holds the indexes of acknowledged adds that are greater than the field sure.
 	above map[uint64]bool
 }
 
@@ -73,7 +73,7 @@ func (l *ledger) acknowledged(i uint64) {
 	}
 }
 
-// bounds returns two indexes: all blocks below sure are stored, and no block at or above begun has been sent.
+// bounds returns two block indexes. All blocks below the first are known to be stored. No block at or above the second has been sent.
 func (l *ledger) bounds() (sure, begun uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -121,7 +121,7 @@ func (s *Session) Write(ctx context.Context, o pace.Options) (*pace.Measurement,
 	return m, errors.Join(ctx.Err(), s.settle(ctx))
 }
 
-// writer returns a Call that adds a new block, and calls acknowledged after each successful add.
+// writer returns a Call that adds a new block. After each successful add, the Call passes the block's shard to the given function.
 func (s *Session) writer(callers int, acknowledged func(shard uint32)) pace.Call {
 	ready := make([]*prepared, callers)
 	return func(ctx context.Context, caller int, _ uint64) (func() error, error) {
@@ -173,7 +173,7 @@ func (s *Session) addAtLast(ctx context.Context, caller int, request *metastorev
 	}
 }
 
-// Load adds the missing blocks with indexes below last. It retries failed adds.
+// Load adds all missing blocks whose index is below the given limit. It retries failed adds.
 func (s *Session) Load(ctx context.Context, last uint64, o pace.Options) (*pace.Measurement, error) {
 	sure := s.Added()
 	if sure >= last {

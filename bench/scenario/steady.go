@@ -14,7 +14,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// AddsPerQuery is the mix of a steady load.
+// AddsPerQuery is the number of adds for each query in a steady load.
 const AddsPerQuery = 4
 
 var errUntracked = errors.New("the session does not track its blocks: call Track before the first add")
@@ -58,7 +58,8 @@ func (s *Session) smallQuery(ctx context.Context, caller int, n uint64) (func() 
 
 // SteadyOptions describe a steady mixed load.
 type SteadyOptions struct {
-	// Callers that add and query, and compaction workers with their slots.
+	// The number of callers that add and query, the number of compaction workers, and the number of jobs that a worker holds at a
+	// time.
 	Callers, Workers, Slots int
 	// The load runs for Warmup before it is measured for Duration.
 	Warmup, Duration time.Duration
@@ -79,9 +80,9 @@ type SteadyResult struct {
 // Rate is the number of segments a second that were both added and compacted.
 func (r SteadyResult) Rate() float64 { return float64(min(r.Added, r.Segments)) / r.Seconds }
 
-// Steady runs adds, queries and compaction workers together, at the highest rate at which the backlog does not grow. Backpressure
-// finds that rate: callers run as fast as they can, but wait while there are more full segment jobs than worker slots, or while jobs
-// of higher levels are late.
+// Steady runs adds, queries and compaction workers together, at the highest rate at which the compaction backlog does not grow. It
+// finds that rate by backpressure. Callers run as fast as they can, but wait while the waiting segments fill more jobs than the
+// workers can hold, or while a job of a higher level is overdue.
 func (s *Session) Steady(ctx context.Context, o SteadyOptions) (SteadyResult, error) {
 	if s.tally == nil {
 		return SteadyResult{}, errUntracked

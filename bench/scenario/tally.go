@@ -23,8 +23,8 @@ type tally struct {
 
 	mu     sync.Mutex
 	queued map[queueKey]int
-	// The backlog. segmentJobs counts the full level-0 jobs that are waiting or running. higherJobs holds the time at which each
-	// pending job of a higher level became full.
+	// These fields are the compaction backlog. A job counts as full once enough blocks for it are queued. segmentJobs counts the full
+	// level-0 jobs that are waiting or running. higherJobs holds the time at which each pending job of a higher level became full.
 	segmentJobs int
 	higherJobs  []time.Time
 	// Segments that are not compacted yet.
@@ -50,8 +50,9 @@ type queueKey struct {
 
 type serviceKey struct{ tenant, service string }
 
-// sizeBounds limit the total dataset size in the result of a small query. The result must include the acknowledged datasets in its
-// time range. It may include any other dataset that was sent, because compaction merges datasets of different times.
+// sizeBounds holds the lower and upper bound on the total dataset size in the result of a small query. The result must include the
+// acknowledged datasets in the query's time range. It may include any other dataset that was sent, because compaction merges datasets
+// of different times.
 type sizeBounds struct{ least, most uint64 }
 
 // Track prepares the session for SmallQueries and Steady. It must be called before the first block is added.
@@ -127,7 +128,8 @@ func (t *tally) queue(key queueKey, blocks int) {
 	}
 }
 
-// drained reports whether no full job is left. With allSegments, it also requires that all segments are compacted.
+// drained reports whether the remaining blocks are too few to fill a job. If allSegments is set, it also requires that all segments
+// are compacted.
 func (t *tally) drained(allSegments bool) bool {
 	if t == nil {
 		return false
@@ -137,7 +139,8 @@ func (t *tally) drained(allSegments bool) bool {
 	return t.segmentJobs == 0 && len(t.higherJobs) == 0 && (!allSegments || t.segments <= 0)
 }
 
-// awaitRoom waits until the number of segment jobs is below jobs, and no job of a higher level is late.
+// awaitRoom waits until there are fewer segment jobs than the given number, and no job of a higher level has waited longer than
+// higherJobsLag.
 func (t *tally) awaitRoom(ctx context.Context, jobs int) error {
 	for {
 		t.mu.Lock()

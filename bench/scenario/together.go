@@ -92,8 +92,8 @@ func (s *Session) Together(ctx context.Context, groups []Group) ([]GroupDone, er
 	return done, s.settle(ctx)
 }
 
-// beside prepares a group's queries. It reuses expected responses that were calculated earlier, because the check also covers blocks
-// added since then.
+// beside prepares a group's queries. It reuses expected responses that were calculated earlier. That is safe, because the check of a
+// response also accounts for the blocks that were added since then.
 func (s *Session) beside(ctx context.Context, group *Group) (*asking, error) {
 	p, conns := s.pools[group.Kind.Name], group.Conns
 	if len(conns) == 0 {

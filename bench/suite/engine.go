@@ -119,7 +119,7 @@ func (b *engineBed) open() (map[string]uint64, error) {
 	return nil, errors.Join(err, b.machine.Begin())
 }
 
-// asking returns a session that queries m, which has the blocks [0, added).
+// asking returns a session that queries the given state machine, which holds the blocks with indexes in [0, added).
 func (b *engineBed) asking(m *engine.Machine, added uint64) (*scenario.Session, error) {
 	return scenario.New(b.g, []grpc.ClientConnInterface{m}, engineTimeout, added)
 }

@@ -17,8 +17,8 @@ import (
 
 // Growth is the number of nodes and groups to add to a cluster.
 type Growth struct {
-	// Early is the number of nodes that join before the measurement. It allows an even size, although a cluster is created with an odd
-	// one.
+	// Early is the number of nodes that join before the measurement. It lets the measurement start with an even number of nodes,
+	// although a cluster is always created with an odd number.
 	Early int
 	// Nodes and Groups are added under load.
 	Nodes, Groups int

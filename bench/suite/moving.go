@@ -13,20 +13,21 @@ import (
 	"github.com/skerrydb/skerry/bench/scenario"
 )
 
-// besideMoves limits the concurrent calls of each kind during a move. It is high enough that calls still start on schedule during a
-// pause of one second.
+// besideMoves limits the number of concurrent adds, and of concurrent queries, while a range moves. It is high enough that calls still
+// start on schedule if the cluster pauses for one second.
 const besideMoves = 256
 
 // beside runs adds and queries at fixed rates, both while a range moves and while no range moves.
 type beside struct {
 	*bed
 	groups []scenario.Group
-	// still and moving accumulate the results of all rounds. They are indexed like groups.
+	// These slices accumulate the results of all rounds: the first without a move, and the second during a move. Each has one element
+	// for each group of callers.
 	still, moving []scenario.GroupDone
 }
 
-// newBeside prepares the callers. If a rate is 0, Size.Writers[0] callers run in a closed loop instead. watched selects the shards
-// whose adds count when pauses are measured; nil selects all.
+// newBeside prepares the callers that add and query. If AddRate or AskRate is 0, those calls are made in a closed loop by
+// Size.Writers[0] callers instead. The function watched selects the shards whose adds count when pauses are measured; nil selects all.
 func (b *bed) newBeside(watched func(shard uint32) bool) (*beside, error) {
 	kind := scenario.Kinds(b.g)[0]
 	both := &beside{bed: b, still: make([]scenario.GroupDone, 2), moving: make([]scenario.GroupDone, 2)}
@@ -84,7 +85,7 @@ func (b *beside) round(r *ranges.Range) (map[string]uint64, error) {
 	return details, err
 }
 
-// while runs the callers for as long as do runs.
+// while runs the callers until the function do returns.
 func (b *beside) while(all []scenario.GroupDone, prefix string, details map[string]uint64, do func(context.Context) error) error {
 	var (
 		fault error

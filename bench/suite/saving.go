@@ -25,7 +25,8 @@ func (b *bed) backups() error {
 	}
 	for _, s := range []struct {
 		name string
-		// runs names the runs of the concurrent callers. If it is empty, the step runs without callers.
+		// runs is the name under which the results of the concurrent callers are recorded. If it is empty, the step runs without
+		// callers.
 		runs string
 		do   func(context.Context) error
 	}{
@@ -58,7 +59,8 @@ func (b *bed) backups() error {
 	return errors.Join(both.note(b.Size.Blocks), b.connect(b.cluster.Addresses()), b.session.CheckBytes(b.ctx))
 }
 
-// during calls do. If name is not empty, callers run concurrently, and their results are recorded under that name.
+// during calls the function do. If a name is given, callers add and query at the same time, and their results are recorded under that
+// name.
 func (b *beside) during(name string, details map[string]uint64, do func(context.Context) error) error {
 	if name == "" {
 		return do(b.ctx)

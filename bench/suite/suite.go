@@ -23,8 +23,8 @@ import (
 // Size sets the amount of data and the length of the suite's measurements.
 type Size struct {
 	Blocks uint64
-	// Days is the time span of the blocks, or 0 for the shape's default. A compaction job covers at most 3 hours, so a few blocks
-	// spread over many days make many jobs.
+	// Days is the time span of the blocks, or 0 for the shape's default. A compaction job covers at most 3 hours, so even a small
+	// number of blocks causes many jobs if the blocks are spread over many days.
 	Days float64
 	// Duration is the length of each write or query run, of each failover round, and of the baseline before each move.
 	Duration    time.Duration
@@ -63,10 +63,11 @@ const (
 	Backup   = "backup"   // backups and a replica comparison run; then all data is deleted and restored
 )
 
-// Standard returns the suite's steps in order. own means that the suite starts the target itself, and so may restart or kill it.
+// Standard returns the suite's steps in order. Set the parameter own if the suite starts the target itself, and so may restart or kill
+// it.
 //
-// Writes come after queries and compaction, because a faster target receives more blocks. This way all targets query and compact the
-// same blocks.
+// The write step comes after queries and compaction, because it adds more blocks to a faster target than to a slower one. With this
+// order, all targets query and compact the same blocks.
 func Standard(own bool, nodes int) []string {
 	steps := []string{Load, Ask, Compact, Write}
 	if own {
@@ -85,7 +86,7 @@ type Options struct {
 	Steps []string
 	// Timeout applies to each call.
 	Timeout time.Duration
-	// Compaction counts as done when no worker has had a job for the duration Quiet.
+	// Quiet is a timeout: compaction counts as done when no worker has had a job for this long.
 	Quiet time.Duration
 	// Slots is the number of jobs that a compaction worker holds at a time. 0 means 8.
 	Slots int

@@ -163,8 +163,8 @@ func tombstonesOf(ctx context.Context, t *testing.T, conn *grpc.ClientConn) []st
 	return lines
 }
 
-// dataOf counts the datasets of all tenants up to the given time. Its keys do not include the block, so compaction does not change the
-// result.
+// dataOf counts how often each dataset occurs, over all tenants and up to the given time. The map's keys do not name the block that
+// holds a dataset, so compaction does not change the result.
 func dataOf(t *testing.T, conn *grpc.ClientConn, until int64) map[string]int {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), asking)

@@ -51,7 +51,7 @@ type Cluster struct {
 	// RouterAddress is the address of the router's public API.
 	RouterAddress string
 	scrapes       *scrapes
-	// startedAhead is set once several nodes had a clock that was ahead at their start, or soon after it.
+	// startedAhead is set once several nodes have had their clocks set ahead of real time when they started, or soon afterwards.
 	startedAhead atomic.Bool
 
 	mu    sync.Mutex
@@ -120,8 +120,8 @@ func (c *Cluster) StartRouter() error {
 	return c.Router.Start()
 }
 
-// joinList returns the -join value: the addresses of all given nodes except but. Callers pass the spares too, because all initial
-// nodes may eventually leave the cluster.
+// joinList returns a value for the -join flag: the addresses of the given nodes, without the node in the last parameter. Callers
+// include the spare nodes, because all initial nodes may eventually leave the cluster.
 func joinList(nodes []*Node, but *Node) string {
 	var list []string
 	for _, n := range nodes {
@@ -239,8 +239,8 @@ func (c *Cluster) Crashes() ([]string, error) {
 	return found, nil
 }
 
-// ofDisk reports whether a disk fault explains a crash. rotateWAL is listed because Pebble hides the cause when it cannot create a WAL
-// file: while it panics, it releases a lock that it does not hold.
+// ofDisk reports whether a disk fault explains a crash. A stack trace through rotateWAL counts as such a crash, because the disk error
+// does not appear in it: when Pebble cannot create a WAL file, it panics, and then crashes on releasing a lock that it does not hold.
 func ofDisk(crash string) bool {
 	for _, cause := range []string{
 		"no space left on device", "read-only file system", "input/output error", "structure needs cleaning", "pebble/v2.(*DB).rotateWAL(",

@@ -13,8 +13,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// quiet is how long no entry may be applied before the cluster counts as idle. Calls can still take effect after their clients have
-// disconnected.
+// quiet is how long the cluster must go without applying a Raft entry before it counts as idle. The wait is needed because calls can
+// still take effect after their clients have disconnected.
 const quiet = time.Second
 
 // AwaitConverged waits until Converged succeeds and no more entries are applied. On a timeout it returns the last problem it saw.
@@ -110,7 +110,7 @@ func nodesUp(state *nodev1.ClusterStateResponse) (int, error) {
 	return up, nil
 }
 
-// wanted checks that a group is active and has its target number of voters.
+// wanted checks that a group is active and has the number of voters that it should have.
 func wanted(m *clusterv1.RangeMap, group *clusterv1.Group, up int) error {
 	voters := m.GetCluster().GetSettings().GetReplicationFactor()
 	if voters == 0 {
@@ -165,8 +165,8 @@ func (c *Cluster) replicasAgree(ctx context.Context, m *clusterv1.RangeMap) (map
 		names := nodev1.Names{ClusterID: m.GetCluster().GetClusterId(), NodeID: answer.GetNodeId()}
 		nodes[names.NodeID] = nodev1.NamedClient(conn, names, false)
 		for _, replica := range answer.GetReplicas() {
-			// The directory group takes its log time from the clocks when all nodes restart. That is harmless, because it deletes
-			// nothing based on log time.
+			// When all nodes restart, the directory group takes its log time from their clocks, even if the clocks are wrong. That is
+			// harmless, because this group deletes nothing based on log time.
 			excused := replica.GetGroupId() == clusterv1.DirectoryGroup && c.startedAhead.Load()
 			if ahead := time.Until(time.Unix(0, replica.GetLogTime())); ahead > logTimeAhead && !excused {
 				return nil, fmt.Errorf("group %d has followed a wrong clock: its log time is %s ahead", replica.GetGroupId(), ahead)

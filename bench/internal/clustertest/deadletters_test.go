@@ -72,7 +72,7 @@ func lettersLeft(dir string) int {
 	return left
 }
 
-// awaitTakenOver waits until the directory has recorded that clients add blocks.
+// awaitTakenOver waits until the cluster has taken over the dead letters in its bucket, which it does once a client has added blocks.
 func awaitTakenOver(t *testing.T, c *Cluster) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -125,7 +125,7 @@ func TestDeadLetters(t *testing.T) {
 		if time.Now().After(deadline) {
 			t.Fatalf("%d of %d are left", left, *deadLetters)
 		}
-		// Kill a node whenever another fraction of the letters has been recovered.
+		// Kill nodes at evenly spaced stages of the recovery, measured by the number of dead letters that are left.
 		if part := *deadLetters * (*letterKills - kills) / (*letterKills + 1); kills < *letterKills && left <= part {
 			node := c.Nodes[rand.IntN(len(c.Nodes))]
 			if leader := leads(t, c, 2); kills%2 == 0 && leader != nil {
@@ -140,7 +140,7 @@ func TestDeadLetters(t *testing.T) {
 	if kept := lettersLeft(filepath.Join(dir, "dlq-rejected")); kept > 0 {
 		t.Errorf("%d were moved aside", kept)
 	}
-	// The last letters may have been recovered while a node was still starting.
+	// A restarted node may still be starting when the last dead letters are recovered, so wait until all nodes are ready.
 	ready, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
 	for _, node := range c.Nodes {
@@ -197,8 +197,9 @@ func wantLettersOnce(t *testing.T, client *pyroscope, now time.Time) {
 	}
 }
 
-// wantFewLists checks the number of list calls for an empty queue. A file system bucket keeps its empty directories, so in each round
-// every node lists the root and all shards, and each shard's owner lists that shard once more.
+// wantFewLists checks how many list calls the nodes send to the bucket while there are no dead letters. A file system bucket keeps its
+// empty directories. So in each round, every node lists the root and every shard's directory, and the owner of each shard lists that
+// shard's directory once more.
 func wantFewLists(t *testing.T, c *Cluster) {
 	t.Helper()
 	lists := func() (total float64) {

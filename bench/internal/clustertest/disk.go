@@ -208,7 +208,7 @@ func (d *Disk) Free() (int64, error) {
 
 func (d *Disk) ballast() string { return filepath.Join(d.Path, "ballast") }
 
-// Fill fills the disk until about leave bytes are free.
+// Fill fills the disk until only about the given number of bytes are free.
 func (d *Disk) Fill(leave int64) error {
 	free, err := d.Free()
 	if err != nil || free <= leave {

@@ -222,7 +222,7 @@ func TestOldBackup(t *testing.T) {
 	wantSameData(t, data, dataOf(t, s.restart(t, binary(t)), until))
 }
 
-// firstNinthFormat is the lowest format of data directories in data format 9.
+// firstNinthFormat is the lowest on-disk format version that a data directory has once the cluster uses data format 9.
 const firstNinthFormat = 35
 
 // restoredSite restores the newest backup in a directory into a new server, without starting it.
@@ -250,8 +250,8 @@ var (
 	tombstoneLine = regexp.MustCompile(`^group \d+: (tombstone .*?)(?: restored)?( of \d+ blocks since \d+),`)
 )
 
-// lasting reduces the responses to the parts that a restore preserves. A restore creates new groups and ranges, and returns the source
-// blocks of jobs to the queue.
+// lasting reduces the responses to the parts that a restore preserves. The other parts change, because a restore creates new groups
+// and ranges, and puts the source blocks of compaction jobs back into the queue.
 func lasting(answers []string) (lines []string) {
 	waiting := map[string]int{}
 	for _, line := range answers {

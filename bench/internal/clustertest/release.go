@@ -102,8 +102,8 @@ func checkOut(ctx context.Context, commit, into string) error {
 func in(ctx context.Context, folder, name string, args ...string) (string, error) {
 	command := exec.CommandContext(ctx, name, args...)
 	command.Dir = folder
-	// Disable workspaces and vendoring, so that the release's go.mod decides what is built. GOGC speeds up the compiler. Keep the
-	// caller's other flags, so that libraries it has already compiled come from the build cache.
+	// Disable workspaces and vendoring, so that the release's go.mod decides what is built. A high GOGC speeds up the compiler. Keep
+	// the caller's other GOFLAGS, so that libraries that were already compiled with those flags come from the build cache.
 	flags := "GOFLAGS=" + os.Getenv("GOFLAGS") + " -mod=readonly -buildvcs=false"
 	command.Env = append(os.Environ(), "GOWORK=off", flags, "GOGC=800", "GOMEMLIMIT=2GiB")
 	output, err := command.Output()

@@ -28,7 +28,7 @@ func TestScaleOutAndIn(t *testing.T) {
 	loaded := t.TempDir() + "/load.json"
 	skerry("bench load -blocks 2000 -days 1 -out "+loaded, 0, "")
 	skerry("settings set directory-replicas=3", 0, "")
-	// The separate router stays at the earlier release.
+	// Upgrade the nodes. The router, which is a separate process, keeps running the earlier release.
 	for _, n := range c.Nodes[:3] {
 		must(t, n.Stop())
 		n.Process.Path = today
@@ -51,13 +51,15 @@ func TestScaleOutAndIn(t *testing.T) {
 			}
 			return false
 		})
-		// The clients use only a few shards. This setting makes the cluster spread replicas by count instead of by load.
+		// The clients put load on only a few of the shards. This setting makes the cluster spread replicas by count instead
+		// of by load.
 		skerry("settings set rebalance=off", 0, "")
 		rebalance(`to be created: groups 6, 7, 8, 9\s+groups with streams: from 1 to 2`)
 		wantLayout(t, c, 6, 8, 2)
 
 		for _, n := range spares {
-			// Retry, because the command fails while a group that the previous decommission changed is electing a leader.
+			// Retry, because the previous decommission may have started a leader election in a group, and the command fails during an
+			// election.
 			soon(t, "the decommission of "+n.Advertised(), func() bool {
 				output, err := exec.CommandContext(t.Context(), today, "decommission", n.Advertised(), "-addr", c.Nodes[0].Public()).CombinedOutput()
 				if err != nil {

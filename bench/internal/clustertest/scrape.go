@@ -20,8 +20,9 @@ const (
 	scrapeTimeout = 10 * time.Second
 )
 
-// scrapes reads the metrics of all processes every second, during faults too. Any response must be complete. Old releases are skipped,
-// because the first release returns incomplete metrics while deletions are due.
+// scrapes reads the metrics of all processes every second, even during faults. A process may fail to respond, but if it responds, its
+// metrics must be complete. Processes of old releases are skipped, because the first release returns incomplete metrics while
+// deletions are due.
 type scrapes struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup

@@ -1,11 +1,13 @@
 // Package engine runs a group's state machine in this process, on a choice of storage engines. It applies real log entries and serves
 // real queries, without Raft or gRPC. The rest of the benchmark uses it like a connection to a metastore.
 //
-// The comparison is between storage engines under Skerry's index, not between index designs. bbolt gets no layout of its own: each row
-// has its full path as the key, which Pebble's tables compress and bbolt's pages do not. Nested buckets would cost a page each, and
-// are not used. bbolt's strengths are used: returned values are not copied, the file is mapped once for 32 GiB, and a restore fills
-// pages to 95 % in key order. Both engines use kv's snapshot streams. bbolt could copy its file instead, which would be as fast as the
-// disk and as large as the file.
+// The package compares storage engines underneath Skerry's index; it does not compare index designs. So bbolt gets the same key layout
+// as Pebble: each row has its full path as the key. Pebble's tables compress these long keys, and bbolt's pages do not. Nested bbolt
+// buckets are not used, because each would cost a page.
+//
+// The benchmark does use bbolt's strengths: returned values are not copied, the file is memory-mapped once with a size of 32 GiB, and
+// a restore writes in key order and fills pages to 95 %. Both engines write snapshots in the stream format of package kv. bbolt could
+// copy its file instead. Such a snapshot would be written as fast as the disk allows, and be as large as the file.
 package engine
 
 import (
@@ -15,9 +17,9 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/boltrows"
 )
 
-// The names of the engines. The "-sync" variants sync each entry. The others rely on a Raft log for durability, as a metastore does;
-// for bbolt that means NoSync, NoGrowSync, NoFreelistSync and the hash-map free list. Without a log, a machine crash leaves Pebble in
-// an older consistent state, but may corrupt an unsynced bbolt file.
+// The names of the engines. The "-sync" variants sync to disk after each entry. The other variants rely on a Raft log for durability,
+// as a metastore does. For bbolt that means NoSync, NoGrowSync, NoFreelistSync and the hash-map free list. They differ in what a
+// machine crash does if there is no log: it leaves Pebble in an older but consistent state, and may corrupt an unsynced bbolt file.
 const (
 	Pebble     = "pebble"
 	Bbolt      = "bbolt"

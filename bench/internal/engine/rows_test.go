@@ -177,8 +177,8 @@ type jobs struct {
 	store            *countingStore
 	token            uint64
 	decides, accepts raftlogv1.Kind
-	// pebble is an optional second machine that applies the same entries. Allocations are counted there, because the counting store
-	// uses bbolt, which allocates far more.
+	// pebble is an optional second state machine, on Pebble, that applies the same entries. Allocations are counted on that machine,
+	// because the counting store uses bbolt, which allocates far more.
 	pebble *Machine
 	// allocations counts the heap allocations of the pebble machine.
 	allocations uint64
@@ -354,8 +354,8 @@ func (c blockCost) String() string {
 	return fmt.Sprintf("%.1f rows read, %.1f written, %.1f deleted, %.2f Raft entries, %.0f allocations", c.read, c.written, c.deleted, c.entries, c.allocations)
 }
 
-// costOfBlocks runs 40 jobs of 20 segments in one shard, and a job for every ten blocks of a tenant and level. It measures
-// the second half.
+// costOfBlocks runs 40 compaction jobs of 20 segments each, in one shard. It also runs a job whenever a tenant has ten blocks of one
+// level. It returns the cost measured over the second half of the run.
 func costOfBlocks(t *testing.T, format uint32, tenants int) blockCost {
 	j := newJobs(t, format)
 	j.store.counts, j.pebble = nil, overPebble(t)
@@ -370,7 +370,7 @@ func costOfBlocks(t *testing.T, format uint32, tenants int) blockCost {
 	waiting := map[key][]*metastorev1.BlockMeta{}
 	var sum blockCost
 	blocks := 0.0
-	// Keep the adds one segment ahead, so that the index shard is never empty, as in a steady stream.
+	// Always add one segment more than has been compacted, so that the index shard is never empty, as in a steady stream of segments.
 	j.apply(raftlogv1.Kind_KIND_ADD_BLOCK, clusterv1.Keyspace_KEYSPACE_STREAM, g.Block(0))
 	for job := range uint64(40) {
 		var segments []*metastorev1.BlockMeta

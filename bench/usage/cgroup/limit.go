@@ -41,8 +41,8 @@ var (
 	version2 = names{limits: []string{"memory.max", "memory.high"}, usage: "memory.current", idle: "inactive_file"}
 )
 
-// Find returns the lowest memory limit of this process. files must be the root file system. Find reports false if no limit is below
-// the machine's memory, or if none can be read.
+// Find returns the lowest memory limit of this process. The argument must be the root file system. Find reports false if no limit is
+// below the machine's memory, or if no limit can be read.
 func Find(files fs.FS) (Limit, bool) {
 	least := Limit{Bytes: machine(files), files: files}
 	for _, g := range groups(files, "self", "memory") {

@@ -34,8 +34,8 @@ type fault struct {
 	// Extra node flags and workload options, which apply from the start of the drill.
 	args    string
 	clients workload.Options
-	// strike injects the fault, and returns the fix from the runbook. It returns nil if the alert looks back an hour, and so cannot
-	// resolve in time.
+	// strike injects the fault, and returns a function that applies the runbook's fix. It returns nil if the alert's query covers the
+	// past hour, because such an alert cannot resolve before the test ends.
 	strike func(*drill) (mend func())
 }
 
@@ -140,8 +140,8 @@ var faults = []fault{
 	{name: "no workers", fires: "CompactionLate", verdict: degraded, clients: workload.Options{Workers: -1}, strike: func(d *drill) func() {
 		return func() { d.clients(workload.Options{}) }
 	}},
-	// CompactionLate fires too: a failed job is overdue for a minute until it is given up, and the drill's speed-up makes that look
-	// long.
+	// CompactionLate fires too. A failed job stays overdue for a minute before the cluster gives up on it, and to the sped-up rules
+	// that minute looks like a long time.
 	{name: "workers die", fires: "CompactionFailing CompactionLate", verdict: degraded,
 		args: "-metastore.compaction-max-failures 1", strike: func(d *drill) func() {
 			worker := metastorev1.NewCompactionServiceClient(d.dial(d.RouterAddress))
@@ -278,7 +278,8 @@ func (d *drill) dial(address string) *grpc.ClientConn {
 	return conn
 }
 
-// certificate writes a self-signed certificate and its key. The certificate is valid from a day ago until left from now.
+// certificate writes a self-signed certificate and its key. The certificate became valid a day ago, and expires after the given
+// duration.
 func (d *drill) certificate(left time.Duration) string {
 	public, private, err := ed25519.GenerateKey(nil)
 	d.must(err)

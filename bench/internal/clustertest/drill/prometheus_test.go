@@ -28,8 +28,8 @@ func scaled(d time.Duration) time.Duration {
 	return (d / time.Duration(*speed)).Truncate(time.Millisecond)
 }
 
-// hurried speeds up the rules. It divides "for" durations, ranges and offsets by -drill.speed. It also divides thresholds in the
-// hundreds, because these are seconds or depend on a range.
+// hurried speeds up the alerting rules. It divides "for" durations, ranges and offsets by -drill.speed. It also divides every
+// threshold of 100 or more, because such a threshold is a number of seconds or depends on the length of a range.
 func hurried(rules string) string {
 	times := regexp.MustCompile(`(for: |\[|offset )(\d+[mhd])\b`)
 	rules = times.ReplaceAllStringFunc(rules, func(match string) string {

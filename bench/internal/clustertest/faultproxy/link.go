@@ -14,8 +14,8 @@ const (
 	// In each direction a link buffers at most queuedChunks + 2 chunks of chunkBytes, in addition to the kernel's buffers.
 	chunkBytes   = 32 << 10
 	queuedChunks = 16
-	// A rate-limited flow is written in this many pieces.
-	ratePieces = 20 // per second
+	// The data of a rate-limited flow is written in this many pieces per second.
+	ratePieces = 20
 	// A target that does not accept a connection within dialTimeout counts as down.
 	dialTimeout = 10 * time.Second
 )

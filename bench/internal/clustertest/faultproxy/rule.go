@@ -71,7 +71,8 @@ func (p *path) get() (Rule, <-chan struct{}) {
 	return p.rule, p.changed
 }
 
-// await waits until the rule allows the delivery of data that was received at the time came. It returns false if done is closed first.
+// await waits until the rule allows the delivery of data that was received at the given time. It returns false if the channel done is
+// closed first.
 func (p *path) await(came time.Time, done <-chan struct{}) bool {
 	for {
 		rule, changed := p.get()
@@ -91,7 +92,7 @@ func (p *path) await(came time.Time, done <-chan struct{}) bool {
 	}
 }
 
-// wait blocks until the rule changes or the timer is due. It returns false if done is closed first.
+// wait blocks until the rule changes or the timer fires. It returns false if the channel done is closed first.
 func (p *path) wait(rule Rule, changed <-chan struct{}, due <-chan time.Time, done <-chan struct{}) bool {
 	if rule.Mode == Drop {
 		p.count(0, 1)

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// Datum identifies one unit of added data. The serials of a lane should be dense, because the checker's memory grows with the highest
-// serial.
+// Datum identifies one unit of added data. The serial numbers within a lane should have few gaps, because the checker's memory grows
+// with the highest serial number.
 type Datum struct {
 	// Lane is the unit that a query selects, such as a tenant.
 	Lane uint32
@@ -17,9 +17,9 @@ type Datum struct {
 // Add is an attempt to add a datum. Attempts may be repeated.
 type Add struct {
 	Datum
-	// Point groups the data of a lane that a query must read from one consistent state. If a response contains a datum, it must also
-	// contain all data of the same Point that were acknowledged before that datum's first attempt. 0 means that there is no such
-	// guarantee.
+	// Point marks a subset of a lane's data that a query must read from one consistent state. If a response contains a datum X, it
+	// must also contain every datum with the same Point that was acknowledged before the first attempt to add X. 0 means that there is
+	// no such guarantee.
 	Point        uint32
 	Call, Return int64
 }
@@ -73,7 +73,8 @@ func (s *state) visible() int64 { return min(s.acked, s.seen) }
 type judge struct {
 	lanes  map[uint32][]state
 	report Report
-	// latest holds, for each point, the latest first attempt among the data that the current query found.
+	// latest maps each Add.Point to a time: the start of the newest datum's first add attempt, among the data that the current query
+	// found.
 	latest map[uint32]int64
 }
 

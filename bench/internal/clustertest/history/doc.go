@@ -8,8 +8,8 @@
 // The checks track data items (see Datum) instead of blocks, because compaction replaces blocks with others that hold the same data.
 // Each datum must be found exactly once.
 //
-// There are two checkers. Data.Check and Jobs.Check run in linear time, apart from sorting, and are exact because data is never
-// removed. Porcupine's general linearizability checker is slow, and is used only to test those two.
+// There are two kinds of checker. Data.Check and Jobs.Check run in linear time, apart from sorting, and are exact because data is
+// never removed. Porcupine's general linearizability checker is slow, and is used only to test Data.Check and Jobs.Check.
 package history
 
 import (

@@ -11,8 +11,8 @@ import (
 type Grant struct {
 	Job   string
 	Token uint64
-	// Counter names the source of the token, such as a Raft group, or is "" if unknown. Tokens from one counter must increase, and so
-	// must the tokens of one job.
+	// Counter names the source of the token, such as a Raft group, or is "" if the source is unknown. Successive tokens from one
+	// source must increase. So must the successive tokens of one job.
 	Counter      string
 	Call, Return int64
 }
@@ -177,7 +177,8 @@ func (r *JobsReport) winner(name string, one *job, token uint64) {
 		case g.Call > done:
 			r.add(RuleGivenAgain, "job %s: done with token %d by %s, given with token %d at %s", name, token, at(done), g.Token, at(g.Call))
 		case g.Token > token:
-			// This is wrong in either order: a stale result was accepted, or a completed job was assigned again.
+			// This is a violation whichever event came first. If the newer grant came first, a stale result was accepted. Otherwise a
+			// completed job was assigned again.
 			r.add(RuleFenced, "job %s: the result of token %d was accepted, reported at %s; token %d was granted in [%s, %s]",
 				name, token, at(called), g.Token, at(g.Call), at(g.Return))
 		}

@@ -23,8 +23,9 @@ func flipping(suffix string) func(context.Context, *Nemesis) (string, func() err
 		if _, _, err := n.expendable(ctx); err != nil {
 			return "", nil, err
 		}
-		// All nodes are UP, so any of them may lose its disk. Pick a node that has such a file. A node has a snapshot file only if it
-		// got a replica after the group's log was truncated. That takes about 65,000 entries, so short runs have none.
+		// All nodes are UP, so the cluster can afford to lose any one node's disk. Pick a node that has a file with the suffix. A node
+		// has a snapshot file only if it got a replica after the group's log was truncated. The first truncation comes after about
+		// 65,000 entries, so short runs have no snapshot files.
 		nodes := n.some(len(n.ids))
 		at := slices.IndexFunc(nodes, func(node *clustertest.Node) bool {
 			return n.id(ctx, node) != "" && len(filesOf(node.DataDir(), suffix)) > 0
@@ -88,8 +89,8 @@ func (n *Nemesis) flipBit(dir, suffix string) (string, error) {
 	return "", nothing("the node has no file that ends with %s", suffix)
 }
 
-// repairDamage follows the manual: it replaces the node if the node has exited, has a failed replica, or fails skerry inspect check.
-// Otherwise the bit was unused or the cluster has repaired the damage, and the node is kept.
+// repairDamage does what the manual tells an operator to do: it replaces the node if the node has exited, has a failed replica, or
+// fails skerry inspect check. Otherwise it keeps the node, because the flipped bit was unused or the cluster has repaired the damage.
 func (n *Nemesis) repairDamage(ctx context.Context, node *clustertest.Node, id string) error {
 	why := n.failedReplica(ctx, node)
 	stopped := node.Stop()

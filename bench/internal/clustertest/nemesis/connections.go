@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// leakedEach is the number of connections that the leak opens to each port. That is more than a node accepts when its limit on open
-// files is OpenFiles.
+// leakedEach is the number of connections that leakConnections opens to each port. It is more than a node accepts when the node is
+// limited to OpenFiles open files.
 const (
 	leakedEach = 300
 	OpenFiles  = 1024

@@ -21,7 +21,8 @@ const (
 	operator
 )
 
-// together reports whether faults of two classes may last at the same time. A process whose disk hangs cannot be killed.
+// together reports whether faults of two classes may be active at the same time. Process faults and disk faults may not, because a
+// process whose disk hangs cannot be killed.
 func (c class) together(other class) bool {
 	return c != other && [2]class{min(c, other), max(c, other)} != [2]class{process, disk}
 }
@@ -30,7 +31,7 @@ func (c class) together(other class) bool {
 type kind struct {
 	name  string
 	class class
-	// alone prevents overlap with other faults, because this fault checks how the nodes react to it.
+	// alone, if set, keeps other faults from overlapping with this one, because this fault checks how the nodes react to it.
 	alone bool
 	// long marks a slow fault. It is used only in long runs, or if Options.Kinds names it.
 	long bool
@@ -273,8 +274,9 @@ func advanceClocks(_ context.Context, n *Nemesis) (string, func() error, error) 
 	return setClocks(n.some(2+n.random.IntN(len(n.ids))), n.between(0, n.options.Ahead))
 }
 
-// restartAhead kills all nodes, and starts them with their clocks hours ahead. To the nodes this looks like a long outage. No data
-// group's log time may follow the clocks, and an add that is repeated, however old, must not be stored twice.
+// restartAhead kills all nodes, and starts them with their clocks set hours ahead. To the nodes this looks like a long outage. The log
+// time of the data groups must not jump ahead with the clocks. And if a client repeats an add, however old, the block must not be
+// stored twice.
 func restartAhead(_ context.Context, n *Nemesis) (string, func() error, error) {
 	all := n.members()
 	if err := each(all, kill); err != nil {

@@ -39,13 +39,13 @@ type Options struct {
 	Log io.Writer
 	// Pause is the mean pause between two faults. The default is 700 ms.
 	Pause time.Duration
-	// Ahead is the maximum forward offset of a clock. The default of 30 hours is longer than groups remember replaced blocks. This
-	// tests that a wrong clock cannot make a group forget them.
+	// Ahead is the most by which a fault sets a clock ahead. The default of 30 hours is longer than the time for which groups remember
+	// the blocks that compaction has replaced. This tests that a wrong clock cannot make a group forget those blocks.
 	Ahead time.Duration
 	// Rebalance turns on automatic rebalancing during the faults.
 	Rebalance bool
-	// Scale repeatedly grows the cluster to use all spare nodes and shrinks it to three, so that it creates and removes groups. It
-	// requires Rebalance.
+	// Scale repeatedly grows the cluster to use all spare nodes and shrinks it to three nodes, so that the cluster creates and removes
+	// groups. Scale requires Rebalance.
 	Scale bool
 	// Backups is a directory for scheduled backups during the faults. It also turns on scheduled replica comparisons. It requires
 	// Rebalance.
@@ -197,7 +197,7 @@ func (n *Nemesis) kinds() []kind {
 	})
 }
 
-// On average, one in companions faults overlaps with a second fault.
+// This constant sets how often a fault overlaps with a second fault: on average, one fault in this many does.
 const companions = 2
 
 func (n *Nemesis) strike(ctx context.Context, k kind) error {

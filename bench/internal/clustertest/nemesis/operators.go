@@ -185,8 +185,9 @@ func replace(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	return node.Name, undo, nil
 }
 
-// expendable picks a member whose disk can be destroyed safely: every group must have all its replicas, and no earlier loss may be
-// pending. Two of three copies then remain. At least one has each acknowledged write, and together they can elect a leader.
+// expendable picks a member whose disk can be destroyed safely. That requires that every group has all its replicas, and that no
+// earlier loss of a node is still pending. Two of a group's three replicas then remain. Each acknowledged write is on at least one of
+// the two, and together they can elect a leader.
 func (n *Nemesis) expendable(ctx context.Context) (*clustertest.Node, string, error) {
 	if len(n.pendingStates) > 0 {
 		return nil, "", nothing("some node state changes are still pending")

@@ -14,8 +14,9 @@ import (
 // capacityPeriod is the interval at which the group-adds setting alternates between a low and a high value.
 const capacityPeriod = 30 * time.Second
 
-// rebalancing turns automatic rebalancing on or off. The load is constant, so it varies the groups' capacity instead, which makes the
-// cluster spread the streams and gather them again. If the request fails, the next call repeats it.
+// rebalancing turns automatic rebalancing on or off. A constant load would give the cluster no reason to rebalance, so this function
+// varies the groups' assumed capacity instead. That makes the cluster spread the streams over more groups and gather them again. If
+// the request fails, the next call repeats it.
 func (n *Nemesis) rebalancing(ctx context.Context, on bool) error {
 	if !n.options.Rebalance {
 		return nil
@@ -28,7 +29,7 @@ func (n *Nemesis) rebalancing(ctx context.Context, on bool) error {
 		}
 	}
 	if n.options.Scale {
-		settings.DirectoryReplicas = membersMin // with five, the cluster refuses to shrink to three nodes
+		settings.DirectoryReplicas = membersMin // with five directory replicas, the cluster refuses to shrink to three nodes
 	}
 	if on && n.options.Backups != "" {
 		settings.BackupTo, settings.BackupEvery, settings.CompareEvery = n.options.Backups, int64(3*time.Second), int64(2*time.Second)

@@ -62,8 +62,8 @@ func (n *Nemesis) scale(ctx context.Context) error {
 	return nil
 }
 
-// fitted reports whether scaling is complete. When shrinking, the cluster must have its minimum size and no groups that a rebalance
-// created. When growing, it must have its maximum size and enough groups for that size.
+// fitted reports whether scaling is complete. When shrinking, the cluster must have its minimum number of nodes, and all groups that a
+// rebalance created must be gone. When growing, it must have its maximum number of nodes and enough groups for them.
 func fitted(state *nodev1.ClusterStateResponse, shrinking bool, places int) bool {
 	capacity := clusterv1.CapacityOf(state.GetMap().GetNodes(), membersMin)
 	groups, created := state.GetMap().GetGroups(), 0

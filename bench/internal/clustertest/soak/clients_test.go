@@ -33,7 +33,7 @@ const (
 
 const (
 	tenants = 4 // number of tenants of each kind
-	// The number of services per tenant, and per tenant in one segment. This is enough data to fill and flush the Raft log's memtable
+	// Each tenant has 16 services, and one segment holds 4 of them. This is enough data to fill and flush the Raft log's memtable
 	// several times an hour.
 	services, servicesEach = 16, 4
 	shards                 = 4 // each kind of tenant has its own shards, because a job needs blocks of similar age

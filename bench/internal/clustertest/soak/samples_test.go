@@ -31,14 +31,16 @@ type process struct {
 	// node is nil for a router.
 	node *clustertest.Node
 	log  logLines
-	// at holds the time of each sample, and values holds its values in the order of figures.
+	// These slices have one element for each sample: its time, and its values. The values are in the same order as the list named
+	// figures.
 	at     []time.Duration
 	values [][]float64
 	// Counters of the last scrape.
 	work map[string]float64
 }
 
-// worked lists counters whose sum over all nodes must have increased. Otherwise the soak did not exercise that work.
+// worked lists counters whose sum over all nodes must have increased. A counter that has not increased means that the soak test never
+// exercised that kind of work.
 var worked = []string{
 	"skerry_retention_removed_blocks_total", "skerry_compaction_reports_total", "pyroscope_metastore_dlq_recovery_attempts_total",
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/skerrydb/skerry/bench/internal/clustertest"
 )
 
-// figure is a sampled value of a process, with the growth that is allowed in the second half of a run.
+// figure is a quantity that is sampled for each process, such as its memory. It also says how much the quantity may grow in the second
+// half of a run.
 type figure struct {
 	name   string
 	unit   float64 // the unit for display

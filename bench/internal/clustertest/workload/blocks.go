@@ -15,8 +15,8 @@ import (
 // datumLabel is the label whose value identifies a datum.
 const datumLabel = "datum"
 
-// tenantName returns the tenant of a lane. Lanes below Options.Tenants get their data in segments: every segment has one datum for
-// each of these lanes. The higher lanes get single-tenant blocks.
+// tenantName returns the tenant of a lane (see history.Datum). Lanes with a number below Options.Tenants get their data in segments:
+// every segment has one datum for each of these lanes. Lanes with higher numbers get their data in single-tenant blocks.
 
 func tenantName(lane uint32) string { return fmt.Sprintf("tenant-%d", lane) }
 
@@ -42,11 +42,11 @@ type addition struct {
 	// point identifies the part of the index that stores the data: a stream, or a tenant's shard. See history.Add.Point.
 	point uint32
 	tries int
-	// era is the value of Workload.era at the first attempt.
+	// era is the value that Workload.era had at the first attempt to add the block.
 	era uint32
 }
 
-// millisecond returns the timestamp of a serial. Each serial has a different one.
+// millisecond returns the timestamp of the data with the given serial number. Each serial number has a different timestamp.
 func (w *Workload) millisecond(serial uint32) int64 { return w.base + int64(serial) }
 
 func blockID(millisecond int64, seed string) string {

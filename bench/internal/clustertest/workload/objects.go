@@ -13,8 +13,8 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// A dataset is a Parquet file with one row and the single column "ID", which holds 16 bytes. These are the bytes of the
-// file before and after the id.
+// Each dataset is a Parquet file with one row and the single column "ID", which holds a 16-byte id. These constants are the bytes of
+// the file before and after that id.
 const (
 	parquetHead = "PAR1\x16\x00\x16\x20\x16\x20\x2c\x16\x02\x16\x00\x16\x06\x16\x06\x00\x00"
 	parquetTail = "\x16\x02\x26\x02\x19\x1c\x19\x1c\x3c\x16\x0e\x29\x18\x02\x49\x44\x16\x00\x16\x02" +

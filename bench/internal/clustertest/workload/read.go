@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// newest is the number of serials that most queries ask for, either the latest ones or a random window. It is small, so that
-	// queries are quick and overlap closely with adds.
+	// newest is the number of consecutive serial numbers that most queries ask for: either the latest ones, or a window at a random
+	// position. It is small, so that queries are quick and overlap closely with adds.
 	newest = 48
-	// One in everythingEach queries asks for the whole lane, limited to the latest 20,000 serials.
+	// One query in every everythingEach asks for all data of its lane, up to a limit of the latest 20,000 serial numbers.
 	everythingEach = 100
 	most           = 20_000
 )
@@ -89,7 +89,7 @@ func (c *client) query(ctx context.Context, lanes []uint32, s scope) error {
 	return nil
 }
 
-// note identifies the datum in a dataset, checks that it matches what was added, and adds it to found.
+// note identifies the datum in a dataset, checks that it matches what was added, and records it in the given map of found data.
 func (c *client) note(found map[uint32][]uint32, block *metastorev1.BlockMeta, dataset *metastorev1.Dataset) {
 	labels := dataset.GetLabels()
 	var datum history.Datum

@@ -2,11 +2,13 @@ package workload
 
 import "fmt"
 
-// BeginRecovery tells the workload that a recovery is about to roll the index back. Call the returned function after the catch-up.
-// Until then query results may be incomplete, so clients neither query nor repeat adds. New adds and compaction continue.
+// BeginRecovery tells the workload that a recovery is about to roll the index back. Call the returned function once the index has
+// caught up with the bucket. Until then query results may be incomplete, so clients neither query nor repeat adds. New adds and
+// compaction continue.
 //
-// Afterwards only blocks created since the recovery are repeated, because the cluster does not remember what was compacted in the lost
-// part of its log. Jobs start afresh, so the jobs before and after the recovery are checked separately.
+// Afterwards, writers repeat adds only for blocks that were created since the recovery. Older blocks could be stored twice, because
+// the cluster does not remember what was compacted in the lost part of its log. Jobs start afresh, so the jobs before and after the
+// recovery are checked separately.
 func (w *Workload) BeginRecovery() (end func()) {
 	w.whole.Lock()
 	w.era.Add(1)
@@ -22,7 +24,8 @@ func (w *Workload) BeginRecovery() (end func()) {
 	}
 }
 
-// historyName returns the job's name in the history. Jobs of different eras get different names.
+// historyName returns the job's name in the history. The name includes the job's era (see Workload.era), so that jobs from before and
+// after a recovery get different names.
 func (j *heldJob) historyName() string {
 	if j.era == 0 {
 		return j.job.GetName()

@@ -16,9 +16,9 @@ const (
 	workerSlots = 3
 	// roundsMax is the maximum number of polls for which a worker holds a job before completing it.
 	roundsMax = 4
-	// In one of forgetEach turns a worker drops all its jobs, as if it had been killed.
+	// In one turn out of every forgetEach, a worker drops all its jobs, as if it had been killed.
 	forgetEach = 150
-	// In one of sleepEach turns a worker pauses for so long that its leases may expire.
+	// In one turn out of every sleepEach, a worker pauses for so long that its leases may expire.
 	sleepEach = 100
 )
 
@@ -148,8 +148,8 @@ type result struct {
 	seen  bool
 }
 
-// made registers a job's result before the worker reports it. It skips jobs from before a recovery, because the catch-up may add the
-// result of any such job.
+// made registers a job's result before the worker reports it. It skips jobs that were granted before a recovery, because the
+// recovery's catch-up from the bucket may add the result of any such job to the index.
 func (w *Workload) made(held *heldJob) {
 	r := &w.results
 	r.mu.Lock()

@@ -166,7 +166,7 @@ func (w *Workload) Run(ctx context.Context) {
 	clients.Wait()
 }
 
-// client is one writer, reader or worker. Only its goroutine uses the fields below Workload.
+// client is one writer, reader or worker. The embedded Workload is shared. Only the client's own goroutine uses the other fields.
 type client struct {
 	*Workload
 	random *rand.Rand

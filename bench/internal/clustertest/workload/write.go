@@ -13,10 +13,10 @@ import (
 const (
 	// triesMax is the number of attempts after which a writer abandons a block, whose outcome then stays unknown.
 	triesMax = 8
-	// One in repeatEach adds repeats an earlier add. This tests that a block that compaction has replaced does not come back.
+	// One add in every repeatEach repeats an earlier add. This tests that a block does not come back after compaction has replaced it.
 	repeatEach = 20
-	// Half of the repeated adds pick one of this many latest blocks, and the others pick a block of any age. Groups remember replaced
-	// blocks for a day, so a run must be shorter than that.
+	// Half of the repeated adds pick one of the newest blocks, and this constant says how many blocks count as newest. The other half
+	// pick a block of any age. Groups remember replaced blocks for a day, so a run must be shorter than a day.
 	recent = 200
 )
 
