@@ -30,7 +30,8 @@ type apiServer struct {
 	outdated []int
 }
 
-// serveAPI starts a fake API server. It reports the outdated pods as not running, and as being of an earlier revision.
+// serveAPI starts a fake API server. The last arguments are the ordinals of outdated pods. The server reports that these pods are not
+// running, and that they belong to an earlier revision.
 func (m machine) serveAPI(ctx context.Context, t *testing.T, probe *corev1.Probe, outdated ...int) *apiServer {
 	a := &apiServer{deleted: make(chan int, 100), outdated: outdated}
 	routes := http.NewServeMux()

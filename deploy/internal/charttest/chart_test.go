@@ -114,7 +114,8 @@ func TestReferences(t *testing.T) {
 				services[o.Name] = o
 				for _, pod := range r.selected(t, "service "+o.Name, &metav1.LabelSelector{MatchLabels: o.Spec.Selector}) {
 					for _, port := range o.Spec.Ports {
-						// Pyroscope connects to pods with the service's port number, so both numbers must be equal.
+						// Pyroscope connects directly to pods, but uses the service's port number. So the service's port must equal
+						// the container's port.
 						if portOf(pod, port.TargetPort.StrVal) != port.Port {
 							t.Errorf("service %s: no port %s with number %d in pod %v", o.Name, port.TargetPort.StrVal, port.Port, pod.Labels)
 						}

@@ -255,7 +255,7 @@ func (m machine) awaitOutput(ctx context.Context, t *testing.T, container corev1
 	}
 }
 
-// await probes the first pods until each returns the wanted HTTP status.
+// await probes the given number of pods, starting with pod 0, until each returns the wanted HTTP status.
 func (m machine) await(ctx context.Context, t *testing.T, pods int, probe *corev1.Probe, want int) {
 	t.Helper()
 	for pod := range pods {

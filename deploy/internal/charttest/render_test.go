@@ -34,7 +34,8 @@ const (
 	namespace = "monitoring"
 )
 
-// present serves the templates' lookup calls. The only object that it can return is the stateful set.
+// present answers the calls that the chart's templates make to Helm's lookup function. The only object that it can return is the
+// stateful set.
 type present struct{ set *appsv1.StatefulSet }
 
 func (p present) GetClientFor(string, string) (dynamic.NamespaceableResourceInterface, bool, error) {
@@ -47,7 +48,8 @@ func (p present) GetClientFor(string, string) (dynamic.NamespaceableResourceInte
 	return fake.NewSimpleDynamicClient(scheme.Scheme, objects...).Resource(appsv1.SchemeGroupVersion.WithResource("statefulsets")), true, nil
 }
 
-// render returns the chart's non-empty files as Helm would render them. values is YAML. If before is set, it renders an upgrade.
+// render returns the chart's non-empty files as Helm would render them, for values given in YAML. If an existing stateful set is
+// given, it renders an upgrade instead of an install.
 func render(dir, release, values string, before *appsv1.StatefulSet) (map[string]string, error) {
 	chart, err := loader.Load(dir)
 	if err != nil {

@@ -33,7 +33,7 @@ type namespace struct {
 	name, kubeconfig, image, values string
 }
 
-// newNamespace creates a namespace with a bucket behind a private CA, and a pod for clients.
+// newNamespace creates a namespace with an object store and a pod for clients. The store's TLS certificate is signed by a private CA.
 func newNamespace(t *testing.T) *namespace {
 	n := &namespace{T: t, kubeconfig: os.Getenv("SKERRY_E2E_KUBECONFIG"), image: os.Getenv("SKERRY_E2E_IMAGE")}
 	if n.kubeconfig == "" {
@@ -85,7 +85,8 @@ extraVolumeMounts: [{name: scratch, mountPath: /scratch}]
 extraArgs: [-audit.file=/scratch/audit.log]
 `
 
-// fixtures is a format string that takes the images of rclone and Skerry. The client pod runs a server only to stay alive.
+// fixtures is a format string for the manifests of the helper pods. Its arguments are the images of rclone and Skerry. The client pod
+// runs a server only so that the pod does not exit.
 const fixtures = `
 apiVersion: v1
 kind: Pod

@@ -1,7 +1,8 @@
 // Package e2e tests the Helm chart on a real Kubernetes, under load. Each test creates a namespace, works only in it,
 // and deletes it. The tests run only if SKERRY_E2E_KUBECONFIG is set: docs/development.md has the command.
 //
-// These tests cover all invariants in helm/DESIGN.md. The following tests cover them without Kubernetes:
+// These tests cover all invariants in helm/DESIGN.md. The following list names each invariant, and then a test that covers it
+// without Kubernetes:
 //   - Ready means spare: shardgroup.TestEmptyNodesTakeOverOneAfterTheOther
 //   - Safe stop: shardgroup.TestStopsWaitForTheQuorum
 //   - Broken pods first, Whole or nothing: charttest.TestLife

@@ -30,7 +30,8 @@ type object = map[string]any
 
 const (
 	gridWidth = 24
-	// If Prometheus does not attach one of these labels, its variable is empty, which matches series without that label.
+	// These selectors also work if Prometheus does not attach one of the labels. The label's dashboard variable is then empty, and an
+	// empty value matches series without that label.
 	inCluster   = `cluster=~"$cluster"`
 	inNamespace = inCluster + `, namespace=~"$namespace"`
 	chosen      = inNamespace + `, job="$job"`
