@@ -12,14 +12,15 @@ import (
 const (
 	// nextAddressAfter is the delay before the next address of a name is dialled in parallel, as in RFC 8305.
 	nextAddressAfter = 250 * time.Millisecond
-	// confirmInterval is the pause between failed lookups while a connection to a cached address waits for confirmation.
+	// confirmInterval is the pause after a failed lookup, when the resolver is checking whether the cached address of an open
+	// connection is still correct.
 	confirmInterval = 5 * time.Second
 )
 
 // DialNode makes a TCP connection to a node's HOST:PORT. The dialer's timeout starts after the lookup.
 //
-// A cached address may have passed to another node, and the connection would then stay with the wrong node forever. So a connection to
-// a cached address is closed if the next successful lookup does not list that address.
+// A cached address may meanwhile belong to another node, and a connection to it would stay with the wrong node forever. So a
+// connection to a cached address is closed if the next successful lookup does not list that address.
 func (r *Resolver) DialNode(ctx context.Context, dialer net.Dialer, address string) (net.Conn, error) {
 	host, _, named := splitName(address)
 	if !named {
@@ -71,7 +72,7 @@ func (r *Resolver) HTTPDialer(dialer net.Dialer) func(ctx context.Context, netwo
 	}
 }
 
-// dial connects to one of a host's addresses. If first is valid, it is tried before the others.
+// dial connects to one of a host's addresses. If the last argument is a valid IP address, it is tried before the others.
 func (r *Resolver) dial(ctx context.Context, dialer net.Dialer, address string, first netip.Addr) (conn net.Conn, unconfirmed *query, err error) {
 	host, port, named := splitName(address)
 	if !named {
@@ -146,7 +147,8 @@ func dialFirst(ctx context.Context, dialer net.Dialer, ips []netip.Addr, port st
 	return nil, firstErr
 }
 
-// confirm waits for a lookup that succeeds, and closes the connection if the host is no longer at its address.
+// confirm waits for a lookup of the host to succeed, and closes the connection if the result does not include the connection's remote
+// address.
 func (r *Resolver) confirm(conn *net.TCPConn, host string, q *query) {
 	for <-q.done; q.err != nil; <-q.done {
 		time.Sleep(confirmInterval)

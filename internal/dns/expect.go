@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// expectFor is how long an expected address is preferred. Kubernetes' nameservers cache an old address for 30 s, and a
-// cache on the machine may add as much.
+// expectFor is how long the address that a node has announced is preferred over lookup results. Kubernetes' nameservers cache an old
+// address for 30 s, and a cache on the local machine may add another 30 s.
 const expectFor = time.Minute
 
 // expectation is the address that a node has announced for its name.
@@ -27,8 +27,8 @@ func newExpectation(ip netip.Addr, until time.Time) *expectation {
 
 func (e *expectation) holds() bool { return e.ip.IsValid() && time.Now().Before(e.until) }
 
-// Expect records that the hosts of some HOST:PORT addresses have just moved to an IP address. For a minute DialNode tries that address
-// first, because nameservers may still return the old one. Repeated calls and invalid IP addresses are ignored.
+// Expect records that the host names in the given HOST:PORT addresses have just moved to the given IP address. For a minute DialNode
+// tries that IP address first, because nameservers may still return the old one. Repeated calls and invalid IP addresses are ignored.
 func (r *Resolver) Expect(ip string, addresses ...string) {
 	parsed, err := netip.ParseAddr(ip)
 	if err != nil {
@@ -55,8 +55,9 @@ func (r *Resolver) expected(host string) *expectation {
 	return r.name(host).expected
 }
 
-// confirmExpected watches a connection to an expected address, which may have passed to another node. It closes the
-// connection if another address is announced, or if the nameservers have not learned this one in time.
+// confirmExpected watches a connection to an announced address, because that address may meanwhile belong to another node. It closes
+// the connection if the node announces another address, or if the nameservers do not return the announced address once expectFor has
+// passed.
 func (r *Resolver) confirmExpected(conn *net.TCPConn, host string, e *expectation) {
 	select {
 	case <-e.current.Done():

@@ -87,8 +87,8 @@ func splitName(address string) (host, port string, named bool) {
 	return host, port, err != nil
 }
 
-// resolve returns the addresses of a host. If they come from an earlier lookup, it also returns the current lookup, which
-// has failed or is still running.
+// resolve returns the addresses of a host. If the current lookup has failed or is still running, the addresses come from an earlier
+// lookup. In that case resolve also returns the current lookup.
 func (r *Resolver) resolve(ctx context.Context, host string) (addresses []netip.Addr, unconfirmed *query, err error) {
 	q, before := r.start(host)
 	var useCached <-chan time.Time
@@ -174,7 +174,7 @@ func (r *Resolver) run(host string, n *name, q *query) {
 // problemAge is how long after its last use a name still counts in Problems.
 const problemAge = 5 * time.Minute
 
-// Problems describes the recently used names whose last lookup failed or was slow, by name.
+// Problems returns a description of the problem for each recently used host name whose last lookup failed or was slow.
 func (r *Resolver) Problems() map[string]string {
 	r.mu.Lock()
 	defer r.mu.Unlock()

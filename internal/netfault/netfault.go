@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// These texts describe a server that speaks the wrong protocol. Plain inserts them, so callers can search for them to add advice.
+// These texts describe a server that uses the wrong protocol. The function Plain puts them into its result, so a caller can search the
+// result for them and add advice.
 const (
 	Closed  = "the server closed the connection at once, as one does that speaks TLS"
 	NoTLS   = "the server speaks no TLS"

@@ -39,7 +39,7 @@ func (p *Process) wantLog(t *testing.T, text string) {
 	soon(t, "the log has "+text, func() bool { return strings.Contains(p.Tail(100), text) })
 }
 
-// soon waits for a condition, as long as it takes on a busy machine.
+// soon waits for a condition, with a timeout that is long enough for a busy machine.
 func soon(t *testing.T, what string, is func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); !is(); time.Sleep(5 * time.Millisecond) {
@@ -152,7 +152,7 @@ func TestCrashes(t *testing.T) {
 	}
 }
 
-// Child processes die with their parent process, however it ends, but not with the thread that started them.
+// A child process must die when its parent process ends, in whatever way. It must not die when only the thread that started it ends.
 func TestProcessesDieWithTheirParent(t *testing.T) {
 	if dir := os.Getenv("SUBPROCESS_PARENT"); dir != "" {
 		p := &Process{Name: "child", Path: "/bin/sh", Args: []string{"-c", "echo $$ > " + dir + "/pid; sleep 100"}, LogPath: dir + "/log"}
