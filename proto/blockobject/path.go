@@ -18,7 +18,8 @@ const (
 	DeadLetterPrefix = "dlq/"
 )
 
-// QuarantinePrefix is specific to Skerry. It holds one folder, named by block id, for each block whose add has stopped a replica.
+// QuarantinePrefix is specific to Skerry. A block is quarantined if adding it has caused a replica to stop. Each such block has one
+// folder under this prefix, named by the block's id.
 const QuarantinePrefix = "dlq-rejected/quarantine/"
 
 // AnonymousDirectory holds the objects that belong to no tenant. It is also a valid tenant name: blocks/3/anonymous/ belongs to the
@@ -44,7 +45,8 @@ const (
 type Location struct {
 	Kind  Kind
 	Shard uint32
-	// Directory is the tenant, or AnonymousDirectory. For a dead letter, only the content shows whether "anonymous" is a real tenant.
+	// Directory is the tenant, or AnonymousDirectory. In the name of a dead letter, "anonymous" can mean either no tenant or a tenant
+	// of that name. Only the dead letter's content shows which.
 	Directory string
 	ID        ulid.ULID
 }

@@ -22,7 +22,8 @@ type Bucket interface {
 }
 
 // Read returns the metadata in an object's footer. It sets Size and MetadataOffset from the actual object rather than from the footer,
-// because readers depend on them. It returns ErrFooter if there is no valid footer, or else the bucket's error.
+// because readers depend on these two fields. It returns ErrFooter if there is no valid footer. If the bucket fails, it returns the
+// bucket's error.
 func Read(ctx context.Context, bucket Bucket, name string) (*metastorev1.BlockMeta, error) {
 	tail, size, err := bucket.GetRange(ctx, name, -firstBytes, firstBytes)
 	if err != nil {

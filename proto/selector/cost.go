@@ -12,7 +12,8 @@ import (
 // A short regular expression can compile to hundreds of megabytes: nested repeats multiply, and a class such as \pL has a thousand
 // ranges. So expressions are measured against these limits before they are compiled.
 const (
-	// maxInstructions limits the compiled size of all expressions in a selector. Only repeats can reach it.
+	// maxInstructions limits the compiled size of all expressions in a selector. Only expressions with repeats, such as a{1000}, can
+	// reach it.
 	maxInstructions = 100_000
 	// maxClasses limits the Unicode classes in all expressions of a selector.
 	maxClasses = 256
@@ -82,7 +83,8 @@ func programSize(tree *syntax.Regexp) uint64 {
 	case syntax.OpLiteral:
 		size += uint64(len(tree.Rune))
 	case syntax.OpCharClass:
-		// A class's ranges are shared between repeats, so they count for little here. maxClasses limits large classes.
+		// All repeats of a character class share its list of ranges, so the ranges get little weight here. Large classes are limited
+		// by maxClasses instead.
 		size += uint64(len(tree.Rune)) / 32
 	}
 	for _, sub := range tree.Sub {

@@ -7,11 +7,11 @@
 // A message is decoded before a handler can validate it, and a few bytes on the wire can take much more memory once decoded. So the
 // codec first estimates the decoded size of a large message, and rejects it above MaxDecodedBytes:
 //
-//	bytes ──► up to 1 MiB? ──────────────────────► decode ──► message
-//	               │ more                             ▲
-//	               └──► walk, add up ──► affordable? ─┘
-//	                                         │ no
-//	                                         └──► ErrTooCostly
+//	bytes ──► up to 1 MiB? ──────────────────────────► decode ──► message
+//	               │ larger                              ▲
+//	               └──► estimate size ──► within limit? ─┘
+//	                                            │ no
+//	                                            └──► ErrTooCostly
 //
 // Importing the package registers the gzip and snappy compressors with gRPC.
 package wirecodec
@@ -47,7 +47,8 @@ func (Codec) Marshal(v any) (mem.BufferSlice, error) {
 	return marshal(v, mem.DefaultBufferPool(), mem.NopBufferPool{})
 }
 
-// marshal encodes a message into a buffer from pool. Buffers that did not come from pool are released to foreign once they are sent.
+// marshal encodes a message into a buffer from the first pool. If it returns a buffer that was allocated elsewhere, that buffer is
+// released to the second pool once it has been sent.
 func marshal(v any, pool, foreign mem.BufferPool) (mem.BufferSlice, error) {
 	switch m := v.(type) {
 	case fastMessage:

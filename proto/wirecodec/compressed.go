@@ -8,8 +8,9 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// gRPC frees a response as soon as it has compressed it, which closes the call's Share. The compressed copy stays in buffers of the
-// server's pool until the client has received it, so the pool counts those buffers:
+// gRPC frees a response as soon as it has compressed it, and that closes the call's Share. But the compressed copy stays in memory
+// until the client has received it. The copy is held in buffers from the server's pool, so the pool counts those buffers against the
+// memory limit:
 //
 //	Marshal ─► compressor ─► pieces ─► Pool.Get ─► gRPC sends ─► Pool.Put
 //	   └─ Close

@@ -18,8 +18,8 @@ const MaxDecodedBytes = 512 << 20
 var ErrTooCostly = errors.New("the decoded message would take too much memory")
 
 const (
-	// uncheckedBytes is the size up to which the codec decodes a message without an estimate, because even the worst case takes less
-	// than 100 MiB. Servers estimate every request; see DecodedBytes.
+	// uncheckedBytes is the encoded size up to which the codec decodes a message without first estimating its memory, because even the
+	// worst case takes less than 100 MiB. Servers still make an estimate for every request, whatever its size; see DecodedBytes.
 	uncheckedBytes = 1 << 20
 	// maxDepth limits the nesting of messages. Skerry's own messages have only a few levels.
 	maxDepth = 100

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// stalledAfter is how long a response may stop growing before no more room is reserved for it. It may be waiting for a slow group.
+// stalledAfter is how long a response may go without growing before it counts as stalled. No memory is set aside for the further
+// growth of a stalled response, because it may be waiting for a slow group.
 const stalledAfter = 500 * time.Millisecond
 
 // class is the size class that a response has reached.
@@ -29,15 +30,16 @@ func classOf(held int64) class {
 }
 
 // growing tracks the responses of one size class that are being built. If too many grew at once, all would run out of memory halfway
-// and waste their work. So a response is admitted to the class only if there is room for all members to reach the size of recent
-// responses.
+// and waste their work. So a response is admitted to the class only if there is enough memory for all responses in the class to grow
+// as large as recent responses did.
 type growing struct {
 	answers  []*Share
 	expected int64
-	most     int64 // upper limit of expected
+	most     int64 // upper limit on the field expected
 }
 
-// admit reports whether another response may join the class. used is the memory of all other responses, and room is the limit.
+// admit reports whether another response may join the class. Its arguments are the memory that all other responses use, and the memory
+// limit.
 func (g *growing) admit(used, room int64) bool {
 	now, expected := time.Now(), g.expected
 	grows := func(s *Share) bool { return now.Sub(s.grew) < stalledAfter }

@@ -19,7 +19,8 @@ const (
 // layout describes the memory cost of one message type.
 type layout struct {
 	structBytes int64
-	// low and high hold the fields by number. Most types have only low numbers, and the array makes the scan a third faster than a map.
+	// The array holds the fields with low numbers, and the map holds the others. Most types have only low numbers, and with the array
+	// the scan is a third faster than with a map alone.
 	low  [lowNumbers]*field
 	high map[protowire.Number]*field
 }
@@ -44,8 +45,8 @@ func (l *layout) add(number protowire.Number, f *field) {
 
 // field describes the memory that one occurrence of a field adds to its message.
 type field struct {
-	// elementBytes is the cost of each unpacked occurrence, excluding its content. List elements count twice, because a slice that
-	// grows by appending is copied and has spare capacity.
+	// elementBytes is the memory that each unpacked occurrence of the field takes, excluding its content. For a list it is twice the
+	// element's size, because a slice that grows by appending is copied and has spare capacity.
 	elementBytes int64
 	// message is the layout of the field's message type, or nil for other fields.
 	message *layout
@@ -100,7 +101,8 @@ func (l layouts) field(descriptor protoreflect.FieldDescriptor) *field {
 	case kind == protoreflect.MessageKind, kind == protoreflect.GroupKind:
 		made.message = l.of(descriptor.Message())
 	case kind == protoreflect.StringKind, kind == protoreflect.BytesKind:
-		// The header of a non-repeated value is already counted in the struct. These bytes cover the rounding of its allocation.
+		// The string or slice header of a non-repeated field is already counted in the struct's size. The bytes added here allow for
+		// the allocator rounding up the size of the content.
 		made.elementBytes = stringBytes
 	case descriptor.IsList():
 		made.packed = true

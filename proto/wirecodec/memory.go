@@ -15,13 +15,14 @@ var ErrNoMemory = errors.New("other queries are using all memory for responses: 
 const (
 	// freeShare is the memory that each call may use without being counted, so that small responses never wait for large ones.
 	freeShare = 128 << 10
-	// passingShare is the size up to which a response is in the ordinary class. Such responses do not queue behind large ones, and a
-	// quarter of the shared memory is reserved for them.
+	// passingShare is the size up to which a response is in the size class "ordinary". Such responses do not queue behind large ones,
+	// and a quarter of the shared memory is reserved for them.
 	passingShare = 4 << 20
 	// memoryWait is the total time that a call may wait for memory. After that it fails, and the client retries.
 	memoryWait = time.Second
-	// A call that needs at most beginningShare has done little work, so refusing it is cheap. It waits only until it is beginningAge
-	// old, but at least leastWait, so that the client gets the refusal within a second.
+	// A call that needs at most beginningShare bytes has done little work, so refusing it is cheap. Such a call waits for memory only
+	// until beginningAge has passed since its start, so that the client gets the refusal within a second. But it may always wait for
+	// leastWait.
 	beginningShare = 3 * passingShare
 	beginningAge   = 800 * time.Millisecond
 	leastWait      = 100 * time.Millisecond
@@ -31,8 +32,8 @@ const (
 // slowly the client reads.
 //
 // The size of a response is not known in advance, so calls reserve memory step by step, and could deadlock waiting for each other. To
-// prevent that, one call at a time may exceed the shared limit. That limit is two fifths of the total; the rest is for the exceeding
-// call and for garbage. The type growing decides which responses may start to grow.
+// prevent that, calls share a limit that one call at a time may exceed. This shared limit is two fifths of the total. The rest is for
+// the one call that exceeds it, and for garbage. See the type growing for how responses are admitted before they start to grow.
 //
 // A response that has been sent stays in memory until the next garbage collection, so it counts until then. A call that needs this
 // memory triggers a GC.
@@ -41,8 +42,8 @@ type Memory struct {
 
 	mu         sync.Mutex
 	garbage    garbage
-	bound      int64 // the shared limit, for all calls except beyond
-	used       int64 // bytes held by all calls except beyond, the one call that may exceed the limit
+	bound      int64 // the shared limit, which applies to all calls except the one in the field beyond
+	used       int64 // bytes held by all calls except the one in the field beyond, which may exceed the limit
 	beyond     *Share
 	growing    [classes]growing
 	waiting    []*waiter
@@ -212,8 +213,8 @@ func (w *waiter) class() class {
 	return max(s.class, classOf(s.held+w.bytes-s.free))
 }
 
-// mayPass reports whether the call may take memory ahead of waiting calls. Only calls that are entering a size class queue behind each
-// other. The caller holds the lock.
+// mayPass reports whether the call may take memory ahead of the calls that are waiting. A call has to queue only if this request moves
+// its response into a new size class, and a waiting call needs memory in that class too. The caller holds the lock.
 func (w *waiter) mayPass() bool {
 	s, joins := w.share, w.class()
 	return joins == s.class || s.memory.beyond == s ||
@@ -241,7 +242,7 @@ func (w *waiter) take() bool {
 		m.collect()
 		w.collects = true
 		return false
-	case m.beyond != nil || m.used > m.bound: // compressed responses can push used above the limit
+	case m.beyond != nil || m.used > m.bound: // compressed responses can push m.used above the limit
 		return false
 	case m.garbage.bytes() <= m.bound/8:
 		m.beyond = s
@@ -257,7 +258,7 @@ func (w *waiter) take() bool {
 	return true
 }
 
-// room returns the limit on total usage that applies to a response of the given size.
+// room returns the limit that the memory of all responses together must stay within when a response of the given size takes more.
 func (m *Memory) room(size int64) int64 {
 	if size <= passingShare {
 		return m.bound
@@ -287,8 +288,8 @@ func (s *Share) Close() {
 	m.settle()
 }
 
-// keep shrinks the reservation to the size of the encoded response, which now only waits to be sent. If the response then fits within
-// the shared limit, another call may exceed the limit.
+// keep shrinks the reservation to the size of the encoded response, which now only waits to be sent. If this call was the one that
+// exceeded the shared limit and its response now fits, another call may exceed the limit in its place.
 func (s *Share) keep(bytes int64) {
 	m := s.memory
 	m.mu.Lock()
@@ -307,8 +308,8 @@ func (s *Share) keep(bytes int64) {
 	m.settle()
 }
 
-// settle moves the exceeding call back under the shared limit if its response is complete and fits, and then serves the waiting calls.
-// The caller holds the lock.
+// settle checks the one call that is allowed to exceed the shared limit. If its response is complete and fits within the limit, the
+// call counts as a normal call again. settle then grants memory to the waiting calls. The caller holds the lock.
 func (m *Memory) settle() {
 	if s := m.beyond; s != nil && s.built && m.used+s.held <= m.room(s.held) {
 		m.beyond = nil

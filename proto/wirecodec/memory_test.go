@@ -54,7 +54,8 @@ func TestAnswersWaitForMemory(t *testing.T) {
 	})
 }
 
-// A call's waits add up, so a call that occasionally gets a little memory is refused as soon as one that gets none.
+// The waiting times of a call add up. So a call that occasionally gets a little memory is refused after the same time as a call that
+// gets none.
 func TestWaitsAddUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMemory(2500 << 10)
@@ -104,7 +105,7 @@ func TestWorkIsNoWaiting(t *testing.T) {
 	})
 }
 
-// A large response is admitted exactly if the earlier ones leave room for another of their size.
+// A large response is admitted if, and only if, the earlier large responses leave room for one more of their size.
 func TestLargeAnswersBeginIfTheyMayFit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMemory(1000 << 20) // 300 MiB for large responses

@@ -11,7 +11,7 @@ import (
 // A call's memory is released when its response has been sent, not when the handler returns, because the response stays in memory
 // until the client has read it.
 //
-//	Unary ─► handler takes of ShareOf(ctx) ─► sending ─► Marshal ─► gRPC sends ─► Close
+//	Unary ─► handler reserves memory from ShareOf(ctx) ─► sending ─► Marshal ─► gRPC sends ─► Close
 
 type shareKey struct{}
 
@@ -44,7 +44,7 @@ func (m *Memory) Unary(ctx context.Context, request any, _ *grpc.UnaryServerInfo
 	return &sending{answer, s}, nil
 }
 
-// small reports whether the call stayed within its free share.
+// small reports whether the call has used no more than freeShare, the memory that is not counted.
 func (s *Share) small() bool {
 	s.memory.mu.Lock()
 	defer s.memory.mu.Unlock()

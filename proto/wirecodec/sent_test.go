@@ -58,7 +58,7 @@ func (c pausedConn) Read(b []byte) (int, error) {
 	return c.Conn.Read(b[:min(len(b), 4096)])
 }
 
-// sends signals when gRPC has finished a call, so that its response only waits for the client to read it.
+// sends is a channel that signals when gRPC has finished a call. From then on, the response only waits for the client to read it.
 type sends chan struct{}
 
 func (sends) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context   { return ctx }

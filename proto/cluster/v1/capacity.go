@@ -6,10 +6,11 @@ import (
 )
 
 const (
-	// replicasPerNode is the target number of data replicas on a node. It is high enough to balance the nodes, and low enough for each
-	// Raft entry to batch many commands.
+	// replicasPerNode is the target number of data replicas on a node. It is high enough that replicas can be spread evenly over the
+	// nodes, and low enough that each group gets enough commands to batch many into one Raft entry.
 	replicasPerNode = 4
-	// maxStreamGroupsByNodes caps the stream groups that are recommended by node count alone, because every query calls all of them.
+	// maxStreamGroupsByNodes caps the number of stream groups that is recommended from the node count alone. The cap exists because
+	// every query calls all stream groups.
 	maxStreamGroupsByNodes = 8
 	maxGroupsByNodes       = 1024
 )
@@ -20,7 +21,7 @@ type Capacity struct {
 	Nodes int
 	// Groups is the number of data groups that gives each node about four replicas.
 	Groups int
-	// StreamGroups is the number of groups that can take streams without sharing a node.
+	// StreamGroups is the number of groups that can hold streams such that no node has replicas of two of these groups.
 	StreamGroups int
 	// SmallZones are the zones that have so few nodes that they reduce StreamGroups.
 	SmallZones []string
@@ -86,7 +87,8 @@ func newZoneSpread(sizes []int, replicas int) zoneSpread {
 	return spread
 }
 
-// groups returns how many groups fit, up to a limit, if a node holds at most perNode replicas.
+// groups returns how many groups can be placed on the nodes if each node holds at most perNode replicas. The result is capped at the
+// given limit.
 func (s zoneSpread) groups(perNode, limit int) int {
 	count := 1
 	for count < limit && s.fit(count+1, perNode) {

@@ -7,8 +7,8 @@ import (
 )
 
 // CheckDirectory checks the invariants of a map that the directory stores. The map must be valid (see NewMap), and range ids and
-// replica ids must be unique. Each group must have founders, a voter, only known roles, and at most one replica on a node. Every id in
-// use must be below the next id to be assigned.
+// replica ids must be unique. Each group must list its founders (the replicas that it was created with). It must also have a voter,
+// only known roles, and at most one replica on each node. Every id in use must be below the next id to be assigned.
 func CheckDirectory(source *RangeMap) error {
 	if err := CheckRangeIDs(source); err != nil {
 		return err

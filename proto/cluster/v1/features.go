@@ -10,7 +10,8 @@ const (
 	FeatureNamedCalls Feature = SecondFormat
 	// FeatureAddressReuse: a node may register at the address that another node had.
 	FeatureAddressReuse Feature = SecondFormat
-	// FeatureActivationCommand: data formats are activated by a dedicated command, which stops any replica that still runs the first release.
+	// FeatureActivationCommand: a data format is activated by a dedicated Raft command. A replica that still runs the first release
+	// stops when it reaches that command.
 	FeatureActivationCommand Feature = SecondFormat
 	// FeatureTakeOver: the directory records when the cluster took over its bucket.
 	FeatureTakeOver Feature = SecondFormat
@@ -29,14 +30,15 @@ const (
 
 	// FeatureRebalancing: the directory stores a plan for balancing the groups.
 	FeatureRebalancing Feature = FifthFormat
-	// FeatureFollowingCopies: a range move streams changes during the initial copy, instead of only after it.
+	// FeatureFollowingCopies: a range move sends new changes to the destination while the initial copy is still running, instead of
+	// only afterwards.
 	FeatureFollowingCopies Feature = FifthFormat
 
 	// FeatureBackups: backups are scheduled and recorded, and groups are restored from them.
 	FeatureBackups Feature = SixthFormat
 	// FeatureComparisons: the replicas of a group are compared.
 	FeatureComparisons Feature = SixthFormat
-	// FeatureForgetBlocks: blocks can be removed from the index without their objects.
+	// FeatureForgetBlocks: blocks can be removed from the index without deleting their objects.
 	FeatureForgetBlocks Feature = SixthFormat
 	// FeatureStrayHandover: a group forwards tombstones that lie outside its ranges to the groups that own them.
 	FeatureStrayHandover Feature = SixthFormat
@@ -50,14 +52,16 @@ const (
 	FeatureReplacedBlocks Feature = EighthFormat
 	// FeatureConfirmedDeletions: leaders check that the objects of a deleted tenant are gone.
 	FeatureConfirmedDeletions Feature = EighthFormat
-	// FeatureStandingApprovals: an approved retention period stays approved for as long as it is in use.
+	// FeatureStandingApprovals: once an operator has approved a retention period, the approval holds for as long as that period is in
+	// use.
 	FeatureStandingApprovals Feature = EighthFormat
 
-	// FeatureUnindexedBlocks: accepted blocks of level 1 are listed in one row for each tenant and shard, and are not indexed.
+	// FeatureUnindexedBlocks: the level-1 blocks that a tenant's group accepts from transfers are not indexed. They are only listed,
+	// in one row for each tenant and shard.
 	FeatureUnindexedBlocks Feature = NinthFormat
 	// FeatureBundledTransfers: an outbox stores the transfers of a job together.
 	FeatureBundledTransfers Feature = NinthFormat
-	// FeatureJobSize: the size of compaction jobs of segments is a setting of the cluster.
+	// FeatureJobSize: the size of the compaction jobs that merge segments is a cluster setting.
 	FeatureJobSize Feature = NinthFormat
 )
 

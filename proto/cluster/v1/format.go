@@ -1,9 +1,10 @@
 package clusterv1
 
-// FirstFormat is the first data format. A record whose format is 0 has this one.
+// FirstFormat is the first data format. A stored format number of 0 also means this format.
 const FirstFormat = 1
 
-// SecondFormat adds named calls, the bucket takeover and retention approvals.
+// SecondFormat adds calls that carry the ids of the intended cluster and node, the record of the bucket takeover, and retention
+// approvals.
 const SecondFormat = 2
 
 // ThirdFormat stores compacted blocks inside their transfers.

@@ -8,10 +8,9 @@ import (
 
 // The hash functions must never change, because all data would have to be migrated. H is XXH64 with seed 0.
 //
-//	TENANT  point = H(tenant) with its low 16 bits replaced by the high 16 bits
-//	        of H(shard): a tenant is a span of 65,536 points, and a huge tenant
-//	        can still be split by shard.
-//	STREAM  point = H(shard), of the shard as big-endian uint32.
+//	TENANT  point = H(tenant), with its low 16 bits replaced by the high 16 bits of H(shard). So each tenant has a span of
+//	        65,536 points, and a huge tenant can still be split by shard.
+//	STREAM  point = H(shard), where the shard is hashed as a big-endian uint32.
 
 const tenantSpanSize = 1 << 16
 

@@ -22,8 +22,8 @@ func (n *Node) Gone() bool {
 	return n.GetState() == NodeState_NODE_STATE_LOST || n.GetState() == NodeState_NODE_STATE_REMOVED
 }
 
-// Newer returns whichever of two records of a node comes from the later start, and so has the current addresses. It returns a on a
-// tie. Either record may be nil.
+// Newer takes two records of one node, and returns the one from the node's more recent start, which has the current addresses. On a
+// tie it returns the first record. Either record may be nil.
 func Newer(a, b *Node) *Node {
 	if a == nil || b != nil && b.GetBoots() > a.GetBoots() {
 		return b

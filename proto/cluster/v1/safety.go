@@ -54,7 +54,8 @@ func (s *Settings) Check(format uint32) error {
 	return NeedsFormat("a schedule of backups or comparisons", FeatureBackups.Format(), format)
 }
 
-// NeedsFormat returns an error if the active data format is older than the needed one. The text what names the feature in the error.
+// NeedsFormat returns an error if the active data format is older than the needed one. The first argument names the feature in the
+// error.
 func NeedsFormat(what string, needed, active uint32) error {
 	if active < needed {
 		return fmt.Errorf("%s takes data format %d, the cluster uses %d: once all nodes run this release, run: skerry upgrade finalize", what, needed, active)
@@ -65,11 +66,11 @@ func NeedsFormat(what string, needed, active uint32) error {
 // Loading reports whether groups are being loaded from a backup.
 func (r *Restoration) Loading() bool { return r.GetState() == Restoration_STATE_LOADING }
 
-// Open reports whether a restore is unfinished, which lasts until the index has caught up with the bucket.
+// Open reports whether a restore is unfinished. A restore finishes when the index has caught up with the bucket.
 func (r *Restoration) Open() bool { return r.Loading() || r.GetState() == Restoration_STATE_LOADED }
 
-// MayBeCopy reports whether the cluster was restored from another cluster that may still be in use. That is the case until it
-// supersedes the original or catches up with the bucket.
+// MayBeCopy reports whether this cluster was restored from a backup of another cluster that may still be in use. The original counts
+// as possibly in use until this cluster supersedes it or has caught up with the bucket.
 func (c *Cluster) MayBeCopy() bool {
 	r := c.GetRestoration()
 	return r.Open() && r.GetClusterId() != c.GetClusterId() && !c.Supersedes(r.GetClusterId())
@@ -80,8 +81,8 @@ func (g *Group) Differing() []*Difference {
 	return slices.DeleteFunc(slices.Clone(g.GetComparison().GetDifferences()), func(d *Difference) bool { return g.Replica(d.GetReplicaId()) == nil })
 }
 
-// Repairs reports whether the differing replicas will be replaced automatically. That requires a majority that agrees, and is not done
-// again if a replacement has just failed to remove the difference.
+// Repairs reports whether the differing replicas will be replaced automatically. That requires that a majority of the replicas agree
+// with each other. Replicas are not replaced a second time if a replacement has just failed to remove the difference.
 func (c *Comparison) Repairs() bool { return c.GetMajority() && len(c.GetReplaced()) == 0 }
 
 // DescribeDifferences formats the nodes and tables that differ, for messages.

@@ -5,8 +5,9 @@ import "slices"
 // MaxPredecessors bounds the list of superseded clusters. The oldest are dropped.
 const MaxPredecessors = 32
 
-// Supersede records, in a cluster that is about to be created, that it replaces an old cluster and all predecessors of that cluster.
-// Their nodes and routers stop when they contact the new cluster. Supersede returns false if the data format cannot record this.
+// Supersede records that this cluster, which is about to be created, replaces an old cluster and all predecessors of the old cluster.
+// Nodes and routers of the replaced clusters stop when they contact this one. Supersede returns false if the data format cannot record
+// this.
 func (c *Cluster) Supersede(old *Cluster) bool {
 	if !c.Supports(FeatureSuccession) {
 		return false

@@ -1,7 +1,8 @@
 package clusterv1
 
-// TakenOver reports whether the cluster owns the dead letters and placement rules in its bucket. Until then they belong to the
-// metastore that it is replacing, if any. Clusters of the first data format record no takeover, and always own them.
+// TakenOver reports whether the cluster has taken over the dead letters and placement rules in its bucket. Before the takeover, they
+// belong to the metastore that the cluster is replacing, if there is one. A cluster with the first data format records no takeover,
+// and always owns them.
 func (c *Cluster) TakenOver() bool {
 	return c.GetTakenOverAt() != 0 || !c.Supports(FeatureTakeOver)
 }

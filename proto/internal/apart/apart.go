@@ -3,10 +3,11 @@ package apart
 
 import "google.golang.org/protobuf/encoding/protowire"
 
-// Decode passes each occurrence of the field apart to take, and decodes all other fields into message. It returns false on any error.
-// The caller then falls back to UnmarshalVT, which produces the error message.
+// Decode decodes a message in which one field, given by its number, has a custom decoder. It passes each occurrence of that field to
+// the function take, and decodes all other fields into the message. It returns false on any error. The caller then falls back to
+// UnmarshalVT, which produces the error message.
 func Decode(data []byte, message interface{ UnmarshalVT([]byte) error }, apart protowire.Number, take func([]byte) bool) bool {
-	// Consecutive other fields are collected and decoded in one call.
+	// Each run of consecutive fields that need no custom decoder is collected, and then decoded in one call.
 	others := data[:0]
 	for len(data) > 0 {
 		number, kind, size := protowire.ConsumeField(data)

@@ -2,8 +2,9 @@ package metastorev1
 
 import "sync"
 
-// DecodeBlock is like UnmarshalVT into a new block, but makes a tenth of the allocations, because all datasets, lists and strings
-// share one allocation each. A retained string keeps the whole encoded block in memory, so clone strings that outlive the block.
+// DecodeBlock is like UnmarshalVT into a new block, but makes a tenth of the allocations. It allocates once for all datasets, once for
+// all lists of a kind, and once for all strings. Keeping one of the strings therefore keeps the whole encoded block in memory, so
+// clone any string that outlives the block.
 func DecodeBlock(data []byte) (*BlockMeta, error) {
 	d := &blockMemory{whole: string(data)}
 	return d.decode(data)
@@ -17,8 +18,8 @@ func EncodedBlock(data []byte) *BlockMeta { return &BlockMeta{unknownFields: dat
 // The decoder retains at most a few MiB between calls, and is not safe for concurrent use.
 type BlockDecoder struct {
 	memory blockMemory
-	// Seal makes DecodeMore leave the datasets of most level-1 blocks encoded. Such a block is valid and encodes to the whole block,
-	// but only its scalar fields and its tenant can be read. Use Whole to decode the rest.
+	// Seal, if set, makes DecodeMore leave the datasets of most level-1 blocks undecoded. Such a sealed block is valid, and encoding
+	// it gives the complete block, but only its scalar fields and its tenant can be read. Use the method Whole to decode the rest.
 	Seal bool
 	// borrowed and sources track the blocks from DecodeMore until Release.
 	borrowed []*blockMemory
@@ -340,7 +341,8 @@ type fieldReader struct {
 	at     int
 	failed bool
 
-	// These describe the current field. Its value is number for a varint, and data[from:at] for bytes.
+	// These describe the current field. The value of a varint field is in number. The value of a length-delimited field is
+	// data[from:at].
 	tag    byte
 	number uint64
 	from   int

@@ -14,8 +14,8 @@ func DecodePoll(data []byte, request *PollCompactionJobsRequest) error {
 	return decodePoll(data, request, DecodeBlock)
 }
 
-// DecodeSealedPoll is like DecodePoll, for a server that only forwards the new blocks. Most level-1 blocks are left sealed: they
-// encode to the whole block, but only their scalar fields and their tenant can be read.
+// DecodeSealedPoll is like DecodePoll, for a server that only forwards the new blocks. Most level-1 blocks are left sealed, which
+// means that only their scalar fields and their tenant can be read. Encoding a sealed block still gives the complete block.
 func DecodeSealedPoll(data []byte, request *PollCompactionJobsRequest) error {
 	return decodePoll(data, request, func(data []byte) (*BlockMeta, error) {
 		memory := new(blockMemory)

@@ -8,9 +8,10 @@ import (
 // A level-1 block passes through a poll, a compaction decision and a transfer, and none of them reads its datasets. So such a block is
 // validated in its encoded form, and only its header is decoded. The result is called a sealed block.
 //
-// A sealed block has its scalar fields, and the start of the string table up to the last string that they refer to. The datasets and
-// the other strings are kept as unknown fields, so it still encodes to the whole block. Only blocks that would pass ValidateBlock and
-// CheckLimits are sealed. Sealing does not affect any result, so releases may differ in which blocks they seal.
+// In a sealed block, the scalar fields are decoded, and so is the string table up to the last string that these fields refer to. The
+// datasets and the other strings are kept as protobuf unknown fields, so encoding the block still gives the complete block. Only
+// blocks that would pass ValidateBlock and CheckLimits are sealed. Sealing does not affect any result, so releases may differ in which
+// blocks they seal.
 
 const (
 	sealedLevel = 1
@@ -26,7 +27,8 @@ func (d *blockMemory) seal(data []byte) bool {
 	d.block = BlockMeta{}
 	b := &d.block
 	d.table, d.rest = d.table[:0], room(d.rest, len(data))
-	// strings counts the string table. highest is the largest string reference in the datasets, and header the largest in the header.
+	// These are the number of entries in the string table so far, the largest string reference in the datasets, and the largest string
+	// reference in the block's header.
 	var strings, highest, header uint64
 	for at := 0; at < len(data); {
 		tag, number, content, next := strictField(data, at)
@@ -52,7 +54,8 @@ func (d *blockMemory) seal(data []byte) bool {
 		case tag == blockID:
 			b.Id = string(content)
 		case tag == blockTenant || tag == blockCreatedBy:
-			// The decoded table must include this string. Give up if strings have already been skipped.
+			// The decoded part of the string table must include the string that this field refers to. Give up if any strings have
+			// already been left undecoded.
 			if number > header && strings > uint64(len(d.table)) {
 				return false
 			}
@@ -105,7 +108,8 @@ func highestRef(data []byte) (highest uint64, valid bool) {
 	return highest, true
 }
 
-// highestLabel returns the highest reference in packed label sets, and whether they are an exact sequence of sets.
+// highestLabel returns the highest string reference in a packed list of label sets. It also reports whether the list consists only of
+// complete sets.
 func highestLabel(packed []byte) (highest uint64, whole bool) {
 	var left uint64 // references left in the current label set
 	for at := 0; at < len(packed); at++ {

@@ -78,7 +78,8 @@ func TestSealingChangesNothing(t *testing.T) {
 		if block.GetCompactionLevel() != 1 {
 			continue
 		}
-		// A later tenant field, a tenant that is too long, and a number of more than 64 bits in a dataset.
+		// Append one of these to the block: a second tenant field, a tenant name that is too long, or a dataset with a number of more
+		// than 64 bits.
 		long := append([]byte{11<<3 | 2, 0x81, 0x20}, bytes.Repeat([]byte{'x'}, metastorev1.MaxTenantBytes+1)...)
 		for _, more := range [][]byte{
 			{3 << 3, byte(len(block.GetStringTable()) - 1)},

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Names identify the node that a call is meant for, or the node that responded. They are sent as gRPC headers. An address alone is not
-// enough, because it may have passed to another node, even one of another cluster.
+// Names holds the cluster id and node id of the node that a call is meant for, or of the node that responded. The ids are sent as gRPC
+// headers. An address alone is not enough, because it may meanwhile belong to another node, even one of another cluster.
 type Names struct {
 	ClusterID string
 	// NodeID is empty if only the cluster is known.
@@ -51,7 +51,8 @@ func CalledNames(ctx context.Context) Names {
 	return namesIn(md)
 }
 
-// KnowsNames reports whether the caller's release supports named calls, even if this call's names are empty.
+// KnowsNames reports whether the caller runs a release that sends Names with its calls. It is true even if the ids in this call are
+// empty.
 func KnowsNames(ctx context.Context) bool {
 	md, _ := metadata.FromIncomingContext(ctx)
 	return len(md[clusterHeader]) > 0
@@ -60,7 +61,8 @@ func KnowsNames(ctx context.Context) bool {
 // Answer sets the response headers that identify the responding node.
 func (n Names) Answer(ctx context.Context) error { return grpc.SetHeader(ctx, n.headers()) }
 
-// Mismatch returns an error if the actual node, is, differs from the intended node, n. An empty name in n matches any node.
+// Mismatch returns an error if the actual node (the argument) differs from the intended node (the receiver). An empty id in the
+// receiver matches any node.
 func (n Names) Mismatch(is Names) error {
 	switch {
 	case n.ClusterID != "" && is.ClusterID == "":
@@ -73,11 +75,11 @@ func (n Names) Mismatch(is Names) error {
 	return nil
 }
 
-// NamedClient returns a client whose calls carry the intended names and reject responses from any other node. Such a call fails with
-// UNAVAILABLE, and has had no effect on the intended cluster.
+// NamedClient returns a client whose calls carry the ids of the intended cluster and node. If any other node responds, the call fails
+// with UNAVAILABLE, and has had no effect on the intended cluster.
 //
-// The first release responds without names. Its responses are accepted unless demanded is set, in which case the client verifies the
-// node's identity with a Hello call.
+// Nodes of the first release respond without ids. Such responses are accepted as they are, unless the parameter demanded is set. In
+// that case the client verifies the node's identity with a Hello call.
 func NamedClient(channel grpc.ClientConnInterface, meant Names, demanded bool) NodeServiceClient {
 	return NewNodeServiceClient(&namedChannel{channel, meant, demanded, meant.headers()})
 }
@@ -131,8 +133,8 @@ func (c *namedChannel) check(ctx context.Context, header metadata.MD, outcome er
 	return outcome
 }
 
-// local reports whether an error may come from gRPC itself or from an interceptor. Such errors carry no names. They are safe to
-// accept, because callers do not treat them as a decision by the node.
+// local reports whether an error may come from gRPC itself or from an interceptor. Such errors do not identify the responding node.
+// They are safe to accept anyway, because callers do not treat them as a decision by the node.
 func local(err error) bool {
 	if err == nil {
 		return false
