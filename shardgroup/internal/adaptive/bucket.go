@@ -40,12 +40,12 @@ func (m *Manager) read(ctx context.Context, name string, decode func([]byte) err
 	return nil
 }
 
-// write replaces both objects, and still tries the second if the first fails. Before each write it checks with the directory that this
-// is still the only manager.
+// write replaces the rules object and the statistics object, and still tries the second if the first fails. Before each write it
+// checks with the directory that this node is still the only manager.
 //
-// A successor waits for PutTimeout before its first write, so the writes of two managers do not interleave. The exceptions are a
-// process that is suspended between check and write, and a store that carries out a request after its timeout. An old object then
-// stays for one interval, and readers ignore it because its created_at is older.
+// The next manager waits for PutTimeout before its first write, so the writes of two managers normally do not interleave. They can
+// interleave if a process is suspended between check and write, or if the object store carries out a request after its timeout. The
+// outdated object then stays in the bucket for one interval, and readers ignore it because its created_at is older.
 func (m *Manager) write(ctx context.Context, p *published) error {
 	err := errors.Join(m.put(ctx, "rules", rulesName, p.rules.MarshalVT), m.put(ctx, "stats", statsName, p.stats.MarshalVT))
 	if err == nil {
@@ -59,7 +59,7 @@ func (m *Manager) write(ctx context.Context, p *published) error {
 func (m *Manager) put(ctx context.Context, what, name string, encode func() ([]byte, error)) error {
 	content, err := encode()
 	if err == nil {
-		// The timeout includes the leadership check, because the check's result is only as fresh as the start of the check.
+		// The timeout starts before the leadership check, because the check only proves leadership as of the moment it started.
 		attempt, cancel := context.WithTimeout(ctx, m.options.PutTimeout)
 		defer cancel()
 		if err = m.cluster.Leads(attempt); err == nil {

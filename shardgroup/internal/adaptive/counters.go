@@ -17,18 +17,19 @@ import (
 )
 
 const (
-	// maxCounters and maxTenantCounters limit the counters of a process and of one tenant. They take about 30 MB, without names.
+	// maxCounters limits the number of counters in a process, and maxTenantCounters the number for one tenant. A full table takes
+	// about 30 MB, not counting the names.
 	maxCounters       = 100_000
 	maxTenantCounters = maxCounters / 4
-	// These constants limit the size of the names of one counter and of all counters. Pyroscope's own names are shorter than 1 KiB.
+	// maxNameBytes limits the size of one counter's names, and maxNamesBytes the total for all counters. The names that Pyroscope
+	// generates are shorter than 1 KiB.
 	maxNameBytes, maxNamesBytes = 2 << 10, 32 << 20
-	// A counter is dropped after it has been idle for forgetAfter, or already after giveWayAfter if there is no room for a new
-	// counter.
+	// A counter is dropped once it has been idle for forgetAfter. If there is no room for a new counter, the shorter giveWayAfter applies.
 	forgetAfter, giveWayAfter = 15 * time.Minute, time.Minute
 	// sweepPause is the minimum time between two searches for idle counters while the table is full.
 	sweepPause = 10 * time.Second
-	// oldAfter is the age beyond which a segment is not counted. Such a segment is being restored or comes from a wrong clock, and
-	// says nothing about the current load.
+	// oldAfter is the age beyond which a segment is not counted. Such a segment is being restored, or its writer's clock is wrong, so
+	// it says nothing about the current load.
 	oldAfter = 5 * time.Minute
 	// pageCounters and pageBytes limit one page. The last counter of a page may exceed the byte limit.
 	pageCounters, pageBytes = 10_000, 2 << 20
@@ -69,8 +70,8 @@ func NewCounters(process string, now func() time.Time, metrics *Metrics) *Counte
 	}
 }
 
-// Sample holds the names and sizes that are counted for a block. It does not keep the decoded block, because the queues in which adds
-// wait account only for the encoded size.
+// Sample holds the names and sizes that are counted for a block. It does not keep the decoded block in memory, because the queues of
+// pending AddBlock calls account only for a block's encoded size.
 type Sample struct {
 	shard    uint32
 	owner    string
@@ -161,7 +162,7 @@ func (c *Counters) room(key adaptive.Key) bool {
 	return len(c.order) < c.max && c.tenants[key.Tenant] < c.maxTenant && c.names+nameBytes(key) <= maxNamesBytes
 }
 
-// sweep drops the counters that have been idle for longer than idle.
+// sweep drops the counters that have not been updated within the given duration.
 func (c *Counters) sweep(now time.Time, idle time.Duration) {
 	c.swept = now
 	c.order = slices.DeleteFunc(c.order, func(old *counter) bool {

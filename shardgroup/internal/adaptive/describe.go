@@ -57,7 +57,8 @@ func (p *published) find(tenant, name string) (int, bool) {
 	return slices.BinarySearchFunc(p.rows, name, func(r row, name string) int { return r.compare(tenant, name) })
 }
 
-// skewed counts the datasets whose load is so uneven, by the true standard deviation, that round-robin would suit them better.
+// skewed counts the datasets whose load is so uneven across their shards that round-robin would suit them better. It uses the true
+// standard deviation of the load.
 func (p *published) skewed() int {
 	n := 0
 	for _, r := range p.sorted() {

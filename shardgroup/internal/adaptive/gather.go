@@ -16,7 +16,7 @@ const (
 	gatherTimeout = 5 * time.Second
 	// gatherAtOnce limits the nodes that are queried in parallel, because each response may be several megabytes.
 	gatherAtOnce = 8
-	// maxPages is more pages than a node can return within the limits on its counters.
+	// maxPages limits the pages read from one node. A node that stays within the limits on its counters never has this many.
 	maxPages = 2 * (maxCounters/pageCounters + (maxNamesBytes+64*maxCounters)/pageBytes)
 )
 
@@ -113,8 +113,8 @@ func (g *gathered) askOne(ctx context.Context, node string) (answer, error) {
 	return answer{}, fmt.Errorf("it has more than %d pages", maxPages)
 }
 
-// take calls add with the growth of each of a node's counters. For a process seen for the first time, the values count as growth only
-// if the process started after the manager's first query. Otherwise they are only a baseline.
+// take passes the growth of each of a node's counters to the callback add. If the node's process is seen for the first time, its
+// values count as growth only if it started after the manager's first query. Otherwise they are only a baseline.
 func (g *gathered) take(a answer, add addSample) {
 	before := g.processes[a.process]
 	if before == nil {

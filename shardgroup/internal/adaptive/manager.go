@@ -44,12 +44,12 @@ type Manager struct {
 	clock func() planner.Time
 	since planner.Time
 
-	// Only the goroutine of Run uses the following fields.
+	// The following fields are used only by the goroutine that calls Run.
 	gathered   *gathered
 	stats      *adaptive.Statistics
 	ruler      *adaptive.Ruler // nil until the bucket has been read
-	created    planner.Time    // never decreases, even if the nodes' clocks differ
-	dropped    [2]uint64       // dropped rates and rules that the metric already includes
+	created    planner.Time    // created_at of the objects; never decreases, even if the nodes' clocks differ
+	dropped    [2]uint64       // numbers of dropped rates and dropped rules that were already added to the metric
 	lastLogged string          // text of the last logged error
 	sampled    planner.Time    // when a counter last grew; 0 for never
 
@@ -60,7 +60,8 @@ type Manager struct {
 	idle      bool
 }
 
-// NewManager returns a manager for one term of directory leadership. It calls now only once, and then uses the monotonic clock.
+// NewManager returns a manager for one term of directory leadership. The manager reads the wall clock only once, and then uses the
+// monotonic clock.
 func NewManager(options Options, cluster Cluster, node string, now func() time.Time, log *zap.Logger, metrics *Metrics) *Manager {
 	options = options.WithDefaults()
 	began, started := now(), time.Now()
@@ -151,8 +152,8 @@ func (m *Manager) update(ctx context.Context) (outcome, error) {
 	case now.Sub(m.since) < max(m.options.Confidence, m.options.PutTimeout):
 		return waiting, missed
 	case !m.takenOver(), m.sampled == 0, now.Sub(m.sampled) > m.options.Config.StatsRetention:
-		// If clients add nothing here, they may have gone back to another metastore, which then writes its own rules. This manager
-		// must not overwrite those with empty rules.
+		// If clients add no blocks to this cluster, they may have gone back to another metastore, which then writes its own rules.
+		// This manager must not overwrite those with empty rules.
 		return idle, missed
 	}
 	switch err := m.write(ctx, p); {
@@ -189,8 +190,8 @@ func (m *Manager) gather(ctx context.Context) error {
 	return err
 }
 
-// load initializes the manager from the objects in the bucket. An object that cannot be decoded is treated as missing and will be
-// replaced, because distributors cannot start with it.
+// load initializes the manager from the objects in the bucket. An object that cannot be decoded is treated as missing, so that it gets
+// replaced: distributors cannot start while an object is damaged.
 func (m *Manager) load(ctx context.Context) error {
 	rules, stats := &adaptiveplacement.PlacementRules{}, &adaptiveplacement.DistributionStats{}
 	if err := m.read(ctx, rulesName, rules.UnmarshalVT, rules.Reset); err != nil {

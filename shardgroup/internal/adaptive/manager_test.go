@@ -22,7 +22,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// fakeCluster simulates nodes with counters, and the choice of the manager.
+// fakeCluster simulates nodes with counters, and decides which manager is the current one.
 type fakeCluster struct {
 	mu sync.Mutex
 	// nodes has the counters of each node. A simulated restart replaces them.
@@ -158,7 +158,7 @@ func (b *testBucket) written() int {
 	return b.puts
 }
 
-// fail makes reads, and writes of some objects, fail from now on.
+// fail makes all later reads fail, and also later writes of the given objects.
 func (b *testBucket) fail(get error, put map[string]error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -217,7 +217,7 @@ const (
 	mib      = 1 << 20
 )
 
-// write adds 1 MiB/s to one dataset, in two shards on two nodes, for the given number of intervals.
+// write simulates traffic of 1 MiB/s to one dataset, in two shards on two nodes, for the given number of intervals.
 func (c *fakeCluster) write(intervals int) {
 	for range intervals * 3 {
 		time.Sleep(interval / 6)
@@ -254,7 +254,7 @@ func TestManagerWrites(t *testing.T) {
 		if len(rules.Datasets) != 1 || rules.Tenants[0].TenantId != "acme" || rules.Datasets[0].Name != "shop" || rules.CreatedAt != stats.CreatedAt {
 			t.Fatalf("got %v", rules)
 		}
-		// A rate of 1 MiB/s equals 8 units.
+		// A rate of 1 MiB/s needs 8 shards.
 		if n := rules.Datasets[0].DatasetShardLimit; n < 8 || n > 9 {
 			t.Errorf("%d shards", n)
 		}
@@ -309,7 +309,7 @@ func TestManagerIsSucceeded(t *testing.T) {
 				}
 				last = rules
 				for i, want := range []float64{0.25, 0.75} {
-					// The rate dips slightly when the predecessor's rate expires.
+					// The rate dips slightly when the rate inherited from the previous manager expires.
 					if got := float64(stats.Datasets[0].Usage[i]) / mib; got < 0.95*want || got > 1.01*want {
 						t.Fatalf("skew %v, step %d: the rate is %.3f, was %.3f: %v", skew, step, got, want, usage(stats))
 					}
@@ -366,7 +366,8 @@ func TestDeposedManagerWritesNothing(t *testing.T) {
 	})
 }
 
-// An idle cluster does not overwrite another metastore's objects, either before its first add or after adds have moved elsewhere.
+// An idle cluster does not overwrite another metastore's placement objects, neither before it gets its first block nor after clients
+// have switched to another metastore.
 func TestIdleManagerWritesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, bucket := newFakeCluster("a", "b"), newBucket()
@@ -419,7 +420,7 @@ func TestManagerLeavesObjectsToOthers(t *testing.T) {
 	})
 }
 
-// During the confidence period, rules are computed but not written.
+// During the initial period set by Options.Confidence, rules are computed but not written.
 func TestManagerGainsConfidence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, bucket := newFakeCluster("a", "b"), newBucket()
@@ -606,7 +607,8 @@ func TestGatheringIsWholeOrNothing(t *testing.T) {
 	}
 }
 
-// pagedCluster has only the methods that the first release required of a Cluster, as implementations in other programs may.
+// pagedCluster implements only the methods that the Cluster interface had in the first release. Implementations in other programs may
+// do the same.
 type pagedCluster struct {
 	pages map[uint64]*nodev1.PlacementSamplesResponse
 }

@@ -16,7 +16,7 @@ type Options struct {
 	Groups  groups.Groups
 	Cluster *cluster.Cluster
 	Disk    groups.Disk
-	// Host and Engine are needed because replicas that are not running can be backed up too.
+	// Host and Engine give access to replicas that are not running, which can be backed up too.
 	Host   *raft.Host
 	Engine *kv.Engine
 }

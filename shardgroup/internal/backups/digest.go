@@ -31,7 +31,8 @@ type Replica interface {
 	CheckRead(error) error
 }
 
-// Digest returns the progress of the digest at a mark entry. The first call for a mark makes the replica wait for that entry.
+// Digest returns the progress of the digest (checksum) of the replica's state as of a mark entry in the Raft log. The first call for a
+// mark makes the replica wait for that entry.
 func (s *Scans) Digest(replica Replica, mark []byte) (*nodev1.DigestReplicaResponse, error) {
 	s.mu.Lock()
 	if d := s.digest; d != nil && bytes.Equal(d.mark, mark) {

@@ -21,8 +21,8 @@ const (
 	pinsAtOnce = 64
 )
 
-// Pin pins the states of the requested groups. It reports failures for each group in the response, because the caller may be able to
-// pin these groups on other nodes.
+// Pin takes a consistent snapshot of the state of each requested group, for a backup to read. It reports failures per group in the
+// response, because the caller may be able to pin the failed groups on other nodes.
 func (b *Backups) Pin(ctx context.Context, request *nodev1.PinRequest) (*nodev1.PinResponse, error) {
 	if request.GetEnd() {
 		b.options.Scans.End(request.GetSession())

@@ -31,7 +31,8 @@ type Scans struct {
 	closed   bool
 }
 
-// NewScans returns the Scans of a node. rest returns how long a scan must pause, as a multiple of the time that it has just worked.
+// NewScans returns the Scans of a node. The function rest returns how long a scan must pause, as a multiple of the time that the scan
+// has just worked.
 func NewScans(rest func() float64) *Scans {
 	return &Scans{metrics: newMetrics(), rest: rest, sessions: map[string]*session{}}
 }
@@ -62,7 +63,7 @@ func (s *Scans) Close() {
 func (s *Scans) worked(ctx context.Context, kind string, bytes int, took time.Duration) {
 	s.metrics.bytes.WithLabelValues(kind).Add(float64(bytes))
 	s.metrics.seconds.WithLabelValues(kind).Add(took.Seconds())
-	// Cap the duration, because a piece that took longer was mostly waiting for something else.
+	// Cap the duration, because work that took longer than the cap was mostly waiting for something else.
 	loops.Pause(ctx, time.Duration(s.rest()*float64(min(took, 100*time.Millisecond))))
 }
 

@@ -65,7 +65,7 @@ func (s *Scans) Held() bool {
 	return false
 }
 
-// within runs do with the session locked.
+// within calls the given function with the session locked.
 func (s *Scans) within(id string, do func(*session) error) (err error) {
 	s.mu.Lock()
 	one := s.sessions[id]
@@ -141,7 +141,8 @@ func (s *Scans) Read(ctx context.Context, request *nodev1.ReadTableRequest) (*no
 	return response, err
 }
 
-// tablesOf returns the scan whose last or next table is the requested table. A request for table 0 may start a new scan.
+// tablesOf returns the scan that serves the request. The request must be for the table that the current scan produced last, or for the
+// next one. A request for table 0 may also start a new scan.
 func (one *session) tablesOf(request *nodev1.ReadTableRequest) (*tables, error) {
 	t, n := one.reading, request.GetNumber()
 	switch tx := one.states[request.GetGroupId()]; {

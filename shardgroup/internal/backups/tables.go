@@ -87,8 +87,8 @@ func (t *tables) advance() (err error) {
 	return nil
 }
 
-// period returns the number that all items of a table share: the partition for index rows, or the hour of the last change for rows of
-// replaced blocks. The tables of past periods do not change, so backups share them.
+// period returns the time period of an item; all items of one table have the same period. It is the partition for index rows, and the
+// hour of the last change for rows of replaced blocks. The tables of past periods do not change, so backups share them.
 func period(item *raftlogv1.Saved) uint64 {
 	if row := item.GetReplaced(); row != nil {
 		return uint64(row.GetChangedAt() / int64(time.Hour))

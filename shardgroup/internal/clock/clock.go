@@ -5,7 +5,8 @@
 //	                          ├─ slowly ─► steady time ─► log time of the directory
 //	                          └─ very slowly ─► running time ◄─► log time of the data groups
 //
-// Steady time and running time advance with the monotonic clock.
+// Steady time and running time both advance with the monotonic clock, so they do not follow jumps of the wall clock. Running time also
+// pauses while no data group has a leader.
 //
 // The package sends no messages: heartbeats carry the readings that nodes compare. All methods may be called concurrently.
 package clock
@@ -22,18 +23,18 @@ import (
 const (
 	// Tolerance is how far two clocks may be apart and still agree.
 	Tolerance = 10 * time.Second
-	// freshness is how long a clock comparison stays valid. It bridges times in which the directory has no leader.
+	// freshness is how long a clock comparison stays valid. It is long enough to cover periods in which the directory has no leader.
 	freshness = time.Minute
 	// slowest is the longest heartbeat round trip that is precise enough to compare clocks.
 	slowest = 2 * time.Second
-	// Slew limits how fast steady time approaches the majority's clock: by 1/Slew of the elapsed time. So a clock jump that lasts
-	// only seconds has almost no effect.
+	// Slew limits how fast steady time is corrected towards the majority's clock: by at most 1/Slew of the elapsed time. So a clock
+	// jump that lasts only seconds has almost no effect.
 	Slew = 10
 )
 
 // Clock is the time of one node.
 type Clock struct {
-	// now returns the current time. Durations between its results are accurate even if the wall clock jumps.
+	// The function now returns the current time. Differences between its results are accurate even if the wall clock jumps.
 	now func() time.Time
 	// off returns an offset that is added to the wall clock, for tests.
 	off func() time.Duration
@@ -42,10 +43,10 @@ type Clock struct {
 	started time.Time
 
 	mu sync.Mutex
-	// reference is the id of the directory leader's Reference, and elapsed is the time since that Reference started.
+	// reference is the id of the directory leader's Reference. The field elapsed is the time since that Reference was created.
 	reference uint64
 	elapsed   reading
-	// outcome is the result of the last comparison. If a majority agreed, compared holds the majority's time.
+	// outcome is the result of the last comparison. If a majority agreed, the field compared holds the majority's time.
 	outcome  outcome
 	compared reading
 	// steady is the steady time, or zero if there is none yet.
@@ -55,7 +56,7 @@ type Clock struct {
 	steps []step
 }
 
-// reading is the value of some clock at a moment, which is measured with Clock.now.
+// reading is the value that some clock had at one moment. That moment is measured with Clock.now.
 type reading struct {
 	at    time.Time
 	nanos int64
@@ -73,8 +74,8 @@ const (
 	nobody           // the directory's leader compares no clocks, as in the first release
 )
 
-// New returns a clock that has not been compared with other nodes yet. Durations between the results of now must be accurate.
-// off, which may be nil, returns an offset that is added to the wall clock.
+// New returns a clock that has not been compared with other nodes yet. The function now must measure elapsed time accurately. The
+// function off, which may be nil, returns an offset that is added to the wall clock.
 func New(now func() time.Time, off func() time.Duration, alone func() bool) *Clock {
 	if off == nil {
 		off = func() time.Duration { return 0 }
@@ -89,8 +90,8 @@ func (c *Clock) Moment() time.Time { return c.now() }
 
 func (c *Clock) wall(now time.Time) int64 { return now.UnixNano() + int64(c.off()) }
 
-// Compare processes the clock reference in a heartbeat response. sent is when the heartbeat was sent. The response is assumed to
-// have taken half of the round trip, with an error of at most that much.
+// Compare processes the clock reference in the response to a heartbeat that was sent at the given time. The response is assumed to
+// have taken half of the round trip, so the error is at most half of the round trip.
 func (c *Clock) Compare(sent time.Time, answer *nodev1.ClockReference) {
 	now := c.now()
 	c.mu.Lock()
@@ -236,8 +237,8 @@ func (c *Clock) follow(now time.Time) int64 {
 	return next
 }
 
-// goal returns the time that steady time approaches: the majority's clock, and not the node's own. Otherwise log time would jump
-// by the skew between two nodes at each change of leader.
+// goal returns the time towards which steady time is corrected: the majority's clock. If each node used its own clock instead, log
+// time would jump at each change of leader by the skew between the two nodes.
 func (c *Clock) goal(now time.Time) (int64, bool) {
 	switch verdict, ahead := c.judge(now); verdict {
 	case nodev1.ClockReport_VERDICT_AGREES, nodev1.ClockReport_VERDICT_WRONG:

@@ -16,7 +16,7 @@ type cluster struct {
 	off       []time.Duration
 	reference *Reference
 	reports   map[int]*nodev1.ClockReport
-	// there and back are the delays of a heartbeat and of its response.
+	// The network delays of a heartbeat and of its response.
 	there, back time.Duration
 }
 
@@ -183,7 +183,7 @@ func TestLogTimeNeitherJumpsNorStops(t *testing.T) {
 	}
 }
 
-// If log time is ahead of the clocks, as the first release could leave it, it continues from there.
+// If log time is ahead of the clocks, which could happen in the first release, it continues from its current value.
 func TestLogTimeGoesOnFromWhereItIs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(1)

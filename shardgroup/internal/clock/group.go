@@ -2,9 +2,9 @@ package clock
 
 import "time"
 
-// Group provides a group's log time, which is stamped on entries and used for planning. Data groups use running time. The
-// directory uses steady time, because people read the times in its records. If the last entry is ahead of that source, log time
-// continues from the entry.
+// Group provides a group's log time, which is stamped on entries and used for planning. Data groups take it from running time. The
+// directory takes it from steady time, because people read the timestamps in its records. If the timestamp of the group's last entry
+// is later than that time, log time continues from the timestamp.
 type Group struct {
 	clock     *Clock
 	directory bool
@@ -15,15 +15,15 @@ type Group struct {
 	led bool
 	// founding is true for the initial groups of a new cluster. Only they may start running time from the wall clock.
 	founding bool
-	// wasLed is true if the replica has ever lost a leader. lag is Clock.Lag at the last such loss.
+	// wasLed is true if the replica has ever lost a leader. The field lag is the value of Clock.Lag when that last happened.
 	wasLed bool
 	lag    time.Duration
-	// nanos is the last log time that was computed, and passed is the elapsed-time counter at that moment.
+	// nanos is the log time that was last computed. The field passed is the value of the elapsed-time counter at that moment.
 	nanos  int64
 	passed time.Duration
 }
 
-// Group returns the clock of a data group of which nothing is known yet.
+// Group returns the clock of a data group whose log time is not known yet.
 func (c *Clock) Group() *Group { return &Group{clock: c} }
 
 // Directory returns the clock of the directory.
@@ -67,15 +67,15 @@ func (g *Group) Applied(logTime int64) {
 	g.advance(g.clock.now(), logTime)
 }
 
-// Found records that the group is one of those with which the cluster is created.
+// Found marks the group as one of the initial groups of a new cluster.
 func (g *Group) Found() {
 	g.clock.mu.Lock()
 	defer g.clock.mu.Unlock()
 	g.founding = true
 }
 
-// Now returns the log time for a new entry. For an empty group that was added to the cluster later, it returns 0 until the node
-// learns the running time. If such a group started from the wall clock, it would pull all other groups forward.
+// Now returns the log time for a new entry. For an empty group that was added to the cluster later, it returns 0 until the node learns
+// the running time. If such a group started from the wall clock, it would move the log time of all other groups forward.
 func (g *Group) Now() time.Time {
 	c := g.clock
 	c.mu.Lock()

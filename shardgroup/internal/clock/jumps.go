@@ -8,7 +8,7 @@ import (
 // stepsMax bounds the steps that a clock remembers.
 const stepsMax = 64
 
-// step is a change of the wall clock against the monotonic clock.
+// step is a jump of the wall clock relative to the monotonic clock.
 type step struct {
 	// The wall clock when the step was noticed, in Unix nanoseconds.
 	landed int64
@@ -21,14 +21,15 @@ func (c *Clock) offset(now time.Time) time.Duration {
 	return time.Duration(c.wall(now)-c.started.UnixNano()) - now.Sub(c.started)
 }
 
-// noticeStep records a jump of the wall clock, if any, and returns the current offset. A backward jump cancels the earlier steps
-// with larger offsets, so the offsets in c.steps ascend. The caller must hold the lock.
+// noticeStep records a jump of the wall clock, if any, and returns the current offset. A backward jump removes the earlier steps that
+// have larger offsets, so c.steps stays sorted by offset. The caller must hold the lock.
 func (c *Clock) noticeStep(now time.Time) time.Duration {
 	offset := c.offset(now)
 	if (offset - c.steps[len(c.steps)-1].offset).Abs() <= Tolerance {
 		return offset
 	}
-	// If a forward jump is only partly undone, the remainder keeps that jump's time, because it may have been approved long ago.
+	// If a forward jump is only partly undone, record what remains under the time of the original jump. It must not look like a new
+	// jump, because the original jump may have been approved long ago.
 	landed := c.wall(now)
 	if cut := slices.IndexFunc(c.steps, func(s step) bool { return s.offset > offset }); cut >= 0 {
 		landed, c.steps = min(landed, c.steps[cut].landed), c.steps[:cut]

@@ -10,7 +10,7 @@ import (
 func TestJumpsAreMeasured(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const day = 24 * time.Hour
-		off := 365 * day // wrong from the start, which is no jump
+		off := 365 * day // an offset that exists from the start is not a jump
 		c := New(time.Now, func() time.Duration { return off }, func() bool { return true })
 		// set changes the clock's offset, and returns the wall clock time a minute later.
 		set := func(to time.Duration) int64 {
@@ -42,7 +42,7 @@ func TestJumpsAreMeasured(t *testing.T) {
 		want("a small step back after an approved jump", approved, 0)
 		set(0)
 
-		// A jump that was undone must not hide a new jump, once real time has reached the old jump's target.
+		// Real time passes the time to which the clock once jumped. That old jump was undone, and must not hide a new jump.
 		time.Sleep(40 * day)
 		right = set(0)
 		for i := range 3 * stepsMax {

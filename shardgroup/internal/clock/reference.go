@@ -21,8 +21,8 @@ func (c *Clock) Reference() *Reference {
 	return &Reference{clock: c, id: rand.Uint64() | 1, began: c.now()}
 }
 
-// Answer returns the clock part of a heartbeat response. clocks holds the last reports of all live nodes, and complete is true
-// if each of them has had time to report.
+// Answer returns the clock part of a heartbeat response, given the last clock reports of all live nodes. The parameter complete says
+// whether every live node has had time to report.
 func (r *Reference) Answer(clocks []*nodev1.ClockReport, complete bool) *nodev1.ClockReference {
 	now := r.clock.now()
 	answer := &nodev1.ClockReference{Id: r.id, Elapsed: int64(now.Sub(r.began))}
@@ -49,7 +49,7 @@ func (r *Reference) Answer(clocks []*nodev1.ClockReport, complete bool) *nodev1.
 	return answer
 }
 
-// latest returns the furthest running time of all nodes, so that all data groups share one.
+// latest returns the highest running time of any node, so that all data groups use the same running time.
 func (r *Reference) latest(clocks []*nodev1.ClockReport) int64 {
 	c := r.clock
 	c.mu.Lock()
@@ -62,8 +62,8 @@ func (r *Reference) latest(clocks []*nodev1.ClockReport) int64 {
 	return c.running.nanos
 }
 
-// begin initializes steady time on a leader that has none yet. It takes the lowest steady time of the other nodes, or else the
-// majority's clock. The lowest is safe, because a group whose log time is ahead continues from its own last entry.
+// begin initializes steady time on a leader that has none yet. It takes the lowest steady time of the other nodes, or the majority's
+// clock if they have none. A low value is safe, because a group whose log time is ahead continues from its own last entry.
 func (r *Reference) begin(now time.Time, answer *nodev1.ClockReference, steady []int64) {
 	at := answer.GetMajority()
 	if len(steady) > 0 {

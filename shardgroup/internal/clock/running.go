@@ -2,18 +2,18 @@ package clock
 
 import "time"
 
-// CatchUp limits how fast running time catches up with the wall clock after downtime: by 1/CatchUp of the elapsed time.
+// CatchUp limits how fast running time catches up with the wall clock after downtime: it gains at most 1/CatchUp of the elapsed time.
 const CatchUp = 100
 
-// running is one node's view of the cluster's running time, which data groups use as their log time. It continues from their
-// last entries, and pauses while none of the node's data groups has a leader. So neither downtime nor a wrong wall clock at
-// startup moves it.
+// running is one node's view of the cluster's running time, which data groups use as their log time. Running time continues from the
+// timestamps of those groups' last entries, and pauses while none of the node's data groups has a leader. So neither downtime nor a
+// wrong wall clock at startup advances it.
 type running struct {
 	// Unix nanoseconds; 0 until the node learns of a log time.
 	nanos int64
 	// led is the number of the node's data replicas that know a leader.
 	led int
-	// passed is the total time during which led was not 0, counted until the moment in the field at.
+	// passed is the total time during which at least one data replica knew a leader, as of the last call of Clock.run.
 	passed time.Duration
 	at     time.Time
 }
@@ -48,8 +48,8 @@ func (c *Clock) learn(now time.Time, reached int64) {
 	}
 }
 
-// Lag returns how far the log time of data groups is behind the wall clock. Adding it to a log time gives the wall clock time of
-// the same age.
+// Lag returns how far the log time of data groups is behind the wall clock. Adding the lag to a log time converts it to the wall clock
+// time that lies equally far in the past.
 func (c *Clock) Lag() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -64,8 +64,8 @@ func (c *Clock) lag(now time.Time) time.Duration {
 	return time.Duration(max(0, c.guess(now)-c.running.nanos))
 }
 
-// LogTimeBefore converts a past wall clock time to a log time that no data group had passed at that moment. If the cluster has
-// been down since then, the result is too early by the length of the downtime.
+// LogTimeBefore converts a past wall clock time to a log time. The result is conservative: at that moment, no data group's log time
+// was later. If the cluster has been down since then, the result is too early by the length of the downtime.
 func (c *Clock) LogTimeBefore(wall int64) int64 {
 	caughtUp := max(0, c.Time().UnixNano()-wall) / CatchUp
 	return wall - int64(c.Lag()) - caughtUp

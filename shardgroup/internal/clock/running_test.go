@@ -17,7 +17,7 @@ func (c *cluster) open(logTime time.Time) (replicas []*Group) {
 	return replicas
 }
 
-// wantPassed checks that the log time between from and to equals want, or exceeds it by at most 1%.
+// wantPassed checks that the difference between two log times is the expected duration, or exceeds it by at most 1%.
 func wantPassed(t *testing.T, what string, from, to time.Time, want time.Duration) {
 	t.Helper()
 	if got := to.Sub(from); got < want || got > want+want/CatchUp {
@@ -69,7 +69,8 @@ func TestTimeWithoutLeadersDoesNotCount(t *testing.T) {
 	})
 }
 
-// Ranges move between groups with their tombstones, so idle groups and new groups on new nodes need the same time.
+// All data groups need the same log time, even idle groups and new groups on new nodes, because tombstones move between groups
+// together with their ranges.
 func TestDataGroupsShareOneTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stopped := time.Now()
@@ -127,7 +128,7 @@ func TestRunningTimeCatchesUp(t *testing.T) {
 	})
 }
 
-// Recovery uses a group's lag to date the replica's last entry, so time without a leader must not add to the lag.
+// Time without a leader must not add to a group's lag, because recovery uses the lag to compute when the replica's last entry was written.
 func TestLagOfAGroupWithoutALeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stopped := time.Now()

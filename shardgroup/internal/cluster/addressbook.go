@@ -31,8 +31,8 @@ func NewAddressBook(self *clusterv1.Node, setAddress func(nodeID, address string
 	return &addressBook{self: self.GetNodeId(), setAddress: setAddress, nodes: map[string]*clusterv1.Node{self.GetNodeId(): self}}
 }
 
-// Learn records the addresses that other nodes report, unless a later start of the same node is known. It does not restore
-// addresses that the directory has cleared for the same start.
+// Learn records addresses that other nodes report. It ignores an address if the node is known to have restarted since, or if the
+// directory has cleared the address and the node has not restarted since.
 func (b *addressBook) Learn(nodes ...*clusterv1.Node) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -45,7 +45,7 @@ func (b *addressBook) Learn(nodes ...*clusterv1.Node) {
 	}
 }
 
-// Follow records the addresses in the directory's map. For the same start of a node, they override those from Learn.
+// Follow records the addresses in the directory's map. They override addresses from Learn that have the same boot count.
 func (b *addressBook) Follow(nodes []*clusterv1.Node) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

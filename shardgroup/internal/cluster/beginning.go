@@ -15,8 +15,8 @@ const foundingFile = "founding.pb"
 // loadFounding returns the first map with which the node bootstrapped its cluster, or nil.
 func loadFounding(dir string) (*clusterv1.RangeMap, error) { return loadMapFile(dir, foundingFile) }
 
-// Found makes a waiting node part of a new cluster. The map is stored before the identity names the cluster, so that a crash
-// cannot leave a bootstrapping node without its first map.
+// Found makes a waiting node part of a new cluster. It stores the map before it writes the cluster id to the identity file, so that a
+// crash cannot leave a bootstrapping node without its first map.
 func Found(dir string, id Identity, m *clusterv1.RangeMap) (Identity, error) {
 	if err := CheckFounding(m, id.NodeID); err != nil {
 		return id, fmt.Errorf("%w: %w", fault.ErrBadRequest, err)

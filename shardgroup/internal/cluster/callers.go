@@ -18,13 +18,14 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// An address does not identify a node: a pod's address may have belonged to another node a minute ago, even of another cluster.
-// So calls between routers and nodes name their target node, nodes refuse calls that name another node, and responses name their
-// sender (nodev1.Names). If a response has no names, the caller sends Hello to identify the node, because programs may serve a
-// node without ServerOptions.
+// An address does not identify a node: a minute ago, a pod's address may have belonged to another node, even one of another cluster.
+// So each call between routers and nodes carries the cluster id and node id of its target, and each response carries those of its
+// sender. These ids are called names (nodev1.Names). A node refuses calls that name another node. Responses may lack names, because a
+// program may serve a node without ServerOptions; the caller then sends Hello to identify the node.
 //
-// The first release sends no names. Its calls are accepted until data format 2 is in use, and that format cannot be activated
-// while such calls arrive. Nameless introductions block the activation too, because an idle router makes no other calls.
+// The first release sends no names. Its calls are accepted until data format 2 is in use, and that format cannot be activated while
+// such calls arrive. That includes the discovery calls listed in the variable introductions, because an idle router makes no other
+// calls.
 
 // introductions are the calls with which processes discover each other. They may name only the cluster, or nothing. Their
 // responses identify the responding node.
@@ -72,7 +73,7 @@ func (c *Callers) ServerOptions() []grpc.ServerOption {
 	}
 }
 
-// check refuses a call that is addressed to another node. Its status code makes routers and nodes try elsewhere.
+// check refuses a call that is addressed to another node, with a status code that makes the caller try elsewhere.
 func (c *Callers) check(ctx context.Context, method string) error {
 	if !strings.HasPrefix(method, nodeMethods) {
 		return nil

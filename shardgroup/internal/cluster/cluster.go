@@ -86,8 +86,8 @@ func (c *Cluster) FirstMap() *clusterv1.RangeMap {
 }
 
 // Begin loads or creates the cluster's first map if this node bootstraps the cluster, and completes a bootstrap that a crash
-// interrupted. own is the map in the node's replica of the directory. first builds the map of a new cluster, and is nil if the
-// node does not bootstrap one.
+// interrupted. The parameter own is the map in the node's replica of the directory. The function first builds the map of a new
+// cluster, and is nil if the node does not bootstrap one.
 func (c *Cluster) Begin(own *clusterv1.RangeMap, first func() (*clusterv1.RangeMap, error)) error {
 	stored, err := loadFounding(c.options.DataDir)
 	if err != nil {
@@ -96,7 +96,7 @@ func (c *Cluster) Begin(own *clusterv1.RangeMap, first func() (*clusterv1.RangeM
 	c.founding = stored
 	switch {
 	case stored != nil && c.identity.ClusterID == "":
-		// The bootstrap request was accepted before a crash, and its caller may know that, so complete it.
+		// The node accepted a bootstrap request and then crashed. The caller may have seen the acceptance, so complete the bootstrap.
 		c.identity, err = c.identity.Join(c.options.DataDir, stored.GetCluster().GetClusterId(), len(stored.GetNodes()))
 		return err
 	case stored != nil:
@@ -116,7 +116,7 @@ func (c *Cluster) Begin(own *clusterv1.RangeMap, first func() (*clusterv1.RangeM
 	return c.saveMap(foundingFile, m)
 }
 
-// Remember loads the node's last known map, from its files or from own, the map in its replica of the directory.
+// Remember loads the node's last known map. It uses the node's files, or the given map from the node's replica of the directory.
 func (c *Cluster) Remember(own *clusterv1.RangeMap) error {
 	m, err := c.newestMap(own)
 	if err != nil {
@@ -139,7 +139,7 @@ func (c *Cluster) Remember(own *clusterv1.RangeMap) error {
 	return nil
 }
 
-// newestMap returns the newer of two maps: the one in the map file, and own. It returns nil if there is neither.
+// newestMap returns the given map or the one in the map file, whichever is newer. It returns nil if there is neither.
 func (c *Cluster) newestMap(own *clusterv1.RangeMap) (*clusterv1.RangeMap, error) {
 	m, err := loadMapFile(c.options.DataDir, mapFile)
 	if err != nil {

@@ -41,11 +41,11 @@ const (
 	origins
 )
 
-// identityFormatFirst is the first directory format that a release wrote. Each data format has three directory formats, one per
-// origin: 11 to 13 for data format 1, 14 to 16 for data format 2, and so on.
+// identityFormatFirst is the lowest value of Identity.Format that any release has written. Each data format has three such values, one
+// for each origin (the way the node joined its cluster): 11 to 13 for data format 1, 14 to 16 for data format 2, and so on.
 const identityFormatFirst = 11
 
-// identityFormat returns the directory format for an origin and a data format.
+// identityFormat returns the value of Identity.Format for an origin and a data format.
 func identityFormat(came origin, data uint32) int {
 	return identityFormatFirst + int(came) + int(origins)*int(data-clusterv1.FirstFormat)
 }
@@ -56,7 +56,7 @@ const (
 	identityFile = "identity.json"
 )
 
-// LoadIdentity reads the identity of a data directory. If the directory is missing or empty, it stores and returns fresh.
+// LoadIdentity reads the identity of a data directory. If the directory is missing or empty, it stores and returns the given identity.
 func LoadIdentity(dir string, fresh Identity) (Identity, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return Identity{}, fmt.Errorf("%w: %w", fault.ErrDataDir, err)
@@ -132,8 +132,8 @@ func (id Identity) write(dir string) error {
 	return nil
 }
 
-// raised returns the identity with its format raised for a data format. Builds that do not know that format refuse the
-// directory.
+// raised returns the identity with its Format field raised to match the given data format. Builds that do not know that format then
+// refuse to use the data directory.
 func (id Identity) raised(data uint32) Identity {
 	id.Format = max(id.Format, identityFormat(id.Origin(), min(data, clusterv1.MaxFormat)))
 	return id

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Only the first release sends calls without names. Nodes report where such calls come from, so that
-// data format 2, which refuses them, is not activated too early.
+// Only the first release sends calls without the ids of their target (nodev1.Names). Nodes report where such calls come from, so that
+// data format 2, which refuses these calls, is not activated too early.
 
 const (
 	// NamelessPatience is how long a caller that sent no names is remembered. Routers of the first release send Hello every five
@@ -35,7 +35,7 @@ func (c *namelessCallers) note(host string, now time.Time) {
 	}
 }
 
-// Lately returns the sorted hosts that sent such calls within NamelessPatience, and forgets the others.
+// Lately returns, sorted, the hosts that sent calls without names within the last NamelessPatience. It forgets all other hosts.
 func (c *namelessCallers) Lately(now time.Time) []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -39,7 +39,8 @@ func saveMapFile(dir, name string, m *clusterv1.RangeMap) error {
 	return durable.Write(dir, name, content)
 }
 
-// LastMap returns the newest map of a stopped node, or nil: the one in its store, or that of a file in its data directory.
+// LastMap returns the newest map of a stopped node, or nil. It compares the given map from the node's store with the map files in the
+// data directory.
 func LastMap(dir string, stored *clusterv1.RangeMap) (*clusterv1.RangeMap, error) {
 	newest := stored
 	for _, name := range []string{mapFile, foundingFile} {

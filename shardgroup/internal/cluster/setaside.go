@@ -18,7 +18,7 @@ const asidePrefix = "removed-"
 // returns that subdirectory. Nothing is deleted. After a crash, another call completes the work.
 func SetAside(dir string) (string, error) { return setAside(dir, "") }
 
-// Retire is like SetAside, but keeps the default object folder, and makes the new node wait for a cluster.
+// Retire is like SetAside, but leaves the default object store folder ("objects") in place, and makes the new node wait for a cluster.
 func Retire(dir string) (string, error) {
 	aside, err := setAside(dir, "objects")
 	if err != nil {

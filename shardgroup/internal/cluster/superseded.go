@@ -12,8 +12,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// supersededFile holds the id of the cluster that has superseded the node's. It keeps the node from starting even while
-// that cluster is out of reach.
+// supersededFile holds the id of the cluster that has replaced this node's cluster. The file keeps the node from starting even while
+// the new cluster is unreachable.
 const supersededFile = "superseded-by"
 
 // MarkSuperseded records that another cluster has replaced the node's cluster, and returns the error with which the node must

@@ -52,8 +52,8 @@ func backlog(v statemachine.View, now planner.Time, config compaction.Config) ([
 	return waiting, err
 }
 
-// addTimes adds to a level's totals the time since which its work has been due, and counts jobs with an expired lease as waiting. It
-// skips the scans that the totals show would find nothing.
+// addTimes sets the time since which a level's work has been due, and counts the level's jobs with an expired lease as waiting. It
+// skips a scan if the level's totals show that there is nothing to find.
 func addTimes(v statemachine.View, level *nodev1.LevelBacklog, now planner.Time, config compaction.Config) (err error) {
 	n := level.GetLevel()
 	if level.GetJobsWaiting() > 0 {
@@ -88,8 +88,8 @@ func addTimes(v statemachine.View, level *nodev1.LevelBacklog, now planner.Time,
 	return nil
 }
 
-// dueDeletions returns 1 if any tombstone is due and 0 otherwise, as the number of waiting jobs without blocks. If there are other
-// jobs, the tombstones are attached to those instead.
+// dueDeletions returns the number of waiting jobs that would only delete objects: 1 if any tombstone is due, and 0 otherwise. If there
+// are compaction jobs, the tombstones are attached to those jobs instead.
 func dueDeletions(v statemachine.View, now planner.Time, config compaction.Config) (uint64, error) {
 	if config.TombstonesMax == 0 {
 		return 0, nil

@@ -10,9 +10,10 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/planview"
 )
 
-// decidePoll calls schedule.Poll, and reports whether the decision fills the worker's free slots. It leaves the slots empty if a new
-// job would carry a tombstone that a completion in the same decision may remove or renew, because replicas of earlier releases cannot
-// apply such a decision.
+// decidePoll calls schedule.Poll, and reports whether the decision fills the worker's free slots.
+//
+// It leaves the slots empty in one case: the decision would attach a tombstone to a new job, and also complete a job that may remove
+// or renew the same tombstone. Replicas of earlier releases cannot apply such a decision.
 func decidePoll(view planview.View, config schedule.Config, now planner.Time, asked schedule.Request) (d schedule.Decision, filled bool, err error) {
 	if d, err = schedule.Poll(view, config, now, asked); err != nil || len(d.Complete) == 0 {
 		return d, !asked.ReportsOnly, err

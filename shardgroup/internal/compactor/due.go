@@ -7,8 +7,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// maxDueJobs bounds the due jobs that one response counts, because each costs a row. A router offers all slots of a poll
-// to a group that has this many.
+// maxDueJobs limits the due jobs that one response counts, because counting a job reads a row. If a group reports this many, the
+// router offers it all of the worker's free slots.
 const maxDueJobs = 16
 
 // describe adds the group's remaining work to a response, in the form that the request asks for.

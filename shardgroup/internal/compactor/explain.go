@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
-// explain describes what the group's leader would decide, and why. Each list has at most limit rows.
+// explain describes what the group's leader would decide, and why. Each list is cut off at the given number of rows.
 func (c *Compactor) explain(v statemachine.View, groupID uint64, limit int) (*nodev1.CompactionStatusResponse, error) {
 	g, err := c.options.Groups.Data(groupID)
 	if err != nil {
@@ -84,8 +84,8 @@ func (d *describer) keys(level uint32) error {
 	return nil
 }
 
-// batches lists the blocks that failed jobs returned to the queue, in the same form as keys does. How long these blocks have waited is
-// unknown.
+// batches lists the blocks that were returned to the queue after their jobs failed. It uses the same format as the method keys. How
+// long these blocks have waited is unknown.
 func (d *describer) batches(level uint32) error {
 	for batch, err := range d.view.Returned(level) {
 		if err != nil || !d.room(len(d.out.GetKeys())) {
@@ -150,8 +150,8 @@ func listTombstones(v statemachine.View, limit int) (*nodev1.ListTombstonesRespo
 	return response, carried(v, add)
 }
 
-// carried calls add for each tombstone that is attached to a job. It iterates over the jobs, because there are few jobs but may be
-// many tombstones.
+// carried calls the given function for each tombstone that is attached to a job. It iterates over the jobs rather than the tombstones,
+// because jobs are few and tombstones may be many.
 func carried(v statemachine.View, add func(*raftlogv1.Tombstone) bool) error {
 	view := planview.Of(v)
 	for level := range uint32(queue.Levels) {

@@ -32,8 +32,9 @@ const (
 	MaxPollBytes   = 64 << 20
 	// maxDecisions is how often a poll's decision may be refused before the poll fails.
 	maxDecisions = 4
-	// Jobs are assigned only if at least assignWithin remains until the caller's deadline. A busy group requires twice the duration of
-	// its last proposal, but at most assignWithinMax, which a router's new offer of slots always has.
+	// Jobs are assigned only if at least assignWithin remains until the caller's deadline. In a busy group this minimum rises to twice
+	// the duration of the last proposal, but never above assignWithinMax. A router always allows that much time when it makes a new
+	// offer of a worker's slots.
 	assignWithin, assignWithinMax = 300 * time.Millisecond, time.Second
 )
 
@@ -172,8 +173,8 @@ func (p *polls) once(ctx context.Context, asked schedule.Request) (decision, err
 		return decision{}, fmt.Errorf("%w: too little time is left to hand out jobs", context.DeadlineExceeded)
 	}
 	if d.Empty() {
-		// Confirm the leadership first. A deposed leader does not know the jobs that were assigned since, and its response would make
-		// the worker discard their results.
+		// Confirm the leadership first. A deposed leader does not know the jobs that its successor has assigned, and its response
+		// would make the worker discard the results of those jobs.
 		if len(asked.Updates) > 0 {
 			if err := p.confirm(ctx, d.epoch); err != nil {
 				return decision{}, err
@@ -200,8 +201,8 @@ func (p *polls) once(ctx context.Context, asked schedule.Request) (decision, err
 	return d, nil
 }
 
-// tooLateToAssign reports whether the caller is likely to time out before a decision is applied. If no worker receives an assignment,
-// the job is idle until its lease expires, which counts as a failure of the job.
+// tooLateToAssign reports whether the caller is likely to time out before a decision is applied. If that happened, a job would be
+// assigned without the worker knowing. The job would sit idle until its lease expires, which counts as a failure of the job.
 func (p *polls) tooLateToAssign(ctx context.Context) bool {
 	deadline, limited := ctx.Deadline()
 	return limited && time.Until(deadline) < min(max(assignWithin, 2*p.lastProposal), assignWithinMax)
@@ -263,9 +264,9 @@ func OwnsJobs(v statemachine.View, updates []schedule.Update) error {
 // rules returns the rules of the next decision.
 func (p *polls) rules() schedule.Config { return p.guarded(p.options.config()) }
 
-// guarded restricts the rules where deleting data would be unsafe. No tombstones are handed out while the node's clock is untrusted,
-// so that a wrong expiry can still be undone, or while the bucket may belong to another cluster. During a mirror no jobs are handed
-// out either, even if an operator has resumed compaction.
+// guarded restricts the compaction rules when deleting data would be unsafe. Workers get no tombstones while the bucket may belong to
+// another cluster. They also get none while the node's clock is untrusted, so that data that expired by mistake can still be restored.
+// While a mirror runs, workers get no jobs either, even if an operator has resumed compaction.
 func (p *polls) guarded(config schedule.Config) schedule.Config {
 	config.Paused = config.Paused || p.options.Bucket.Mirrored()
 	if _, err := p.options.Clock.Trusted(); err != nil || !p.options.Bucket.Allows() {

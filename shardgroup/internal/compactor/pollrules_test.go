@@ -26,7 +26,7 @@ func TestNoTombstonesByADoubtedClock(t *testing.T) {
 	}
 }
 
-// A busy group needs more time to assign jobs, but one slow decision must not stop assignments forever.
+// A busy group assigns jobs only if more time remains until the caller's deadline. But one slow decision must not stop assignments forever.
 func TestTimeToAssignFollowsTheGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const ms = time.Millisecond

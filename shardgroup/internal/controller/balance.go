@@ -25,7 +25,7 @@ type balancer struct {
 	// piloting guards pilot, and is also held while a plan is computed.
 	piloting sync.Mutex
 	pilot    placement.Pilot
-	// unmeasured is the error of the last load survey, or nil. measured is the last time at which there was no such error.
+	// unmeasured is the error of the last load survey, or nil. The field measured is the last time at which there was no such error.
 	unmeasured error
 	measured   time.Time
 

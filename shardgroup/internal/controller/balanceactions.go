@@ -18,7 +18,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
-// An operator can start any of the last plansKept plans, for up to planLasts after it was made.
+// The controller keeps the last plansKept plans. An operator can start a kept plan until it is older than planLasts.
 const plansKept, planLasts = 64, time.Hour
 
 // shownPlans holds the latest plans that were shown to operators. The plans are lost when the directory's leader changes.
@@ -75,7 +75,7 @@ func (c *Controller) PlanRebalance(ctx context.Context, goal *clusterv1.Rebalanc
 	return &nodev1.PlanRebalanceResponse{Plan: plan}, nil
 }
 
-// checkGoal refuses a goal with more stream groups than the cluster will have, counting the groups that the request adds.
+// checkGoal refuses a goal that spreads the streams over more groups than the cluster will have, including the groups that the request adds.
 func checkGoal(goal *clusterv1.RebalanceGoal, ranges placement.Ranges, added int) error {
 	groups := max(len(ranges.Groups)+added, ranges.WantedGroups())
 	if int(goal.GetStreamGroups()) > groups {
@@ -120,7 +120,7 @@ func (o *operating) rebalance(ctx context.Context, want *nodev1.RebalanceAction)
 	return response, err
 }
 
-// begunBefore reports whether the request repeats the request that started the last rebalance.
+// begunBefore reports whether this request is a retry of the one that started the last rebalance.
 func (o *operating) begunBefore() bool {
 	return bytes.Equal(o.picture.Rebalance.GetRequestId(), o.request.GetRequestId())
 }

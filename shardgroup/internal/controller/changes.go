@@ -25,8 +25,9 @@ func Change(ctx context.Context, directory *raft.Replica, requestID []byte, chan
 	}
 }
 
-// kindOf returns the command kind for a change. Activating a data format has its own kind, so that replicas of older releases stop at
-// that entry. Such a replica may run briefly on a node that was down while the format was activated.
+// kindOf returns the command kind for a change. Activating a data format has its own kind, so that a replica of an older release,
+// which does not know that kind, halts instead of applying the entry. Such a replica may run briefly on a node that was down while the
+// format was activated.
 func kindOf(change *raftlogv1.DirectoryChange) raftlogv1.Kind {
 	if clusterv1.FeatureActivationCommand.In(change.GetActivateFormat().GetFormat()) {
 		return raftlogv1.Kind_KIND_ACTIVATE_FORMAT

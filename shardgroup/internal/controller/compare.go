@@ -41,8 +41,8 @@ func (c *Controller) compareReplicas(ctx context.Context) {
 	}
 }
 
-// nextComparison returns the fully replicated group whose comparison has been due longest, or nil. If a differing replica must be
-// replaced, it does that instead.
+// nextComparison returns the fully replicated group whose comparison is most overdue, or nil. If a replica that differs from its group
+// is due for replacement, it takes that action instead and returns nil.
 func (c *Controller) nextComparison(ctx context.Context, notBefore map[uint64]time.Time) (p placement.Picture, next *clusterv1.Group) {
 	p, _, err := c.picture()
 	if err != nil {

@@ -28,7 +28,7 @@ import (
 
 const (
 	controlInterval = time.Second
-	// controlPause replaces controlInterval after a step, because the next step may already be possible.
+	// controlPause is the wait after a step was taken. It is shorter than controlInterval, because the next step may already be possible.
 	controlPause = 100 * time.Millisecond
 	// stepTimeout limits one call to a node or to the directory.
 	stepTimeout = 2 * time.Second
@@ -88,8 +88,8 @@ type Placement interface {
 type Controller struct {
 	options Options
 	group   *raft.Replica
-	// since is the log time at which the controller started. began is the same moment on the monotonic clock, so that changes of the
-	// wall clock do not affect how long a node counts as silent.
+	// The field since is the log time at which the controller started, and the field began is the same moment on the monotonic clock.
+	// The monotonic clock keeps changes of the wall clock from affecting how long a node counts as silent.
 	since planner.Time
 	began time.Time
 	// reference is the time reference against which nodes compare their clocks.
@@ -203,7 +203,7 @@ func (c *Controller) Hear(report *nodev1.NodeReport) error {
 	return nil
 }
 
-// sameStanding reports whether two reports of a replica agree in every field that a placement step may wait for.
+// sameStanding reports whether two reports of a replica agree in every field whose change could unblock a placement step.
 func sameStanding(a, b *nodev1.GroupReplica) bool {
 	return a.GetReplicaId() == b.GetReplicaId() && a.GetState() == b.GetState() && a.GetLeaderReplicaId() == b.GetLeaderReplicaId() &&
 		a.GetInitialised() == b.GetInitialised() && a.GetMembership().GetConfigId() == b.GetMembership().GetConfigId()
@@ -392,7 +392,7 @@ func (c *Controller) taken(action placement.Action, err error) bool {
 	return c.count(action.Kind.String(), fmt.Sprint(action.Group, action.Replica, action.Node), action.String(), err)
 }
 
-// count counts and logs a step, and reports whether it succeeded. subject distinguishes steps of the same kind.
+// count counts and logs a step, and reports whether it succeeded. The parameter subject distinguishes steps of the same kind.
 func (c *Controller) count(kind, subject, action string, err error) bool {
 	if err == nil {
 		c.options.Steps.WithLabelValues(kind, "ok").Inc()

@@ -13,7 +13,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// Old routers listed in a dead node's last report do not block the activation of a data format.
+// Routers of an older release do not block the activation of a data format if they appear only in a dead node's last report.
 func TestOldReportsKeepNoFormat(t *testing.T) {
 	now := planner.Time(time.Hour)
 	heard := func(silent time.Duration) error {

@@ -8,7 +8,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
 
-// pace limits a class of steps: the duration of each step, and the steps in flight in total and on one node.
+// pace holds the limits for a class of steps: the timeout of each step, and how many may run at once in total and on one node.
 type pace struct {
 	timeout         time.Duration
 	atOnce, perNode int
@@ -16,8 +16,8 @@ type pace struct {
 
 var (
 	brief = &pace{stepTimeout, 64, 16}
-	// lasting is for the disk-heavy steps that copy or remove a range. Its timeout also covers the directory change and the brief step
-	// that follow a copy.
+	// The class lasting is for the disk-heavy steps that copy or remove a range. Its timeout also covers the directory change and the
+	// short step that follow a copy.
 	lasting = &pace{copyTimeout + 2*stepTimeout, 16, 2}
 )
 
@@ -34,11 +34,11 @@ type underway struct {
 	pace   *pace
 }
 
-// launch runs a step in the background, within the limits of its pace, so that a hung node delays only its own groups. A step that is
-// already in flight, or would exceed the limits, is left to the next plan.
+// launch runs a step in the background, so that a hung node delays only its own groups. If the step is already in flight, or would
+// exceed the limits of its class (see pace), it is left to the next plan.
 //
-// A step on the directory group starts only when no brief step is in flight, because a leadership transfer would end this controller.
-// Lasting steps are continued by the next controller.
+// A step on the directory group starts only when no step of the class brief is in flight, because transferring the directory's
+// leadership would end this controller. Steps of the class lasting are not waited for, because the next controller continues them.
 func (c *Controller) launch(ctx context.Context, p *pace, w work, nodeID string, take func(context.Context) bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -19,9 +19,10 @@ type ledger struct {
 
 type remembered struct {
 	progress *clusterv1.MoveProgress
-	// settled is the move's decision that the range's owner has applied.
+	// settled is the move's outcome, once the group that owns the range has applied it.
 	settled clusterv1.Operation_State
-	// held is set if the move is paused and the range is known to accept writes, because no copy has run since the pause took effect.
+	// held is set if the move is paused and the range is known to accept writes. That is known if no copying has been done since the
+	// pause took effect.
 	held bool
 	// failure is the error of the last step, or empty if that step succeeded.
 	failure string

@@ -25,7 +25,7 @@ func leading(p placement.Picture) map[uint64]*nodev1.GroupReplica {
 }
 
 // clearLeftovers removes the state that ended moves have left in groups, for example when a RECEIVE step arrives after its move was
-// cancelled. Such state would block compaction of the move's points in that group, and the undoing of retention.
+// cancelled. Such state would keep the group from compacting blocks in the move's range, and from undoing retention.
 func (c *Controller) clearLeftovers(ctx context.Context, picture placement.Picture, operations []*clusterv1.Operation) {
 	for group, report := range leading(picture) {
 		for _, move := range report.GetMoves() {

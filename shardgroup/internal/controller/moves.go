@@ -47,7 +47,7 @@ func (c *Controller) move(ctx context.Context, picture placement.Picture, all []
 		first := m.ledger.took(operation, err)
 		id := fmt.Sprint(operation.GetOperationId())
 		if err == nil && !m.urgent && operation.GetState() == clusterv1.Operation_STATE_RUNNING {
-			if m.waits != "" { // a successful slice of the copy is not worth logging, but a blocked copy is
+			if m.waits != "" { // log only a copy that is blocked, not every slice that succeeded
 				c.count("operation", id, "operation "+id, errors.New(m.waits))
 			}
 			return true
@@ -105,8 +105,8 @@ func (m *mover) next() (dueStep, bool) {
 	case m.ledger.isSettled(m.operation):
 		return dueStep{work{operation: id}, lasting, other, m.tidy}, true
 	default:
-		// A cancelled move is settled concurrently with any call that is still copying. A completed move is normally settled by the
-		// step that finished the copy, and gets here only if that failed.
+		// A cancelled move is settled at once, even if a copy call is still running. A completed move is normally settled by the step
+		// that finished the copy, so it reaches this case only if that step failed.
 		beside := m.operation.GetState() == clusterv1.Operation_STATE_GIVEN_UP
 		return dueStep{work{operation: id, beside: beside}, brief, owner, m.settle}, true
 	}
@@ -150,8 +150,8 @@ func movingGroups(operations []*clusterv1.Operation) map[uint64]bool {
 	return groups
 }
 
-// copy asks the source group's leader to copy the next slice of the range. Once the copy is complete, clients are blocked, so copy
-// also decides and settles the move at once.
+// copy asks the source group's leader to copy the next slice of the range. Once all rows are copied, the range is unavailable to
+// clients. So this method then also decides and settles the move, without waiting for another step.
 func (m *mover) copy(ctx context.Context) error {
 	picture, _, err := m.look()
 	if err != nil {
@@ -204,7 +204,8 @@ func (m *mover) copy(ctx context.Context) error {
 	return nil
 }
 
-// rest returns the longest pause that any node of the groups requests, because every replica has to apply the move's writes.
+// rest returns how long the copy must pause, as a multiple of its working time. It takes the highest value that any node of the given
+// groups requests, because every replica has to apply the move's writes.
 func (m *mover) rest(p placement.Picture, groups ...uint64) (rest float64) {
 	for _, group := range groups {
 		for _, id := range replicasOf(p, group, m.aliveWithin) {

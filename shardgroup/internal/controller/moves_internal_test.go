@@ -36,7 +36,8 @@ type moving struct {
 	// cancelled makes an operator cancel the move during the first call.
 	cancelled bool
 
-	// calls counts all calls. Starting at call failAt, the next `failing` calls fail or lose their responses.
+	// calls counts all calls. The field failAt is the number of the first call that fails or loses its response, and the field failing
+	// is how many calls in a row do so.
 	calls, failAt, failing int
 	lost                   bool
 	// done lists the steps that were carried out, without repeats.
@@ -132,7 +133,8 @@ func (w *moving) operation() *clusterv1.Operation {
 	return operations[0]
 }
 
-// call runs take, unless it injects a failure, and may inject a lost response. It records the step unless the step is refused.
+// call simulates a call by running the given function. It may inject a failure before the function runs, or lose the response
+// afterwards. It records the step unless the step is refused.
 func (w *moving) call(what string, take func() (refused bool)) error {
 	w.calls++
 	fails := w.failAt <= w.calls && w.calls < w.failAt+w.failing
@@ -248,8 +250,8 @@ func (w *moving) drive(successors bool) {
 	w.t.Errorf("the move does not end: %v", w.operation())
 }
 
-// A move ends with its steps in the right order, whichever call fails or loses its response, and even if the directory's leader
-// changes. The groups get only steps that the directory has decided, and none after the end.
+// A move runs its steps in the right order and ends, whichever call fails or loses its response, and even if the directory's leader
+// changes. The groups receive only steps that the directory has decided, and no steps after the move has ended.
 func TestMovesEnd(t *testing.T) {
 	for _, test := range []struct {
 		name  string

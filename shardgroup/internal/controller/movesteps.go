@@ -45,7 +45,8 @@ func (m *mover) makeWay(ctx context.Context, group uint64, outcome *raftlogv1.Mo
 	return !more && err == nil, err
 }
 
-// leftover returns the move that blocks a step, if that move has ended and the group does not own its range. Otherwise it returns nil.
+// leftover returns the other move that blocked a step in the given group. It returns nil unless that move has ended and the group does
+// not own the move's range.
 func (m *mover) leftover(group uint64, outcome *raftlogv1.MoveOutcome) (*clusterv1.Operation, error) {
 	picture, operations, err := m.look()
 	if err != nil {

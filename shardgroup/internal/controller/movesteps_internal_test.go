@@ -15,7 +15,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// blocked is a fake group that refuses all steps while it has leftovers of another move.
+// blocked is a fake group that refuses all steps while it still has state left over from another move.
 type blocked struct {
 	Node
 	obstacle uint64

@@ -90,7 +90,7 @@ func (c *Controller) Operate(ctx context.Context, request *nodev1.OperateRequest
 		return o.change(ctx, []string{"dead letters and placement rules in the bucket now belong to this cluster: no other metastore may use them"},
 			&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_TakeOver{TakeOver: action.TakeOver}})
 	case *nodev1.OperateRequest_ActivateFormat:
-		// Replicas of a release that does not know the format would stop at the command.
+		// Check first, because a replica whose release does not know the format would halt when it applies the command.
 		if err := statemachine.CheckFormat(o.picture.Map.GetNodes(), action.ActivateFormat.GetFormat()); err != nil {
 			return nil, fmt.Errorf("%w: %w", fault.ErrUnwise, err)
 		}
@@ -138,8 +138,8 @@ func (o *operating) change(ctx context.Context, steps []string, change *raftlogv
 	return &nodev1.OperateResponse{Changed: changed, Steps: steps, MapVersion: outcome.GetMapVersion(), OperationId: outcome.GetOperationId()}, nil
 }
 
-// refusal converts a refusal by the directory into an error for the operator, since the node itself has not failed. If the map version
-// has changed meanwhile, the error is retryable, so that the request is checked again.
+// refusal turns a change that the directory refused into an error for the operator, so that it does not look like a failure of the
+// node. If the map version has changed meanwhile, the error is retryable, so that the request is checked again.
 func (o *operating) refusal(err error, expected uint64) error {
 	if !errors.Is(err, fault.ErrRefused) {
 		return err

@@ -9,8 +9,9 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// The first release has one command kind for all directory changes, and treats unknown changes as invalid. Its replicas must stop at
-// the entry that enables new changes, or their rows would diverge permanently.
+// The first release has one command kind for all directory changes, and treats unknown changes as invalid. So its replicas must halt
+// at the entry that activates a newer data format. Otherwise they would reject later changes that other replicas apply, and diverge
+// permanently.
 func TestFirstReleaseStopsWhereItsFormatEnds(t *testing.T) {
 	activate := func(format uint32) *raftlogv1.DirectoryChange {
 		return &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: format}}}

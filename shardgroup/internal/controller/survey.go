@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	// groupSamples and samplesMost limit the samples per group and in total. The limits apply separately to traffic and to sizes.
+	// groupSamples limits the samples per group, and samplesMost the samples in total. Traffic samples and size samples are limited
+	// separately.
 	groupSamples, samplesMost = 128, 1 << 15
 	// surveyTimeout is short because routers try another node after 2 s.
 	surveyTimeout = 1500 * time.Millisecond
@@ -49,7 +50,7 @@ func (c *Controller) survey(ctx context.Context, p placement.Picture, timeout ti
 	if err != nil {
 		return survey, err
 	}
-	// Ask the leaders for the sizes, because their ranges match the map.
+	// Ask each group's leader for the sizes, because a leader's ranges match the map.
 	leaders, blocks := map[uint64]string{}, uint64(0)
 	for _, g := range placement.Judge(p, c.placement()).Groups {
 		for _, r := range g.Replicas {

@@ -44,7 +44,7 @@ type DeadLetters struct {
 	options Options
 	metrics metrics
 	log     *zap.Logger
-	// store is nil until the channel known is closed.
+	// store is nil until Attach sets it and closes the channel below.
 	store atomic.Pointer[store]
 	known chan struct{}
 }
@@ -73,7 +73,8 @@ func (l *DeadLetters) Attach(bucket objects.Bucket, interval time.Duration) erro
 	d := &store{folders: dlq.Folders{Bucket: bucket}, interval: interval}
 	if interval > 0 {
 		var err error
-		// Tombstones expire by log time, which may run faster than the wall clock, so shorten the delay by the maximum slew.
+		// Tombstones expire by log time, which may run faster than the wall clock. So shorten the delay by the most that log time can
+		// gain (see clock.Slew).
 		delay := l.options.TombstoneDelay
 		delay -= delay / clock.Slew
 		d.recovery, err = dlq.New(bucket, recoveryCluster{l.options}, dlq.Options{
@@ -97,7 +98,7 @@ func (l *DeadLetters) Run(ctx context.Context) {
 	var following sync.WaitGroup
 	defer following.Wait()
 	if d.guard != nil {
-		// The first sweep would be skipped if the record had not been read yet.
+		// Read the owner record now. Otherwise the first sweep might find it unread, and be skipped.
 		d.guard.Check(ctx)
 		interval := owner.MaxInterval
 		if d.interval > 0 {

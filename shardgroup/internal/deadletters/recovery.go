@@ -36,8 +36,8 @@ func (l *DeadLetters) Lead(ctx context.Context, g *raft.Replica) {
 // quarantineTimeout limits one attempt to quarantine a block. quarantinePause is the delay before the next attempt.
 const quarantineTimeout, quarantinePause = 30 * time.Second, 2 * time.Second
 
-// Quarantine records in the bucket that adding a block has stopped a replica, so that the same block does not also stop the group once
-// it is recovered. It retries in the background until it succeeds or the context ends.
+// Quarantine records in the bucket that adding a block has stopped a replica. This keeps the block from being added again, and
+// stopping the group again, after the group is recovered. Quarantine retries in the background until it succeeds or the context ends.
 func (l *DeadLetters) Quarantine(life context.Context, block *metastorev1.BlockMeta, reason error) {
 	go func() { // the goroutine uses only the bucket, so Close need not wait for it
 		select {
@@ -80,8 +80,8 @@ func (c recoveryCluster) Owner(keyspace clusterv1.Keyspace, point uint64) (uint6
 	return m.Lookup(keyspace, point).GetGroupId(), true
 }
 
-// Add proposes a block through the local replica of its group. There may be no local replica if the entry was in another tenant's
-// folder; Add then calls the nodes that have one.
+// Add proposes a block through the local replica of the block's group. If the dead letter was in another tenant's folder, this node
+// may have no replica of that group; Add then calls the nodes that have one.
 func (c recoveryCluster) Add(ctx context.Context, block *metastorev1.BlockMeta, encoded []byte) error {
 	m := c.options.Cluster.Map()
 	if m == nil {

@@ -71,7 +71,7 @@ func (l *DeadLetters) GetDLQStatus(ctx context.Context, _ *nodev1.GetDLQStatusRe
 // bucketTimeout is shorter than a router's timeout for a status call, so that the router learns about a hanging bucket.
 const bucketTimeout = 1500 * time.Millisecond
 
-// examine runs look with a timeout. It reports the cause of any bucket failure in the format of objects.Report.
+// examine calls the method look with a timeout. If the bucket fails, it reports the cause in the format of objects.Report.
 func (d *store) examine(ctx context.Context, bucket *objects.Watched, response *nodev1.GetDLQStatusResponse) {
 	ctx, cancel := context.WithTimeoutCause(ctx, bucketTimeout, objects.CauseSlow.Mark(fmt.Errorf("no answer within %s", bucketTimeout)))
 	defer cancel()

@@ -44,7 +44,8 @@ func (d *Deletions) takeOut(ctx context.Context, request *nodev1.RemoveBlocksReq
 	if !request.GetRange().Valid() {
 		return nil, fmt.Errorf("%w: no valid range", fault.ErrBadRequest)
 	}
-	// Replicas of older releases would stop at this command. The router checks the data format too, but either map may be out of date.
+	// Replicas of older releases would halt when they apply this command. The router checks the data format too, but the router's map
+	// and this node's map may each be out of date.
 	if !d.options.Cluster.Supports(feature) {
 		return nil, fmt.Errorf("%w: removing blocks needs a newer data format than this node currently sees", fault.ErrNotReady)
 	}

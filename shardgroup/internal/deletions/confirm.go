@@ -28,9 +28,10 @@ import (
 )
 
 const (
-	// confirmAfter is the time from a worker's report to the check. By default workers delete for up to 15 s.
+	// confirmAfter is the delay between a worker's report and the check in the bucket. By default, workers keep deleting for up to 15 s.
 	confirmAfter = 30 * time.Second
-	// A batch ends after confirmBatch reported tombstones or confirmRows rows, but never between rows with the same time.
+	// A batch ends once it has confirmBatch tombstones that workers have reported, or once confirmRows rows were read. Rows with the
+	// same timestamp always stay in one batch.
 	confirmBatch, confirmRows = 20, 10_000
 	// confirmRequests bounds the concurrent requests to the bucket for one group.
 	confirmRequests = 8
@@ -38,8 +39,8 @@ const (
 	unconfirmedMax = 100
 )
 
-// confirmer checks in the bucket that the objects of deleted tenants are gone, once after each report of a worker.
-// A tombstone that fails the check stays, so it is handed out, reported and checked again.
+// confirmer checks in the bucket that the objects of deleted tenants are gone. It checks a tombstone once each time a worker reports
+// it. A tombstone that fails the check is kept, so that it is handed to a worker and checked again.
 type confirmer struct {
 	groups groups.Groups
 	group  *raft.Replica
@@ -237,8 +238,8 @@ func findObjects(ctx context.Context, bucket objects.Bucket, t *raftlogv1.Tombst
 	return gone, slices.Max(present), err
 }
 
-// findInPartition returns an object of the tombstone's tenant and shard that was created before the partition's end.
-// Names sort by creation time, so the first block in the list decides.
+// findInPartition looks for an object of the tombstone's tenant and shard that was created before the partition's end, and returns its
+// name. Object names sort by creation time, so only the first block in the listing must be checked.
 func findInPartition(ctx context.Context, bucket objects.Bucket, t *raftlogv1.Tombstone) (left string, err error) {
 	end := time.Unix(int64(t.GetPartition()), 0).Add(retention.PartitionDuration)
 	prefix := fmt.Sprintf("%s%d/%s/", blockobject.BlockPrefix, t.GetShard(), t.GetTenant())

@@ -77,7 +77,7 @@ func (d *Deletions) importTombstones(ctx context.Context, request *nodev1.Import
 //
 // A tombstone of blocks gets a name that cannot collide with a job's name. A tombstone of a shard gets the name that Skerry's
 // retention would give it, because two tombstones for the same cutoff would be redundant. The other metastore's partitions may be
-// longer, so the result names the last Skerry partition that the tombstone fully covers.
+// longer than Skerry's. So the converted tombstone refers to the last Skerry partition that the original fully covers.
 func importedTombstone(foreign *metastorev1.Tombstones) (*raftlogv1.Tombstone, error) {
 	blocks, shard := foreign.GetBlocks(), foreign.GetShard()
 	if (blocks == nil) == (shard == nil) {

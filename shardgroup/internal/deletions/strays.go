@@ -28,8 +28,8 @@ const (
 	strayBlocks = 1000
 )
 
-// sendStrays hands the tombstones of points that the group does not own to their owners, until the context ends. The owner stores each
-// tombstone before this group removes it, so a crash only causes a repeated handover.
+// sendStrays hands stray tombstones, which lie outside the group's ranges, to the groups that own them. It runs until the context
+// ends. The owner stores each tombstone before this group removes it, so a crash only causes a repeated handover.
 func (d *Deletions) sendStrays(ctx context.Context, g *raft.Replica) {
 	failing := false
 	for loops.Pause(ctx, d.options.Interval); ctx.Err() == nil; loops.Pause(ctx, d.options.Interval) {

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// These texts never advise to restore a copy of the data directory: the node would forget votes and entries that it has
+// These texts never advise restoring a copy of the data directory, because the node would then forget votes and entries that it has
 // acknowledged.
 const (
 	replaceAdvice = "keep the directory; in a cluster, start a node with an empty one, then run: skerry replace "

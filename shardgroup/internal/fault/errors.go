@@ -44,7 +44,7 @@ var (
 	// ErrRetired means that the node's cluster has lost its majority, and an operator is building a new cluster from its remaining
 	// nodes.
 	ErrRetired = errors.New("the node leaves a cluster that has lost its majority")
-	// ErrSuperseded means that another cluster has taken the place of the node's. The node must not run any more.
+	// ErrSuperseded means that another cluster has replaced the node's cluster. The node must not run any more.
 	ErrSuperseded = errors.New("this node's cluster is superseded")
 	// ErrAdaptiveOff means that the node takes no part in adaptive placement.
 	ErrAdaptiveOff = errors.New("adaptive placement is off on this node: give all nodes the bucket that Pyroscope uses")
@@ -68,8 +68,8 @@ type statusRow struct {
 	reason clusterv1.RouteError_Reason
 }
 
-// The first row that matches decides. A reason becomes a RouteError detail,
-// which tells the router what to do.
+// An error is mapped by the first row that matches it. If the row has a reason, the status gets a RouteError detail, which tells the
+// router what to do.
 var statusTable = []statusRow{
 	{context.Canceled, codes.Canceled, 0},
 	{context.DeadlineExceeded, codes.DeadlineExceeded, 0},

@@ -21,7 +21,7 @@ var ErrNotLeading = fmt.Errorf("%w: this replica is not the leader, or has only 
 type Groups interface {
 	// Replica returns the node's replica of a group, or an error that says why none runs.
 	Replica(groupID uint64) (*raft.Replica, error)
-	// Data is Replica for calls about blocks. It refuses the directory, whose state machine knows no such command.
+	// Data is like Replica, but only for data groups. It refuses the directory, whose state machine has no commands about blocks.
 	Data(groupID uint64) (*raft.Replica, error)
 	// Led returns the data groups that the node leads, in the order of their ids.
 	Led() []*raft.Replica
@@ -29,7 +29,7 @@ type Groups interface {
 	WithLeader(err error, groupID uint64) error
 	// Propose calls the package-level function Propose.
 	Propose(ctx context.Context, g *raft.Replica, command Command) (*raftlogv1.Result, error)
-	// StillLeads reports whether epoch was still the group's latest leader epoch when the call started.
+	// StillLeads reports whether the given leader epoch was still the group's latest when the call started.
 	StillLeads(ctx context.Context, g *raft.Replica, epoch uint64) (bool, error)
 }
 

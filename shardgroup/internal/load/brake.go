@@ -19,16 +19,16 @@ const (
 )
 
 const (
-	// The baseline p99 is computed from up to usualCalls calls, sampled at least usualEach apart. With fewer than usualLeast calls the
-	// baseline is unknown.
+	// The baseline p99 is computed from a sample of calls. The sample has at most usualCalls calls, with at least usualEach between
+	// two of them. While it has fewer than usualLeast calls, the baseline is unknown.
 	usualCalls, usualLeast = 1000, 20
 	usualEach              = 10 * time.Millisecond
 	// A call counts as slow if it takes slowBy times as long as the baseline p99.
 	slowBy = 1.5
-	// These pauses are multiples of the working time. Even the longest pause lets a move work a tenth of the time, so that it
-	// finishes.
+	// The shortest, the initial and the longest pause of a move, as multiples of the time that the move has just worked. Even with the
+	// longest pause, a move works a tenth of the time, so it still finishes.
 	restLeast, restFirst, restMost = 1, 3, 9
-	// restEases shrinks the pause after an interval with normal latency. After an interval with high latency the pause doubles.
+	// restEases is the factor that shrinks the pause after an interval with normal latency. After high latency, the pause doubles.
 	restEases = 0.8
 )
 
@@ -42,13 +42,13 @@ type Brake struct {
 }
 
 type latencies struct {
-	// usual is a ring buffer of baseline latencies. noted is the time of its last write.
+	// The field usual is a ring buffer of baseline latencies. The field noted is the time of the last write to it.
 	usual []time.Duration
 	next  int
 	noted time.Time
 	// bound is the latency above which a call is slow, or 0 if the baseline is unknown.
 	bound time.Duration
-	// calls and slow count the calls since the last Look.
+	// The number of calls since the last Look, and how many of them were slow.
 	calls, slow int
 	// all counts every call since the start, by its latency.
 	all [nodev1.LatencyBuckets]uint64
@@ -73,7 +73,7 @@ func (b *Brake) Took(call Call, began, ended time.Time) {
 	if l.bound > 0 && took > l.bound {
 		l.slow++
 	}
-	// If calls stay slow although moves pause as long as possible, moves are not the cause, so those latencies join the baseline.
+	// If calls stay slow even at the longest pause, moves are not the cause. Those latencies are then added to the baseline too.
 	if (!b.moving || b.rest == restMost || l.bound == 0) && ended.Sub(l.noted) >= usualEach {
 		if len(l.usual) < usualCalls {
 			l.usual = append(l.usual, 0)
@@ -82,8 +82,8 @@ func (b *Brake) Took(call Call, began, ended time.Time) {
 	}
 }
 
-// Look evaluates the calls since the previous Look, which should be about a second ago. It returns how long moves must pause, as a
-// multiple of their working time, or 0 if there were no calls. moving says whether any range is being moved.
+// Look evaluates the calls since the previous Look, which should have been about a second ago. It returns how long moves must pause,
+// as a multiple of their working time, or 0 if there were no calls. The parameter says whether any range is being moved.
 func (b *Brake) Look(moving bool) float64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()

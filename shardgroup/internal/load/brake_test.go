@@ -11,7 +11,8 @@ type callers struct {
 	now time.Time
 }
 
-// seconds simulates n seconds, in each of which `slow` calls of the given kind take three times as long. It returns the last pause.
+// seconds simulates n seconds of traffic. In each second, the given number of calls of one kind take three times as long as usual. It
+// returns the last pause that the Brake requested.
 func (c *callers) seconds(n int, moving bool, kind Call, slow int) (rest float64) {
 	for range n {
 		for i := range 100 {

@@ -15,12 +15,13 @@ import (
 )
 
 const (
-	// shardsAtOnce is the number of index shards read in one transaction. A pause of the same duration follows each transaction.
+	// shardsAtOnce is the number of index shards read in one transaction. After each transaction, the count pauses for as long as the
+	// transaction took.
 	shardsAtOnce = 256
 	// pointsMost limits the points that are counted separately in a range. Beyond that, neighbouring points are merged.
 	pointsMost = 1 << 17
-	// A range is recounted when its group's block count has changed by 1/driftOneIn, or after countLasts. Recounting uses at most
-	// 1/busyOneIn of the time.
+	// A range is recounted when its group's block count has changed by the fraction 1/driftOneIn, or when the last count is older than
+	// countLasts. Recounting runs for at most the fraction 1/busyOneIn of the time.
 	driftOneIn, busyOneIn = 50, 50
 	countLasts            = time.Hour
 	// countKept is how long a count is cached after its last request.
@@ -51,7 +52,7 @@ type Census struct {
 type counted struct {
 	of     *clusterv1.Range
 	points []point
-	// blocks is the group's block count at the time of the count. at is that time, or zero before the first count.
+	// blocks is the group's block count when the range was last counted. The field at is the time of that count, or zero if there is none.
 	blocks    uint64
 	at, asked time.Time
 	// done is closed when the pending count ends. It is nil if no count is pending.
@@ -95,8 +96,8 @@ func (c *Census) Samples(ctx context.Context, request *nodev1.MeasureLoadRequest
 		coarse := coarsener{grain: float64(request.GetGrain())}
 		for _, p := range known.points {
 			weight := float64(p.blocks)
-			// Keep the points of hot tenants and of streams separate. Query load is apportioned by each point's blocks, and every
-			// query reads all streams.
+			// Do not merge the points of hot tenants or of streams: query load is divided among points by their block counts, and
+			// every query reads all streams.
 			_, exact := slices.BinarySearch(hot, clusterv1.TenantStart(p.at))
 			if (exact || r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM) && len(coarse.samples) < exactMost {
 				weight = math.Inf(1)
@@ -119,7 +120,8 @@ func (c *Census) Bytes(r *clusterv1.Range) (bytes uint64) {
 	return bytes
 }
 
-// exactMost limits the points of a range that get a sample of their own. Further points are merged according to the grain.
+// exactMost limits how many points of a range get a sample of their own. Further points are merged into samples of the size that the
+// request asks for.
 const exactMost = 4096
 
 // want schedules a count of a range unless the cached count is still valid. It returns a channel that is closed after the count, or

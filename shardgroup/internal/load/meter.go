@@ -13,20 +13,22 @@ import (
 )
 
 const (
-	// spansMost limits the spans that are counted separately. Beyond that, spans with little load are merged by the high bits of their
-	// points.
+	// spansMost limits the spans that are counted separately. Beyond that, lightly loaded spans are merged if their first points have
+	// the same high bits.
 	spansMost  = 1 << 15
 	coarseMask = 1<<(64-12) - 1
-	// A span is dropped once its decayed number of calls falls below faded.
+	// A span is dropped once its decaying count of calls falls below this threshold.
 	faded = 1e-3
 )
 
-// Meter keeps a moving average of a node's calls, by the points that they address. Each call is counted on one node only, so the
-// meters of all nodes add up to the cluster's load, whichever group owned the points. A Meter is safe for concurrent use.
+// Meter keeps a moving average of a node's call rate, for each point (position in the hash space) that the calls address. Each call is
+// counted on one node only. So the meters of all nodes add up to the cluster's load, no matter which group owned a point. A Meter is
+// safe for concurrent use.
 type Meter struct {
 	mu    sync.Mutex
 	spans map[span]sums
-	// at is the time of the last Fade. seconds is the length of time that the sums covered at that moment, and decays with them.
+	// The field at is the time of the last Fade. The field seconds is the length of time that the sums covered then; it decays at the
+	// same rate as the sums.
 	at      time.Time
 	seconds float64
 }
@@ -57,8 +59,8 @@ func (m *Meter) Added(tenant string, shard uint32, blocks, bytes int) {
 	m.count(span{keyspace, point, point}, sums{adds: float64(blocks), bytes: float64(bytes)})
 }
 
-// Compacted counts a result block of a compaction job. The load is attributed to the job's sources: a level 1 block is made from
-// segments, so it counts for its shard's stream.
+// Compacted counts a result block of a compaction job. The load is attributed to the place where the job's source blocks are. A level
+// 1 block is made from segments, so it counts for its shard's stream and not for its tenant.
 func (m *Meter) Compacted(tenant string, shard, level uint32) {
 	if level <= 1 {
 		tenant = ""
@@ -75,8 +77,9 @@ type Effort [clusterv1.Keyspace_KEYSPACE_STREAM + 1]float64
 // Add counts work, in any unit.
 func (e *Effort) Add(keyspace clusterv1.Keyspace, work uint64) { e[keyspace] += float64(work) }
 
-// Read counts a read of valid spans that ran for the given time. The time is divided among the keyspaces by effort, and within a
-// keyspace by the width of the spans. A tenant's load is therefore the same whether or not its group also has streams.
+// Read counts a read that covered the given spans, which must be valid, and took the given time. The time is divided among the
+// keyspaces in proportion to the effort, and within a keyspace in proportion to the width of the spans. A tenant's load is therefore
+// the same whether or not its group also owns streams.
 func (m *Meter) Read(spans []*clusterv1.RangeRef, effort *Effort, worked time.Duration) {
 	width := func(ref *clusterv1.RangeRef) float64 { return float64(ref.GetHi()-1-ref.GetLo()) + 1 }
 	var widths Effort
@@ -136,7 +139,7 @@ func (m *Meter) Fade(now time.Time, window time.Duration) {
 	}
 }
 
-// Samples returns the per-second call rates in about count samples, and at most twice that many.
+// Samples returns the per-second call rates. It returns about the requested number of samples, and at most twice as many.
 func (m *Meter) Samples(now time.Time, count int) []*nodev1.LoadSample {
 	m.mu.Lock()
 	spans, seconds := maps.Clone(m.spans), m.seconds+now.Sub(m.at).Seconds()

@@ -5,8 +5,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// coarsener merges consecutive samples as long as their combined weight does not exceed grain. Heavy samples therefore stay exact, and
-// the number of samples is at most twice the total weight divided by grain.
+// coarsener merges consecutive samples as long as their combined weight does not exceed the field grain. Heavy samples are therefore
+// never merged, and the result has at most 2 * total weight / grain samples.
 type coarsener struct {
 	grain   float64
 	samples []*nodev1.LoadSample

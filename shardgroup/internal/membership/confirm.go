@@ -70,7 +70,7 @@ func (r *reconciler) confirmRemovals(ctx context.Context, surplus map[uint64]uin
 	return confirmed
 }
 
-// confirmRemoval returns nil if a replica has permanently left its group. record is the group's current record in the directory.
+// confirmRemoval returns nil if a replica has permanently left its group. The parameter record is the group's current directory entry.
 func (r *reconciler) confirmRemoval(ctx context.Context, record *clusterv1.Group, replicaID uint64) error {
 	if record == nil {
 		return nil // the group was removed, and its id is never used again
@@ -89,7 +89,7 @@ func (r *reconciler) confirmRemoval(ctx context.Context, record *clusterv1.Group
 			continue
 		}
 		if membership.GetVoters()[other.GetReplicaId()] != other.GetNodeId() {
-			// This node may have left the group too, so its view of the membership may be outdated.
+			// The node that was asked may have left the group too, so its view of the membership may be outdated.
 			faults = append(faults, fmt.Errorf("node %s does not count itself among the voters", other.GetNodeId()))
 			continue
 		}
@@ -101,8 +101,8 @@ func (r *reconciler) confirmRemoval(ctx context.Context, record *clusterv1.Group
 	return fmt.Errorf("no member of the group could be queried: %w", errors.Join(faults...))
 }
 
-// directoryMap reads the current map, with at least the given version. It skips a local directory replica that the map no longer
-// places here, because a replica that has left its group would never complete the read.
+// directoryMap reads the current map, with at least the given version. It does not use the local directory replica if the map no
+// longer places one on this node, because a replica that has left its group would never complete the read.
 func (r *reconciler) directoryMap(ctx context.Context, version uint64) (*clusterv1.Map, error) {
 	if r.cluster.Map().Group(clusterv1.DirectoryGroup).ReplicaOn(r.cluster.ID()) != nil {
 		attempt, cancel := context.WithTimeout(ctx, askTimeout)

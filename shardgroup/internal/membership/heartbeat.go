@@ -18,14 +18,14 @@ import (
 const (
 	// heartbeatTimeout limits the sending of one report. It is short, because the next report will be more current anyway.
 	heartbeatTimeout = time.Second
-	// heartbeatRound limits the attempts on all nodes that may lead the directory. It leaves time to get past a few hung nodes, and
-	// the order of the nodes changes in each round.
+	// heartbeatRound limits the total time for trying, one after another, the nodes that may lead the directory. It is long enough to
+	// get past a few hung nodes, and each round tries the nodes in a different order.
 	heartbeatRound = 4 * heartbeatTimeout
-	// heartbeatRetry is the first delay after a report that no node accepted, because the directory has no leader or a very new
-	// leader. The delay doubles up to the heartbeat interval.
+	// heartbeatRetry is the initial delay before a report is sent again if no node accepted it. That happens when the directory has no
+	// leader, or a very new one. The delay doubles up to the heartbeat interval.
 	heartbeatRetry = 20 * time.Millisecond
-	// Each step of a change of replicas waits for reports. So after a change of the map, the nodes of a changing group
-	// send quickReports reports within quickIntervals heartbeat intervals.
+	// While a group's replicas are being changed, the controller waits for reports before each step. To speed that up, the group's
+	// nodes report more often after a change of the map: quickReports times within quickIntervals heartbeat intervals.
 	quickReports, quickIntervals = 10, 2
 )
 
@@ -36,7 +36,7 @@ type reporter struct {
 	mu     sync.Mutex
 	leader string // the node that accepted the last report
 	behind int    // consecutive responses that named a newer map version
-	// silent has the silent nodes from the last response, which arrived at silentAt.
+	// silent lists the silent nodes according to the leader's last response. silentAt is when that response arrived.
 	silent   map[string]int64
 	silentAt time.Time
 }
@@ -175,8 +175,8 @@ func (r *reporter) heartbeatTo(ctx context.Context, nodeID string, request *node
 	return client.Heartbeat(ctx, request)
 }
 
-// heard records the response of the directory's leader. If the node's map is behind twice in a row, heard fetches the map from the
-// leader. That happens, for example, if the local directory replica was removed while the node was unreachable.
+// heard records the response of the directory's leader. If two responses in a row show that the node's map is outdated, it fetches the
+// map from the leader. That happens, for example, if the local directory replica was removed while the node was unreachable.
 func (r *reporter) heard(ctx context.Context, leader string, response *nodev1.HeartbeatResponse) {
 	version := response.GetMapVersion()
 	r.mu.Lock()

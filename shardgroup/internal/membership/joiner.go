@@ -111,8 +111,8 @@ func (j *joiner) greetBeside(ctx context.Context) {
 	})
 }
 
-// hello sends Hello to the addresses in parallel. It returns a refusal if any node reports that the cluster no longer accepts the node
-// described by self.
+// hello sends Hello to the addresses in parallel, with the given description of this node. It returns a refusal if any node reports
+// that the cluster no longer accepts this node.
 func (j *joiner) hello(ctx context.Context, self *clusterv1.Node, addresses []string) error {
 	ctx, cancel := context.WithTimeout(ctx, meetTimeout)
 	defer cancel()
@@ -153,9 +153,9 @@ func (j *joiner) hello(ctx context.Context, self *clusterv1.Node, addresses []st
 // askAround checks, before any replica starts, whether the data directory is an outdated copy. A replica on an old copy would have
 // forgotten its acknowledgements and votes.
 //
-// The current start is not registered yet, so if the cluster already knows this boot count, another copy made that start. The check
-// therefore presents the previous boot count, and no addresses, which other nodes must not learn yet. Nodes that do not respond
-// quickly are ignored, because none may be up when a whole cluster starts.
+// This start is not registered yet. So if the cluster already knows the current boot count, a node must have started from another copy
+// of the directory. To detect that, the check sends the previous boot count. It sends no addresses, because other nodes must not learn
+// them yet. Nodes that do not respond quickly are ignored, because they may all be down when a whole cluster starts.
 func (j *joiner) askAround(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, askAroundTimeout)
 	defer cancel()

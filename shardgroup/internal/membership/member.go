@@ -91,7 +91,7 @@ type common struct {
 	beat chan struct{}
 	// quick is the number of reports that are still to be sent at the shorter interval.
 	quick atomic.Int32
-	// applied is signalled when the local directory replica has applied an entry.
+	// The channel applied is signalled when the local directory replica has applied an entry.
 	applied chan struct{}
 	// registered is set once the directory has recorded this start of the node.
 	registered atomic.Bool
@@ -102,7 +102,7 @@ type common struct {
 	stopObstacles chan string
 }
 
-// New returns a Member that does nothing until Start, and then runs until the context life ends.
+// New returns a Member that does nothing until Start is called, and then runs until the given context ends.
 func New(life context.Context, options Options, c *cluster.Cluster, host *raft.Host, log *zap.Logger) *Member {
 	shared := &common{
 		options: options, cluster: c, host: host, log: log, life: life,
@@ -128,8 +128,8 @@ func (m *Member) Start() error {
 			return err
 		}
 	}
-	// Count the start only after the check above. Otherwise an old copy that is started repeatedly would overtake the original's boot
-	// count.
+	// Store the new boot count only after the check above has passed. Otherwise, starting an old copy of the data directory repeatedly
+	// would raise its boot count above the original's.
 	if err := cluster.WriteBoots(m.options.DataDir, m.cluster.Record.GetBoots()); err != nil {
 		return err
 	}
@@ -165,8 +165,9 @@ func (m *Member) Led() { loops.Wake(m.beat) }
 // Stopping reports whether the node is transferring its leaderships away in order to stop.
 func (m *Member) Stopping() bool { return m.stopping.Load() }
 
-// Drain transfers the leadership of all groups before a stop, so that writers wait milliseconds for a transfer instead of waiting for
-// an election. It also tells the directory's leader that the node is stopping, so the node keeps no new leadership.
+// Drain transfers the leadership of all groups to other nodes before a stop, so that writers wait milliseconds for a transfer instead
+// of waiting for an election. It also tells the directory's leader that the node is stopping, so that the node does not keep any
+// leadership that it gains later.
 //
 // Drain returns nil once the node leads no group that has another voter. After 10 s per group, or when the context ends, it returns an
 // error that names the groups that the node still leads.

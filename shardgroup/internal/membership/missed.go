@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// A cluster that supersedes this cluster would appear at addresses where none of this cluster's nodes respond. A node therefore greets
-// a sample of those addresses more often.
+// If another cluster replaced this one, its nodes would appear at addresses where no node of this cluster responds. To notice that
+// soon, a node sends Hello to a sample of those addresses more often than to the others.
 const (
 	missedInterval = 2 * time.Second
 	missedPerRound = 8
@@ -35,13 +35,13 @@ func (m *missedAddresses) note(address string, missed bool) {
 	m.set[address] = true
 }
 
-// among returns the missed addresses that are still known, and forgets the others.
+// among returns the missed addresses that are still in the list that the given function returns, and forgets the others.
 func (m *missedAddresses) among(ctx context.Context, known func(context.Context) []string) []string {
 	m.mu.Lock()
 	none := len(m.set) == 0
 	m.mu.Unlock()
 	if none {
-		return nil // return early, because calling known may need DNS lookups
+		return nil // return early, because listing the known addresses may need DNS lookups
 	}
 	addresses := known(ctx)
 	m.mu.Lock()

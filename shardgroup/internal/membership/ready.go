@@ -17,7 +17,7 @@ import (
 type readiness struct {
 	mu         sync.Mutex
 	once       bool
-	leaderless time.Time // since when none of the node's groups has a leader; zero if any has
+	leaderless time.Time // the time since which no group of this node has had a leader; zero if any group has one
 	// stopped has the groups that have stopped on other nodes; see watchStoppedGroups.
 	stopped map[uint64]bool
 }

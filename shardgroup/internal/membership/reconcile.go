@@ -16,7 +16,7 @@ import (
 
 const (
 	reconcileInterval = 5 * time.Second
-	// reconcileRetry replaces reconcileInterval after a pass that left work undone.
+	// reconcileRetry is the wait after a pass that left work undone. It is used instead of reconcileInterval.
 	reconcileRetry = 500 * time.Millisecond
 )
 

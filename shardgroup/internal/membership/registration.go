@@ -40,7 +40,7 @@ func (r *registrar) admitNode(ctx context.Context, request *nodev1.JoinRequest) 
 	record.State, record.JoinedAt, record.StateReason, record.StateSince = 0, 0, "", 0
 	_, err := netip.ParseAddr(record.GetIp())
 	if err != nil {
-		record.Ip = "" // the directory stores this field unchecked
+		record.Ip = "" // drop an invalid IP here, because the directory stores this field without checking it
 	}
 	m, err := readDirectory(ctx, g)
 	if err == nil {
@@ -112,8 +112,8 @@ func (r *registrar) registration(ctx context.Context, m *clusterv1.Map, came *cl
 			continue
 		}
 		if !admits {
-			// Suggest the leader's address. After nodes have swapped addresses, other routers cannot find them through the map, but
-			// the router in the leader's process still works.
+			// Suggest sending the command to the directory leader's address. After nodes have swapped addresses, other routers cannot
+			// find the nodes through the map, but the router in the leader's own process still works.
 			at := ""
 			if leader := r.cluster.Book.API(r.LeaderNode(clusterv1.DirectoryGroup)); leader != "" {
 				at = " -addr " + leader
@@ -136,9 +136,9 @@ func (r *registrar) registration(ctx context.Context, m *clusterv1.Map, came *cl
 	return change, nil
 }
 
-// checkOver returns nil if the registered node is no longer running at the shared address. The joining node must respond at its own
-// API address. If only the Raft address is shared, the registered node must also not claim that address when it is called at its API
-// address.
+// checkOver returns nil if a joining node may take over an address that is registered for another node. The joining node must respond
+// at its own API address. If the two nodes share only the Raft address, checkOver also calls the registered node at its API address,
+// and fails if that node still uses the Raft address.
 func (r *registrar) checkOver(ctx context.Context, known, came *clusterv1.Node, processID string) error {
 	dns.Default.Expect(came.GetIp(), came.GetApiAddress())
 	answer, err := r.helloAt(ctx, came.GetApiAddress())

@@ -157,9 +157,9 @@ func (j *joiner) askToJoin(ctx context.Context, address string) (*clusterv1.Rang
 	return answer.GetMap(), nil
 }
 
-// checkBeside refuses to create a cluster on a node whose join addresses lead to another cluster. The node may have lost its disk, and
-// some clients would then write to a new, empty cluster. Unreachable addresses are ignored, and so are clusters that the new cluster
-// supersedes.
+// checkBeside refuses to create a cluster on a node whose join addresses lead to another cluster. The node may be a member of that
+// cluster that has lost its disk. If it created a new, empty cluster, some clients would write to that one. Unreachable addresses are
+// ignored, and so are clusters that the new cluster supersedes.
 func (j *joiner) checkBeside(ctx context.Context, created *clusterv1.Cluster) error {
 	for _, d := range j.helloAll(ctx) {
 		if other := d.hello.GetClusterId(); other != "" && other != created.GetClusterId() && !created.Supersedes(other) {

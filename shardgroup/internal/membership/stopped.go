@@ -23,7 +23,8 @@ func (m *Member) Stopped(groupID uint64) error {
 }
 
 // watchStoppedGroups looks for groups that have stopped on other nodes, until this node is ready for the first time. A replica of such
-// a group cannot catch up, and readiness must not wait for it. Otherwise a rolling restart with a fixed release would stall.
+// a group cannot catch up, so readiness must not wait for it. Otherwise a rolling upgrade to a release that fixes the cause would
+// stall.
 func (m *Member) watchStoppedGroups(ctx context.Context) {
 	for ready := false; !ready && ctx.Err() == nil; {
 		loops.Pause(ctx, stoppedInterval)
@@ -34,7 +35,7 @@ func (m *Member) watchStoppedGroups(ctx context.Context) {
 	}
 }
 
-// findStoppedGroups returns the groups without a leader in which the stopped voters leave no majority.
+// findStoppedGroups returns the groups that have no leader, and so many stopped voters that the rest cannot form a majority.
 func (m *Member) findStoppedGroups(ctx context.Context) map[uint64]bool {
 	known := m.cluster.Map()
 	if known == nil {

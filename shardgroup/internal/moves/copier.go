@@ -23,7 +23,7 @@ type Group interface {
 	Digest(ctx context.Context, operation uint64, span *raftlogv1.MovedSpan) (*nodev1.DigestMoveResponse, error)
 }
 
-// Source is a replica of the range's current group. When it responds to a step, it has already applied that step.
+// Source is a replica of the group that currently owns the range. By the time it responds to a step, it has applied that step.
 type Source interface {
 	Group
 	Watch(of *clusterv1.Range, operation uint64) (*statemachine.Watch, error)
@@ -35,13 +35,13 @@ type CopyOptions struct {
 	ChunkBytes int
 	// CheckBytes is the amount of data that one digest comparison covers.
 	CheckBytes int
-	// FollowEach is how often changed rows are sent during the bulk copy and the check. 0 means only afterwards.
+	// FollowEach is how often changed rows are sent while the bulk copy and the digest check run. With 0, they are sent only afterwards.
 	FollowEach time.Duration
 	// The source is fenced once a round of changes has at most FenceRows rows.
 	FenceRows int
 	// FenceTimeout limits how long the source may be fenced while the last rows are sent.
 	FenceTimeout time.Duration
-	// Attempts is the number of copies with a wrong digest after which the move is abandoned.
+	// Attempts is how many copies may end in a digest mismatch before the move is abandoned.
 	Attempts int
 	// Now, Pause and WithTimeout let tests simulate time. Pause must return when its context ends.
 	Now         func() time.Time
@@ -59,46 +59,46 @@ func CopyDefaults() CopyOptions {
 
 // Copier copies one range to another group. It is not safe for concurrent use.
 type Copier struct {
-	// life ends with the leadership under which the copy runs.
+	// The context life ends when the leadership under which the copy runs ends.
 	life           context.Context
 	options        CopyOptions
 	operation      *clusterv1.Operation
 	source, target Group
 	origin         Source
 
-	// begun is set once both groups have accepted the copy number in step.
+	// begun is set once both groups have accepted the current copy number, which is stored in the field step.
 	begun bool
 	step  *raftlogv1.MoveStep
-	// received is the number of this copier's last copy that the target is known to have accepted.
+	// received is the latest of this copier's copy numbers that the target is known to have accepted.
 	received uint64
 	// fenced is set while the source may be refusing writes.
 	fenced bool
 	// watch tracks changes to the rows that have been sent, in this copy or earlier copies. It is nil if nothing has been sent.
 	watch *statemachine.Watch
 	state *statemachine.RangeState
-	// after is the row name up to which the bulk copy has been sent. same is the row name up to which the digests have matched.
+	// Two positions, as row names: how far the bulk copy has been sent, and how far the digests have matched.
 	after, same    []byte
 	whole, checked bool
 	// rounds counts the rounds of changes sent since the check finished.
 	rounds int
 	// unsent has the changed rows that the target may not have yet.
 	unsent []*raftlogv1.MovedRow
-	// chunk is the size of the chunk whose delivery is unconfirmed, so that a retry sends the same rows. It is 0 otherwise.
+	// chunk is the size of a chunk that was sent but not confirmed, or 0 if there is none. It is kept so that a retry sends the same rows.
 	chunk    int
 	wrong    int
 	progress *clusterv1.MoveProgress
 	began    time.Time
 
 	pace Pace
-	// worked is the duration of the last piece of work. owed is the pause that is due before the next piece.
+	// The duration of the last piece of work, and the pause that is due before the next piece.
 	worked, owed time.Duration
-	// free is the number of rows that may be sent without a pause, because clients may have added that many to the remaining work.
+	// free is the number of rows that may be sent without a pause. It makes up for rows that clients may have added to the remaining work.
 	free int
-	// called is when Run was called. followed is when the target last had all changes.
+	// The time at which Run was called, and the last time at which the target had all changes.
 	called, followed time.Time
 }
 
-// NewCopier returns a copier for a running move. life must end with the leadership. The caller must call Close.
+// NewCopier returns a copier for a running move. The context must end when the leadership ends. The caller must call Close.
 func NewCopier(life context.Context, operation *clusterv1.Operation, source Source, target Group, options CopyOptions) *Copier {
 	return &Copier{life: life, options: options, operation: operation, source: source, origin: source, target: target, progress: &clusterv1.MoveProgress{}}
 }
@@ -177,8 +177,8 @@ func (c *Copier) run(ctx context.Context) (_ Outcome, err error) {
 	}
 }
 
-// few reports whether the last round of changes was small enough to fence the source for the rest. The threshold grows if changes keep
-// coming, but the round must always be much shorter than FenceTimeout.
+// few reports whether the last round of changed rows was small enough that the source can now be fenced while the remaining rows are
+// sent. The row threshold grows if changes keep coming, but the round must always take much less time than FenceTimeout.
 func (c *Copier) few(rows int, took time.Duration) bool {
 	c.rounds++
 	if took > c.options.FenceTimeout/4 {
@@ -191,7 +191,7 @@ func (c *Copier) few(rows int, took time.Duration) bool {
 // fenceRounds is the number of rounds after which the row threshold for fencing doubles.
 const fenceRounds = 8
 
-// number returns a copy number that is higher than all known numbers.
+// number returns a copy number that is higher than both the given number and this copier's last one.
 func (c *Copier) number(known uint64) uint64 {
 	return max(uint64(c.options.Now().UnixNano()), c.step.GetCopy()+1, known+1)
 }
@@ -242,7 +242,7 @@ func (c *Copier) begin(ctx context.Context) (Outcome, error) {
 		case err != nil:
 			return Outcome{}, err
 		case taken.GetRefusal() == "":
-			// Another copier may have overwritten this copier's rows with older rows, so repeat the check.
+			// Another copier may have overwritten this copier's rows with older rows, so compare the digests again.
 			if taken.GetOutcome().GetReceived() != c.received {
 				c.same, c.checked = nil, false
 			}
@@ -290,8 +290,8 @@ func (c *Copier) take(ctx context.Context, group Group, kind raftlogv1.MoveStep_
 	return group.Step(ctx, step)
 }
 
-// must is like take, but a refusal ends the copy. A refusal means that another copier has started a copy, or that the move was
-// decided.
+// The method must is like the method take, but a refusal ends the copy. A refusal means that another copier has started a copy, or
+// that the move's outcome has been decided.
 func (c *Copier) must(ctx context.Context, group Group, kind raftlogv1.MoveStep_Step, change func(*raftlogv1.MoveStep)) (*nodev1.StepMoveResponse, error) {
 	answer, err := c.take(ctx, group, kind, change)
 	if err == nil && answer.GetRefusal() != "" {
@@ -301,7 +301,7 @@ func (c *Copier) must(ctx context.Context, group Group, kind raftlogv1.MoveStep_
 	return answer, err
 }
 
-// next switches to the source's current state. If that fails, the copy must start over.
+// next switches to a new snapshot of the source's state. If that fails, the copy must start over.
 func (c *Copier) next() error {
 	c.release()
 	state, err := c.watch.Next()
@@ -373,8 +373,9 @@ func (c *Copier) fence(ctx context.Context) error {
 	return err
 }
 
-// reopen lifts the fence by starting a new copy, which keeps the progress made so far. It may find the source sealed, if only the
-// response to SEAL was lost. It retries until the source responds or the leadership ends; the next leader then lifts the fence.
+// reopen lifts the fence by starting a new copy, which keeps the progress made so far. The source may turn out to be sealed, if SEAL
+// was applied but its response was lost. reopen retries until the source responds. If the leadership ends first, the next leader lifts
+// the fence.
 func (c *Copier) reopen(cause error) (Outcome, error) {
 	for c.begun = false; c.fenced && c.life.Err() == nil; c.options.Pause(c.life, reopenPause) {
 		if outcome, _ := c.begin(c.life); outcome.Sealed {

@@ -50,7 +50,7 @@ func (p *pair) run(c *moves.Copier) {
 	p.t.Fatal("the copy does not end")
 }
 
-// The copy finishes and the target has every write, whichever step fails, however often, and whether or not the failed step was
+// The copy finishes and the target has every write, no matter which step fails, how often it fails, and whether the failed step was
 // applied. The source is never left fenced after a call.
 func TestStepsFail(t *testing.T) {
 	for _, kind := range []raftlogv1.MoveStep_Step{open, receive, rows, fence, complete, seal} {

@@ -58,8 +58,8 @@ func (c *copies) run(ctx context.Context) {
 	}
 }
 
-// enter locks the copier of an operation, and creates it if necessary. The end of the leadership waits until the caller has called
-// leave.
+// enter locks the copier of an operation, and creates the copier if necessary. If the leadership ends, the cleanup waits until the
+// caller has called leave.
 func (c *copies) enter(ctx context.Context, operation *clusterv1.Operation) (*copied, context.Context, error) {
 	c.mu.Lock()
 	if c.tenure == nil {
@@ -106,7 +106,7 @@ func (c *copies) forget(id uint64, one *copied) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	one.copier.Close() // close it even if it is no longer in known, because a racing call may have used it
+	one.copier.Close() // close it even if it is no longer in c.known, because a racing call may have used it
 	if c.known[id] == one {
 		delete(c.known, id)
 	}

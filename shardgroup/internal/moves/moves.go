@@ -58,8 +58,8 @@ func (m *Moves) Lead(ctx context.Context, g *raft.Replica) {
 	c.run(ctx)
 }
 
-// Rest returns how long moves must pause to protect the node's clients, as a multiple of their working time. It is called once per
-// heartbeat.
+// Rest returns how long moves must pause to protect the node's clients, as a multiple of the time that a move has just worked. It is
+// called once per heartbeat.
 func (m *Moves) Rest() float64 {
 	known := m.options.Cluster.Map()
 	moving := known != nil && slices.ContainsFunc(known.Proto().GetRanges(), func(r *clusterv1.Range) bool { return r.GetOperationId() != 0 })

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Pace throttles the bulk copy and its check. Rows that clients change meanwhile are never throttled, or the copy would not finish.
-// The zero value means full speed.
+// Pace throttles the bulk copy and the digest check. Rows that clients change meanwhile are sent without throttling, because otherwise
+// the copy would not finish. The zero value means full speed.
 type Pace struct {
 	// Rest is the pause after each piece of work, as a multiple of the work's duration.
 	Rest float64
@@ -21,21 +21,22 @@ type Pace struct {
 func (c *Copier) SetPace(p Pace) {
 	c.pace = p
 	if c.options.FollowEach == 0 {
-		c.pace.Rest = min(p.Rest, 1) // changes accumulate until the bulk copy ends, and too many would restart the copy
+		c.pace.Rest = min(p.Rest, 1) // keep pauses short: changes accumulate until the bulk copy ends, and too many would restart the copy
 	}
 }
 
 const (
-	// gentleParts divides the size of a piece while clients are active, because a client's call may have to wait for one piece.
+	// While clients are active, the size of a piece of work is divided by gentleParts, because a client's call may have to wait for a
+	// whole piece.
 	gentleParts = 8
-	// If a small piece takes longer than gentleWork, it was mostly waiting for Raft. Clients' calls then wait as long, so larger
-	// pieces do no harm.
+	// If a small piece takes longer than gentleWork, most of that time was spent waiting for Raft. Clients' calls then wait for Raft
+	// just as long, so larger pieces do no harm.
 	gentleWork = 8 * time.Millisecond
 	// manyRows is about the number of rows in a full-size piece.
 	manyRows = 1000
 	// pauseMost limits a single pause, so that changes can be sent between pauses.
 	pauseMost = 250 * time.Millisecond
-	// workMost caps the working time that counts toward a pause. Longer work was waiting for something else, such as a leader.
+	// workMost caps the working time from which a pause is computed. Work that took longer was waiting for something, such as a leader.
 	workMost = 100 * time.Millisecond
 )
 
@@ -61,11 +62,11 @@ func (p Pace) After(work time.Duration, bytes uint64) time.Duration {
 
 var errSliceOver = errors.New("the slice is over")
 
-// paced runs a piece of work after the pause for the previous piece. It keeps sending changed rows during the pause, so that neither
-// the buffered changes nor the age of the source's snapshot grow with the length of the copy.
+// paced waits for the pause that the previous piece of work requires, and then runs the next piece. During the pause it keeps sending
+// changed rows. Otherwise a long copy would buffer more and more changes, and hold an ever older snapshot of the source.
 func (c *Copier) paced(ctx context.Context, work func() (rows int, err error)) error {
 	for {
-		// Send changes only if no chunk is unconfirmed, because such a chunk must be repeated before any other command.
+		// Do not send changes while a chunk is unconfirmed, because that chunk must be sent again before any other command.
 		due := c.options.FollowEach > 0 && c.options.Now().Sub(c.followed).Abs() >= c.options.FollowEach
 		if c.chunk == 0 && (due || c.behind()) {
 			if _, err := c.sendChanges(ctx); err != nil {

@@ -93,7 +93,8 @@ func TestSlowCopiesOutrunClients(t *testing.T) {
 	t.Error("changes waited for the end of the copy")
 }
 
-// A repeated command must have the same rows even if the pace has changed, because the target recognizes a repeat only by its number.
+// A repeated command must have the same rows even if the pace has changed, because the target recognizes a repeat only by the
+// command's sequence number.
 func TestRepeatsIgnoreAnotherPace(t *testing.T) {
 	p := newTimed(t)
 	lost := uint64(0)

@@ -31,7 +31,7 @@ type pair struct {
 	options        moves.CopyOptions
 	// changing is the kind of step at which clients add blocks to the source.
 	changing raftlogv1.MoveStep_Step
-	// These hooks run before a step is applied. If a hook returns an error, the sender gets only that error.
+	// These hooks run before a step is applied. If a hook returns an error, the sender gets that error instead of a response.
 	wait  func(context.Context, *raftlogv1.MoveStep) error
 	event func(step *raftlogv1.MoveStep, take func()) error
 	// reading is called before each digest of the target.

@@ -16,12 +16,12 @@ func (c *Copier) Progress() *clusterv1.MoveProgress {
 
 func (c *Copier) phase(name string) { c.progress.Phase = name }
 
-// leastShare is the fraction of a range that must be copied before its total size is extrapolated. The first point may be very close
-// to the start of the range, which would give an absurdly large estimate.
+// leastShare is the fraction of a range that must be copied before its total size is extrapolated. The first data may lie very close
+// to the start of the range, and extrapolating from there would give an absurdly large estimate.
 const leastShare = 1.0 / 20
 
-// estimate updates the copy's rate and estimated total size. It relies on nearly all rows being index shards, which are copied in the
-// order of their evenly spread points.
+// estimate updates the copy's rate and estimated total size. It extrapolates from the copy's position in the range. That works because
+// nearly all rows belong to index shards, which are spread evenly over the range and are copied in order.
 func (c *Copier) estimate() {
 	p := c.progress
 	if elapsed := c.options.Now().Sub(c.began).Seconds(); elapsed > 0 {
@@ -34,7 +34,7 @@ func (c *Copier) estimate() {
 	p.TotalBytes = totalBytes(p.GetBytes(), share)
 }
 
-// totalBytes extrapolates from the bytes of a share of the range. It returns 0 if the total is not known yet.
+// totalBytes extrapolates a range's size from the bytes copied and the fraction that they cover. It returns 0 if that is not possible yet.
 func totalBytes(copied uint64, share float64) uint64 {
 	switch {
 	case share >= 1:

@@ -77,8 +77,8 @@ func (c *Copier) sendChanges(ctx context.Context) (sent int, err error) {
 	}
 }
 
-// check compares the digests of source and target span by span, so that the next call can continue where this call stopped. Later
-// changes to a checked span are sent afterwards.
+// check compares the digests of source and target span by span, so that the next call can continue where this call stopped. If a span
+// changes after it was checked, those changes are sent later.
 func (c *Copier) check(ctx context.Context) error {
 	c.phase("checking")
 	for !c.checked {

@@ -54,8 +54,8 @@ func (m *Moves) CopyRange(ctx context.Context, request *nodev1.CopyRangeRequest)
 	if err != nil {
 		return nil, fault.ToStatus(err, request.GetOperation().GetGroupId())
 	}
-	// Prefer the measured size. The copier extrapolates from its position in the range, which is inaccurate if the range has few
-	// points.
+	// Prefer the measured size to the copier's estimate. The copier extrapolates from its position in the range, which is inaccurate
+	// if the data is concentrated at a few positions.
 	if p := response.GetProgress(); p != nil && p.GetTotalBytes() != p.GetBytes() {
 		if size := m.options.Census.Bytes(request.GetOperation().GetBefore()[0]); size > p.GetBytes() {
 			p.TotalBytes = size
@@ -89,7 +89,7 @@ func (m *Moves) ReplaceRanges(ctx context.Context, request *nodev1.ReplaceRanges
 	switch {
 	case err == nil:
 		return &nodev1.ReplaceRangesResponse{}, nil
-	case result == nil, result.GetStatus() == raftlogv1.Result_STATUS_ROUTE: // ROUTE means that the group has no identity yet
+	case result == nil, result.GetStatus() == raftlogv1.Result_STATUS_ROUTE: // STATUS_ROUTE means that the group has no identity yet
 		return nil, fault.ToStatus(err, request.GetGroupId())
 	default:
 		return &nodev1.ReplaceRangesResponse{Refusal: result.GetMessage(), Current: result.GetRoute().GetCurrent()}, nil

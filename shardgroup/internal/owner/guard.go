@@ -134,7 +134,7 @@ func (g *Guard) Run(ctx context.Context, interval time.Duration) {
 	}
 }
 
-// logChange logs the guard's state if it differs from last, and returns the current state.
+// logChange logs the guard's state if it differs from the given previous state, and returns the current state.
 func (g *Guard) logChange(last string) string {
 	const held = "deletions, dead letters and placement rules are held back; see: skerry doctor"
 	report := g.Report()
@@ -253,8 +253,8 @@ func (g *Guard) refresh(ctx context.Context) (*record, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if err == nil && found == nil && g.owner != nil && slices.Contains(g.owner.Predecessors, cluster.GetClusterId()) {
-		// Keep the cached record. Deleting the record must not return the bucket to a superseded cluster, and the successor will
-		// rewrite it.
+		// Keep the cached record, which says that this cluster was superseded. Deleting the record from the bucket must not give the
+		// bucket back to this cluster. The successor will write the record again.
 		found = g.owner
 	}
 	g.err = err

@@ -3,9 +3,9 @@
 // delete blocks that the other still lists. A record in the bucket therefore names the one cluster that may hand out deletions,
 // recover dead letters and write placement rules.
 //
-// The record is not a lock. Each node reads it periodically, and trusts a read for at most one lease, so the old owner may continue
-// for that long after an operator has replaced it. That is harmless: a tombstone waits much longer before it is handed out, so the
-// results of its job are in the bucket when the new owner catches up.
+// The record is not a lock. Each node reads it periodically, and trusts a read for a limited time (the lease). So the old owner may
+// keep acting for that long after an operator has replaced it. That is harmless: a tombstone waits much longer than a lease before it
+// is handed to a worker. So the results of the job that made the tombstone are in the bucket when the new owner catches up.
 package owner
 
 import (

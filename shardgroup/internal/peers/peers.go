@@ -36,13 +36,13 @@ type Node interface {
 type Peers interface {
 	// Node returns the node with an id.
 	Node(nodeID string) (Node, error)
-	// Holders returns the ids of the nodes through which a group is called: this node if it runs a replica, then the other voters.
+	// Holders returns the ids of the nodes through which a group can be called: first this node if it runs a replica, then the other voters.
 	Holders(groupID uint64) []string
 	// ForGroup returns one of a group's holders: the first at attempt 0, and the next one at each further attempt.
 	ForGroup(groupID uint64, attempt int) (Node, error)
 }
 
-// New returns the peers of a node. Calls to the node itself go directly to the parameter own, without gRPC.
+// New returns the peers of a node. Calls to the node itself go directly to the given Node, without gRPC.
 func New(c *cluster.Cluster, host *raft.Host, own Node) Peers { return known{c, host, own} }
 
 type known struct {

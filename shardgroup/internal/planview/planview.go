@@ -117,8 +117,9 @@ func (v View) OldestKeys(level uint32) iter.Seq2[compaction.Key, error] {
 	return Listed(Settled(v, v.Queue.Oldest(level), ownerOfKey), planKey)
 }
 
-// FullKeys lists the queue keys that have at least blocksMin blocks. The table indexes only the keys with queue.Full blocks. Jobs of
-// segments may need more, but a group has few segment keys, so the smaller keys are simply skipped.
+// FullKeys lists the queue keys that have at least blocksMin blocks. The table has an index only for the fixed threshold queue.Full.
+// For segments, blocksMin may be higher than that. Keys below blocksMin are then simply skipped, which is cheap because a group has
+// few keys for segments.
 func (v View) FullKeys(level uint32, blocksMin int, from planner.Time) iter.Seq2[compaction.Key, error] {
 	if level >= queue.Levels || blocksMin < queue.Full[level] || level > 0 && blocksMin != queue.Full[level] {
 		return Failing[compaction.Key](fmt.Errorf("level %d: there is no order of keys with %d blocks", level, blocksMin))
@@ -223,7 +224,7 @@ func (v View) job(name string) (*raftlogv1.CompactionJob, error) {
 	return state.GetJob(), err
 }
 
-// Completed returns the token with which a job succeeded, as long as the tombstone of its sources exists.
+// Completed returns the token with which a job succeeded. The token is known only while the tombstone of the job's source blocks exists.
 func (v View) Completed(name string) (uint64, bool, error) {
 	held, err := v.View.Tombstones.Get(name)
 	return held.GetToken(), held.GetToken() > 0, err

@@ -22,8 +22,8 @@ import (
 	"github.com/skerrydb/skerry/storage/paced"
 )
 
-// A replica consists of its Raft log and its store. The log has the acknowledged entries. The store has the applied entries,
-// which the log may have dropped. A replica must never start if one of the two is missing or older than the other: it would
+// A replica consists of its Raft log and its store. The log has the acknowledged entries. The store has the applied entries, which the
+// log may have dropped. A replica must never start if its log or its store is missing, or is an older copy than the other: it would
 // silently lose acknowledged writes, hang or crash. These records are used to check that log and store match:
 //
 //	store, namespace 0, bucket "replicas": group id → replica id (8 bytes each, big endian).
@@ -58,7 +58,7 @@ type replicaState struct {
 	replicaID, recorded, removed, removing uint64
 	// Whether the Raft log knows the replica.
 	logged bool
-	// applied is the index of the last entry in the store now. synced is the index that the store had at its last recorded sync.
+	// The index of the last entry that the store has now, and the index that it had at its last recorded sync.
 	applied, synced uint64
 }
 
@@ -194,9 +194,9 @@ func (i *inventory) admitLog(groupID, replicaID uint64) (err error) {
 	return nil
 }
 
-// lostEnd records that the Raft log has lost acknowledged entries, and returns the error that stops the node permanently. A disk
-// that loses synced data loses the latest writes of all groups, including votes. A replica that forgot a vote must never vote
-// again under its id. So the whole node stops, although only one group noticed the loss.
+// lostEnd records that the Raft log has lost acknowledged entries, and returns the error that stops the node permanently. The whole
+// node stops, even if only one group noticed the loss. The reason is that a disk that loses synced data loses the latest writes of all
+// groups, including votes, and a replica that forgot a vote must never vote again under its id.
 func (i *inventory) lostEnd(groupID, last, acknowledged uint64) error {
 	what := fmt.Sprintf("group %d: the Raft log lost its end: it ends at entry %d, the node had acknowledged entry %d", groupID, last, acknowledged)
 	if err := durable.Write(i.raftDir(), lostFile, []byte(what+"\n")); err != nil {

@@ -20,12 +20,14 @@ const (
 	campaignTimeout = 5 * time.Second
 )
 
-// campaign makes the only replica of a group its leader at once, without waiting for the election timeout. It delivers a
-// TimeoutNow message, as a leader does for a handover. For Raft that equals the clock moving forward (section 3.10 of Ongaro's
-// thesis), so it is safe even if there are other members. But other members would lose their leader each time, even to a replica
-// that they have removed. The group's record in the map may be stale, so the applied membership must also show a single voter.
+// campaign makes the only replica of a group its leader at once, without waiting for the election timeout. It delivers a TimeoutNow
+// message, as a leader does for a handover.
 //
-// Dragonboat ignores the message until all committed entries are applied, so it is repeated until the group has a leader.
+// To Raft, that message is the same as the clock moving forward (section 3.10 of Ongaro's thesis), so it is safe even if the group has
+// other members. But it would depose their leader each time, even if they had already removed this replica. So both the group's record
+// in the map, which may be stale, and the applied membership must show a single voter.
+//
+// Dragonboat ignores the message until all committed entries are applied, so campaign repeats it until the group has a leader.
 func (h *Host) campaign(ctx context.Context, g *Replica, record *clusterv1.Group) {
 	if h.mailbox == nil || !aloneIn(record, g.ID) {
 		return

@@ -18,8 +18,8 @@ import (
 //	rounds    |──1──|──2─────────|──3──|      a: 1   b, c, d: 2   e: 3
 //	                ▲ begins after b, c and d came
 //
-// A read may only join a round that starts after the read arrived. A running round may have fetched the commit index before a
-// write that the reader already knows of.
+// A read may only join a round that starts after the read arrived. A round that is already running may have fetched a commit index
+// that does not include a write which the reader already knows of.
 type barrier struct {
 	// ask runs a round for a number of reads. It returns a request that is ready
 	// for local reads.
@@ -113,8 +113,8 @@ func (b *barrier) close() {
 	b.closed = true
 }
 
-// drain waits until no round is running. Call it after close and after stopping the replica, which makes nearly all remaining
-// rounds fail at once.
+// drain waits until no round is running. Call it only after calling close and stopping the replica. Stopping the replica makes nearly
+// all remaining rounds fail at once.
 func (b *barrier) drain() { b.done.Wait() }
 
 // readIndexTimeout returns the timeout of a ReadIndex round. It is longer than an election. If a round is lost, its reads wait

@@ -21,9 +21,9 @@ const (
 	// Limits of one Raft entry. A command larger than maxEntryBytes gets an entry of its own.
 	maxEntryCommands = 1024
 	maxEntryBytes    = 1 << 20
-	// maxEntriesInFlight is 1 because a group's throughput is limited by the number of entries, not by their size. With 16 callers,
-	// one entry in flight carries 7 blocks, and two carry 4 each. One in flight adds 50% more blocks per second. Waiting 0.2 to 1 ms
-	// for more commands did not raise the throughput either.
+	// maxEntriesInFlight is 1 because a group's throughput is limited by the number of entries, not by their size, so fuller entries
+	// are better. Measured with 16 callers: an entry carries 7 blocks if one is in flight, and 4 blocks if two are, and the first case
+	// adds 50% more blocks per second. Waiting 0.2 to 1 ms for more commands did not raise the throughput either.
 	maxEntriesInFlight = 1
 )
 
@@ -50,8 +50,8 @@ type proposal struct {
 	ctx     context.Context
 	command *raftlogv1.Command
 	size    int
-	// applied, if not nil, is called with the result, even if the caller has given up. It must not block, because that would delay
-	// the group's other proposals.
+	// The callback applied, if not nil, is called with the result, even if the caller has given up. It must not block, because that
+	// would delay the group's other proposals.
 	applied func(*raftlogv1.Result)
 	done    chan outcome // capacity 1
 }

@@ -49,7 +49,8 @@ func isTransient(err error) bool {
 	return err != nil && slices.ContainsFunc(passing, func(errno syscall.Errno) bool { return strings.Contains(err.Error(), errno.Error()) })
 }
 
-// find returns the paths below a folder whose parts match patterns. Unlike filepath.Glob it reports a folder that cannot be read.
+// find returns the paths below a folder whose components match the given patterns, one pattern per component. Unlike filepath.Glob, it
+// returns an error if a folder cannot be read.
 func find(dir string, patterns ...string) (found []string, err error) {
 	if len(patterns) == 0 {
 		return []string{dir}, nil

@@ -88,7 +88,7 @@ func (g *Replica) Describe() *nodev1.GroupReplica {
 type Cached[T any] struct {
 	mu    sync.Mutex
 	known bool
-	at    uint64 // value of Replica.changes before the result was read
+	at    uint64 // value of Replica.changes just before the result was read
 	value T
 }
 

@@ -8,7 +8,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// durableWait is how long messages wait for the leader's disk. Then they are dropped, and Raft sends them again.
+// durableWait is how long outgoing messages wait for the leader's log to be synced. After that they are dropped, and Raft resends them.
 const durableWait = time.Second
 
 // durableIndexes tracks how far each group's log is on disk, so that no message announces a later entry as committed.
@@ -17,7 +17,7 @@ const durableWait = time.Second
 // crashed before the sync, its learners would have applied entries that it has lost. Their logs would differ from its
 // log for ever, and the group would stop as soon as one of them became a voter.
 //
-// With several voters a commit needs a response, which is read after the sync. So their messages do not wait.
+// With several voters, messages never have to wait: a commit then needs a follower's response, which the leader reads only after its own sync.
 type durableIndexes struct {
 	mu     sync.Mutex
 	groups map[uint64]durableIndex

@@ -36,8 +36,8 @@ var ErrStopped = errors.New("the replica has stopped")
 type failure struct {
 	groupID, replicaID uint64
 	cause              error
-	// entry is the index of the entry that failed, or 0 if this node's data is at fault. block is the block that the failing command
-	// adds, if any.
+	// The field entry is the index of the entry that failed, or 0 if this node's data is at fault. The field block is the block that
+	// the failing command adds, if any.
 	entry uint64
 	block *metastorev1.BlockMeta
 	// running is true if the replica keeps running, and only some reads fail.
@@ -182,8 +182,8 @@ func Unusable(err error, dataDir, nodeID string) error {
 	return fmt.Errorf("%w %s: %w; %s", fault.ErrDataDir, dataDir, err, recoveryAdvice(dataDir, nodeID))
 }
 
-// DiskDamage describes a damaged file of the store or the Raft log, and returns the empty string if none is known.
-// If the file blocks all writes, the node fails: it must not look alive.
+// DiskDamage describes a damaged file of the store or the Raft log, and returns the empty string if none is known. If the file blocks
+// all writes, DiskDamage also shuts the node down, so that it does not look alive.
 func (h *Host) DiskDamage() string {
 	if err := h.WritesBlocked(); err != nil {
 		h.options.Listener.Fail(err)
@@ -212,8 +212,9 @@ func (h *Host) damage() (blocksWrites bool, err error) {
 	return blocksWrites, err
 }
 
-// beforeFormat makes the process exit if the node cannot switch to a data format. Neither the entry nor the replica's data is at
-// fault then, so no block may be quarantined, and the replica must not be replaced.
+// beforeFormat is called before a replica applies the first command of a data format. If the node cannot switch to that format, it
+// makes the process exit instead of stopping the replica. Neither the entry nor the replica's data is at fault then, so no block may
+// be quarantined, and the replica must not be replaced.
 func (h *Host) beforeFormat(format uint32) error {
 	if err := h.options.Cluster.EnterFormat(format); err != nil {
 		return h.fatal(fmt.Errorf("%w: %w", errFormat, err))
@@ -226,8 +227,9 @@ var errFormat = errors.New("the node cannot switch to a newer data format")
 // fatalTimeout is how long fatal waits for the process to exit.
 const fatalTimeout = 30 * time.Second
 
-// fatal handles an error on which dragonboat would panic, and which is not limited to one replica. It fails the node and blocks
-// the calling worker, so that the process can exit with a clear message. It returns the error only if the process does not exit.
+// fatal handles an error on which dragonboat would panic, and which is not limited to one replica. It tells the node to shut down and
+// blocks the calling worker, so that the process can exit with a clear message. It returns the error only if the process does not
+// exit.
 func (h *Host) fatal(err error) error {
 	if err == nil || h.life.Err() != nil {
 		return err

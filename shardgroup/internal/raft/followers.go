@@ -9,11 +9,12 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// followers records when the other members last responded to this replica as their leader. Only a response proves that Raft
-// messages get through in both directions; a node may send heartbeats to the directory even if they do not. Dragonboat tracks
-// this too, but does not expose it.
+// followers records when the other members last responded to this replica as their leader. Only such a response proves that Raft
+// messages get through in both directions: a node may still send heartbeats to the directory while its Raft messages are lost.
+// Dragonboat tracks this too, but does not expose it.
 type followers struct {
-	// unobserved is true with dragonboat's own transport, whose messages bypass the intake. No follower counts as silent then.
+	// unobserved is true if dragonboat's own transport is used, because this package then does not see the messages. No follower
+	// counts as silent then.
 	unobserved bool
 
 	mu       sync.Mutex
@@ -51,8 +52,9 @@ func (f *followers) answered(replicaID, term uint64, now time.Time) {
 	}
 }
 
-// silent returns the members that have not responded in this term or within the timeout, with the nanoseconds of their silence.
-// The timeout does not apply to learners, because dragonboat sends them no heartbeats while reads are being confirmed.
+// silent returns the members that have never responded in this term, or whose last response is older than the timeout. It maps each to
+// the length of its silence in nanoseconds. The timeout does not apply to learners, because dragonboat sends them no heartbeats while
+// reads are being confirmed.
 func (f *followers) silent(leaderID, term uint64, members *nodev1.Membership, timeout time.Duration, now time.Time) map[uint64]int64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()

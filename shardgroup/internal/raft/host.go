@@ -34,8 +34,8 @@ import (
 type Options struct {
 	DataDir string
 	NodeID  string
-	// Where other nodes reach the node's Raft transport, and where it listens, if that is another
-	// address.
+	// RaftAddress is the address at which other nodes reach the node's Raft transport. ListenAddress is the address on which the
+	// transport listens, if that is different.
 	RaftAddress, ListenAddress string
 	// Raft's unit of time.
 	RTT time.Duration
@@ -163,18 +163,18 @@ func (h *Host) openRaft(deployment uint64) (raft *dragonboat.NodeHost, err error
 // earlier if a write waits for it or L0 is half full.
 const CompactAfter = 3 * time.Second
 
-// CompactPace paces the compactions of the state store. Each compaction rewrites the level below, and a busy node flushes every
-// few seconds for snapshot records. So the tables of several flushes are compacted together.
+// CompactPace makes the state store compact the tables of several flushes together. A busy node flushes every few seconds for snapshot
+// records, and compacting after each flush would rewrite the next LSM level every time.
 var CompactPace = compactions.Pace{Gather: 15 * time.Second, Rest: 20}
 
-// raftQueueBytes limits the entries in each connection's send queue and in each replica's receive queue. One message may exceed
-// it. It must fit the largest message, which has 64 MiB of entries or a single entry. When a queue is full, dragonboat drops
-// messages and Raft resends them.
+// raftQueueBytes limits the bytes of entries in each connection's send queue and in each replica's receive queue. A queue may exceed
+// the limit by one message. The limit must be large enough for the largest message, which has 64 MiB of entries or a single entry.
+// When a queue is full, dragonboat drops messages and Raft resends them.
 const raftQueueBytes = 80 << 20
 
-// applyWorkers is the number of goroutines that apply entries: one for each CPU. Groups that share a worker wait for each
-// other, also while one of them reads from the disk, so even a small node has four. More workers than CPUs would only cost
-// an idle node, because each wakes five times a second. The number is not part of the data directory's format.
+// applyWorkers is the number of goroutines that apply entries: one for each CPU, but at least four. The minimum is needed because
+// groups that share a worker wait for each other, even during disk reads. Further workers would only add load to an idle node, because
+// each wakes five times a second. The number is not part of the data directory's format.
 func applyWorkers() uint64 { return uint64(max(4, runtime.GOMAXPROCS(0))) }
 
 func (h *Host) raftHostConfig(deployment uint64) config.NodeHostConfig {

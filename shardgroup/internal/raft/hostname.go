@@ -23,8 +23,8 @@ import (
 //	                        raftpb.RaftDataStatus
 //	raft/HOST/DEPLOYMENT/   the log
 //
-// Otherwise a new host name would silently start an empty log under a store that holds data. The folder is renamed first, and
-// then the file is rewritten. The next start repairs a crash between the two steps.
+// Without that, a new host name would silently start an empty log although the store holds data. The folder is renamed first, and then
+// the file is rewritten. After a crash between the two steps, the next start completes the work.
 const raftStatusFile = "dragonboat.ds"
 
 func followHostname(raftDir, hostname string, deployment uint64) error {

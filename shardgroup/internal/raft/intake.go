@@ -33,7 +33,7 @@ type received struct {
 	bytes, next uint64 // bytes received so far, and the count at which free space is checked next
 }
 
-// commitsPastLogMax is the number of consecutive heartbeats with a commit index past the log's end that proves the loss of entries.
+// commitsPastLogMax is how many heartbeats in a row must have a commit index past the end of the log to prove that entries were lost.
 const commitsPastLogMax = 3
 
 func newIntake(h *Host) *intake {
@@ -129,9 +129,9 @@ func (i *intake) noteAnswer(message *raftpb.Message, now time.Time) {
 }
 
 // remind repeats a TimeoutNow message, with which a leader hands over to this replica, until the group has another leader or the
-// handover times out. Dragonboat sends the message once, and ignores it while committed entries are not yet applied, which is
-// normal under load. The group would then refuse writes for an election timeout, and keep its old leader. Repeating is safe:
-// Raft tolerates duplicate messages, and once the replica campaigns, the repeats have a stale term.
+// handover times out. Dragonboat sends the message only once, and ignores it while committed entries are not yet applied, which is
+// normal under load. Without the repeats, the group would refuse writes for an election timeout, and then keep its old leader.
+// Repeating is safe: Raft tolerates duplicate messages, and once the replica campaigns, the repeats have a stale term.
 func (i *intake) remind(next raftio.MessageHandler, batch raftpb.MessageBatch, call raftpb.Message) {
 	g := i.host.Replica(call.ShardID)
 	if g == nil || g.ID != call.To {
@@ -157,9 +157,9 @@ func (i *intake) remind(next raftio.MessageHandler, batch raftpb.MessageBatch, c
 	}()
 }
 
-// agrees reports whether the log reaches a heartbeat's commit index. It should, because a leader only sends an index that this
-// replica has synced and acknowledged. The method must not take a lock that is held during a sync, because the messages of other
-// groups queue up after this one.
+// agrees reports whether the log contains the entry at a heartbeat's commit index. It always should, because a leader only sends an
+// index that this replica has synced and acknowledged. The method must not take a lock that is held during a sync, because that would
+// also delay the messages of other groups.
 func (i *intake) agrees(message raftpb.Message) bool {
 	g := i.host.Replica(message.ShardID)
 	if g == nil || g.ID != message.To {

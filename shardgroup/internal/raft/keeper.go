@@ -65,8 +65,8 @@ func (l guardedLog) SaveRaftState(updates []raftpb.Update, worker uint64) error 
 	return l.host.fatal(err)
 }
 
-// IterateEntries implements raftio.ILogDB. Dragonboat survives an error in one case: when it reads entries from before the
-// snapshot record for a follower. It then sends the follower a snapshot.
+// IterateEntries implements raftio.ILogDB. Dragonboat survives an error in only one case: when it is reading entries for a follower,
+// and they are older than the snapshot record. It then sends the follower a snapshot instead.
 func (l guardedLog) IterateEntries(entries []raftpb.Entry, size, groupID, replicaID, low, high, maxSize uint64) ([]raftpb.Entry, uint64, error) {
 	entries, size, err := l.Log.IterateEntries(entries, size, groupID, replicaID, low, high, maxSize)
 	if err == nil {
@@ -103,7 +103,8 @@ func (k *raftLogKeeper) last(groupID, replicaID uint64) (uint64, error) {
 	return log.Last(groupID, replicaID)
 }
 
-// unrecorded returns the work (see workOf) in a replica's log since its last snapshot record. A restart must read these entries.
+// unrecorded returns the cost (see workOf) of the entries in a replica's log after its last snapshot record. A restart must read these
+// entries.
 func (k *raftLogKeeper) unrecorded(groupID, replicaID uint64) (int64, error) {
 	log := k.log.Load()
 	if log == nil {

@@ -23,7 +23,7 @@ type leadership struct {
 	claimTerm func(ctx context.Context, term uint64) (uint64, error)
 	// duties runs the leader's tasks under the claimed epoch, until leadership is lost. It may be nil.
 	duties func(ctx context.Context, epoch uint64)
-	// led, if not nil, is called to report whether the group has a leader.
+	// The callback led, if not nil, reports whether the group has a leader.
 	led     func(bool)
 	metrics *groupMetrics
 	log     *zap.Logger
@@ -72,8 +72,8 @@ func (l *leadership) reportLed() {
 	}
 }
 
-// another returns a channel that is closed when the leader of another term is known. Requests that were sent to the current
-// leader may then be lost without an error.
+// The method another returns a channel that is closed once the leader of a later term is known. Requests that were sent to the current
+// leader may then have been lost without an error.
 func (l *leadership) another() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -127,7 +127,7 @@ func TestLeadershipStops(t *testing.T) {
 	})
 }
 
-// The channel returned by another is closed when a new leader is known, and not already when the old leader is lost.
+// The channel from the method another is closed only once a new leader is known, and not as soon as the old leader is lost.
 func TestLeadershipTellsOfAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, _ := newTestLeadership()

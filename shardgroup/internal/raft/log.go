@@ -41,7 +41,7 @@ func (l raftLogger) Infof(format string, args ...any) { l.sugar().Debugf(format,
 //   - outdated membership changes, which are replayed at each start ("rsm")
 //   - the reminder at each start that traffic is not encrypted ("config")
 //   - the use of stale reads, which is intended
-//   - two ticks arriving together, half an election timeout; the disk watchdog reports such stalls better
+//   - two ticks arriving together, which means a stall of half an election timeout; the disk watchdog reports such stalls better
 func (l raftLogger) Warningf(format string, args ...any) {
 	if l == "config" || l == "raft" || strings.Contains(format, "rej out-of-order ConfChange") || strings.HasPrefix(format, "StaleRead called") ||
 		strings.Contains(format, "LocalTick msgs in one batch") {

@@ -20,8 +20,8 @@ import (
 
 // machine wraps the state machine for dragonboat. It records metrics, and hides errors and panics from dragonboat.
 //
-// Update always reports success, so after a failure dragonboat counts entries as applied that are not. From then on the machine
-// refuses everything that would rely on these entries: lookups, snapshots, and (in guardedLog) snapshot records.
+// Update always reports success, so after a failure dragonboat believes that entries were applied when they were not. From then on the
+// machine refuses everything that would rely on these entries: lookups, snapshots, and (in guardedLog) snapshot records.
 type machine struct {
 	*statemachine.Machine
 	host    *Host
@@ -93,10 +93,10 @@ func (r *machine) tellTime() error {
 	return err
 }
 
-// Update never fails. An entry that was not applied has no result, which makes its proposal ambiguous.
+// Update never fails. An entry that was not applied gets no result, so its proposer sees an unknown outcome (ErrAmbiguous).
 func (r *machine) Update(entries []dbsm.Entry) ([]dbsm.Entry, error) {
 	if err := r.stopped(); err != nil {
-		r.stop(failure{cause: err}) // startReplica may have restarted the stopped replica
+		r.stop(failure{cause: err}) // stop it again, because startReplica may have restarted it
 		return entries, nil
 	}
 	bytes := 0
@@ -181,7 +181,7 @@ func addedBlock(command *raftlogv1.Command) *metastorev1.BlockMeta {
 	return block
 }
 
-// applied updates the counters and notifies the listener after the state has changed.
+// The method applied updates the counters and notifies the listener after the state has changed.
 func (r *machine) applied(entries, bytes int) {
 	g, work := r.replica, workOf(entries, bytes)
 	g.metrics.bytes.Add(float64(bytes))

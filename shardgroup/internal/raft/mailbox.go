@@ -51,7 +51,7 @@ func (o *outages) begin(address string) bool {
 	return o.failing[address] == 1
 }
 
-// end uncounts a failing connection, and reports whether it was the last one to the address.
+// end removes a failing connection from the count, and reports whether it was the last one to the address.
 func (o *outages) end(address string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -97,7 +97,7 @@ type mailConnection struct {
 	connect func(address string) (raftio.IConnection, error)
 
 	conn raftio.IConnection // nil while disconnected
-	// again is the earliest time to redial. failing is true while the connection is counted in outages.
+	// The field again is the earliest time to redial. The field failing is true while the connection is counted in outages.
 	again   time.Time
 	failing bool
 }

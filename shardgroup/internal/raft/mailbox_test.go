@@ -34,7 +34,7 @@ type site struct {
 	config.TransportFactory
 	*registry
 	id, address string
-	// wanted counts the messages of group 1 that Raft tried to send, and sent counts those that reached the transport.
+	// The number of messages of group 1 that Raft tried to send, and the number that reached the transport.
 	wanted, sent atomic.Int64
 	streams      atomic.Int64 // number of failed snapshot streams
 	mailbox      *mailbox

@@ -20,7 +20,7 @@ type Metrics struct {
 	elections    *prometheus.CounterVec
 	fsmApply     *prometheus.HistogramVec
 	fsmEntries   prometheus.Histogram
-	// recording is the duration of a round of snapshot records, and recorded is the store's size after it.
+	// These metrics are the duration of a round of snapshot records, and the store's size after the round.
 	recording prometheus.Histogram
 	recorded  prometheus.Gauge
 	writeMetrics
@@ -163,7 +163,7 @@ func (m *Metrics) Collectors() []prometheus.Collector {
 	return append(all, m.proposals.collectors()...)
 }
 
-// leads sets the Raft state metric. It must have exactly one series per process, because dashboards join other metrics on it.
+// leads sets the Raft state metric. That metric must have exactly one series per process, because dashboards join other metrics on it.
 func (m *Metrics) leads(any bool) {
 	state, other := "Follower", "Leader"
 	if any {

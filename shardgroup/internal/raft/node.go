@@ -40,7 +40,7 @@ type Listener interface {
 	Led(groupID, replicaID uint64)
 	// Changed is called when a replica has stopped unexpectedly, so that the running replicas no longer match the map.
 	Changed()
-	// Quarantine is called with a block whose add has stopped a replica. It must not wait.
+	// Quarantine is called with a block if adding that block has stopped a replica. It must not block.
 	Quarantine(block *metastorev1.BlockMeta, reason error)
 	// Fail is called with the reason why the process must end.
 	Fail(error)

@@ -15,26 +15,28 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
 
-// A snapshot record marks the index up to which the store has flushed a group's entries. A restart reads the log from that
-// index. The record holds no data, but costs a flush of the store, which all groups share. So records are made in rounds, for
-// all groups that have applied enough. That bounds the log that a restart reads, regardless of the number of groups.
-// Dragonboat's automatic records would count each group's entries separately.
+// A snapshot record marks the index up to which the store has flushed a group's entries. A restart reads the log from that index. The
+// record holds no data, but costs a flush of the store, which all groups share. So records are made in rounds: each round covers all
+// groups that have applied enough since their last record. That bounds the total log that a restart reads, regardless of the number of
+// groups. Dragonboat's automatic records would not, because they count each group's entries separately.
 const (
-	// DefaultRecordWork is the work that the node's groups apply between two rounds. Work is measured in bytes of entries, plus
-	// entryWork for each entry.
+	// DefaultRecordWork is how much work the node's groups apply between two rounds of snapshot records. Work is measured as the bytes
+	// of the entries, plus entryWork for each entry.
 	DefaultRecordWork = 64 << 20
 	entryWork         = 4 << 10
 	// A group skips a round if it has applied less than 1/recordPart of a round's work since its last record.
 	recordPart = 64
-	// roundsKept is the number of rounds whose entries stay in the log for lagging followers. A follower that needs older entries
-	// gets a full snapshot. A group with an unavailable member also skips up to this many rounds, because after a restart dragonboat
-	// does not serve the entries before the last record.
+	// roundsKept is the number of rounds whose entries stay in the log for lagging followers. A follower that needs older entries gets
+	// a full snapshot.
+	//
+	// A group with an unavailable member also makes no record for up to this many rounds. That member will need the entries that it
+	// missed, and after a restart dragonboat cannot send entries from before the last record.
 	roundsKept = 4
 	// recordTimeout limits the making of one record. lastRecordTimeout is how long a round in progress may continue at shutdown.
 	recordTimeout     = time.Minute
 	lastRecordTimeout = 5 * time.Second
-	// writeOutInterval is how often the store is flushed when there are no rounds. A recent store is needed to detect a log that
-	// lost entries, and for inspection after a crash.
+	// writeOutInterval is how often the store is flushed when there are no rounds. The store's files must be recent so that a log that
+	// lost entries can be detected, and so that they are useful for inspection after a crash.
 	writeOutInterval = 3 * time.Minute
 )
 
@@ -134,8 +136,9 @@ func (h *Host) recall(g *Replica) {
 	}
 }
 
-// waits reports whether the group skips a round because a member is unavailable. Once the group has stopped skipping, it does
-// not skip again until all members are back. Otherwise the log would be kept for roundsKept of these longer intervals.
+// waits reports whether the group skips a round because a member is unavailable. Once the group has skipped as many rounds as it may,
+// it does not skip again until all members are back. Otherwise its records would stay far apart, and the log, which reaches back
+// roundsKept records, would grow accordingly.
 func (r *lastRecords) waits(away, maySkip bool) bool {
 	r.doneSkipping = away && (r.doneSkipping || !maySkip)
 	return away && !r.doneSkipping

@@ -25,7 +25,7 @@ import (
 // as the disk has enough space. For a damaged snapshot see failure.go.
 type refusal struct {
 	fault error
-	// needs is the number of free bytes with which the snapshot may fit.
+	// needs is the free disk space, in bytes, at which the snapshot may fit.
 	needs uint64
 	until time.Time
 	tries int
@@ -39,14 +39,14 @@ const (
 	roomStep = 16 << 20
 	// Once tableStep bytes of a snapshot are restored, their disk usage is extrapolated to the rest.
 	tableStep = 8 * roomStep
-	// Before the restore, the data is assumed to need 1/restoredPart of the snapshot's size, because the store compresses it.
+	// Before a snapshot is restored, the restored data is assumed to take 1/restoredPart of the snapshot's size, because the store
+	// compresses it.
 	restoredPart = 2
 )
 
 // noRoomError means that a group's data does not fit on the node's disk.
 type noRoomError struct {
-	// needs is the estimated number of free bytes required, free is the number available, and kept is the number that must stay
-	// free.
+	// Free disk space in bytes: the estimated amount required, the amount available, and the amount that must stay free.
 	needs, free, kept uint64
 }
 
@@ -154,7 +154,7 @@ type fitting struct {
 	io.Reader
 	room func() (free, kept uint64)
 	size uint64 // size of the snapshot; 0 if unknown
-	// read counts the bytes read, next is the count at which space is checked again, and before is the free space at the start.
+	// The bytes read so far, the byte count at which free space is checked next, and the free space at the start of the restore.
 	read, next, before uint64
 }
 
@@ -177,7 +177,7 @@ func (f *fitting) check() error {
 	if f.read < tableStep {
 		rest = min(rest, roomStep)
 	} else {
-		// Cap the estimate at the snapshot's own size, because other files may be growing too.
+		// Assume that the rest takes no more disk space than its own size, because some of the space used so far may belong to other files.
 		rest = uint64(float64(rest) * min(1, float64(took)/float64(f.read)))
 	}
 	if free >= kept && free-kept >= rest {

@@ -17,7 +17,7 @@ func TestSnapshotsAreFitted(t *testing.T) {
 		size, free uint64
 		// tables is the number of bytes written to disk per byte of snapshot.
 		tables float64
-		// fits is whether the snapshot fits. If it does not, within is the most that may be read before it is refused.
+		// fits is whether the snapshot fits. If it does not, the field within is the most bytes that may be read before it is refused.
 		fits   bool
 		within uint64
 	}{

@@ -13,8 +13,8 @@ import (
 // batches, but a large message delays the heartbeats of all groups on its connection.
 const raftConnections = 2
 
-// groupNames limits the number of per-group aliases of an address, because dragonboat never frees the memory for an alias.
-// Groups whose ids differ by a multiple of it share an alias.
+// groupNames limits the number of per-group aliases of an address, because dragonboat never frees the memory for an alias. Groups
+// whose ids are equal modulo groupNames share an alias.
 const groupNames = 1024
 
 // registry resolves replicas to addresses for dragonboat. Group members are identified by node id and not by address, so that
@@ -22,9 +22,9 @@ const groupNames = 1024
 //
 // Dragonboat calls Resolve for each message that it sends, and Add for each message that it receives.
 type registry struct {
-	// If named is true, each group uses its own alias of an address, ADDRESS/NUMBER. After a failed snapshot, dragonboat sends
-	// nothing to the same alias for up to 1.5 s, which would otherwise cost other groups their leaders. The transport must strip the
-	// suffix with addressOf. The field must be set before use.
+	// If the field named is true, each group uses its own alias of an address, ADDRESS/NUMBER. After a failed snapshot, dragonboat
+	// sends nothing to the same address for up to 1.5 s. Without aliases, that would make other groups lose their leaders. The
+	// transport must strip the suffix with addressOf. The field must be set before the registry is used.
 	named bool
 
 	mu        sync.RWMutex

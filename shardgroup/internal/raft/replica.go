@@ -40,7 +40,7 @@ const (
 	// maxInMemoryLog limits the bytes of unapplied entries that a replica keeps in memory. It must exceed the largest entry, which
 	// is one block of metastorev1.MaxBlockBytes.
 	maxInMemoryLog = 128 << 20
-	// compactionOverhead is the number of entries that the log keeps before a snapshot that the replica has received.
+	// compactionOverhead is how many entries from before a received snapshot the log keeps.
 	compactionOverhead = 4096
 )
 
@@ -85,9 +85,10 @@ type Replica struct {
 	followerTimeout time.Duration
 	// roundTimeout is the timeout of a ReadIndex round.
 	roundTimeout time.Duration
-	// lostAfter is how long an entry in flight is still awaited after the leader has changed.
+	// lostAfter is how much longer a proposal waits for its result once the leader has changed.
 	lostAfter time.Duration
-	// stopped returns why the replica has stopped permanently, or nil. damaged is called when a read finds damage. See failure.go.
+	// The function stopped returns why the replica has stopped permanently, or nil. The function damaged is called when a read finds
+	// damage. See failure.go.
 	stopped func() error
 	damaged func(error)
 }
@@ -258,13 +259,13 @@ func (h *Host) raftConfig(g *Replica) config.Config {
 
 // Propose replicates a command and returns its result once it is applied.
 //
-// Errors: ErrOverloaded, ErrNotReady and ErrBadRequest (no effect), ErrAmbiguous
-// (unknown), the context's error (unknown).
+// After ErrOverloaded, ErrNotReady or ErrBadRequest, the command has had no effect. After ErrAmbiguous or the context's error, it is
+// unknown whether the command takes effect.
 func (g *Replica) Propose(ctx context.Context, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	return g.ProposeAnd(ctx, command, nil)
 }
 
-// ProposeAnd is like Propose, and also calls applied with the result, even if the caller has given up.
+// ProposeAnd is like Propose, and also passes the result to the given callback, even if the caller has given up.
 func (g *Replica) ProposeAnd(ctx context.Context, command *raftlogv1.Command, applied func(*raftlogv1.Result)) (*raftlogv1.Result, error) {
 	ctx, span := g.tracing.start(ctx, "raft propose")
 	result, err := g.batcher.propose(ctx, command, applied)
@@ -291,7 +292,7 @@ func (g *Replica) sendEntry(entry *raftlogv1.Entry) (*raftlogv1.Results, error) 
 		return nil, fmt.Errorf("group %d: %w", g.GroupID, fault.ErrAmbiguous)
 	case <-another:
 		// Either the entry was lost on its way to the old leader, or the new leader has it and will apply it soon. Dragonboat does not
-		// report a loss, so wait only briefly: the queue is blocked meanwhile.
+		// report a lost entry. Wait only briefly, because the group's other proposals are blocked meanwhile.
 		over.Reset(g.lostAfter)
 		select {
 		case outcome = <-request.ResultC():
@@ -398,8 +399,8 @@ func unreadable(outcome *error) {
 // Rounds reports whether a ReadIndex round is in progress, and how many reads wait for the next one.
 func (g *Replica) Rounds() (runs bool, waiting int) { return g.reads.state() }
 
-// HoldRounds blocks ReadIndex rounds, for tests. Each call of release lets one round run, and stop lets all of them run. No
-// reads may be in progress when it is called.
+// HoldRounds blocks ReadIndex rounds, for tests. It returns two functions: each call of the first lets one round run, and the second
+// lets all rounds run. No reads may be in progress when HoldRounds is called.
 func (g *Replica) HoldRounds() (release func(), stop func()) {
 	ask, gate := g.reads.ask, make(chan struct{})
 	g.reads.ask = func(reads int) (*dragonboat.RequestState, error) {

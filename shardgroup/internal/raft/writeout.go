@@ -11,9 +11,9 @@ import (
 // writeOuts enforces the rule "no record before its data": the log may rely on a snapshot record only after the store has
 // flushed all entries that the record covers.
 //
-// Dragonboat would ensure that by calling Sync, for each record and every three minutes. But the group can neither apply nor
-// read during Sync, and a flush takes up to 0.6 s. So the store is flushed just before the record is saved, while the group
-// keeps working. Sync flushes only after a snapshot was received.
+// Dragonboat would ensure that by calling Sync for each record and every three minutes. But the group can neither apply nor read
+// during Sync, and a flush takes up to 0.6 s. So this type flushes the store just before the record is saved, while the group keeps
+// working. Sync itself flushes only after a snapshot was received.
 type writeOuts struct {
 	engine  *kv.Engine
 	raftDir string
@@ -22,13 +22,13 @@ type writeOuts struct {
 	applied func() map[raftio.NodeInfo]uint64
 
 	writing sync.Mutex
-	// written is the result of applied at the start of the last flush.
+	// written holds each replica's applied index at the start of the last flush.
 	written map[raftio.NodeInfo]uint64
 
 	noting sync.Mutex
 }
 
-// upTo makes a group's entries up to the index applied durable in the store, and records that index (see admission.go).
+// upTo makes a group's entries durable in the store up to the given index, and records that index (see admission.go).
 func (w *writeOuts) upTo(groupID, replicaID, applied uint64) error {
 	if synced, err := readSynced(w.raftDir, groupID); err != nil || synced >= applied {
 		return err
@@ -60,8 +60,8 @@ func (w *writeOuts) writeOut(of raftio.NodeInfo, entry uint64) error {
 	return nil
 }
 
-// applied returns each replica's index as of its last completed update. The store's own index is not used, because a commit is
-// visible there before Sync is guaranteed to cover it.
+// The method applied returns each replica's applied index as of its last completed update. It does not read the index from the store,
+// because a commit becomes visible in the store before Sync is guaranteed to flush it.
 func (h *Host) applied() map[raftio.NodeInfo]uint64 {
 	all := map[raftio.NodeInfo]uint64{}
 	for _, g := range h.Replicas() {

@@ -33,7 +33,7 @@ type limits struct {
 	mu      sync.Mutex
 	entered int
 	tenants map[string]int      // admitted reads by tenant
-	asked   map[tenantGroup]int // admitted queries by tenant and group, since one query reads in every group that holds part of its data
+	asked   map[tenantGroup]int // admitted queries by tenant and group, because one query reads in every group that has part of its data
 }
 
 type tenantGroup struct {
@@ -136,7 +136,7 @@ func (l *limits) within(ctx context.Context, who readKind, read func(context.Con
 		l.usage.took(who, turn.Spent())
 	}()
 	share := wirecodec.ShareOf(ctx)
-	if share == nil { // no signal comes when the response is sent, so release the memory on return
+	if share == nil { // nothing will signal that the response was sent, so release the memory on return
 		share = l.memory.Share()
 		defer share.Close()
 	}
@@ -162,9 +162,10 @@ type growing struct {
 }
 
 const (
-	// Memory is reserved in steps of a quarter of the amount reserved so far, within these bounds.
+	// Each reservation of memory adds a quarter of the amount reserved so far, but at least leastGrowth and at most mostGrowth.
 	leastGrowth, mostGrowth = 2 << 10, 4 << 20
-	// quartersPerByte is the memory needed per byte of response, in quarter bytes. It includes the overhead for blocks of 300 bytes.
+	// quartersPerByte/4 bytes of memory are needed for each byte of a response. That includes the overhead per block, assuming blocks
+	// of 300 bytes.
 	quartersPerByte = 7
 )
 

@@ -42,7 +42,7 @@ func New(options Options, log *zap.Logger) *Reads {
 	return r
 }
 
-// Wrote notes that the node has applied an entry, so that reads leave CPUs to writes.
+// Wrote notes that the node has applied an entry, so that reads leave some CPUs free for writes.
 func (r *Reads) Wrote() { r.limits.turns.Wrote() }
 
 // Usage reports which tenant's reads took the most CPU time in the last minute.

@@ -25,15 +25,18 @@ const (
 	// The outboxes are checked every outboxInterval even without a notification. Empty outboxes are checked only every outboxIdle,
 	// because a completed job wakes the relay.
 	outboxInterval, outboxIdle = time.Second, 5 * time.Second
-	// outboxPause is the shortest timer between two plans. It applies when one plan could scan only a part of the outboxes.
+	// outboxPause is the shortest wait between two plans. It applies when a plan could scan only a part of the outboxes.
 	outboxPause = 10 * time.Millisecond
-	// After each plan the relay pauses for outboxRest times the plan's duration, so that work arriving meanwhile is planned together.
+	// After each plan the relay pauses, so that work arriving meanwhile is planned together. The pause is the plan's duration
+	// multiplied by outboxRest.
 	outboxRest = 3
-	// outboxGather is the pause after a plan that sent or delayed transfers and was not crowded. It lets the results of several jobs
-	// share Raft entries and rows. Clients do not notice the delay, because queries also read the outboxes.
+	// outboxGather is the pause after a plan that sent or delayed transfers, unless the relay has a backlog (Plan.More or
+	// Plan.Crowded). The pause lets the results of several jobs share Raft entries and rows. Clients do not notice the delay, because
+	// queries also read the outboxes.
 	outboxGather = 500 * time.Millisecond
-	// A range gets its next batch once it has gatherTransfers new transfers, or after gatherEach times the number of ranges that the
-	// relay sends to. The rate of small batches therefore does not grow with the number of groups.
+	// The next batch for a destination range is sent once gatherTransfers new transfers are waiting for it, or after a timeout. The
+	// timeout is gatherEach multiplied by the number of ranges that the relay sends to, so the rate of small batches does not grow
+	// with the number of groups.
 	gatherTransfers       = 96
 	gatherEach, gatherMax = outboxGather / 4, 4 * time.Second
 	// relayLog is the minimum time between two warnings about the failures of one relay.
@@ -53,7 +56,7 @@ type relay struct {
 	tenure atomic.Pointer[tenure]
 }
 
-// waitReason returns the error that delays a pair's transfers, or "" if this replica knows of none.
+// waitReason returns the error that delays the transfers from a stream to a tenant, or "" if this replica knows of none.
 func (r *relay) waitReason(stream uint32, tenant string) string {
 	t := r.tenure.Load()
 	m := r.node.options.Cluster.Map()
@@ -70,21 +73,22 @@ func (r *relay) waitReason(stream uint32, tenant string) string {
 	return ""
 }
 
-// sizes limits the work of a relay. A group's adds wait while it applies a command, so a command should take at most a few
-// milliseconds unless deliveries are overdue.
+// sizes limits the work of a relay. While a group applies one of the relay's commands, its AddBlock calls have to wait. So a command
+// should take at most a few milliseconds, unless deliveries are overdue.
 type sizes struct {
 	// batchTransfers and batchBytes limit a batch. planAcks limits the acks of one plan.
 	batchTransfers, batchBytes, planAcks int
-	// part limits a command that accepts transfers. overduePart replaces it when the batch is overdue.
+	// The field part limits one command that accepts transfers. overduePart is used instead when the batch is overdue.
 	part, overduePart partSize
 	partAcks          int
 }
 
 var (
-	// indexedSizes applies before data format 9, in which each pair has its own index shard and queue, and each ack changes four rows.
+	// indexedSizes applies to data formats older than 9. In those, each (stream, tenant) pair has its own index shard and queue, and
+	// each ack changes four rows.
 	indexedSizes = sizes{512, 1 << 20, 1024, partSize{32, 256 << 10}, partSize{512, 1 << 20}, 128}
-	// bundledSizes is larger because a plan reads whole bundles and an ack rewrites them, so a batch should take all transfers for its
-	// range.
+	// bundledSizes applies once the outbox stores its transfers in bundles. The sizes are larger because a plan always reads whole
+	// bundles and an ack rewrites them, so it is best if one batch takes all transfers for its range.
 	bundledSizes = sizes{8192, 8 << 20, 32 << 10, partSize{128, 256 << 10}, partSize{2048, 2 << 20}, 2048}
 )
 
@@ -158,7 +162,7 @@ type tenure struct {
 	attempts map[uint64]int
 }
 
-// take runs the callback back, if it is not nil, and all other callbacks that are waiting in t.ended.
+// take runs the given callback, if it is not nil, and then all callbacks that are waiting in t.ended.
 func (t *tenure) take(back func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -174,7 +178,7 @@ func (t *tenure) take(back func()) {
 	}
 }
 
-// step makes one plan, and starts its batches and acks. wait is the time until the next plan if nothing happens. rest is the minimum
+// step makes one plan, and starts its batches and acks. It returns the time until the next plan if nothing happens, and the minimum
 // pause before the next plan.
 func (t *tenure) step() (wait, rest time.Duration) {
 	m := t.node.options.Cluster.Map()
@@ -187,7 +191,8 @@ func (t *tenure) step() (wait, rest time.Duration) {
 	var acks []ackGroup
 	now := time.Now()
 	err := t.group.Inspect(func(v statemachine.View) (err error) {
-		// Check for a backup's hold only after the snapshot is taken, so that every transfer sent was issued before the hold started.
+		// Check whether a backup has paused deliveries only after the snapshot is taken. That way, every transfer that is sent was
+		// created before the pause began.
 		if t.node.options.Backups.Held() || len(v.Ranges) == 0 && m.Proto().GetCluster().GetRestoration().Loading() {
 			plan.Again = now.Add(10 * outboxPause)
 			return nil
@@ -239,7 +244,7 @@ func nextLook(plan delivery.Plan, now time.Time) time.Duration {
 	case plan.More && len(plan.Batches) > 0:
 		return outboxPause
 	case plan.More:
-		return 10 * outboxPause // all scanned transfers are waiting for failing groups
+		return 10 * outboxPause // all scanned transfers are waiting for destination groups that keep failing
 	case !plan.Again.IsZero() && wait < outboxInterval:
 		return max(wait, outboxPause)
 	}

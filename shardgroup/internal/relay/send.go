@@ -16,9 +16,9 @@ import (
 // partSize limits a command that accepts transfers. The cost of a command depends mostly on its number of (stream, tenant) pairs.
 type partSize struct{ pairs, bytes int }
 
-// send delivers a batch to a replica of the destination group, and picks another replica for each attempt. If a part fails, the whole
-// batch is sent again later, which is harmless. A retry uses a few large commands, which are more likely to all succeed than many
-// small ones.
+// send delivers a batch to a replica of the destination group, and picks another replica for each attempt. The batch is split into
+// several commands. If one fails, the whole batch is sent again later, which is harmless. A retry uses a few large commands, because
+// these are more likely to all succeed than many small ones.
 func (t *tenure) send(batch *delivery.Batch, attempt int, gentleFor time.Duration) (outcomes []*raftlogv1.AcceptOutcome, err error) {
 	if attempt > 0 {
 		if err := readable(&raftlogv1.AcceptTransfers{Transfers: batch.Transfers}); err != nil {
@@ -41,8 +41,8 @@ func (t *tenure) send(batch *delivery.Batch, attempt int, gentleFor time.Duratio
 	return outcomes, err
 }
 
-// first returns the longest prefix of transfers that fits into one command, and at least one transfer. The transfers of a pair must be
-// adjacent.
+// The method first returns the longest prefix of the transfers that fits into one command, but at least one transfer. The transfers of
+// each (stream, tenant) pair must be adjacent.
 func (p partSize) first(transfers []*raftlogv1.OutgoingTransfer) []*raftlogv1.OutgoingTransfer {
 	pairs, bytes := 0, 0
 	for i, transfer := range transfers {

@@ -15,8 +15,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// These constants limit one AcceptTransfers call. The byte limit follows from the size of a poll, because a job's results arrive in
-// one poll, and its blocks for one tenant form one transfer.
+// These constants limit one AcceptTransfers call. The byte limit is derived from the maximum size of a worker's poll, which bounds the
+// size of a transfer: a job's results arrive in one poll, and the job's blocks for one tenant form one transfer.
 const (
 	maxTransfers      = 4096
 	maxTransfersBytes = compactor.MaxPollBytes - 1<<20

@@ -51,15 +51,15 @@ func (s *Sweeper) explain(ctx context.Context, v statemachine.View, groupID uint
 		response.Keep = append(response.Keep, verdict(k.Row, k.Reason))
 	}
 	response.Truncated = len(plan.Remove) > limit || len(plan.Keep) > limit
-	// An import uses the periods to conclude that expired data will wait for an approval. That is guaranteed only from data format 8
-	// on: before that, an older node could become the leader and remove the data.
+	// Report the periods only from data format 8 on. An import uses them to conclude that expired data will not be removed without an
+	// approval. In earlier formats that is not guaranteed, because an older node could become the leader and remove the data.
 	if config.Record != nil && s.options.Cluster.Supports(clusterv1.FeatureStandingApprovals) {
 		response.Periods, err = s.describePeriods(limit)
 	}
 	return response, err
 }
 
-// describePeriods lists the retention periods in effect on this node, for at most limit tenants.
+// describePeriods lists the retention periods in effect on this node, for at most the given number of tenants.
 func (s *Sweeper) describePeriods(limit int) (*nodev1.RetentionPeriods, error) {
 	periods, err := s.periods()
 	if err != nil {

@@ -42,7 +42,7 @@ func (s *Sweeper) retentionConfig(v statemachine.View) retention.Config {
 	for _, a := range v.Retention.GetApprovals() {
 		config.Record.Approvals = append(config.Record.Approvals, planApproval(a))
 	}
-	// With a longer sweep interval, more data normally expires between two sweeps.
+	// With a longer sweep interval, more data normally expires between two sweeps, so allow that much more without an approval.
 	config.Leap += max(0, s.options.Interval)
 	return config
 }
@@ -53,7 +53,7 @@ func planApproval(a *raftlogv1.RetentionApproval) retention.Approval {
 
 // pass is a series of sweeps that together cover all index shards of a group.
 type pass struct {
-	// applied and record are the applied index and the revision of the retention record at the pass's first sweep.
+	// The applied index and the revision of the retention record, both as of the pass's first sweep.
 	applied, record uint64
 	// broken is set if expired data could not be removed, or if the retention record changed during the pass. A broken pass is not
 	// recorded.
@@ -61,7 +61,7 @@ type pass struct {
 	questions []retention.Question
 }
 
-// follow adds a sweep to the pass. If the sweep completes the pass, it returns the mark to record, and otherwise nil.
+// follow adds a sweep to the pass. If the sweep completes the pass, follow returns the mark that records the pass, and otherwise nil.
 func (p *pass) follow(plan retention.Plan, after retention.Place, v sweepBasis) *raftlogv1.RetentionMark {
 	if after == (retention.Place{}) {
 		*p = pass{applied: v.applied, record: v.record}
@@ -77,7 +77,7 @@ func (p *pass) follow(plan retention.Plan, after retention.Place, v sweepBasis) 
 	}
 	mark := &raftlogv1.RetentionMark{At: int64(plan.Now), Seen: p.applied}
 	if len(p.questions) > 0 {
-		// Do not advance Seen: data that was already expired on arrival must still look new to the next pass.
+		// An approval is pending, so do not advance Seen. Data that had already expired when it arrived must still look new to the next pass.
 		mark.Seen = v.seen
 	}
 	if v.remembersApprovals {
@@ -90,12 +90,12 @@ func (p *pass) follow(plan retention.Plan, after retention.Place, v sweepBasis) 
 
 // sweepBasis describes the state from which a sweep was planned.
 type sweepBasis struct {
-	// asks is set if the sweep uses the group's retention record, and so may require approvals.
+	// The field asks is set if the sweep uses the group's retention record, and so may require an operator's approval.
 	asks            bool
 	applied, record uint64
-	// seen is the index of the Raft entry up to which the last pass covered the data.
+	// The field seen is the index of the last Raft entry whose data the previous pass covered.
 	seen uint64
-	// remembersApprovals is set if the data format allows a mark to keep approvals of short periods.
+	// remembersApprovals is set if the data format allows the retention mark to store approvals of short retention periods.
 	remembersApprovals bool
 }
 
@@ -182,7 +182,7 @@ func (s *Sweeper) preview(ctx context.Context, v statemachine.View, groupID uint
 	return questionsOf(groupID, []retention.Question{open}), nil
 }
 
-// asked returns the request for approval for one retention period, or a zero value if there is none.
+// The method asked returns the request for approval for one retention period, or a zero value if there is none.
 func (s *Sweeper) asked(ctx context.Context, v statemachine.View, config retention.Config, period time.Duration) (retention.Question, error) {
 	asked, err := s.allAsked(ctx, v, config)
 	for _, q := range asked {

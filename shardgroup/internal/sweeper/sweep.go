@@ -75,7 +75,7 @@ func (s *Sweeper) RetentionOf(tenant string) *nodev1.TenantLimits {
 	return &nodev1.TenantLimits{Retention: int64(periods.Of(tenant)), OwnRetention: own, RetentionError: fault.Reportable(periods.Doubts[tenant])}
 }
 
-// run sweeps once per interval until the context ends. The first sweep comes after a full interval. epoch is the current leader epoch.
+// run sweeps under the given leader epoch, once per interval, until the context ends. The first sweep comes after a full interval.
 func (s *groupSweeper) run(ctx context.Context, epoch uint64, sweep sweepFunc) {
 	if s.interval <= 0 {
 		return
@@ -101,7 +101,7 @@ func (s *groupSweeper) run(ctx context.Context, epoch uint64, sweep sweepFunc) {
 			after = next
 		}
 		if err == nil && next != (retention.Place{}) {
-			// The sweep reached its budget, so continue soon.
+			// The sweep stopped at its limit of work, so continue soon.
 			timer.Reset(min(s.interval, sweepPause))
 			continue
 		}
@@ -113,8 +113,8 @@ func (s *groupSweeper) run(ctx context.Context, epoch uint64, sweep sweepFunc) {
 	}
 }
 
-// sweep removes the expired data after a position in the index, up to the budget of one sweep. It returns the position at which the
-// next sweep starts.
+// sweep removes the expired data that follows a position in the index, up to the limit of work for one sweep. It returns the position
+// at which the next sweep starts.
 func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.Place) (retention.Place, error) {
 	held, err := s.held()
 	if err != nil {
@@ -143,8 +143,8 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 			return nil // the group owns no ranges, so any data that it has is being moved
 		}
 		config := s.node.retentionConfig(v)
-		// Read the clock again. The config includes clock jumps up to this moment, so if the clock was just set back, the earlier
-		// reading would be too late without being flagged as a jump.
+		// Read the clock again, and use the earlier of the two times. If the clock had jumped ahead and was set back just now, the
+		// config no longer shows the jump, but the first reading still includes it.
 		again, err := s.clock.Trusted()
 		if err != nil {
 			return err
@@ -180,8 +180,8 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 	return plan.Next, nil
 }
 
-// held reports whether retention must wait for a mirror. A mirror always pauses compaction, so a node that cannot read the
-// owner record waits only in paused groups.
+// held reports whether retention must wait because a mirror is running. The bucket's owner record says so. If the node cannot read
+// that record, it waits only in groups whose compaction is paused, because a mirror always pauses compaction.
 func (s *groupSweeper) held() (held bool, err error) {
 	bucket := s.node.options.Bucket
 	if !bucket.Unread() {
@@ -228,7 +228,7 @@ func (v yieldingView) Rows(after retention.Place) iter.Seq2[retention.Row, error
 	}
 }
 
-// remove proposes the removals. superseded is true if another leader has claimed the group, which then does the sweeping.
+// remove proposes the removals. Its result superseded is true if another leader has claimed the group; that leader then does the sweeping.
 func (s *groupSweeper) remove(ctx context.Context, epoch uint64, remove []retention.Removal, on sweepBasis, mark *raftlogv1.RetentionMark,
 ) (superseded bool, err error) {
 	outcome := &raftlogv1.RetentionOutcome{}

@@ -50,8 +50,8 @@ func (v endlessView) Rows(retention.Place) iter.Seq2[retention.Row, error] {
 	}
 }
 
-// The first sweep comes after a full interval. Later sweeps follow once per interval, or sooner if a sweep reached its budget. Sweeps
-// stop when the leadership ends.
+// The first sweep comes after a full interval. Later sweeps follow once per interval, or sooner if a sweep stopped at its limit of
+// work. Sweeps stop when the leadership ends.
 func TestSweepsTakeTheirTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()

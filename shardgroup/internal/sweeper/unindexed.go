@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// indexedPerSweep bounds the tenants and shards whose blocks one sweep indexes. Later sweeps take the rest.
+// indexedPerSweep limits the (tenant, shard) pairs whose blocks one sweep adds to the index. Later sweeps take the rest.
 const indexedPerSweep = 10_000
 
 // indexOld indexes the unindexed blocks that are old enough to expire, because retention looks only at index shards. Such blocks exist

@@ -9,13 +9,13 @@ import (
 type diskBound struct {
 	processorTime func() time.Duration // returns the CPU time of the process
 	begun         time.Time
-	used          time.Duration // CPU time at the moment begun
+	used          time.Duration // CPU time of the process at the time in the field begun
 	extra         int
 }
 
 const diskWatch = 10 * time.Millisecond
 
-// more returns the number of extra slots, in addition to the usual ones. It is called while reads are waiting for a slot.
+// The method more returns how many slots to add to the usual number. It is called while reads are waiting for a slot.
 func (d *diskBound) more(now time.Time, usual, most int) int {
 	passed := now.Sub(d.begun)
 	if passed < diskWatch {

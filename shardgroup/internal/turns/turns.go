@@ -4,8 +4,9 @@
 //	Begin ─► short turn ─► long turn ─► long turn … ─► End
 //	             └ most reads end here
 //
-// Long turns have one slot per CPU, and short turns have two. While there are writes, each kind leaves a quarter of the CPUs,
-// and at least one, to them. Reads that wait for the disk need no CPU, so extra slots are added while the process is idle.
+// There is one slot per CPU for long turns, and two per CPU for short turns. While there are writes, each kind of turn leaves a
+// quarter of the CPUs, and at least one, free for the writes. Reads that wait for the disk need no CPU, so extra slots are added while
+// the process is idle.
 //
 // During its turn a long read regularly yields to the rest of the process: writes, Raft, and newly arrived calls.
 //
@@ -36,15 +37,15 @@ const (
 	longTurn  = 10 * time.Millisecond
 	// leastTurn is the minimum length of a turn, even if other reads wait, because switching costs time too.
 	leastTurn = 500 * time.Microsecond
-	// writing is how long writes count as active after the last one.
+	// Writes count as active for this long after the last write.
 	writing = 50 * time.Millisecond
-	// A long read works between leastSlice and longestSlice before it yields. The slice is 1/slicePart of the time that the last
-	// yield took, so that the read makes progress even in a busy process.
+	// A long read works for one slice of time before it yields. The slice is 1/slicePart of the time that the last yield took, so that
+	// the read makes progress even in a busy process. It is at least leastSlice and at most longestSlice.
 	leastSlice, longestSlice = 250 * time.Microsecond, 2500 * time.Microsecond
 	slicePart                = 4
 	// savedMost limits the credit that a tenant builds up while it uses less time than other tenants.
 	savedMost = 100 * time.Millisecond
-	// One in oldestEach turns goes to the oldest waiting read.
+	// The oldest waiting read gets one out of this many turns.
 	oldestEach = 8
 )
 
@@ -74,8 +75,8 @@ type Turns struct {
 	waiting [kinds][]*Read
 	hurry   atomic.Bool        // set while a short read waits for a slot that a long read holds
 	tenants map[string]*tenant // the tenants that have reads in progress
-	// level is the highest time usage of any tenant at the start of a turn. A newly active tenant starts with this usage, so that it
-	// has neither credit nor debt.
+	// level is the most time that any tenant had used when one of its turns started. A tenant that becomes active is treated as having
+	// used this much, so that it is neither ahead of the others nor behind them.
 	level time.Duration
 }
 
@@ -138,8 +139,8 @@ type Read struct {
 	turn    chan struct{}
 }
 
-// Begin waits for the first turn of a tenant's read. allowed limits the total time of the read's turns. If Begin succeeds, the
-// caller must call End.
+// Begin waits for the first turn of a tenant's read. The parameter allowed limits the total time of the read's turns. If Begin
+// succeeds, the caller must call End.
 func (t *Turns) Begin(ctx context.Context, name string, allowed time.Duration) (*Read, error) {
 	r := &Read{Context: ctx, turns: t, allowed: allowed, turn: make(chan struct{}, 1)}
 	t.mu.Lock()
@@ -205,8 +206,8 @@ func Await(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// AwaitTurn waits for the next turn if this one is over. It returns the context's error, or ErrSpent. The state machine
-// finds this method by its name, so it must get the Read itself, and not a context derived from it.
+// AwaitTurn waits for the next turn if this one is over. It returns the context's error, or ErrSpent. The state machine finds this
+// method by a type assertion on its context, so callers must pass it the Read itself, and not a context derived from the Read.
 func (r *Read) AwaitTurn() error {
 	if err := r.Context.Err(); err != nil {
 		return err
@@ -228,7 +229,7 @@ func (r *Read) AwaitTurn() error {
 	return nil
 }
 
-// yield lets other goroutines run, and sets the next slice. length is the time used so far in this turn.
+// yield lets other goroutines run, and sets the next slice. The parameter is the time used so far in this turn.
 func (r *Read) yield(length time.Duration) {
 	t := r.turns
 	from := t.now()
@@ -237,7 +238,7 @@ func (r *Read) yield(length time.Duration) {
 	r.begun, r.slice = r.begun.Add(others), length+min(max(others/slicePart, leastSlice), longestSlice)
 }
 
-// Pause frees the read's slot while wait runs, and then waits for a new turn.
+// Pause frees the read's slot while the given function runs, and then waits for a new turn.
 func (r *Read) Pause(wait func(context.Context) error) error {
 	t := r.turns
 	t.mu.Lock()

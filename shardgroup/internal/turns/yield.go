@@ -44,8 +44,8 @@ func newPipe() *pipe {
 	return &pipe{in: in, out: out, ready: ready}
 }
 
-// round sends a byte through the pipe, waits for it in the poller, and reports success. A plain Read would get the byte without
-// waiting.
+// round sends a byte through the pipe, waits for it in the network poller, and reports success. It cannot use a plain Read, which
+// would get the byte at once without entering the poller.
 func (p *pipe) round() bool {
 	var fault error
 	sent := false

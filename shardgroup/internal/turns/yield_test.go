@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// With a single CPU, a goroutine whose network input has arrived runs within a few yields. With runtime.Gosched it would take
-// thousands.
+// With a single CPU, a goroutine whose network input has arrived runs within a few calls of yield. It would take thousands of calls of
+// runtime.Gosched.
 func TestYieldLetsInputIn(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	out, in, err := os.Pipe()

@@ -20,7 +20,7 @@ import (
 
 // Placement counts added blocks for adaptive placement.
 type Placement interface {
-	// Counting returns the function that is called with the result of the block's add, or nil if nothing is counted.
+	// Counting returns a callback for the result of adding the block, or nil if nothing is counted.
 	Counting(*metastorev1.BlockMeta) func(*raftlogv1.Result)
 }
 
@@ -73,8 +73,8 @@ func (w *Writes) AddCheckedBlock(ctx context.Context, request *nodev1.AddBlockRe
 	return &nodev1.AddBlockResponse{Added: added}, nil
 }
 
-// ProposeBlock adds a validated block, and reports whether it is new. If applied is not nil, it is called with the result, even
-// if the caller has given up.
+// ProposeBlock adds a validated block, and reports whether it is new. The callback, if not nil, is called with the result even if the
+// caller has given up.
 func (w *Writes) ProposeBlock(ctx context.Context, request *nodev1.AddBlockRequest, applied func(*raftlogv1.Result)) (bool, error) {
 	if err := w.options.Disk.RoomForBlocks(); err != nil {
 		return false, err
