@@ -23,8 +23,8 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// handler applies one command. It refuses a command through the result, because an error stops the replica. A handler must finish
-// all its checks before it changes any row.
+// handler applies one command. To refuse a command, it returns the refusal as the result: returning an error would stop the
+// replica. A handler must finish all its checks before it changes any row.
 type handler func(*update, *raftlogv1.Command) (*raftlogv1.Result, error)
 
 // versionedHandler pairs a handler with the first data format (Cluster.active_version) in which its commands may be proposed.
@@ -71,7 +71,8 @@ var dataHandlers = map[raftlogv1.Kind]versionedHandler{
 	raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS:        {clusterv1.FeatureReplacedBlocks.Format(), removeBlocks},
 	raftlogv1.Kind_KIND_CONFIRM_DELETIONS:             {clusterv1.FeatureConfirmedDeletions.Format(), confirmDeletions},
 
-	// The first of these commands switches a group to the row layout of data format 9. Later commands of older kinds use it too.
+	// A group switches to the row layout of data format 9 when it first applies one of the following kinds of command. From then
+	// on, commands of older kinds use that layout too.
 	raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION: {clusterv1.FeatureBundledTransfers.Format(), decidePackedCompaction},
 	raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS: {clusterv1.FeatureUnindexedBlocks.Format(), acceptTransfers},
 	raftlogv1.Kind_KIND_INDEX_BLOCKS:               {clusterv1.FeatureUnindexedBlocks.Format(), indexBlocks},
@@ -105,7 +106,7 @@ type update struct {
 	tombstonesAdded int
 	// indexed counts the unindexed blocks that the current command has moved into the index.
 	indexed int
-	// mark is the request id of the MARK command that AwaitMark waits for. marked is set once that command is applied.
+	// The field mark is the request id of the MARK command that AwaitMark waits for. The field marked is set once it is applied.
 	mark   []byte
 	marked bool
 }
@@ -267,8 +268,8 @@ func (u *update) openCompaction() (*compaction, error) {
 	return c, err
 }
 
-// openWaiting opens only the tables that adding a block needs, because most updates do nothing else. The first call after the
-// group state was loaded opens all tables, so that missing ones are created.
+// openWaiting opens only the tables that are needed to add a block, because most updates only add blocks. As an exception, the
+// first call after the group state was loaded opens all tables, so that missing tables are created.
 func (u *update) openWaiting() (*compaction, error) {
 	if u.tables != nil {
 		return u.tables, nil

@@ -75,7 +75,8 @@ func addBlock(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) 
 	return results.OK(), u.enqueue(queue.Key{Tenant: tenant, Shard: shard, Level: level}, id, u.header.logTime)
 }
 
-// headOf returns the head row of the index shard's tenant and data shard, or nil if they cannot have unindexed blocks.
+// headOf returns the head row (the list of unindexed blocks) for the tenant and data shard of an index shard. It returns nil if
+// that tenant and data shard cannot have unindexed blocks.
 func (u *update) headOf(key index.ShardKey) (*heads.Open, error) {
 	if key.Keyspace != clusterv1.Keyspace_KEYSPACE_TENANT {
 		return nil, nil
@@ -125,9 +126,9 @@ func (u *update) fileBlock(key index.ShardKey, id ulid.ULID, block *metastorev1.
 	return added, err
 }
 
-// deletedBefore reports whether an added block was created before its tenant was deleted. It never applies to segments, which are
-// kept with the tenant's datasets hidden. Do not use it for results of compaction, because their ids carry the time of their
-// first source.
+// deletedBefore reports whether an added block was created before its tenant was deleted. It is always false for segments: a
+// segment is kept, and only the deleted tenant's datasets in it are hidden. Do not use deletedBefore for a result of compaction,
+// because the time in a result's id is that of its first source block.
 func (u *update) deletedBefore(keyspace clusterv1.Keyspace, tenant string, id ulid.ULID) bool {
 	until, deleted := u.deleted.Until(keyspace, tenant)
 	return deleted && id.Time() <= until

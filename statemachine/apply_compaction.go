@@ -27,7 +27,8 @@ func (u *update) stale(epoch uint64) *raftlogv1.Result {
 }
 
 // decidePackedCompaction applies the leader's decision on one poll of a worker. The decision is applied as a whole, or refused if
-// the state has changed since it was made. Blocks that jobs make from segments are stored inside their transfers.
+// the state has changed since the decision was made. "Packed" means that the blocks which jobs make from segments are stored
+// inside their transfers, and not in the index.
 func decidePackedCompaction(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	return u.decideCompaction(command, true)
 }
@@ -68,8 +69,9 @@ func (u *update) decideCompaction(command *raftlogv1.Command, packs bool) (*raft
 	return results.OK(), tables.replaced.Expire(u.header.logTime, expiredRowsPerJob*(1+len(decision.GetComplete())))
 }
 
-// expiredRowsPerJob limits the expiry of replaced-block rows. A decision deletes at most this many rows, plus this many for each
-// job that it completes. A completion usually adds one row, so expiry keeps up.
+// expiredRowsPerJob limits how many expired rows a decision deletes from the table of replaced blocks: this many, plus this many
+// for each job that the decision completes. A completed job usually adds only one row, so rows are deleted at least as fast as
+// they are added.
 const expiredRowsPerJob = 16
 
 // decided applies one compaction decision.
@@ -82,7 +84,7 @@ type decided struct {
 	bundles bool
 	// remembers is true if the ids of replaced blocks are kept after their tombstone is gone.
 	remembers bool
-	// awaitsConfirmation is true if tombstones of deleted tenants are kept after their job has completed.
+	// awaitsConfirmation is true if tombstones of deleted tenants are kept after their job has completed; see confirmDeletions.
 	awaitsConfirmation bool
 	// seen holds the jobs that the decision names, in their state before the decision.
 	seen map[string]*raftlogv1.JobState
@@ -219,8 +221,8 @@ func (u unclaimed) take(ids []string) error {
 	return nil
 }
 
-// giveBack accounts for the sources that the job returns in batches. A batch must have at least one attempt, because the attempt
-// count distinguishes it from normally queued blocks.
+// giveBack accounts for the source blocks that the job returns in batches. A batch must record at least one attempt, because only
+// the attempt count distinguishes a returned batch from normally queued blocks.
 func (u unclaimed) giveBack(batches []*raftlogv1.BlockBatch) error {
 	for _, batch := range batches {
 		if batch.GetAttempts() == 0 || len(batch.GetBlocks()) == 0 {
@@ -392,8 +394,8 @@ func (d *decided) create(job *raftlogv1.CompactionJob) error {
 			return err
 		}
 		if held == nil {
-			// The tombstone has yielded to a result of this decision. Leaders avoid such decisions, because replicas of older
-			// releases cannot apply them.
+			// The tombstone was dropped to protect the object of a result block in this same decision. Leaders avoid proposing
+			// such decisions, because replicas of older releases cannot apply them.
 			continue
 		}
 		if err := d.tombstones.Carry(held, job.GetName()); err != nil {

@@ -11,11 +11,11 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/results"
 )
 
-// ofDeletedTenant reports whether a tombstone's objects may hold data of a deleted tenant. That is so if they were created before
-// their tenant was deleted. For segments, the deletion of any tenant counts.
+// ofDeletedTenant reports whether a tombstone's objects may hold data of a deleted tenant. That is the case if the objects were
+// created before their tenant was deleted. For segments, the deletion of any tenant counts.
 //
-// The tombstone of a partition counts only if the deletion covers the whole partition. Otherwise blocks could be added
-// to it again, and a repeated tombstone would delete their objects.
+// For a tombstone of a whole partition, the result is true only if the deletion covers that whole partition. Otherwise new blocks
+// could still be added to the partition, and running the tombstone again would delete their objects.
 func (u *update) ofDeletedTenant(t *raftlogv1.Tombstone) bool {
 	if len(u.deleted) == 0 || t.GetTenant() == "" && len(t.GetBlocks()) == 0 {
 		return false
@@ -44,9 +44,9 @@ func (u *update) ofDeletedTenant(t *raftlogv1.Tombstone) bool {
 	return false
 }
 
-// confirmDeletions removes objects that are gone from the bucket from their tombstones, and drops tombstones that become empty.
-// It skips tombstones that no worker has reported yet, and tombstones of ranges that are moving.
-// Segments that retention removes before they were compacted are not confirmed.
+// confirmDeletions updates tombstones whose objects are confirmed to be gone from the bucket. It takes these objects off the
+// tombstones, and drops each tombstone that becomes empty. It skips tombstones that no worker has reported as done yet, and
+// tombstones of ranges that are moving. There is no confirmation for segments that retention removed before they were compacted.
 func confirmDeletions(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	request := &raftlogv1.ConfirmDeletions{}
 	if err := request.UnmarshalVT(command.GetPayload()); err != nil {
@@ -74,8 +74,8 @@ func confirmDeletions(u *update, command *raftlogv1.Command) (*raftlogv1.Result,
 		case len(rest.GetBlocks()) == 0:
 			err = tables.tombstones.Delete(held)
 		case held.GetJob() == "":
-			// A worker has limited time for a tombstone, so the next worker must not spend it on objects that are already
-			// deleted.
+			// Store the tombstone without the confirmed objects. A worker has limited time for each tombstone, and the next worker
+			// must not spend that time on objects that are already deleted.
 			err = tables.tombstones.Add(rest)
 		}
 		if err != nil {

@@ -25,9 +25,9 @@ const deletionShards = 500
 
 var errNoTenant = errors.New("a deletion needs a tenant")
 
-// deleteTenant deletes a tenant's data in a range, if the data was created up to a given time. The tenant's own blocks are
-// removed at once, and their objects get tombstones. Its datasets in segments are hidden, and dropped when the segments are
-// compacted. Repeating the command changes nothing.
+// deleteTenant deletes the data of a tenant that was created up to a given time, within one range. The tenant's own blocks are
+// removed at once, and their objects get tombstones. The tenant's datasets in segments are hidden, and are dropped when the
+// segments are compacted. Repeating the command changes nothing.
 func deleteTenant(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	request := &raftlogv1.DeleteTenant{}
 	if err := request.UnmarshalVT(command.GetPayload()); err != nil {
@@ -50,7 +50,8 @@ func deleteTenant(u *update, command *raftlogv1.Command) (*raftlogv1.Result, err
 	return result, err
 }
 
-// delete applies a tenant's deletion to a span. It stops when the budget of index shards is used up.
+// delete applies a tenant's deletion to a span. The parameter budget counts down how many more index shards the command may
+// change, and delete stops early when it reaches 0.
 func (u *update) delete(span *clusterv1.RangeRef, request *raftlogv1.DeleteTenant, budget *int) (*raftlogv1.DeletionOutcome, error) {
 	err := deletions.Put(u.tx, span.GetKeyspace(), request.GetTenant(), &raftlogv1.Deletion{Until: request.GetUntil(), At: u.header.logTime})
 	if err != nil {
@@ -77,13 +78,16 @@ func (u *update) deletion(keyspace clusterv1.Keyspace, tenant string) (*raftlogv
 	return deletions.Get(u.tx, keyspace, tenant)
 }
 
-// deleteFirst applies a tenant's deletion before a transfer is accepted, if the stream knew of the deletion and this group has
-// not applied it yet. It deletes only at the point of this stream and tenant, and records that in the mark. A late or repeated
-// DELETE_TENANT then skips the point. Otherwise it would delete the transfer's blocks, whose ids can look older than the
-// deletion.
+// deleteFirst applies a tenant's deletion before a transfer is accepted. This is needed if the sending stream already knew of the
+// deletion, but this group has not applied it yet. Only the tenant's blocks from this stream are deleted, and the cutoff time is
+// recorded in mark.DeletedUntil. A late or repeated DELETE_TENANT command then skips the tenant's blocks from this stream. Without
+// that record it would delete the transferred blocks, because their ids can be older than the deletion although their data is
+// newer.
 //
-// deleteFirst reports whether the deletion is complete. If not, the transfer must wait. Waiting for the DELETE_TENANT instead
-// would fill the outbox if its client has died, and a flag on each block would be lost in compaction.
+// deleteFirst reports whether the deletion is complete. If it is not, the transfer must wait.
+//
+// Two simpler designs would not work. Holding the transfer back until DELETE_TENANT arrives would fill the outbox if the client
+// that sends the command has died. Protecting each block with a flag would fail because compaction loses the flag.
 func (u *update) deleteFirst(stream uint32, tenant string, mark *accepted.Mark, until uint64, budget *int) (bool, error) {
 	if until <= mark.DeletedUntil {
 		return true, nil
@@ -172,10 +176,12 @@ func (d *deletion) run(span *clusterv1.RangeRef) error {
 	return nil
 }
 
-// blocksPerShard converts blocks to deletion budget: indexing this many blocks takes as long as deleting one index shard.
+// blocksPerShard is the number of blocks that take as long to index as one index shard takes to delete. Indexing this many blocks
+// therefore counts as one index shard towards the limit deletionShards.
 const blocksPerShard = 8
 
-// indexOld indexes the blocks of each head row that lists a block to delete. It stops when the budget is used up.
+// indexOld moves unindexed blocks into the index, so that they can be deleted there. It does so for each head row that lists a
+// block to delete, and stops early when the command has reached its work limit (d.budget).
 func (d *deletion) indexOld(span *clusterv1.RangeRef) error {
 	if !d.usesHeads() {
 		return nil
@@ -317,8 +323,9 @@ func (d *deletion) spared(key index.ShardKey) (map[ulid.ULID]bool, error) {
 	return younger, nil
 }
 
-// forgotten returns the set that collects the index shard's blocks for removal from the compaction queue. Outbox blocks are not
-// queued, so they get a throwaway set. The queue of the same tenant and shard holds other blocks, which must stay.
+// forgotten returns the set in which the caller collects the index shard's blocks that must leave the compaction queue. For an
+// outbox shard it returns a throwaway set: outbox blocks are not queued, and the queue of the same tenant and data shard holds
+// other blocks, which must stay.
 func (d *deletion) forgotten(key index.ShardKey) *forgotten {
 	if key.Outbox() {
 		return &forgotten{map[uint64]bool{}, map[ulid.ULID]bool{}}
@@ -347,8 +354,9 @@ func (d *deletion) dropFromTransfers(key index.ShardKey, old []index.Listed) {
 // tombstoneBlocks is the maximum number of blocks in one tombstone.
 const tombstoneBlocks = 1000
 
-// addTombstones creates tombstones that name the blocks one by one. It never creates a tombstone for a whole partition, however old: that
-// would also delete later blocks in the partition, which may hold data from after the deletion (see deleteFirst).
+// addTombstones creates tombstones that name the blocks one by one. It never creates a tombstone for a whole partition, even a
+// very old one. Such a tombstone would also delete blocks that arrive in the partition later, and these may hold data from after
+// the deletion (see deleteFirst).
 func (d *deletion) addTombstones(key index.ShardKey, blocks []index.Listed) error {
 	byLevel := map[uint32][]string{}
 	for _, block := range blocks {

@@ -10,8 +10,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/ranges"
 )
 
-// initGroup gives a new group its identity and its ranges. A repeat with the same identity changes nothing, and a different
-// identity is always refused.
+// initGroup gives a new group its identity and its ranges. Repeating the command with the same identity changes nothing. A later
+// command with a different identity is always refused.
 func initGroup(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	init := &raftlogv1.InitGroup{}
 	if err := init.UnmarshalVT(command.GetPayload()); err != nil {
@@ -70,7 +70,7 @@ func bootstrapDirectory(u *update, command *raftlogv1.Command) (*raftlogv1.Resul
 	if err := bootstrap.UnmarshalVT(command.GetPayload()); err != nil {
 		return results.Invalid(err), nil
 	}
-	// Founders are not required, because logs of the first releases have none.
+	// Do not require the groups to list their founders (initial replicas), because logs of the first releases do not list them.
 	if err := clusterv1.CheckRangeIDs(bootstrap.GetMap()); err != nil {
 		return results.Invalid(err), nil
 	}
@@ -141,7 +141,7 @@ func changeDirectory(u *update, command *raftlogv1.Command) (*raftlogv1.Result, 
 	if err != nil {
 		return nil, err
 	}
-	// The directory refuses changes of a newer data format, so the active format covers all rows that were written.
+	// The directory refuses changes that need a newer data format than the active one, so no row needs a newer format either.
 	return result, u.enter(format)
 }
 

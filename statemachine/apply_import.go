@@ -16,11 +16,12 @@ import (
 var errTombstone = errors.New("malformed tombstone")
 
 // importYieldingTombstones stores tombstones from another metastore. It skips tombstones that the group already has, and
-// tombstones that would delete the object of an indexed block. A block can still be in transit from its stream, so the imported
-// tombstones yield: a block that arrives later is taken off them.
+// tombstones that would delete the object of an indexed block. A live block may also still be in transit from its stream.
+// Therefore the imported tombstones "yield": if one of their blocks arrives later, it is taken off the tombstone and keeps its
+// object.
 //
-// The proposer chooses the names. Names for blocks contain a space, so they cannot collide with job names. Names for partitions
-// are the same as retention's, so that a partition has only one tombstone.
+// The proposer chooses the tombstones' names. A tombstone of blocks has a space in its name, so it cannot collide with a job name.
+// A tombstone of a partition has the name that retention would give it, so that a partition has only one tombstone.
 func importYieldingTombstones(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	return u.importTombstones(command, true)
 }

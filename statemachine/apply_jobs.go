@@ -66,8 +66,8 @@ func (d *decided) complete(completion *raftlogv1.JobCompletion) error {
 	return d.removeJob(state, completion.GetReturn())
 }
 
-// replace stores a job's results and removes its sources. Packed decisions store the results first. Otherwise the index shard
-// would often become empty in between, which restarts its numbering.
+// replace stores a job's results and removes its sources. If d.packs is set, it stores the results first. In the opposite order,
+// the index shard would often be empty between the two steps, and an empty index shard restarts its internal numbering.
 func (d *decided) replace(completion *raftlogv1.JobCompletion, state *raftlogv1.JobState, sources []ulid.ULID) error {
 	if d.packs {
 		if err := d.addResults(state, completion.GetBlocks()); err != nil {
@@ -105,8 +105,9 @@ func (d *decided) retire(completion *raftlogv1.JobCompletion, job *raftlogv1.Com
 // addResults stores a job's results. Tenant blocks made from segments go to the outbox. All other results are indexed and queued
 // for the next level.
 //
-// A tenant block made from segments is discarded if the tenant was deleted after the job was created, or if all sources are older
-// than the deletion. The second case covers workers that read the objects' own metadata, in which datasets are not hidden.
+// A tenant block made from segments is discarded in two cases: the tenant was deleted after the job was created, or all source
+// segments are older than the deletion. The second case is needed because a worker may read the metadata inside the segment
+// objects, which still lists the deleted tenant's datasets.
 func (d *decided) addResults(state *raftlogv1.JobState, blocks []*metastorev1.BlockMeta) error {
 	job := state.GetJob()
 	transfers := map[string]*raftlogv1.Transfer{}
@@ -154,8 +155,8 @@ func (d *decided) addResults(state *raftlogv1.JobState, blocks []*metastorev1.Bl
 	return d.issue(job.GetShard(), transfers)
 }
 
-// keep adds a block to a transfer. A packed transfer holds the block itself. Otherwise the block is indexed and the transfer
-// holds its id, and keep returns false if the block was already indexed.
+// keep adds a block to a transfer. If d.packs is set, the transfer holds the block itself. Otherwise the block goes into the index
+// and the transfer holds only its id. In that case keep returns false if the block was already indexed.
 func (d *decided) keep(transfer *raftlogv1.Transfer, id ulid.ULID, block *metastorev1.BlockMeta) (bool, error) {
 	if d.packs {
 		encoded, err := d.blocks.Encode(block)
@@ -233,8 +234,9 @@ func (u *update) addLateTombstone(tenant string, shard, level uint32, ids []stri
 	})
 }
 
-// dropTombstones removes the tombstones of a completed job. Workers report success before they delete the objects. So tombstones
-// of deleted tenants are queued again until the bucket confirms the deletion (see confirmDeletions).
+// dropTombstones removes the tombstones of a completed job. Workers report success before they delete the objects, so the objects
+// may still exist. Tombstones of deleted tenants are therefore queued again, until their objects are confirmed to be gone from the
+// bucket (see confirmDeletions).
 func (d *decided) dropTombstones(job *raftlogv1.CompactionJob) error {
 	for _, name := range job.GetTombstones() {
 		held, err := d.tombstones.Get(name)
@@ -257,8 +259,8 @@ func (d *decided) dropTombstones(job *raftlogv1.CompactionJob) error {
 	return nil
 }
 
-// removeJob deletes a job, and queues its tombstones and the given batches of sources again. Blocks that the group no longer has
-// are left out of the batches.
+// removeJob deletes a job. The job's tombstones and the given batches of source blocks go back to waiting for a job. Blocks that
+// the group no longer has are left out of the batches.
 func (u *update) removeJob(state *raftlogv1.JobState, batches []*raftlogv1.BlockBatch) error {
 	tables, err := u.openCompaction()
 	if err != nil {

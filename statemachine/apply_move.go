@@ -66,7 +66,7 @@ func (u *update) move(step *raftlogv1.MoveStep, verdict moves.Verdict, outcome *
 		if err := moves.Receive(u.tx, step.GetCopy()); err != nil {
 			return err
 		}
-		if !outcome.GetMove().GetAgain() { // jobs that came with an earlier copy must stay
+		if !outcome.GetMove().GetAgain() { // on a repeated copy, keep the jobs that an earlier copy of the range has brought
 			if err := u.clear(step.GetAfter()); err != nil {
 				return err
 			}
@@ -74,7 +74,7 @@ func (u *update) move(step *raftlogv1.MoveStep, verdict moves.Verdict, outcome *
 	case raftlogv1.MoveStep_STEP_ROWS:
 		whole := step.GetWhole()
 		if !outcome.GetMove().GetAgain() {
-			whole = nil // the first copy has no old rows to remove, and searching is slow
+			whole = nil // the first copy of a range has no old rows to remove, and searching for them is slow
 		}
 		if err := u.changeRows(step, func(w *moves.Writer) (err error) {
 			outcome.More, err = w.Take(step.GetRows(), whole, purgedRows)
@@ -135,9 +135,12 @@ func (u *update) marks(keyspace clusterv1.Keyspace) (*raftlogv1.MoveMarks, error
 	return marks, err
 }
 
-// adoptJobs takes over the segment jobs of a range that has moved here. A group decides whether a job knew of a tenant's deletion
-// by comparing their log times, but each group applies a deletion at a different log time. So a job that knew of all deletions
-// gets the current log time as its creation time. Other jobs are cancelled, and their sources are queued again.
+// adoptJobs takes over the segment jobs of a range that has moved to this group.
+//
+// A group treats a job as knowing of a tenant's deletion if the job was created at a later log time than the deletion. But each
+// group applies a deletion at a different log time, so the creation times from the source group cannot be compared here. Therefore
+// a job that knew of all deletions gets the current log time as its creation time. All other jobs are cancelled, and their sources
+// are queued again.
 func (u *update) adoptJobs(of *clusterv1.Range, marks *raftlogv1.MoveMarks) error {
 	if of.GetKeyspace() != clusterv1.Keyspace_KEYSPACE_STREAM {
 		return nil
@@ -170,8 +173,9 @@ func (u *update) adoptJobs(of *clusterv1.Range, marks *raftlogv1.MoveMarks) erro
 	return nil
 }
 
-// clear ends the group's own jobs at the points of an incoming range, so that they are not mistaken for copied jobs. The group
-// does not own the range yet, so these jobs have only tombstones, which are queued again.
+// clear removes this group's own jobs that fall into an incoming range, so that they are not mistaken for jobs copied from the
+// source group. The group does not own the range yet, so these jobs have no source blocks, only tombstones. The tombstones are
+// queued again.
 func (u *update) clear(of *clusterv1.Range) error {
 	here, err := u.jobsOf(of)
 	if err != nil {
@@ -222,7 +226,8 @@ func (u *update) cancelJob(state *raftlogv1.JobState) error {
 }
 
 // retainMoved updates the retention record so that moved data counts as data that retention has already seen. Otherwise retention
-// would remove it without an approval if its period was shortened in the meantime, or if an operator had undone its removal.
+// would remove the moved data without an operator's approval in two cases: if the retention period was shortened in the meantime,
+// or if an operator had undone the removal of that data.
 func (u *update) retainMoved(marks *raftlogv1.MoveMarks) error {
 	record, err := loadRetention(u.tx)
 	if err != nil {
@@ -321,8 +326,8 @@ func (u *update) changeRows(step *raftlogv1.MoveStep, change func(*moves.Writer)
 
 var errMoving = errors.New("its range is moving or has moved to another group")
 
-// decides returns an error if the data shard's range is being copied in, is fenced, or is being purged. Commands that name no
-// range must call it for each data shard that they change.
+// decides returns an error if a move forbids changes to a data shard: its range is being copied in, is fenced against writes, or
+// is being purged. A command that names no range must call decides for each data shard that it changes.
 func (u *update) decides(tenant string, shard uint32) error {
 	keyspace, point := clusterv1.BlockPoint(tenant, shard)
 	if moves.Settled(u.moves, keyspace, point) {

@@ -25,12 +25,13 @@ var errRemoval = errors.New("malformed removal")
 // be added again while the tombstones exist. Blocks that are not indexed are skipped, including blocks in an outbox. So a repeat
 // changes nothing, and no unrelated object is deleted.
 //
-// Sources of jobs are not removed, because a job that loses a source has its results deleted (see complete). Result ids are
-// derived from the sources. Another metastore may have made the same results before, and those may be the only copy of the data.
+// Blocks that are sources of a job are not removed, because a job that loses a source has its results deleted (see complete). That
+// could destroy data: result ids are derived from the sources, so another metastore may have already written results with the same
+// ids, and those objects may be the only copy of the data.
 //
-// FORGET_BLOCKS adds no tombstones, so the blocks can be added again from their objects. It cancels the jobs that have one of the
-// blocks, because a dead worker's job never ends while compaction is paused. FORGET_REPLACED_BLOCKS also records all the ids as
-// replaced, even those that were not indexed.
+// FORGET_BLOCKS differs in two ways. It adds no tombstones, so the blocks can be added again from their objects. And it cancels
+// the jobs that have one of the blocks as a source, because the job of a dead worker would never end while compaction is paused.
+// FORGET_REPLACED_BLOCKS does the same, and also records all the ids as replaced, even those that were not indexed.
 func removeBlocks(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	request := &raftlogv1.RemoveBlocks{}
 	if err := request.UnmarshalVT(command.GetPayload()); err != nil {
@@ -174,7 +175,8 @@ func listedBlocks(u *update, key index.ShardKey, ids []ulid.ULID) ([]index.Liste
 	return found, err
 }
 
-// isBusy reports whether an indexed block is the source of a job. Below the last level, a block that is not queued is in a job.
+// isBusy reports whether an indexed block is the source of a job. Below the last compaction level, every block is either queued or
+// in a job.
 func isBusy(u *update, key queue.Key, id ulid.ULID) (bool, error) {
 	if key.Level >= queue.Levels {
 		return false, nil

@@ -138,7 +138,7 @@ func (u *update) restoreStep(step *raftlogv1.RestoreStep) error {
 	if _, err := u.openCompaction(); err != nil {
 		return err
 	}
-	u.header.paused = true // the queued blocks may have been compacted and deleted after the backup
+	u.header.paused = true // pause compaction: the queued blocks may have been compacted and deleted since the backup
 	for _, item := range step.GetItems() {
 		if err := u.restoreItem(item); err != nil {
 			return err
@@ -172,7 +172,7 @@ func (u *update) restoreItem(item *raftlogv1.Saved) error {
 		if err := u.enter(clusterv1.FeatureReplacedBlocks.Format()); err != nil {
 			return err
 		}
-		// Restart the row's expiry, because the time since the backup does not count as running time.
+		// Restart the row's expiry timer, because the time that has passed since the backup must not count towards expiry.
 		owner := replaced.Owner{Tenant: tenant, Shard: shard}
 		return u.tables.replaced.Put(replaced.Row{Owner: owner, IDs: is.Replaced.GetIds(), ChangedAt: u.header.logTime})
 	case *raftlogv1.Saved_Mark:

@@ -52,8 +52,9 @@ func refuseRetention(u *update, decision *raftlogv1.RetentionDecision) *raftlogv
 }
 
 // applyRetention removes expired index shards and takes their blocks out of the compaction queue. Each index shard gets a
-// tombstone, which is delayed by kept. An index shard that has changed since the decision stays until the next sweep. Jobs whose
-// sources are removed keep running, but their results are dropped (see complete).
+// tombstone, and the parameter kept is the extra delay before that tombstone takes effect. An index shard that has changed since
+// the decision stays until the next sweep. Jobs whose sources are removed keep running, but their results are dropped (see
+// complete).
 func applyRetention(u *update, decision *raftlogv1.RetentionDecision, kept time.Duration, spared *sparing) (*raftlogv1.RetentionOutcome, error) {
 	if _, err := u.openCompaction(); err != nil {
 		return nil, err
@@ -96,8 +97,9 @@ func applyRetention(u *update, decision *raftlogv1.RetentionDecision, kept time.
 	return outcome, nil
 }
 
-// indexUpTo indexes the unindexed blocks of a tenant and shard, if the index shard's tombstone would delete one of their objects.
-// It returns true in that case, which means that the sweep did not see all blocks.
+// indexUpTo checks whether the tombstone of an index shard would also delete the object of an unindexed block. If so, the sweep
+// was planned without seeing that block. indexUpTo then indexes all unindexed blocks of the tenant and data shard, and returns
+// true.
 func (u *update) indexUpTo(key index.ShardKey) (bool, error) {
 	head, err := u.headOf(key)
 	if head == nil || !head.HasUpTo(endOfPartition(key.Partition)) {
@@ -106,8 +108,8 @@ func (u *update) indexUpTo(key index.ShardKey) (bool, error) {
 	return true, u.indexBlocksOf(head)
 }
 
-// expireShard removes one index shard. A delayed tombstone yields to new blocks, because a block that an import or a rebuild
-// brings back in the meantime needs its object.
+// expireShard removes one index shard and adds a tombstone for it. A delayed tombstone is marked as yielding, so that a new block
+// in its partition cancels it. An import or a rebuild may bring a block back during the delay, and that block needs its object.
 func expireShard(u *update, expired *raftlogv1.ExpiredShard, key index.ShardKey, kept time.Duration, outcome *raftlogv1.RetentionOutcome) error {
 	blocks, objectBytes, err := u.index.Drop(key)
 	if err != nil {
@@ -131,12 +133,12 @@ var (
 	errApproval = errors.New("malformed retention approval")
 )
 
-// The retention record is stored in the header's bucket. Like the header, it tracks time and not data.
+// The retention record is stored in the header's bucket because, like the header, it changes with time and not with the data.
 var retentionKey = []byte("retention")
 
-// sweepRetention removes expired index shards, and records the progress of retention. It is refused if the retention record has
-// changed since the sweep was planned, because an approval may have ended. The sweep's mark is stored, which ends all approvals,
-// only if no index shard was skipped.
+// sweepRetention removes expired index shards, and records the progress of retention. The sweep is refused if the retention record
+// has changed since the sweep was planned, because an approval may have ended. A sweep can carry a RetentionMark, which records a
+// complete retention pass and ends all approvals. That mark is stored only if no index shard was skipped.
 func sweepRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	sweep := &raftlogv1.RetentionSweep{}
 	if err := sweep.UnmarshalVT(command.GetPayload()); err != nil {
@@ -172,7 +174,8 @@ func sweepRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, e
 	return retained(outcome)
 }
 
-// approveRetention lets retention remove more than it would without an approval. The approval ends when a sweep stores its mark.
+// approveRetention records an operator's approval for retention to remove more data than it otherwise would. The approval ends
+// when a sweep records a complete retention pass (a RetentionMark).
 func approveRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	approval := &raftlogv1.RetentionApproval{}
 	if err := approval.UnmarshalVT(command.GetPayload()); err != nil {
@@ -228,8 +231,8 @@ const (
 	undoneMax = 1000
 )
 
-// undoRetention withdraws the tombstones that sweeps have created since a given time. Retention then needs an approval to
-// continue, because blocks that are added again are still expired.
+// undoRetention withdraws the tombstones that sweeps have created since a given time. After that, retention needs an operator's
+// approval to continue. Otherwise it would remove the re-added blocks again, because they are still expired.
 func undoRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	undo := &raftlogv1.RetentionUndo{}
 	if err := undo.UnmarshalVT(command.GetPayload()); err != nil {
@@ -266,8 +269,9 @@ func undoRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, er
 	return result, err
 }
 
-// Undoable returns the tombstones that an undo would withdraw at a log time, and the undo's response. It looks only at tombstones
-// whose waiting time starts in the future. Only sweeps create those, and no job has them yet.
+// Undoable returns the tombstones that an undo would withdraw at the given log time, and the response of that undo. It considers
+// only tombstones that are still delayed, that is, whose Since is in the future. Only retention sweeps create such tombstones, and
+// none of them is assigned to a job yet.
 func Undoable(held tombstones.View, since, logTime int64) ([]*raftlogv1.Tombstone, *raftlogv1.RetentionUndone, error) {
 	kept := int64(RetentionKept)
 	first := max(logTime+1, min(since, logTime)+kept)
@@ -281,8 +285,8 @@ func Undoable(held tombstones.View, since, logTime int64) ([]*raftlogv1.Tombston
 			outcome.More = true
 			break
 		}
-		// A tombstone also covers all earlier partitions. So t can be withdrawn only if the tombstones of later partitions can
-		// too.
+		// A partition's tombstone also covers all earlier partitions. So withdrawing t saves its objects only if the tombstones of
+		// all later partitions can be withdrawn too.
 		late := false
 		for other, err := range held.Taking(t.GetTenant(), t.GetShard(), t.GetPartition()) {
 			if err != nil {
@@ -306,7 +310,8 @@ func Undoable(held tombstones.View, since, logTime int64) ([]*raftlogv1.Tombston
 // sparing decides which unchanged index shards a sweep must keep. It is nil for sweeps of data format 1, which keep none.
 type sparing struct {
 	// compacted holds the partitions with segments that a worker is compacting. Removing those segments would mean deleting the
-	// job's results, but only a tenant's own group knows whether blocks with those ids are in use.
+	// objects of the job's results. That is unsafe, because live blocks may have the same ids, and only the tenant's own group can
+	// know that.
 	compacted map[dataShard]map[uint64]bool
 	// stuck is true for data shards in which a partition is kept. Later partitions must stay too, because their tombstones would
 	// also delete the objects of the kept partition.
@@ -337,7 +342,8 @@ func newSparing(u *update) (*sparing, error) {
 	return s, nil
 }
 
-// spares reports whether an index shard must be kept. A changed one always is. Call it in the order of partitions.
+// spares reports whether an index shard must be kept. An index shard that has changed is always kept. Call spares for the index
+// shards in partition order.
 func (s *sparing) spares(expired *raftlogv1.ExpiredShard, changed bool) bool {
 	if s == nil {
 		return changed

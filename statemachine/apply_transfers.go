@@ -22,9 +22,9 @@ import (
 
 var errTransfer = errors.New("malformed transfer")
 
-// acceptTransfers stores the blocks that streams have transferred to tenants of this group. Each transfer is accepted once, in
-// the order of its stream and tenant. Early and repeated transfers change nothing. For each transfer, the result has the last
-// accepted number of its stream and tenant.
+// acceptTransfers stores the blocks that streams have transferred to tenants of this group. The transfers from one stream to one
+// tenant are accepted in order, each exactly once. A transfer that arrives too early or again changes nothing. For each transfer,
+// the result has the number of the last accepted transfer of that stream and tenant.
 func acceptTransfers(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	request, err := raftlogv1.DecodeTransfers(command.GetPayload(), u.blocks)
 	if err != nil {
@@ -83,8 +83,8 @@ func checkTransfer(transfer *raftlogv1.OutgoingTransfer, span *clusterv1.RangeRe
 }
 
 // acceptTransfer stores the blocks of a transfer if it is next in order, and returns the mark of the last accepted transfer. A
-// deletion that precedes the transfer is applied first. If that exceeds the budget, the transfer is not accepted and will be
-// resent.
+// tenant deletion that precedes the transfer is applied first. If that deletion must change more index shards than the parameter
+// budget allows, the transfer is not accepted yet, and the stream will send it again.
 func acceptTransfer(u *update, transfer *raftlogv1.OutgoingTransfer, budget *int) (accepted.Mark, error) {
 	stream, tenant, incarnation := transfer.GetStream(), transfer.GetTenant(), transfer.GetIncarnation()
 	head, err := u.heads.Open(heads.Pair{Tenant: tenant, Shard: stream})
@@ -120,10 +120,10 @@ func acceptTransfer(u *update, transfer *raftlogv1.OutgoingTransfer, budget *int
 		if err != nil {
 			return mark, err
 		}
-		// If the stream already knew of the deletion, the block holds no deleted data, even if its id is older.
+		// If the stream already knew of the tenant's deletion, the block holds no deleted data, even if its id is older than the deletion.
 		deleted := deletion.GetUntil() > transfer.GetDeletedUntil() && id.Time() <= deletion.GetUntil()
 		if !deleted && head.Started && id.Compare(head.Floor) > 0 {
-			// A block above the head's floor cannot be indexed, replaced or in a tombstone, so those lookups are skipped.
+			// No block with an id above head.Floor is indexed, is recorded as replaced or has a tombstone, so skip those lookups.
 			err = takeBlock(u, head, id, block)
 			if err != nil {
 				return mark, err
@@ -166,7 +166,8 @@ func acceptTransfer(u *update, transfer *raftlogv1.OutgoingTransfer, budget *int
 	return next, nil
 }
 
-// spare keeps yielding tombstones from deleting a new block's object. Imports and sweeps create those without knowing the block.
+// spare protects a new block's object from the tombstones that yield to new blocks. Imports and retention sweeps create such
+// tombstones without knowing of the block.
 func (u *update) spare(tenant string, shard uint32, id ulid.ULID) error {
 	if err := u.tables.tombstones.SpareBlock(tenant, shard, id); err != nil {
 		return err
@@ -174,8 +175,9 @@ func (u *update) spare(tenant string, shard uint32, id ulid.ULID) error {
 	return u.tables.tombstones.SparePartition(tenant, shard, index.PartitionOf(id))
 }
 
-// indexedPerAccept limits the blocks that one command indexes because their head rows are long. Under a backlog thousands of
-// heads fill up together, and indexing all of them at once would stall the group for seconds.
+// indexedPerAccept limits how many blocks one command moves into the index because their head rows list too many blocks. During a
+// compaction backlog, thousands of head rows fill up together, and indexing all their blocks at once would stall the group for
+// seconds.
 const indexedPerAccept = 2048
 
 // takeBlock stores a tenant's block and queues it for compaction. It indexes the block only if the head row cannot hold it.

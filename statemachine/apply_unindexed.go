@@ -17,8 +17,9 @@ import (
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
-// Accepted blocks of level 1 stay outside the index (see package heads). Accepting and compacting work on them directly. Every
-// other command first indexes all blocks of the pair (a tenant and a data shard) that it changes.
+// Accepted blocks of level 1 stay outside the index (see package heads). The commands that accept transfers and compact blocks
+// work directly on these unindexed blocks. Before any other command changes a pair (a tenant and a data shard), it moves all
+// blocks of that pair into the index.
 
 // IndexPairsMax limits the pairs of tenant and shard in one INDEX_BLOCKS command, so that applying the command is quick.
 const IndexPairsMax = 8
@@ -26,8 +27,9 @@ const IndexPairsMax = 8
 // usesHeads reports whether the group has applied a command of the data format that has head rows.
 func (u *update) usesHeads() bool { return clusterv1.FeatureUnindexedBlocks.In(u.header.format) }
 
-// startedHead returns the head row of a tenant and shard, or nil if they cannot have unindexed blocks. It also returns nil while
-// their range is moving, because the rows must not change while source and target are compared.
+// startedHead returns the head row of a tenant and shard, or nil if that tenant and shard cannot have unindexed blocks. It also
+// returns nil while their range is moving, because the rows must not change while the move compares the source group with the
+// target group.
 func (u *update) startedHead(tenant string, shard uint32) (*heads.Open, error) {
 	if tenant == "" || !u.usesHeads() || u.decides(tenant, shard) != nil {
 		return nil, nil
@@ -39,8 +41,8 @@ func (u *update) startedHead(tenant string, shard uint32) (*heads.Open, error) {
 	return head, nil
 }
 
-// prepareHead prepares a head row for new blocks. The first call converts the row to data format 9, which takes three seeks for
-// the floor and one read of the queue.
+// prepareHead prepares a head row for new blocks. The first call converts the row to data format 9. The conversion costs three
+// seeks to compute head.Floor, and one read of the compaction queue.
 func (u *update) prepareHead(head *heads.Open) error {
 	if !head.Started {
 		indexed, err := u.index.Newest(head.Tenant, head.Shard)
@@ -76,7 +78,8 @@ func endOfPartition(partition uint64) uint64 {
 	return (min(partition, ulid.MaxTime())+index.PartitionSeconds)*1000 - 1
 }
 
-// addTombstone stores a tombstone, and raises the floor in the head row of its tenant and shard to cover it.
+// addTombstone stores a tombstone. It also raises Floor in the head row of the same tenant and shard, so that Floor remains an
+// upper bound on the ids of blocks that have a tombstone.
 func (u *update) addTombstone(t *raftlogv1.Tombstone) error {
 	err := u.tables.tombstones.Add(t)
 	if err != nil {
@@ -158,8 +161,8 @@ func (u *update) queueHead(key queue.Key) (*heads.Open, error) {
 	return u.startedHead(key.Tenant, key.Shard)
 }
 
-// enqueue adds a block to the queue table. It first indexes the unindexed blocks of the same tenant and shard, so that their
-// queue is never split between the head row and the table.
+// enqueue adds a block to the queue table. It first indexes the unindexed blocks of the same tenant and shard, so that one
+// compaction queue is never split between the head row and the queue table.
 func (u *update) enqueue(key queue.Key, id ulid.ULID, at int64) error {
 	head, err := u.queueHead(key)
 	if err != nil {

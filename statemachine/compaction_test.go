@@ -239,7 +239,7 @@ func (d *decider) jobs() map[string]*raftlogv1.JobState {
 	return found
 }
 
-// blind proposes a decision that is based on the replica's state and not on the model. The result is ignored.
+// blind proposes a decision that is based on the replica's state and not on the model. It ignores the decision's result.
 func (d *decider) blind() {
 	d.m.jobs = d.jobs()
 	d.r.lookup(statemachine.Inspect{Fn: func(v statemachine.View) error {

@@ -14,7 +14,7 @@ import (
 // nothing.
 //
 // Tables write some rows only at the end of a transaction, so the command that was running when an error occurred may not be the
-// cause. Culprit therefore tries prefixes of the entry.
+// cause. Culprit therefore uses trial runs to find the shortest prefix of the entry's commands that fails.
 func (m *Machine) Culprit(next sm.Entry) *raftlogv1.Command {
 	m.applying.Lock()
 	defer m.applying.Unlock()

@@ -296,7 +296,7 @@ func addUnrelatedState(t *testing.T, r *replica, directory bool) {
 	}
 }
 
-// save takes a snapshot. It calls meanwhile between PrepareSnapshot and SaveSnapshot.
+// save takes a snapshot. It calls the given function between PrepareSnapshot and SaveSnapshot.
 func save(t *testing.T, r *replica, meanwhile func()) []byte {
 	t.Helper()
 	prepared, err := r.machine.PrepareSnapshot()

@@ -55,7 +55,7 @@ func (d *directoryReplica) directory() statemachine.Directory {
 	return d.lookup(statemachine.ReadDirectory{}).(statemachine.Directory)
 }
 
-// changeCommand wraps one kind of directory change in a command. The request id is derived from request.
+// changeCommand wraps one kind of directory change in a command. The command's request id is derived from the first argument.
 func changeCommand(request byte, part proto.Message) *raftlogv1.Command {
 	return commandOf(request, &raftlogv1.DirectoryChange{Actor: "me", Reason: "test"}, part)
 }

@@ -19,7 +19,7 @@
 //     batching, restarts and snapshots.
 //   - applied-with-changes: the applied index is written in the same transaction as the changes. So a crash leaves the state
 //     after some entry, together with that entry's index.
-//   - log-time-monotone: log time is the latest proposer's clock seen in any entry.
+//   - log-time-monotone: log time is the highest proposer timestamp in any applied entry.
 //   - ownership-at-apply, ownership-in-read: a command or a read that names a span is checked against the ranges in the same
 //     state that it touches.
 //   - refusals-are-results: a command that cannot be applied changes nothing, and its result gives the reason. An error stops

@@ -86,8 +86,8 @@ func TestNameGuards(t *testing.T) {
 	}
 }
 
-// Returned batches that start with the same block id stay separate if their shards differ, and are merged if their key is the
-// same.
+// Two returned batches that start with the same block id stay separate if their shards differ. They are merged if they belong to
+// the same queue.
 func TestBatchesWithOneBeginning(t *testing.T) {
 	cancel := func(r *replica, name string) {
 		wantStatus(t, r.apply(command(raftlogv1.Kind_KIND_CONTROL_COMPACTION, &raftlogv1.ControlCompaction{

@@ -9,7 +9,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// importedYielding is like imported, but uses the command of data format 2, whose tombstones yield.
+// importedYielding is like imported, but uses the command of data format 2, whose tombstones spare blocks that arrive later.
 func importedYielding(t *testing.T, r *replica, tombstones ...*raftlogv1.Tombstone) {
 	t.Helper()
 	c := importCommand(tombstones...)
@@ -80,8 +80,8 @@ func TestImportedTombstoneOfOneBlockYields(t *testing.T) {
 	r.check()
 }
 
-// Three kinds of tombstones do not yield: imports of data format 1, the cluster's own, and any that a job has had, because a
-// worker may have deleted their objects.
+// Three kinds of tombstones do not yield to a block that arrives later: those imported in data format 1, those that the cluster
+// created itself, and those that were ever assigned to a job. In the last case a worker may already have deleted the objects.
 func TestTombstonesThatDoNotYield(t *testing.T) {
 	for name, hold := range map[string]func(t *testing.T, r *replica, tombstone *raftlogv1.Tombstone){
 		"first format": func(t *testing.T, r *replica, tombstone *raftlogv1.Tombstone) { imported(t, r, tombstone) },
@@ -143,7 +143,7 @@ func TestImportedTombstonesYieldToAdds(t *testing.T) {
 }
 
 // A job's result can have the same id as a block that another metastore made from the same sources and later compacted. The
-// imported tombstone of that block must yield.
+// imported tombstone of that block must not delete the result's object.
 func TestImportedTombstonesYieldToResults(t *testing.T) {
 	source, result := inPartition(10, 1, "acme", 1), inPartition(10, 2, "acme", 2)
 	r := claimed(t)

@@ -8,7 +8,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
-// Streams 0, 1024 and 2048 share a slot, and the incarnation of stream 7 does not fit into one.
+// Streams 0, 1024 and 2048 share a cache slot. The incarnation number of stream 7 is too large to fit into a slot.
 func TestIncarnationsAreCached(t *testing.T) {
 	stored := map[uint32]uint64{0: 2, 1024: 3, 2048: 4, 5: 6, 7: 1 << 40}
 	err := kvtest.DB(t, 1).Update(func(tx *kv.Tx) error {

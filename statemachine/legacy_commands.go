@@ -7,7 +7,8 @@ import (
 
 // Leaders propose these commands only in old data formats. Replaying an old log must always give the same results.
 
-// decideCompaction is decidePackedCompaction before data format 3. Blocks that jobs make from segments wait in the index.
+// decideCompaction is the form of decidePackedCompaction for data formats 1 and 2. Blocks that jobs make from segments are stored
+// in the index until they are transferred.
 func decideCompaction(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	return u.decideCompaction(command, false)
 }

@@ -70,8 +70,8 @@ func (v *view) owns(refs ...*clusterv1.RangeRef) error {
 	return nil
 }
 
-// GetBlocks reads blocks by id. It returns a [][]byte of encoded metastore.v1.BlockMeta in the order of IDs, and skips missing
-// blocks. With a tenant and a Range in the stream keyspace, it reads the tenant's blocks in the stream's outbox.
+// GetBlocks reads blocks by id. It returns a [][]byte of encoded metastore.v1.BlockMeta in the order of q.IDs, and skips missing
+// blocks. If Tenant is set and Range is in the stream keyspace, it reads that tenant's blocks from the stream's outbox.
 type GetBlocks struct {
 	Context  context.Context
 	Range    *clusterv1.RangeRef
@@ -80,7 +80,7 @@ type GetBlocks struct {
 	IDs      []ulid.ULID
 	MaxBytes uint64
 	Grown    func(bytes uint64) error // see BlockQuery.Grown
-	// Deleted returns segments as they were added, including the datasets of deleted tenants.
+	// Deleted, if true, makes the query return segments as they were added, including the datasets of deleted tenants.
 	Deleted bool
 }
 
@@ -399,8 +399,8 @@ func (v View) Owns(keyspace clusterv1.Keyspace, point uint64) *clusterv1.RouteEr
 	return moves.Route(v.group, v.Moves, ref, refusal, false)
 }
 
-// Decides reports whether the group may make decisions about a tenant's data shard, which a range move can forbid. The empty
-// tenant selects the shard's segments.
+// Decides reports whether the group may make decisions about a tenant's data shard. It may be false while the shard's range is
+// moving. The empty tenant selects the shard's segments.
 func (v View) Decides(tenant string, shard uint32) bool {
 	keyspace, point := clusterv1.BlockPoint(tenant, shard)
 	return moves.Settled(v.Moves, keyspace, point)

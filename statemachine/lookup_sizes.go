@@ -12,8 +12,9 @@ import (
 // recentPartitions is the maximum age of a partition that counts as recent, measured from its start.
 const recentPartitions = 24 * time.Hour
 
-// TenantSizes sums the blocks of each tenant at the points from lo up to hi. A hi of 0 means the end of the keyspace. After
-// reading the given number of index shards it stops at the next point, and returns that point as next. next is 0 at the end.
+// TenantSizes returns the number and size of each tenant's blocks, for the points in [lo, hi). A hi of 0 means the end of the
+// keyspace. Once it has read the given number of index shards, it finishes the current point, and returns the point at which the
+// caller can continue. That point is 0 if nothing is left.
 func (v View) TenantSizes(ctx context.Context, lo, hi uint64, shards int, now time.Time) (sizes []*nodev1.TenantSize, next uint64, err error) {
 	byName := map[string]*nodev1.TenantSize{}
 	count := func(point uint64, tenant string, partition, blocks, bytes uint64) {

@@ -65,7 +65,7 @@ func (v *view) tenantEntries(q GetBlocks, take func([]byte) error) error {
 	return err
 }
 
-// headsWithBlocks lists the head rows that have unindexed blocks, in point order, starting at from.
+// headsWithBlocks lists the head rows that have unindexed blocks, in point order, starting at the given point.
 func headsWithBlocks(ctx context.Context, table heads.View, from uint64) iter.Seq2[*heads.Head, error] {
 	return func(yield func(*heads.Head, error) bool) {
 		looked := 0
@@ -113,7 +113,7 @@ type Unindexed struct {
 	Partition uint64
 }
 
-// Unindexed lists the tenants and shards that have unindexed blocks, in point order, starting at from.
+// Unindexed lists the tenants and shards that have unindexed blocks, in point order, starting at the given point.
 func (v View) Unindexed(ctx context.Context, from uint64) iter.Seq2[Unindexed, error] {
 	return func(yield func(Unindexed, error) bool) {
 		for head, err := range headsWithBlocks(ctx, v.heads, from) {

@@ -16,7 +16,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/outbox"
 )
 
-// packed lists the packed transfers that are still waiting in the streams and tenants of marks. It stops when the context ends.
+// packed lists the waiting packed transfers of each stream and tenant in the given watermarks. It stops when the context ends.
 func (v *view) packed(ctx context.Context, marks *nodev1.Watermarks) iter.Seq2[outbox.Entry, error] {
 	return func(yield func(outbox.Entry, error) bool) {
 		table, looked := v.outbox, 0
@@ -131,7 +131,8 @@ func (v *view) waitingBounds(ctx context.Context, marks *nodev1.Watermarks, unin
 	return w, nil
 }
 
-// join merges a tenant's time range in the index, which is valid if found is true, with its time range in w.
+// join merges a tenant's time range in w with the given time range from the index. The parameter found is false if the index has
+// no time range for the tenant.
 func (w waitingBounds) join(tenant string, bounds index.Bounds, found bool) (index.Bounds, bool) {
 	waiting, waits := w[tenant]
 	switch {

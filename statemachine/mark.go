@@ -17,9 +17,9 @@ type awaited struct {
 	reached func(index uint64, state *kv.Tx)
 }
 
-// AwaitMark calls reached with the state right after the MARK command whose request id is mark. This lets replicas be compared at
-// the same index, however they batch entries. reached must not block, and must close the transaction. A later call to AwaitMark
-// replaces an earlier one.
+// AwaitMark registers a callback for the MARK command with the given request id. The callback gets the state right after that
+// command. This lets replicas be compared at the same index, however they batch entries. The callback must not block, and must
+// close the transaction. A later call to AwaitMark replaces an earlier one.
 func (m *Machine) AwaitMark(mark []byte, reached func(index uint64, state *kv.Tx)) {
 	m.applying.Lock()
 	defer m.applying.Unlock()
@@ -33,12 +33,12 @@ func mark(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 }
 
 // DigestTables returns an order-independent checksum of each table that has rows. A table that the disk fails to read gets an
-// empty checksum. DigestTables calls read with the size of each row, and stops if read returns an error.
+// empty checksum. DigestTables passes the size of each row to the callback, and stops if the callback returns an error.
 func DigestTables(tx *kv.Tx, read func(bytes int) error) (map[string][]byte, error) {
 	return DigestReadable(tx, read, func(error) {})
 }
 
-// DigestReadable is like DigestTables, but also calls unreadable with the error of each failed disk read.
+// DigestReadable is like DigestTables, but also passes the error of each failed disk read to the second callback.
 func DigestReadable(tx *kv.Tx, read func(bytes int) error, unreadable func(error)) (map[string][]byte, error) {
 	digests := map[string][]byte{}
 	err := readable(func() error {
@@ -79,7 +79,7 @@ func digestBucket(sum *moves.Digest, path []byte, bucket *kv.Bucket, read func(i
 	return err
 }
 
-// readable calls read, and converts the store's panic on a disk read error into an error.
+// readable calls the given function. If the store panics because a disk read failed, readable returns that as an error.
 func readable(read func() error) (err error) {
 	defer kv.Unreadable(&err)
 	return read()

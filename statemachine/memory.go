@@ -40,7 +40,8 @@ type memory struct {
 	settled      atomic.Pointer[outbox.Settled]
 }
 
-// leftRanges holds the ranges as of the last update. Readers can share the table, because updates replace it and never modify it.
+// leftRanges holds the ranges as of the last update. Readers can share the table of ranges, because an update replaces the table
+// and never modifies it.
 type leftRanges struct {
 	applied uint64
 	table   ranges.Table
@@ -104,7 +105,7 @@ func (m *memory) ranges(tx *kv.Tx, h *header) (ranges.Table, []*raftlogv1.Move, 
 	return table, under, err
 }
 
-// update runs fn in a write transaction. fn must keep the group state that it is given in step with the store.
+// update runs fn in a write transaction. fn gets the cached group state, and must keep it consistent with what it writes to the store.
 func (m *memory) update(fn func(*kv.Tx, *groupState) error) error {
 	known := m.group
 	m.group = nil

@@ -338,8 +338,8 @@ func (m *mover) finish(e *exchange) {
 	m.moved++
 }
 
-// takenApart updates the model for jobs that the target has cancelled because it cannot tell which deletions they knew of. Their
-// sources are queued again.
+// takenApart updates the model for jobs that the target group has cancelled. The target cancels a job if it cannot tell which
+// tenant deletions the job knew of, and queues the job's sources again.
 func (m *mover) takenApart(e *exchange) {
 	e.jobs = slices.DeleteFunc(e.jobs, func(job running) bool {
 		if m.template.After.GetKeyspace() != streams || !m.template.After.Contains(clusterv1.StreamPoint(job.stream)) {
@@ -407,8 +407,8 @@ func (m *mover) purge(e *exchange, r *replica) {
 	m.template = nil
 }
 
-// gone checks that a group has no rows of a range that has moved away. Deletion records and strays, with their block and
-// partition rows, may remain.
+// gone checks that a group has no rows of a range that has moved away. Only deletion records and stray tombstones may remain,
+// along with the rows that map blocks and partitions to those tombstones.
 func (m *mover) gone(e *exchange, r *replica) {
 	e.t.Helper()
 	watch := r.machine.Watch(m.template.Before, m.operation)

@@ -8,8 +8,8 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// A job can have tombstones of any range. If the job moves without them, they must wait for another job, or their objects would
-// never be deleted.
+// A job can have tombstones of any range. If the job moves to another group without them, the tombstones must wait for another
+// job. Otherwise their objects would never be deleted.
 func TestTombstonesStayWhenTheirJobMoves(t *testing.T) {
 	e := newExchange(t, 1, layouts["two groups"])
 	source := e.groups[0]
@@ -48,8 +48,8 @@ func TestTombstonesStayWhenTheirJobMoves(t *testing.T) {
 	}
 }
 
-// Streams create tombstones for tenants of other groups. Their objects must still be deleted while one of the group's ranges is
-// moving, because a paused move can last for days.
+// Streams create tombstones for tenants of other groups. The objects of these tombstones must still be deleted while one of the
+// group's ranges is moving, because a paused move can last for days.
 func TestTombstonesOfOthersGoWhileRangesMove(t *testing.T) {
 	e := newExchange(t, 1, layouts["two groups"])
 	source, tenant := e.groups[0], ""

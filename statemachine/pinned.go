@@ -214,16 +214,16 @@ func (s *saving) jobs() error {
 	})
 }
 
-// tombstones saves all tombstones except yielding ones. A block that arrives after the backup can cancel a yielding tombstone,
-// and restoring the tombstone would then delete that block's object.
+// tombstones saves all tombstones except those that yield to blocks which arrive later. A block that arrives after the backup can
+// cancel such a tombstone, and restoring the tombstone would then delete that block's object.
 func (s *saving) tombstones() error {
 	return tombstones.NewView(s.tx).All(func(t *raftlogv1.Tombstone) bool {
 		keyspace, point := tombstones.Of(t)
 		if !s.in.Has(keyspace, point) && tombstones.MadeAnywhere(t.GetName()) {
 			keyspace = ofStreams // a stream's job created the tombstone, so it is saved with the stream
 		}
-		// These names can contain entry indexes and operation ids, which start over after a restore. The suffix avoids
-		// collisions.
+		// The names of these tombstones can contain Raft entry indexes and operation ids, which start over after a restore. The
+		// suffix keeps restored names from colliding with new ones.
 		if strings.HasPrefix(t.GetName(), tombstones.Deleted) || strings.HasPrefix(t.GetName(), tombstones.Late) {
 			t.Name += " restored"
 		}

@@ -20,7 +20,7 @@ func replace(before, after []*clusterv1.Range) *raftlogv1.Command {
 	return command(raftlogv1.Kind_KIND_REPLACE_RANGES, &raftlogv1.ReplaceRanges{OperationId: 5, Before: before, After: after})
 }
 
-// cut returns the ranges that result from splitting r at the given points. Their ids start at first.
+// cut returns the ranges that result from splitting r at the given points. The parameter first is the id of the first new range.
 func cut(r *clusterv1.Range, first uint64, at ...uint64) []*clusterv1.Range {
 	var parts []*clusterv1.Range
 	lo := r.GetLo()

@@ -115,8 +115,8 @@ func TestForgottenBlocksComeBack(t *testing.T) {
 	wantStatus(t, r.apply(clientAdd(forgotten)), taken)
 }
 
-// After a restore, the catch-up marks segments as replaced once it has added their results. They cannot be added again, whether
-// or not the backup had them.
+// After a restore, the cluster catches up with the bucket: it adds the blocks that were compacted from segments, and then marks
+// those segments as replaced. The segments cannot be added again, whether or not the backup had them.
 func TestForgottenReplacedBlocksStayOut(t *testing.T) {
 	r, m := claimed(t, remembering), newTables()
 	indexed, younger := m.fresh("", 0), m.fresh("", 0)

@@ -42,7 +42,7 @@ var (
 	bundling = []raftlogv1.Kind{raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION}
 	// upgrading switches a group to data format 9 at its twelfth decision, while older transfers are still waiting.
 	upgrading = slices.Concat(slices.Repeat(inTurn, 5), packing, bundling)
-	// Random tests rotate through ways by their seed.
+	// Each random test picks one of these lists by its seed.
 	ways = [][]raftlogv1.Kind{inTurn, packing, indexing, upgrading, bundling}
 )
 

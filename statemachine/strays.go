@@ -9,8 +9,9 @@ import (
 	"github.com/skerrydb/skerry/statemachine/tombstones"
 )
 
-// A stray is a tombstone at a point that the group does not own. Streams create strays for tenants of other groups, and moves
-// leave them behind. Workers report to the owner of a point, so strays must be handed over to that group.
+// A stray is a tombstone at a point that the group does not own. Streams create strays for tenants of other groups, and range
+// moves leave strays behind. Workers send their reports to the group that owns a point, so a stray must be handed over to that
+// group.
 
 // stray reports whether a tombstone is a stray. It returns false while the tombstone's point is moving to or from the group.
 func stray(t *raftlogv1.Tombstone, owned ranges.Table, under []*raftlogv1.Move) bool {
@@ -40,8 +41,8 @@ func (q ReadStrays) list(v *view) (found []*raftlogv1.Tombstone, err error) {
 	return found, nil
 }
 
-// forgetStrays drops strays that the owning group has imported. It keeps a tombstone that is no longer a stray, because deleting
-// an object twice is harmless.
+// forgetStrays drops strays that the owning group has imported. If a named tombstone is no longer a stray, it is kept. Both groups
+// then have it, which is safe because deleting an object twice is harmless.
 func forgetStrays(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	request := &raftlogv1.ForgetStrays{}
 	if err := request.UnmarshalVT(command.GetPayload()); err != nil {

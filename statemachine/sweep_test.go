@@ -32,8 +32,8 @@ func (r *replica) approve(approval *raftlogv1.RetentionApproval) *raftlogv1.Resu
 	return r.apply(command(raftlogv1.Kind_KIND_APPROVE_RETENTION, approval))
 }
 
-// A sweep is refused if the retention record has changed since it was planned. Its mark ends all approvals, unless it skipped an
-// index shard.
+// A sweep is refused if the retention record has changed since the sweep was planned. A sweep that completes a retention pass ends
+// all approvals, unless it has skipped an index shard.
 func TestSweepKeepsToItsRecord(t *testing.T) {
 	first, second := inPartition(10, 1, "acme", 1), inPartition(11, 1, "acme", 1)
 	r := filled(t, first, second)
@@ -183,7 +183,8 @@ func TestUndoRetention(t *testing.T) {
 	}
 }
 
-// If a partition has changed, a sweep must keep later partitions too, because their tombstones would also delete its objects.
+// If a partition has changed, a sweep must keep the later partitions too. Their tombstones would also delete the objects of the
+// changed partition.
 func TestSweepSparesWhatFollows(t *testing.T) {
 	r := filled(t, inPartition(10, 1, "acme", 1), inPartition(11, 1, "acme", 1), inPartition(11, 1, "other", 1))
 	epoch := r.apply(claim("a", 1)).GetLeaderEpoch()
@@ -198,8 +199,8 @@ func TestSweepSparesWhatFollows(t *testing.T) {
 	}
 }
 
-// A sweep keeps segments that a worker is compacting. Otherwise the job's results would be deleted, and so would live tenant
-// blocks with the same ids, which a rebuild can have added from another metastore's job.
+// A sweep keeps segments that a worker is compacting. Otherwise the objects of the job's results would be deleted, and live tenant
+// blocks with the same ids would lose their data. Such blocks exist if a rebuild has added the results of another metastore's job.
 func TestSweepSparesCompactedSegments(t *testing.T) {
 	a, b := inPartition(10, 1, "", 0), inPartition(10, 2, "", 0)
 	live := inPartition(10, 1, "acme", 1)

@@ -244,8 +244,8 @@ func testDeletionOfWaitingBlocks(t *testing.T, kinds []raftlogv1.Kind) {
 	b.check()
 }
 
-// A repeated deletion, for example after a lost response, keeps the results of jobs that already knew of it. Such a block's id is
-// older than its data.
+// A deletion may be repeated, for example after a lost response. The repeat keeps the results of jobs that already knew of the
+// deletion. Such a result holds only newer data, even though its id is older than the deletion.
 func TestRepeatedDeletionSparesYoungerTransfers(t *testing.T) {
 	eachWay(t, testRepeatedDeletionSparesYoungerTransfers)
 }
@@ -276,8 +276,8 @@ func testRepeatedDeletionSparesYoungerTransfers(t *testing.T, kinds []raftlogv1.
 }
 
 // The stream learns of a deletion before the tenant's group does. Accepting the transfer then deletes the tenant's older blocks.
-// The transfer's own blocks hold newer data, although their ids carry the time of their first source. They must survive the late
-// deletion and its repeats, also after they were compacted.
+// The transfer's own blocks hold newer data, although their ids carry the time of their first source. These blocks must survive
+// when the deletion reaches the tenant's group late or repeatedly, even after they were compacted.
 func TestDelayedDeletionSparesYoungerTransfers(t *testing.T) {
 	const until = 20*partitionMillis + 5
 	b := claimed(t)
@@ -308,7 +308,8 @@ func TestDelayedDeletionSparesYoungerTransfers(t *testing.T) {
 	b.check()
 }
 
-// If a transfer first has to apply a deletion of many index shards, it is accepted only after several short attempts.
+// A transfer may first have to apply a deletion of many index shards. That work is spread over several short commands, and only
+// the last one accepts the transfer.
 func TestDelayedDeletionInParts(t *testing.T) {
 	slowtest.Skip(t)
 	const until = 5000 * partitionMillis
@@ -339,8 +340,8 @@ func TestDelayedDeletionsInOneCommand(t *testing.T) {
 	b.check()
 }
 
-// A deletion creates tombstones for single blocks and never for a partition, however old. A later job can still put a result into
-// that partition, if its first source is from that time.
+// A deletion creates tombstones for single blocks, and never for a whole partition, even a very old one. A later job can still put
+// a result into that partition, because a result's id has the time of the job's first source.
 func TestDeletionOfOldPartitionsTakesBlocksOnly(t *testing.T) {
 	const until = 20*partitionMillis + 5
 	b := claimed(t)

@@ -49,7 +49,8 @@ type running struct {
 	completion *raftlogv1.JobCompletion
 	sources    []*metastorev1.BlockMeta
 	stream     uint32
-	// begun is the event number at which the job started. oldest and newest are the times of its first and last source.
+	// The field begun is the event number at which the job started. The fields oldest and newest are the times of its first and
+	// last source.
 	begun          int
 	oldest, newest uint64
 }
@@ -81,17 +82,18 @@ type exchange struct {
 	serial   int
 	events   int
 
-	// alive holds the blocks that queries must see. issued counts the transfers of each stream and tenant. deleted holds the
-	// deletions that the streams have applied: the cutoff time, and the event number.
+	// The map alive holds the blocks that queries must see. The map issued counts the transfers of each stream and tenant. The
+	// field deleted holds the cutoff time and the event number of the deletions that the streams have applied.
 	alive   map[string]made
 	issued  map[string]int
 	deleted map[string][2]uint64
-	// dying holds deleted blocks that queries may still see. deletions holds all deletions, which any group may receive again at
-	// any time. pending holds the deletions that the streams have not applied yet.
+	// The map dying holds deleted blocks that queries may still see. The field deletions holds all deletions, which any group may
+	// receive again at any time. The field pending holds the deletions that the streams have not applied yet.
 	dying     map[string]bool
 	deletions []deleted
 	pending   map[string]uint64
-	// early and again count transfers that arrived too early or twice. routed counts messages that got a routing error.
+	// These fields count the transfers that arrived too early, the transfers that arrived twice, and the messages that got a
+	// routing error.
 	early, again, routed int
 	// mover is nil if ranges do not move.
 	mover *mover
@@ -348,8 +350,8 @@ func (e *exchange) forget() {
 	e.clock++
 }
 
-// remind applies a deletion to a random range, possibly as a repeat. All stream ranges get it at once, and from then on it
-// affects jobs.
+// remind applies a deletion to a random range, possibly as a repeat. If that is a stream range, all stream ranges get the deletion
+// at once, and from then on the deletion affects jobs.
 func (e *exchange) remind(d deleted) {
 	r := e.groups[e.random.IntN(len(e.groups))]
 	rows := r.status().Ranges
@@ -582,7 +584,7 @@ var transferSeeds = flag.Uint64("transfers", usualSeeds, "seeds of TestTransfers
 // queries must see each block exactly once at all times. At the end each block must be in its tenant's group.
 //
 // This test and those in transfers_*_test.go show that each part of the protocol is needed:
-//   - Transfers are accepted in order. Otherwise a transfer that overtakes another would hide it for ever.
+//   - Transfers are accepted in order. Otherwise a transfer that overtakes an earlier one would hide the earlier one for ever.
 //   - The accepted number is kept for ever. Otherwise a late repeat would bring back compacted blocks.
 //   - The accepted number is stored at the tenant's point. Otherwise a range would lose it in a move.
 //   - An acknowledgement must name a waiting transfer of the current incarnation. Otherwise the finished number could pass the

@@ -330,7 +330,7 @@ func (p *layoutPair) step() {
 	}
 }
 
-// visible lists all that clients, the planner and the relay can see of a group.
+// visible lists everything in a group that clients, the planner and the relay can see.
 func (p *layoutPair) visible(r *replica, requests []request) (lines []string) {
 	add := func(values ...any) { lines = append(lines, fmt.Sprintln(values...)) }
 	add(r.status().Blocks, r.status().ObjectBytes, r.tenants(), r.lookup(statemachine.OutboxTotals{}))
@@ -379,8 +379,8 @@ func (p *layoutPair) visible(r *replica, requests []request) (lines []string) {
 				add(batch.Key, batch.BlockBatch, err)
 			}
 		}
-		// A deletion names and fills its tombstones by index shard, and the two layouts have different index shards. So ignore
-		// names and order.
+		// A deletion creates its tombstones per index shard, and the two layouts have different index shards. So ignore the
+		// tombstones' names and order.
 		first := len(lines)
 		err := v.Tombstones.All(func(t *raftlogv1.Tombstone) bool {
 			if strings.HasPrefix(t.GetName(), tombstones.Deleted) {
@@ -448,7 +448,7 @@ func switchedLayout(t *testing.T) []*raftlogv1.Entry {
 
 var layoutSeeds = flag.Uint64("layouts", 4, "seeds of TestLayoutsAgree")
 
-// Data format 9 changes only how blocks and transfers are stored. Whenever a group switches to it, every command has the
+// Data format 9 changes only how blocks and transfers are stored. No matter when a group switches to it, every command has the
 // same result and every read the same response as in format 8. A backup restores to the same contents.
 //
 // This test checks the invariants "same behaviour", "one queue" and "floor" of internal/heads/DESIGN.md. See also

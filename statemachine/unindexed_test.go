@@ -39,8 +39,8 @@ func (r *replica) acmeBlocks() int {
 	return len(request{[]string{"acme"}, math.MinInt64, math.MaxInt64, `{}`, nil}.blocks(r.t, r))
 }
 
-// Under a backlog, a head's blocks are indexed and keep their queue order. Once the queue is empty, new blocks are unindexed
-// again.
+// During a compaction backlog, the blocks of a head row move into the index and keep their queue order. Once the queue is empty,
+// new blocks stay unindexed again.
 func TestHeadsAreBounded(t *testing.T) {
 	r := claimed(t, bundling...)
 	var blocks []*metastorev1.BlockMeta
@@ -70,7 +70,8 @@ func TestHeadsAreBounded(t *testing.T) {
 	r.check()
 }
 
-// When many heads fill up in one command, only some of them are indexed. A head that reaches its hard limit always is.
+// When many head rows reach heads.UsualBlocks in one command, only some of them have their blocks indexed. A head row that reaches
+// the hard limit, heads.MaxBlocks, always has its blocks indexed.
 func TestFullHeadsAreIndexedInSteps(t *testing.T) {
 	r := claimed(t)
 	const shards, perCommand = 40, 16
@@ -96,8 +97,8 @@ func TestFullHeadsAreIndexedInSteps(t *testing.T) {
 	want(t, fmt.Sprint(r.unindexed(), r.status().Blocks), fmt.Sprint(0, shards*(heads.MaxBlocks+1)))
 }
 
-// A partition's tombstone deletes all objects up to that partition. So a sweep that has missed an unindexed block in those
-// partitions must remove nothing of that tenant and shard.
+// A partition's tombstone deletes the objects of that partition and of all earlier ones. So if a sweep was planned without seeing
+// an unindexed block in those partitions, it must remove nothing of that tenant and shard.
 func TestSweepSparesUnindexedBlocks(t *testing.T) {
 	for name, created := range map[string]uint64{"earlier partition": partitionMillis, "same partition": 3*partitionMillis - 1} {
 		t.Run(name, func(t *testing.T) {
@@ -124,8 +125,8 @@ func TestSweepSparesUnindexedBlocks(t *testing.T) {
 	want(t, r.acmeBlocks(), 1) // the new block is dropped, because the partition's tombstone covers it
 }
 
-// When a head row is converted to format 9, its floor must cover all older blocks. Otherwise a repeat would look like a new
-// block.
+// When a head row is converted to format 9, its Floor must be at least the id of every block that the group already knows.
+// Otherwise a block that is sent again would look like a new block.
 func TestFloorCoversOlderRows(t *testing.T) {
 	block := tenantBlock(1, 1, 2*partitionMillis+5)
 	removal := func(kind raftlogv1.Kind) *raftlogv1.Command {
@@ -156,7 +157,8 @@ func TestFloorCoversOlderRows(t *testing.T) {
 	}
 }
 
-// Indexing counts against the budget of a deletion, so that a tenant with many full heads takes several short commands.
+// A deletion must first index the tenant's unindexed blocks, and that counts towards the work limit of one command. So deleting a
+// tenant with many unindexed blocks takes several short commands.
 func TestDeletionOfManyUnindexedBlocks(t *testing.T) {
 	r := claimed(t)
 	const shards, each = 50, 100

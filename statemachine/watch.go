@@ -102,7 +102,8 @@ func (w *Watch) Next() (*RangeState, error) {
 // Close releases the state.
 func (s *RangeState) Close() error { return s.tx.Rollback() }
 
-// SentUpTo drops the changes of rows after the name last. Those rows were not sent yet, so Whole will read their current values.
+// SentUpTo tells the state the name of the last row that was sent, and drops the changes of all later rows. Those rows were not
+// sent yet, so the method Whole will read their current values.
 func (s *RangeState) SentUpTo(last []byte) {
 	behind, _ := slices.BinarySearch(s.changed, string(last)+"\x00")
 	s.changed, s.last = s.changed[:behind], last
@@ -111,8 +112,8 @@ func (s *RangeState) SentUpTo(last []byte) {
 // Changes returns how many rows have changed.
 func (s *RangeState) Changes() int { return len(s.changed) }
 
-// rowCost is a fixed cost in bytes that is added for each row. Without it, a command could hold ten times as many small rows as
-// large ones, and would block the target group for that much longer.
+// rowCost is added to each row's size, in bytes, when rows are counted towards a command's size limit. Without it, a command could
+// hold ten times as many small rows as large ones, and applying it would block the target group that much longer.
 const rowCost = 256
 
 // digestCost is the fixed cost in bytes of a row that is only checksummed.
@@ -120,8 +121,8 @@ const digestCost = 64
 
 func costOf(name, value []byte) int { return len(name) + len(value) + rowCost }
 
-// Whole returns about size bytes of rows that follow the name after, and the span of names that these rows cover completely. The
-// span's end is empty if no rows are left.
+// Whole returns the rows that sort after the given row name, up to about the given size in bytes. It also returns the span of
+// names that these rows cover completely. The span's end is empty if no rows are left.
 func (s *RangeState) Whole(after []byte, size int) ([]*raftlogv1.MovedRow, *raftlogv1.MovedSpan, error) {
 	span := &raftlogv1.MovedSpan{After: after}
 	var rows []*raftlogv1.MovedRow
@@ -139,7 +140,7 @@ func (s *RangeState) Whole(after []byte, size int) ([]*raftlogv1.MovedRow, *raft
 	return rows, span, nil
 }
 
-// Changed returns the next changed rows, about size bytes of them. It returns none when all changes have been returned.
+// Changed returns the next changed rows, up to about the given size in bytes. It returns no rows once all changes have been returned.
 func (s *RangeState) Changed(size int) ([]*raftlogv1.MovedRow, error) {
 	var rows []*raftlogv1.MovedRow
 	for size > 0 && len(s.changed) > 0 {
@@ -172,15 +173,15 @@ func (s *RangeState) Changed(size int) ([]*raftlogv1.MovedRow, error) {
 	return rows, nil
 }
 
-// Digest checksums about size bytes of rows that follow the name after. It also returns the span of names that the checksum
-// covers. The span's end is empty if no rows are left.
+// Digest checksums the rows that sort after the given row name, up to about the given size in bytes. It also returns the span of
+// names that the checksum covers. The span's end is empty if no rows are left.
 func (s *RangeState) Digest(ctx context.Context, after []byte, size int) (*nodev1.DigestMoveResponse, *raftlogv1.MovedSpan, error) {
 	span := &raftlogv1.MovedSpan{After: after}
 	answer, err := digestRows(ctx, s.rows, span, size)
 	return answer, span, err
 }
 
-// digestRows checksums the rows in a span. It shortens the span if the rows exceed size bytes.
+// digestRows checksums the rows in a span. It shortens the span if the rows exceed the given size in bytes.
 func digestRows(ctx context.Context, rows moves.Rows, span *raftlogv1.MovedSpan, size int) (*nodev1.DigestMoveResponse, error) {
 	answer, digest := &nodev1.DigestMoveResponse{}, moves.Digest{}
 	var last []byte

@@ -1,5 +1,5 @@
-// Package accepted stores the last accepted transfer for each tenant and stream. The rows are at the tenant's point, so they move
-// with the tenant's blocks. They are never deleted, because a transfer can be repeated at any time.
+// Package accepted stores the last accepted transfer for each tenant and stream. The rows are keyed by the tenant's point in the
+// hash space, so they move with the tenant's blocks. They are never deleted, because a transfer can be repeated at any time.
 //
 // A row takes 17 bytes on disk, so 64 streams with 10,000 tenants each take 11 MB. A per-stream lower bound on acknowledged
 // numbers would save that space, but it would have to follow every split of a tenant range, and every query would have to check it.
@@ -34,8 +34,8 @@ type Mark struct {
 	// Incarnation is the stream's incarnation. Transfer numbers start over in each incarnation.
 	Incarnation uint64
 	Number      uint64
-	// DeletedUntil is the time, in Unix milliseconds, up to which the tenant's deletions have been applied to this stream's
-	// blocks. The remaining blocks hold only newer data, even if their ids are older. DeletedUntil never decreases.
+	// DeletedUntil is the cutoff time, in Unix milliseconds, of the latest tenant deletion that was applied to the blocks from
+	// this stream. The remaining blocks hold only newer data, even if their ids are older. DeletedUntil never decreases.
 	DeletedUntil uint64
 }
 
@@ -111,7 +111,7 @@ func Put(tx *kv.Tx, stream uint32, tenant string, mark Mark) error {
 	return rows.Put(key(stream, tenant), append(b, rest...))
 }
 
-// Of lists the marks of a tenant whose points are in the spans.
+// Of lists the marks of a tenant. It includes only the marks whose points are in the given spans.
 func Of(tx *kv.Tx, spans []*clusterv1.RangeRef, tenant string) iter.Seq2[Stream, error] {
 	return At(tx, points.Of(spans), tenant)
 }

@@ -92,7 +92,7 @@ func (k Known) Until(keyspace clusterv1.Keyspace, tenant string) (uint64, bool) 
 	return until, deleted
 }
 
-// Hidden is like the package's function Hidden, for all tenants.
+// Hidden returns the same map as the package-level function Hidden does for all tenants.
 func (k Known) Hidden() map[string]uint64 { return k[clusterv1.Keyspace_KEYSPACE_STREAM] }
 
 // Hidden returns, for each deleted tenant, the time in Unix milliseconds up to which its datasets in segments are hidden. If
@@ -154,7 +154,7 @@ func Summary(tx *kv.Tx, keyspace clusterv1.Keyspace) (last int64, digest []byte,
 func Name() []byte { return rowsName }
 
 // Install stores a deletion row that was copied from another group, unless this group has a later deletion of the tenant. The
-// deletion counts as applied at the log time at.
+// parameter at is the log time at which the deletion counts as applied.
 func Install(tx *kv.Tx, key, value []byte, at int64) error {
 	deletion := &raftlogv1.Deletion{}
 	if err := deletion.UnmarshalVT(value); err != nil || len(key) < 2 {

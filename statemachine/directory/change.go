@@ -29,8 +29,8 @@ const (
 	maxText   = 1 << 10
 )
 
-// change holds the state of one DirectoryChange while it is applied. Its methods only check the change, on their own copies of
-// the records. The step that they return does the writing.
+// change holds the state of one DirectoryChange while it is applied. Its methods check the change against their own copies of
+// the records, without writing anything. They return a step, which does the writing.
 type change struct {
 	*raftlogv1.DirectoryChange
 	w         *Writer
@@ -91,7 +91,7 @@ func Change(tx *kv.Tx, command *raftlogv1.Command, logTime int64) (*raftlogv1.Re
 }
 
 // take runs a step, and increments the map version if the step changes anything. A repeated change returns ALREADY even if it
-// expects an older map version, because its own first application has changed the version.
+// expects an older map version, because applying that change the first time has itself raised the version.
 func (c *change) take(s step) (*raftlogv1.Result, error) {
 	if s.refusal.GetStatus() == raftlogv1.Result_STATUS_INVALID {
 		return s.refusal, nil
@@ -177,7 +177,7 @@ func (c *change) decide() (step, error) {
 	return badChange("the directory change is empty, or unknown to this release")
 }
 
-// of calls decide if the feature's data format is active, and refuses the change otherwise.
+// of calls the function decide if the data format that the feature needs is active. Otherwise it refuses the change.
 func (c *change) of(feature clusterv1.Feature, decide func() (step, error)) (step, error) {
 	if !c.cluster.Supports(feature) {
 		return refuse("the change needs data format %d, the cluster uses %d: once all nodes run this release, run skerry upgrade finalize",
@@ -231,8 +231,8 @@ func allocate(counter *uint64) uint64 {
 // minRepairAfter is long enough that a restarting node is not mistaken for a dead one.
 const minRepairAfter = int64(10 * time.Second)
 
-// changeSettings replaces the settings as a whole.
-// Its checks must never change, so the proposer validates newer settings, such as those for rebalancing.
+// changeSettings replaces the settings as a whole. The checks in this function must never change. Settings that were added later,
+// such as those for rebalancing, are therefore validated by the proposer.
 func (c *change) changeSettings(settings, before *clusterv1.Settings) (step, error) {
 	odd := func(n uint32) bool { return n == 0 || n%2 == 1 && n <= clusterv1.MaxReplicas }
 	switch {
@@ -256,7 +256,8 @@ func (c *change) changeSettings(settings, before *clusterv1.Settings) (step, err
 // activateFormat raises the data format if all nodes support it. It checks only the nodes' records and never the running build,
 // because replicas of different releases must reach the same result.
 //
-// takenOver records the takeover of the bucket for clusters that took it over in data format 1, which had no such record.
+// Data format 1 had no record that a cluster has taken over the bucket. If the parameter takenOver is true, such a record is added
+// when the cluster leaves format 1.
 func (c *change) activateFormat(format uint32, takenOver bool) (step, error) {
 	if format == 0 {
 		return badChange("the change names no data format")

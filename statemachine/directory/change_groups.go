@@ -73,8 +73,8 @@ func (c *change) takesReplicas(id string) (*raftlogv1.Result, error) {
 	return nil, nil
 }
 
-// group reads a group that is about to be changed. Groups of the first releases have no founders recorded, so their current
-// replicas are filled in as founders.
+// group reads a group that is about to be changed. Groups of the first releases have no record of their founders (initial
+// replicas), so their current replicas are filled in as founders.
 func (c *change) group(id uint64) (*clusterv1.Group, error) {
 	group, err := c.w.Group(id)
 	if group == nil || len(group.GetFounders()) > 0 {

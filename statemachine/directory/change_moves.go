@@ -55,7 +55,8 @@ func (c *change) startMove(p *raftlogv1.StartMove) (step, error) {
 // decideMove replaces the range with its successor in the target group, or in the source group if the move is given up. The
 // successor stays marked with the operation until EndMove, because the groups may still have rows to remove.
 //
-// decideMove ignores a pause: clients are blocked once the copy is complete, and finishing the move unblocks them fastest.
+// decideMove works even if the move is paused. Once the copy is complete, clients of the range are blocked, and finishing the move
+// is the fastest way to unblock them.
 func (c *change) decideMove(p *raftlogv1.DecideMove) (step, error) {
 	op, refusal, err := c.move(p.GetOperationId())
 	if op == nil {
@@ -174,7 +175,7 @@ func inPlace(op *clusterv1.Operation) []*clusterv1.Range {
 	return op.GetKept()
 }
 
-// marked reads the first of rows, and checks that it is marked with the operation.
+// marked reads the stored record of the range rows[0], and checks that it carries the operation's id.
 func (c *change) marked(op *clusterv1.Operation, rows []*clusterv1.Range) (*clusterv1.Range, error) {
 	row, err := c.w.Range(rows[0].GetRangeId())
 	if err == nil && row.GetOperationId() != op.GetOperationId() {

@@ -14,10 +14,11 @@ import (
 const maxNodeID = 64
 
 // admitNode is like registerNode, but the node may take the address of a stopped node. The proposer has checked which node
-// responds at the address, and names the stopped node and its start count in over. That node's addresses are cleared until it
-// starts again.
+// responds at the address, and passes the stopped node's id and start count in the parameter over. The stopped node's addresses
+// are cleared until it starts again.
 //
-// A start that is already registered takes no address, so two processes cannot keep taking an address from each other.
+// A node cannot take another node's address if its current start count is already registered. This keeps two running processes
+// from taking an address from each other again and again.
 func (c *change) admitNode(came *clusterv1.Node, over []*raftlogv1.NodeStart) (step, error) {
 	known, err := c.w.Node(came.GetNodeId())
 	if err != nil {

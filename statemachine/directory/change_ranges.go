@@ -103,7 +103,8 @@ func (c *change) freeRange(id, epoch uint64) (*clusterv1.Range, *raftlogv1.Resul
 	return row, nil, nil
 }
 
-// start returns the step that starts a split or a merge. The new ranges cover the same points as rows, divided at cuts.
+// start returns the step that starts a split or a merge. The parameter rows holds the old ranges. The new ranges cover the same
+// points, and are divided at the points listed in the parameter cuts.
 func (c *change) start(kind clusterv1.Operation_Kind, rows []*clusterv1.Range, cuts ...uint64) (step, error) {
 	return step{apply: func() error {
 		op, err := c.begin(kind, rows)
@@ -136,7 +137,7 @@ func (c *change) begin(kind clusterv1.Operation_Kind, rows []*clusterv1.Range) (
 	return op, nil
 }
 
-// successor creates a range to replace rows, with a new id and a higher epoch.
+// successor creates a range that replaces the given old ranges. It has a new id and a higher epoch.
 func (c *change) successor(rows []*clusterv1.Range, lo, hi, group uint64) *clusterv1.Range {
 	epoch := uint64(0)
 	for _, row := range rows {
@@ -214,8 +215,8 @@ func (c *change) settle(op *clusterv1.Operation) error {
 	return nil
 }
 
-// forgetEnded deletes the oldest ended operations, so that maxEnded remain. It keeps the operation newest regardless of
-// timestamps.
+// forgetEnded deletes the oldest ended operations, so that maxEnded remain. The parameter newest is the id of an operation that is
+// always kept, whatever its end time.
 func (c *change) forgetEnded(newest uint64) error {
 	known, err := c.w.Operations()
 	if err != nil {

@@ -77,8 +77,9 @@ func (c *change) advanceRestoration(p *clusterv1.Restoration) (step, error) {
 	}}, nil
 }
 
-// changesRanges reports whether the change must wait until a restore has ended. Groups get their ranges at the end of loading,
-// and a group that received a range would compact blocks that the rebuild still has to recognise.
+// changesRanges reports whether the change affects ranges, and so must wait until a restore has ended. There are two reasons to
+// wait. Groups get their ranges only when the backup is fully loaded. And a group that received a range would compact blocks that
+// the rebuild still has to recognise.
 func (c *change) changesRanges() bool {
 	return c.GetStartSplit() != nil || c.GetStartMerge() != nil || c.GetStartMove() != nil || c.GetLeaveGroup() != nil || c.GetBeginRebalance() != nil
 }
@@ -127,7 +128,7 @@ func (c *change) recoverGroups(p *raftlogv1.RecoverGroups) (step, error) {
 	}}, nil
 }
 
-// distinct reports whether all has between 1 and most elements, without duplicates.
+// distinct reports whether a slice is not empty, has no duplicates, and is no longer than the given maximum.
 func distinct[T cmp.Ordered](all []T, most int) bool {
 	return len(all) > 0 && len(all) <= most && len(slices.Compact(slices.Sorted(slices.Values(all)))) == len(all)
 }
@@ -154,7 +155,8 @@ func (c *change) succeed(old, id uint64, nodes []string) error {
 	if err != nil {
 		return err
 	}
-	// Skip one epoch. The lost group may have applied a split or merge that routers know of, but the directory does not.
+	// Skip one epoch, because the lost group may have used it for a split or merge. Routers may know of that epoch although the
+	// directory does not.
 	epoch := uint64(0)
 	for _, row := range rows {
 		epoch = max(epoch, row.GetEpoch()+2)

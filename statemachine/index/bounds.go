@@ -44,7 +44,8 @@ type boundsReader struct {
 	asked  map[string]struct{}
 }
 
-// segmentBounds is a segment shard, plus each tenant's bounds in the unsettled blocks, which the tenant rows do not cover yet.
+// segmentBounds is a segment shard, plus each tenant's time bounds in the shard's newest ("unsettled") blocks. The stored
+// per-tenant rows do not cover these blocks yet.
 type segmentBounds struct {
 	*shardView
 	pending map[string]Bounds
@@ -79,8 +80,8 @@ func (r *boundsReader) of(ctx context.Context, tenant string) (Bounds, bool, err
 	return bounds, true, err
 }
 
-// extremes returns the exact bounds of the data behind the timeline rows. The rows give only approximate bounds, so extremes
-// reads the shards that could hold the minimum or the maximum.
+// extremes returns the exact time bounds of the data in the shards that the timeline rows refer to. The rows give only approximate
+// bounds, so extremes reads the shards that could hold the minimum or the maximum.
 func (r *boundsReader) extremes(rows []timelineRow, tenant string) (Bounds, error) {
 	bounds := emptyBounds
 	slices.SortFunc(rows, func(a, b timelineRow) int { return cmp.Compare(a.start, b.start) })

@@ -11,8 +11,9 @@ import (
 //
 // State that only writers need may use a quarter of the limit, because a shard is written for hours but read for weeks.
 //
-// A dictionary is identified by its shard and its generation (Record.Born), and each user extends it to match the record that
-// it sees. So a cached dictionary is never used by mistake after a renumbering, a snapshot or the shard's removal.
+// A dictionary is identified by its shard and its generation (Record.Born). Each reader or writer extends the dictionary to match
+// the shard record in its own transaction. So a cached dictionary is never used by mistake after the shard was renumbered or
+// removed, or after a snapshot was installed.
 type Cache struct {
 	limit int
 	// streamLoads is the counter that StreamLoads returns.
@@ -39,8 +40,8 @@ type cachedShard struct {
 	key        cacheKey
 	dictionary *dictionary
 	bytes      int
-	// writing is the writer's state for this shard, or nil. writerBytes is its size, including the writer's part of the
-	// dictionary. left is the shard's element in Cache.writers. Readers do not use these fields.
+	// The field writing is the writer's state for this shard, or nil. writerBytes is its size, including the writer's part of the
+	// dictionary. The field left is the shard's element in the list Cache.writers. Readers do not use these fields.
 	writing     *writing
 	writerBytes int
 	left        *list.Element
@@ -76,7 +77,7 @@ type GroupCache struct {
 	group uint64
 }
 
-// dictionary returns the shard's dictionary for the generation born, or an empty dictionary if none is cached.
+// dictionary returns the shard's dictionary for the given generation (Record.Born), or an empty dictionary if none is cached.
 func (g *GroupCache) dictionary(shard string, born uint64) *dictionary {
 	c := g.cache
 	c.mu.Lock()

@@ -16,8 +16,8 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
-// These tests cover each way in which the cache could hold a different state than a reader or the writer sees. Block n has
-// labels derived from n, so mixing up states gives wrong or missing labels.
+// These tests cover each way in which the cache could disagree with the state that a reader or the writer sees. Block n has labels
+// derived from n, so using cached data of the wrong state gives wrong or missing labels.
 
 func labelled(n int) *metastorev1.BlockMeta {
 	block := numbered(n)
@@ -113,7 +113,8 @@ func TestReadersOfOlderStates(t *testing.T) {
 	see(t, s, view(t, s), 12)
 }
 
-// The frontier is cached too. Each reader must see only the removals, nodes and blocks of its own snapshot.
+// The frontier, where a search starts, is cached too. Each reader must still see only the removals, postings nodes and blocks of
+// its own snapshot.
 func TestFrontiersOfOlderStates(t *testing.T) {
 	numbers := func(from, to int) (all []int) {
 		for n := from; n < to; n++ {

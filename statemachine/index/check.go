@@ -114,8 +114,8 @@ func (c *checker) blocks(s *shardView) {
 	}
 }
 
-// postings checks that every complete postings node above a block leads to that block, for each of its series and for any part
-// of its time range.
+// postings checks that a search can find a block. Every complete postings node that covers the block must lead to it, for each of
+// the block's series and for any part of the block's time range.
 func (c *checker) postings(s *shardView, h head, number uint32) {
 	series, err := h.list()
 	if err != nil {
@@ -126,7 +126,7 @@ func (c *checker) postings(s *shardView, h head, number uint32) {
 	for _, number := range series {
 		wanted.add(number)
 	}
-	whole := Bounds{Min: h.Max, Max: h.Min} // reversed on purpose: only bounds that contain the block's whole range overlap this
+	whole := Bounds{Min: h.Max, Max: h.Min} // reversed on purpose: it overlaps only bounds that contain the block's whole time range
 	for level := range postingsLevels {
 		at := number / span(level)
 		if len(series) == 0 || uint64(at+1)*uint64(span(level)) > uint64(s.record.Next) {

@@ -155,9 +155,9 @@ func levelOf(stored []byte) (uint32, ulid.ULID, error) {
 	return other.GetCompactionLevel(), h.id, err
 }
 
-// Renumbering rebuilds a shard's strings, series and postings from its remaining blocks. It happens when at least renumberGone
-// blocks, and at least three quarters of all blocks, have been removed, and at most renumberLeft remain. So its cost is
-// amortized over the removals, and its duration is bounded.
+// Renumbering rebuilds a shard's strings, series and postings from its remaining blocks. It happens when three conditions hold: at
+// least renumberGone blocks have been removed, these are at least three quarters of all blocks, and at most renumberLeft blocks
+// remain. So the cost of renumbering is amortized over the removals, and its duration is bounded.
 const (
 	renumberGone = 1024
 	renumberLeft = 256

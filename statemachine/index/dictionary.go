@@ -66,7 +66,7 @@ type loader struct {
 	read int
 }
 
-// chunks reads consecutive rows with the given tag and passes each to fn, until count() reaches want.
+// chunks reads consecutive rows with the given tag and passes each to fn, until the function count returns the wanted number.
 func (l *loader) chunks(tag byte, count func() uint32, want uint32, fn func([]byte) error) error {
 	for count() < want {
 		key := numberedKey(tag, count())
@@ -106,8 +106,8 @@ func (d *dictionary) appendStrings(chunk []byte) error {
 	return nil
 }
 
-// appendSeries decodes a chunk with the series that one block added; see seriesList.decode. all is the shard's total number of
-// series, which is used to preallocate.
+// appendSeries decodes a chunk with the series that one block added; see seriesList.decode. The parameter all is the shard's total
+// number of series, which is used to preallocate.
 func (d *dictionary) appendSeries(chunk []byte, all uint32) error {
 	known := d.series.len()
 	if !d.series.decode(chunk, len(d.strings)) {
@@ -221,7 +221,7 @@ func (d *dictionary) terms(record Record) terms {
 
 const absent = -1
 
-// These are the numbers of strings and of series from which a map is faster than a linear scan.
+// A map lookup is faster than a linear scan once a shard has this many strings, or this many series.
 const (
 	worthIndexing       = 48
 	worthIndexingSeries = 2048

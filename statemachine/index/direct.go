@@ -32,10 +32,10 @@ type direct struct {
 	cost  *nodev1.QueryCost
 	// needles are the label values that a block's bytes must contain in order to match.
 	needles [][]byte
-	// labels groups the matchers by label name. required is the number of labels that a matching set must have.
+	// labels groups the matchers by label name. The field required counts the labels that a label set must have in order to match.
 	labels   map[string]*labelRule
 	required int
-	// rules caches the lookup in the labels map for each string of the current block. sets counts the label sets tested.
+	// rules caches, for each string of the current block, its entry in the labels map. The field sets counts the label sets tested so far.
 	rules []*labelRule
 	sets  uint64
 	// set is a buffer for one label set, and projected is a buffer for the labels that the response keeps from it.
@@ -52,7 +52,7 @@ type labelRule struct {
 	seenIn uint64
 }
 
-// noRule marks the strings that are not the name of a matcher.
+// noRule marks a string that no matcher uses as its label name.
 var noRule = &labelRule{}
 
 // maxVerdicts limits the cached results per rule. maxNeedles limits the substring searches per block.

@@ -15,8 +15,8 @@
 //	    'p' level, number                    postings: series → children that hold it
 //	    'q' level, number                    postings: the masks of those children
 //	    'r'                                  Record: bounds, counts, versions
-//	    's' first                            strings, from number first on
-//	    't' first                            series, from number first on
+//	    's' first                            strings, starting at the number in the key
+//	    't' first                            series, starting at the number in the key
 //	    'u' ulid                             the block's number
 //	"tenant-timeline", "stream-timeline"     which index shards hold an owner's data
 //	  owner | level | start | shard          when (see timeline.go)

@@ -21,8 +21,8 @@ type encodedBlock struct {
 	// other holds the protobuf fields that are copied unchanged. It is preallocated, so slices of it stay valid during parse.
 	other []byte
 
-	// A string table may contain duplicates, but an exported block must not. canonical maps each reference to the first used
-	// reference with the same text, plus 1. Zero means not looked up yet.
+	// A block's string table may contain duplicates, but the table of an exported block must not. So for each string reference,
+	// canonical holds 1 plus the first used reference that has the same text. Zero means not looked up yet.
 	canonical []int32
 	used      []int32
 	byText    map[string]int32
@@ -201,7 +201,7 @@ func (x *blockExporter) beginDataset(i int) {
 	x.export.beginDataset(d)
 }
 
-// addSet adds a label set to the current dataset. It overwrites the set.
+// addSet adds a label set to the current dataset. It modifies the given slice.
 func (x *blockExporter) addSet(set []int32) {
 	for i, ref := range set {
 		set[i] = x.block.canon(ref)

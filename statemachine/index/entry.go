@@ -38,7 +38,7 @@ var (
 type head struct {
 	Bounds
 	id ulid.ULID
-	// series holds the block's series numbers, ascending and delta-encoded; see list.
+	// series holds the block's series numbers, ascending and delta-encoded; the method list decodes them.
 	series []byte
 	body   []byte
 }
@@ -80,7 +80,7 @@ type body struct {
 	tenant, creator int32
 	other           []byte
 	datasets        reader
-	// If only is not nil, next skips the datasets of all other tenants.
+	// The field only is a tenant filter. If it is not nil, the method next skips the datasets of all other tenants.
 	only *tenantNumbers
 }
 
@@ -147,7 +147,7 @@ func readBody(h head) (body, error) {
 type dataset struct {
 	tenant, name int32
 	Bounds
-	// series holds one series number for each label set; see each.
+	// series holds one series number for each label set; the method each decodes them.
 	series []byte
 	other  []byte
 }

@@ -29,20 +29,21 @@ type keptDataset struct {
 // is not safe for concurrent use.
 type exporter struct {
 	terms terms
-	// own maps the shard's string numbers to the exported block's. Zero means not used yet; "" is 0 in both tables.
+	// own maps the shard's string numbers to the string numbers in the exported block. Zero means not used yet. The empty string
+	// has the number 0 in both tables.
 	own  []int32
 	used []int32
 	// scratch and packed buffer the fields and the labels of the current dataset.
 	scratch, packed []byte
 	err             error
-	// encoded is the output buffer of whole. It is reused, because entries have similar sizes.
+	// encoded is the output buffer of the method whole. It is reused, because entries have similar sizes.
 	encoded []byte
 }
 
 func newExporter(t terms) *exporter { return &exporter{terms: t, own: make([]int32, len(t.strings))} }
 
-// ref translates a shard's string number to the exported block's. References were validated when the block was written, so one
-// that is out of range means that the store is corrupt.
+// ref translates a string number of the shard to the string number in the exported block. References were validated when the block
+// was written, so a number that is out of range means that the store is corrupt.
 func (x *exporter) ref(shared int32) uint64 {
 	if int(shared) >= len(x.own) || shared < 0 {
 		x.err = fmt.Errorf("%w: string number %d is out of range (%d strings)", errEntry, shared, len(x.own))

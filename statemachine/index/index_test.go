@@ -38,7 +38,7 @@ func ask(t testing.TB, s *store, tenant, text string, time index.Bounds, spans .
 	return answer
 }
 
-// fill adds the blocks with numbers in [from, to). vary can modify each block before it is added.
+// fill adds the blocks with numbers in [from, to). The function vary can modify each block before it is added.
 func fill(t testing.TB, s *store, from, to int, vary func(n int, block *metastorev1.BlockMeta)) {
 	t.Helper()
 	for first := from; first < to; first += 100 {

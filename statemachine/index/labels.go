@@ -10,7 +10,7 @@ import (
 	typesv1 "github.com/skerrydb/skerry/proto/types/v1"
 )
 
-// valueOf returns the value of a name's first occurrence in a set.
+// valueOf returns a label's value in a label set. If the label name occurs more than once, the first occurrence counts.
 func valueOf(set []int32, name int32) (int32, bool) {
 	for i := 0; i+1 < len(set); i += 2 {
 		if set[i] == name {
@@ -111,8 +111,7 @@ func (m *compiledMatcher) matches(t terms, value int32) bool {
 	return matched
 }
 
-// selectSeries returns the series of the tenants that satisfy the matchers, nil
-// if there are none.
+// selectSeries returns those series of the given tenants that satisfy the matchers, or nil if there are none.
 func selectSeries(t terms, tenants *tenantNumbers, matchers []*labels.Matcher) *seriesSet {
 	compiled, possible := compile(t, matchers)
 	if !possible || len(tenants.numbers) == 0 {
@@ -149,14 +148,14 @@ func newKeeper(t terms, selected *seriesSet, names []string) *keeper {
 	return k
 }
 
-// reset starts the next block, whose labels may take at most room bytes.
+// reset prepares for the next block. The parameter room is the maximum size of that block's labels, in bytes.
 func (k *keeper) reset(room uint64) {
 	k.kept, k.labels, k.room = k.kept[:0], k.labels[:0], room
 }
 
-// dataset keeps d if one of its label sets is selected. If the query requests no label names, the dataset gets no labels.
-// Otherwise each selected set, in stored order, yields a possibly empty set of the requested labels, in the order of the
-// request.
+// dataset keeps d if the query selects one of its label sets. If the query requests no label names, the kept dataset has no
+// labels. Otherwise it has one label set for each selected set, in stored order. Each of these holds only the requested labels, in
+// the order of the request, and may be empty.
 func (k *keeper) dataset(d dataset) error {
 	matched := false
 	first := len(k.labels)
@@ -202,7 +201,7 @@ func (k *keeper) project(set []int32) {
 	}
 }
 
-// project returns the values of the names in a set, "" where a label is absent.
+// project returns the values that a label set has for the given label names. An absent label has the value "".
 func (t terms) project(set, names []int32) []string {
 	values := make([]string, len(names))
 	for i, name := range names {

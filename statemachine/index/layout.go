@@ -136,8 +136,8 @@ func (b *Bounds) widen(other Bounds) {
 	b.Max = max(b.Max, other.Max)
 }
 
-// overlaps reports whether two inclusive ranges overlap. Widening b never turns a match into a miss, so a shard that fails the
-// test holds no block that passes it. That also holds for reversed ranges, where Min is greater than Max.
+// overlaps reports whether two inclusive time ranges overlap. Widening b never turns a match into a miss. So if a shard's bounds
+// do not overlap a query, none of the shard's blocks does. That also holds for reversed ranges, where Min is greater than Max.
 func (b Bounds) overlaps(query Bounds) bool { return b.Min <= query.Max && b.Max >= query.Min }
 
 // Record summarizes an index shard, so that its blocks need not be read.
@@ -152,7 +152,7 @@ type Record struct {
 	Series uint32
 	// Next is the number that the next added block will get.
 	Next uint32
-	// Settled applies to segment shards: the per-tenant bounds rows cover the blocks with numbers below it.
+	// Settled is used for segment shards. The stored per-tenant time bounds cover the blocks whose numbers are below Settled.
 	Settled uint32
 	// Born identifies the shard's generation: it is the index of the Raft entry at which the numbering of strings, series and
 	// blocks last started from zero. Within a generation, numbers are never changed or reused.

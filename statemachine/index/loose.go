@@ -20,7 +20,7 @@ type Loose struct {
 // LooseBlocks iterates over the pending transfers for a query's tenants.
 type LooseBlocks = iter.Seq2[Loose, error]
 
-// outside calls search with the blocks of Loose and Outside.
+// outside calls the function search for each block that q.Loose and q.Outside supply.
 func (q *Query) outside(search func(Encoded) error) error {
 	if q.Loose != nil {
 		for l, err := range q.Loose {

@@ -7,8 +7,8 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// A range moves to another group by copying its rows unchanged, including the numbering and the bounds of removed blocks. Only
-// Born and Revision are rewritten, because they refer to entries of a group's Raft log.
+// A range moves to another group by copying its rows unchanged. So an index shard keeps its numbering, and its time bounds still
+// include removed blocks. Only Record.Born and Record.Revision are rewritten, because they refer to entries of a group's Raft log.
 
 // ShardsName is the root bucket that holds the buckets of index shards. Their names begin with
 // the shard's point.

@@ -63,8 +63,8 @@ type ShardInfo struct {
 	Record
 }
 
-// Partitions calls fn for each index shard that follows the key after, ordered by partition, tenant and data shard, until fn
-// returns false. The zero key starts at the first shard.
+// Partitions calls fn for each index shard that comes after the given key, until fn returns false. The shards are ordered by
+// partition, tenant and data shard. The zero key starts at the first shard.
 func (r Reader) Partitions(after ShardKey, fn func(ShardInfo) (bool, error)) error {
 	rows := r.tx.Bucket(partitionsName)
 	if rows == nil {

@@ -19,8 +19,8 @@ import (
 // more. The second holds the masks, in the order of the series in that set.
 //
 //	min time (8) | max time (8) | children with series (8)
-//	for each of them: min time, from the node's; max time, from its min time
-//	for each 64 numbers that hold a series: difference to those before, set (8)
+//	for each such child: its min time, relative to the node's; its max time, relative to its own min time
+//	for each run of 64 series numbers that is in use: its distance from the previous run in use, and a bitmap (8)
 //
 //	for each series its mask (8)
 //
@@ -134,7 +134,8 @@ func encodeNode(children []child) (row, masks []byte, all child) {
 	return row, masks, all
 }
 
-// word is a bitmap of 64 series numbers. first is the index, among the node's masks, of the word's first series.
+// word is a bitmap for 64 consecutive series numbers. The field first is the position of the word's first series in the node's
+// list of masks.
 type word struct {
 	set   uint64
 	first int
@@ -164,7 +165,7 @@ func eachWord(children []child, words map[int32]*word, fn func(w *word, number i
 	}
 }
 
-// posting is one series in a node. place is the index of its mask, and mask is filled in by readMasks.
+// posting is one series in a node. The field place is the index of the series' mask. The field mask is filled in by readMasks.
 type posting struct {
 	number int32
 	place  int
@@ -182,7 +183,7 @@ type node struct {
 	count int
 }
 
-// read decodes a node's first row, and keeps the children that overlap time and the series that are in wanted.
+// read decodes a node's first row. It keeps only the children that overlap the given time range, and only the wanted series.
 func (n *node) read(row []byte, time Bounds, wanted *seriesSet) error {
 	n.found, n.children, n.count = n.found[:0], 0, 0
 	r := reader{rest: row}
@@ -311,8 +312,8 @@ func childOf(shard *kv.Bucket, level int, number uint32) (child, error) {
 	return readAll(row)
 }
 
-// post adds a block to the tail, and writes new postings nodes when the tail reaches 64 blocks. The caller must load the tail
-// before it posts the block that completes a node.
+// post adds a block to the tail: the newest blocks, which no postings node covers yet. When the tail reaches 64 blocks, post
+// writes new nodes. The caller must load the tail before it posts the block that completes a node.
 func (s *openShard) post(number uint32, c child) error {
 	if s.writing.tail == nil {
 		return nil

@@ -22,9 +22,9 @@ type Query struct {
 	Tenants []string
 	// Time is the inclusive range of data time. If Min is greater than Max, the query selects data that covers both instants.
 	Time Bounds
-	// Matchers must all match the same label set.
+	// Matchers select the label sets. A label set is selected only if it satisfies all of them.
 	Matchers []*labels.Matcher
-	// Labels are the label names to keep in Blocks, or to project on in LabelSets.
+	// Labels are the label names that Reader.Blocks keeps in its response, and whose values Reader.LabelSets returns.
 	Labels []string
 	// MaxBytes limits the encoded size of the response. Zero means no limit.
 	MaxBytes uint64
@@ -38,8 +38,8 @@ type Query struct {
 	Transfer func(stream uint32, tenant, id string) (uint64, error)
 	// Loose supplies decoded blocks that are not in the index. It may be nil.
 	Loose LooseBlocks
-	// Outside, if not nil, calls search for each of the tenants' blocks that are not in the index. It may skip blocks outside the
-	// query's time range.
+	// Outside, if not nil, must call the function search for each unindexed block of the query's tenants. It may skip blocks
+	// outside the query's time range.
 	Outside func(search func(Encoded) error) error
 	// Worked, if not nil, receives the work done in each keyspace. One unit is the cost of testing one block.
 	Worked func(keyspace clusterv1.Keyspace, work uint64)
@@ -257,9 +257,8 @@ func (s *shardView) blocks(ctx context.Context, q *Query, tenants *tenantNumbers
 	})
 }
 
-// LabelSets returns the distinct projections of the selected label sets on
-// q.Labels, sorted. Each has one pair for each name, in the order of the
-// names; the value of an absent label is empty.
+// LabelSets reduces each selected label set to the labels named in q.Labels, and returns the distinct results, sorted. Each result
+// (a "projection") has one pair for each name, in the order of q.Labels. The value of an absent label is empty.
 func (r Reader) LabelSets(ctx context.Context, q Query) (*nodev1.QueryLabelsResponse, error) {
 	answer := &nodev1.QueryLabelsResponse{Cost: &nodev1.QueryCost{}}
 	if len(q.Labels) == 0 {
@@ -280,8 +279,8 @@ func (r Reader) LabelSets(ctx context.Context, q Query) (*nodev1.QueryLabelsResp
 	return answer, nil
 }
 
-// projections adds the shard's projections to found. It does not search for series whose projection is already known, and it
-// stops as soon as no series is left to search for.
+// projections adds the shard's projections (label sets reduced to q.Labels) to the collected results. It does not search for
+// series whose projection is already known, and it stops as soon as no series is left to search for.
 func (s *shardView) projections(
 	ctx context.Context, q *Query, tenants *tenantNumbers, selected *seriesSet, found *distinctProjections, cost *nodev1.QueryCost,
 ) error {

@@ -23,8 +23,8 @@ type Reader struct {
 // NewReader returns a reader. The transaction must outlive it, and the cache must be the one that the group's writer uses.
 func NewReader(tx *kv.Tx, cache *GroupCache) Reader { return Reader{tx, cache} }
 
-// contextInterval is the number of rows between two checks of the context, at which a read also yields to other work. It is
-// small because rows of large segments are slow to process.
+// contextInterval is the number of rows that a read handles between two checks of its context. At each check the read also lets
+// other work run. The interval is small because rows of large segments are slow to process.
 const contextInterval = 16
 
 // ErrTooLarge means that a response exceeds the size that the caller allows.
@@ -146,7 +146,7 @@ type exportView struct {
 	number, entry func(key []byte) []byte
 }
 
-// worthWalking is the number of rows from which a cursor is faster than separate point reads.
+// worthWalking is the minimum number of rows for which a cursor is faster than separate point reads.
 const worthWalking = 6
 
 // walk switches to cursors for reading ascending IDs, because a job's source blocks are usually adjacent. It falls back to
@@ -201,8 +201,8 @@ func (s *exportView) byID(id ulid.ULID) ([]byte, error) {
 	return s.whole(h, s.hidden)
 }
 
-// Tenants returns the tenants that have data in the spans, sorted: owners of
-// tenant blocks, and owners of datasets in anonymous segments.
+// Tenants returns the tenants that have data in the spans, sorted. The data can be in a tenant's own blocks, or in its datasets in
+// segments.
 func (r Reader) Tenants(ctx context.Context, spans []*clusterv1.RangeRef) ([]string, error) {
 	var found []string
 	for _, span := range spans {

@@ -19,8 +19,8 @@ func (k ShardKey) saved() *raftlogv1.Saved {
 	return &raftlogv1.Saved{Keyspace: k.Keyspace, Tenant: []byte(k.Tenant), Shard: k.Shard}
 }
 
-// Save yields the index shards at the points that at selects, oldest partition first, and then their timeline rows. It skips
-// outbox shards.
+// Save yields the rows of index shards for a backup, oldest partition first, and then their timeline rows. It includes a shard
+// only if the given function returns true for the shard's keyspace and point. It skips outbox shards.
 func (r Reader) Save(at func(clusterv1.Keyspace, uint64) bool) iter.Seq2[*raftlogv1.Saved, error] {
 	return func(yield func(*raftlogv1.Saved, error) bool) {
 		more := true

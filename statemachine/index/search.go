@@ -15,12 +15,12 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// search finds the blocks of a shard that contain wanted series in a time range. It ends early if wanted becomes empty.
+// search finds the blocks of a shard that contain wanted series in a time range. It ends early if no wanted series is left.
 type search struct {
 	shard  *shardView
 	time   Bounds
 	wanted *seriesSet
-	// shrinks is set if the found callback removes series from wanted during the search.
+	// shrinks is true if the search's callback removes series from the wanted set while the search runs.
 	shrinks bool
 	cost    *nodev1.QueryCost
 
@@ -31,7 +31,7 @@ type search struct {
 	entries entryCursor
 }
 
-// run calls found for each matching block, in no particular order. It stops if the context ends.
+// run calls the given function for each matching block, in no particular order. It stops if the context ends.
 func (s *search) run(ctx context.Context, found func(head) error) error {
 	s.ctx, s.found = ctx, found
 	s.nodes = newRowCursor(s.shard.bucket)
@@ -173,12 +173,12 @@ func (c *entryCursor) take(key, value []byte) {
 // A frontier is immutable. It stays valid within a generation of the shard, because nodes never change and a query checks that
 // each listed block still exists. But a frontier that omits a removed block cannot serve a snapshot from before the removal.
 type frontier struct {
-	// The frontier covers the blocks with numbers below next. The tail starts at block number first.
+	// The frontier covers the blocks with numbers below f.next. The tail starts at block number f.first.
 	first, next uint32
 	roots       []root
 	// tail summarizes each block that has no node yet. The summary of a removed block is empty.
 	tail []child
-	// gaps is the shard revision at which removed blocks were found in the tail, or 0 if there are none.
+	// gaps is the shard's revision at the time when removed blocks were found in the tail. It is 0 if none were found.
 	gaps uint64
 }
 
@@ -261,7 +261,7 @@ func (f *frontier) find(level int, number uint32) int {
 	return slices.IndexFunc(f.roots, func(r root) bool { return r.level == level && r.number == number })
 }
 
-// readTail reads the blocks that the tail lacks.
+// readTail extends the frontier's tail with the blocks that it does not cover yet.
 func (s *shardView) readTail(f *frontier) (read int, err error) {
 	from := f.first + uint32(len(f.tail))
 	if from == f.next {
@@ -310,7 +310,7 @@ type foundBlock struct {
 	encoded  []byte
 }
 
-// add records a block of the current shard. It copies encoded.
+// add records a block of the current shard. It copies the block's encoded bytes.
 func (f *foundBlocks) add(id ulid.ULID, transfer uint64, encoded []byte) {
 	f.shard = append(f.shard, foundBlock{id, transfer, f.bytes.keep(encoded)})
 }

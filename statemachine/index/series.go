@@ -27,9 +27,10 @@ func (l *seriesList) add(s series) {
 	l.ends = append(l.ends, uint32(len(l.refs)))
 }
 
-// decode appends a chunk of encoded series. Each has an even reference count, a tenant, and the references. All references
-// must be less than strings. If the chunk is malformed, decode returns false and appends nothing. This is a hot path: a
-// one-week query on a cold cache decodes half a million series.
+// decode appends a chunk of encoded series. Each series consists of a reference count, which must be even, a tenant, and the
+// string references. The parameter strings is the size of the string table, and all references must be below it. If the chunk is
+// malformed, decode returns false and appends nothing. This is a hot path: a one-week query on a cold cache decodes half a million
+// series.
 func (l *seriesList) decode(chunk []byte, strings int) bool {
 	refs, ends := l.refs, l.ends
 	r := reader{rest: chunk}
@@ -68,7 +69,7 @@ func (l *seriesList) decode(chunk []byte, strings int) bool {
 // expectMax limits how many series are preallocated at once, because the count may come from a corrupt record.
 const expectMax = 4096
 
-// expect preallocates room for a total of all series, based on the average length of the existing ones.
+// expect preallocates room for the given total number of series, based on the average length of the existing series.
 func (l *seriesList) expect(all int) {
 	if n := len(l.ends); n > 0 && n < all {
 		more := min(all-n, expectMax)
@@ -106,8 +107,8 @@ type setReader struct{ rest []int32 }
 
 func labelSets(flat []int32) setReader { return setReader{flat} }
 
-// next returns the references of the next set; they alias the flattened list.
-// A set that runs past the end, or has a negative count, ends the walk.
+// next returns the string references of the next label set. The result shares memory with the flattened list. Reading ends at a
+// set that runs past the end of the list, or that has a negative count.
 func (r *setReader) next() ([]int32, bool) {
 	if len(r.rest) == 0 {
 		return nil, false
@@ -174,7 +175,7 @@ func (d *dictionary) translate(block *metastorev1.BlockMeta) [][]int32 {
 type interner struct {
 	d     *dictionary
 	block *metastorev1.BlockMeta
-	// known maps the block's string numbers to the shard's. Zero means not translated yet, or "".
+	// known maps the block's string numbers to the shard's string numbers. Zero means not translated yet, or the empty string.
 	known []int32
 	// set is a buffer for the current label set. numbers collects the series numbers of all sets so far.
 	set, numbers []int32

@@ -21,8 +21,8 @@ type openShard struct {
 	writing    *writing
 	dirty      bool
 
-	// These fields record where the timeline rows of the shard (place) and of its changed tenants (moved) were before this
-	// transaction. A nil place means that there was no row.
+	// These fields record where the timeline rows were before this transaction. The field place is for the shard's own row, and
+	// the map moved is for the rows of the tenants whose bounds have changed. A nil position means that there was no row.
 	place *place
 	live  bool
 	moved map[string]*place
@@ -40,7 +40,7 @@ type writing struct {
 	record Record
 	// ids lets most lookups of absent blocks skip the store. It may still include removed blocks.
 	ids recent.IDs
-	// tenants holds the bounds of the tenants seen so far. unsettled lists the tenants whose stored bounds are out of date.
+	// tenants holds the time bounds of the tenants seen so far. The field unsettled lists the tenants whose stored bounds are out of date.
 	tenants   map[string]Bounds
 	unsettled map[string]struct{}
 	// allTenants is true if this writer created the shard, so that the tenants map is complete.
@@ -190,7 +190,9 @@ func (s *openShard) add(id ulid.ULID, block *metastorev1.BlockMeta, entry uint64
 	switch {
 	case !s.key.Segments():
 		s.record.Settled = s.record.Next
-	case anyHidden || s.record.Next%fanout == 0: // settle with each postings node, and at once if datasets are hidden, since entries do not record that
+	case anyHidden || s.record.Next%fanout == 0:
+		// Write the tenants' bounds whenever a postings node is complete. If the block has hidden datasets, write them at once,
+		// because the block's entry does not record which datasets are hidden.
 		return s.settle()
 	}
 	return nil
@@ -251,7 +253,7 @@ func (s *openShard) flush(tx *kv.Tx) error {
 		return err
 	}
 	if live != s.live && s.place != nil {
-		// The shard became empty or non-empty, so the rows of the unchanged tenants must change level too.
+		// The shard became empty or non-empty, so the timeline rows of the unchanged tenants must also move to or from the dormant level.
 		tenants, err := settledTenants(s.bucket) // unsettled tenants are in s.moved, and are handled below
 		if err != nil {
 			return err

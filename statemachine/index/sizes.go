@@ -11,13 +11,13 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// These are size estimates in bytes: the overhead of a block (its keys and its other rows), one string or series, and the
-// fixed rows of an index shard.
+// These are size estimates in bytes. blockRowsBytes is the overhead of a block (its keys and its other rows). termBytes is the
+// size of one string or series. shardRowsBytes is the size of the fixed rows of an index shard.
 const blockRowsBytes, termBytes, shardRowsBytes = 250, 24, 200
 
-// Sizes calls fn with the estimated size of a range's index shards, in point order, and visits at most the given number of
-// shards. To continue, pass the returned next as from; next is nil after the last shard. The estimate is extrapolated from
-// each shard's first block.
+// Sizes calls fn with the estimated size of each index shard of a range, in point order. The estimate is extrapolated from the
+// shard's first block. One call visits at most the given number of shards, and returns the position at which to continue, or nil
+// after the last shard. Pass that position to the next call as the parameter from.
 func (r Reader) Sizes(of *clusterv1.Range, from []byte, shards int, fn func(point, blocks, bytes uint64)) (next []byte, err error) {
 	root := r.tx.Bucket(rootName(of.GetKeyspace()))
 	if root == nil {
@@ -53,8 +53,9 @@ func (r Reader) Sizes(of *clusterv1.Range, from []byte, shards int, fn func(poin
 	return nil, nil
 }
 
-// TenantRecords calls fn for the tenants' index shards at the points in [lo, hi), where hi 0 means no upper limit. After the
-// given number of shards, it stops at the next point and returns that point. It returns 0 when it has reached the end.
+// TenantRecords calls fn for each tenant index shard whose point is in [lo, hi). A hi of 0 means no upper limit. Once it has
+// visited the given number of shards, it finishes the shards of the current point, and returns the next point so that the caller
+// can continue there. It returns 0 when it has reached the end.
 func (r Reader) TenantRecords(ctx context.Context, lo, hi uint64, shards int, fn func(ShardKey, Record)) (next uint64, err error) {
 	root := r.tx.Bucket(rootName(clusterv1.Keyspace_KEYSPACE_TENANT))
 	if root == nil {

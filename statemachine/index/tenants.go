@@ -9,10 +9,10 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// A segment shard has one row per tenant, with the bounds of all datasets that the tenant ever had in the shard. Nearly every
+// A segment shard has one row per tenant, with the time bounds of all datasets that the tenant ever had in the shard. Nearly every
 // new block widens these bounds, so the rows are written ("settled") only once per 64 blocks. Record.Settled counts the blocks
-// that the rows cover, and readers get the rest from the entries of the newer blocks. The shard is also settled before an
-// unsettled block is removed, and before a tenant's data is hidden.
+// that the rows cover. Readers compute the bounds of the newer, unsettled blocks from those blocks' entries. The rows are also
+// written before an unsettled block is removed, and before a tenant's data is hidden.
 
 // tenantBounds are the bounds of the datasets of a tenant.
 type tenantBounds struct {
@@ -20,8 +20,8 @@ type tenantBounds struct {
 	Bounds
 }
 
-// boundsIn returns the bounds of each tenant's datasets in a new segment, so that a tenant is listed from its first profile
-// on. It ignores hidden datasets, and anyHidden reports whether there were any.
+// boundsIn returns the time bounds of each tenant's datasets in a new segment. They are needed so that a tenant is listed as soon
+// as its first profile arrives. Hidden datasets are ignored, and the result anyHidden reports whether there were any.
 func (s *openShard) boundsIn(block *metastorev1.BlockMeta, createdAt uint64) (found []tenantBounds, anyHidden bool) {
 	if !s.key.Segments() {
 		return nil, false

@@ -19,13 +19,15 @@ import (
 //	tenant span (8) | length, tenant | level (1) | start (8) | point (8) | partition (8) | shard (4) | kind (1)
 //
 // and its value is empty. The kind byte exists only in the stream keyspace, where it distinguishes outbox shards from segment
-// shards. The span keeps the rows of a range of tenants contiguous.
+// shards. "tenant span" is the tenant's first point in the hash space, which keeps the rows of a range of tenants contiguous.
 //
-// A shard's data starts within 15 minutes after start, and ends less than window(level) after start. So the shards of a level
-// that overlap a query start at most one window before it. Finding them takes one seek and one scan per level, however many
-// shards exist at other times. Windows grow fourfold, so about a fifth or more of the scanned rows overlap.
+// Call the row's start field S. The shard's data begins within 15 minutes after S, and ends before S + window(level). So if a
+// shard overlaps a query, its S is at most one window before the query's start. Finding these shards takes one seek and one scan
+// per level, however many shards exist at other times. Each level's window is four times as long as that of the level below, so
+// about a fifth or more of the scanned rows overlap the query.
 //
-// Shards without blocks stay at the level dormant until they are dropped. Queries and tenant listings skip that level.
+// Shards without blocks stay at a special level, the constant dormant, until they are dropped. Queries and tenant listings skip
+// that level.
 
 const (
 	timelineQuantum = 15 * 60 * 1000 // milliseconds
@@ -139,7 +141,8 @@ func decodeTimelineKey(keyspace clusterv1.Keyspace, key []byte) (timelineRow, er
 	return row, err
 }
 
-// moveInTimeline moves an owner's row for a shard. A nil from only inserts the row, and a nil to only deletes it.
+// moveInTimeline moves an owner's row for a shard to a new position. If the old position is nil, it only inserts the row. If the
+// new position is nil, it only deletes the row.
 func moveInTimeline(tx *kv.Tx, owner string, shard ShardKey, from, to *place) error {
 	if from != nil && to != nil && *from == *to || from == nil && to == nil {
 		return nil
@@ -197,10 +200,10 @@ func owned(tx *kv.Tx, keyspace clusterv1.Keyspace, owner string, query Bounds, f
 	return nil
 }
 
-// earliestStart returns the earliest start from which an interval of the given level can extend to the time reach.
+// earliestStart returns the earliest time at which an interval of the given level can start and still extend to the given time.
 func earliestStart(reach int64, level int) int64 {
 	back := window(level)
-	if uint64(reach)-1<<63 < back { // reach-back would underflow; the left side is the distance from MinInt64
+	if uint64(reach)-1<<63 < back { // subtracting the window would underflow; the left side is the distance from MinInt64
 		return math.MinInt64
 	}
 	return int64(uint64(reach) - back)
@@ -255,7 +258,7 @@ func owners(tx *kv.Tx, span *clusterv1.RangeRef, fn func(owner string) error) er
 			key, _ = cursor.Next()
 			continue
 		}
-		if row.level != dormant { // dormant sorts last, so a dormant first row means that the owner has no blocks in the span
+		if row.level != dormant { // the dormant level sorts last, so if an owner's first row has it, the owner has no blocks in the span
 			if err := fn(row.owner); err != nil {
 				return err
 			}
@@ -268,7 +271,7 @@ func owners(tx *kv.Tx, span *clusterv1.RangeRef, fn func(owner string) error) er
 // beyondOwner, appended to an owner's key, sorts after all rows of that owner.
 var beyondOwner = bytes.Repeat([]byte{0xff}, placeSize+shardKeyFixed+2)
 
-// withinTenant reports whether point belongs to the same tenant span as the last point of the range. If so, other shards of
+// withinTenant reports whether the given point belongs to the same tenant span as the range's last point. If so, other shards of
 // that tenant may still be inside the range.
 func withinTenant(point uint64, span *clusterv1.RangeRef) bool {
 	return span.GetHi() != 0 && point>>16 == (span.GetHi()-1)>>16

@@ -19,8 +19,8 @@ func times() *rapid.Generator[int64] {
 	)
 }
 
-// An interval must begin less than one quantum after its place's start, and end less than one window after that start. The
-// level must be the lowest that allows this.
+// placeOf gives an interval a start time and a level. The interval must begin less than timelineQuantum after that start time, and
+// end less than one window of that level after it. The level must be the lowest that allows this.
 func TestPlaces(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		bounds := Bounds{times().Draw(t, "min"), times().Draw(t, "max")}

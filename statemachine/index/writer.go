@@ -22,8 +22,8 @@ type Writer struct {
 	hidden map[string]uint64
 }
 
-// NewWriter returns a writer for a write transaction. Call Flush before the transaction commits. The writer takes state from
-// the cache and returns it in Flush, so call cache.Clear if the transaction does not commit.
+// NewWriter returns a writer for a write transaction. Call Flush before the transaction commits. The writer takes its state out of
+// the cache, and Flush puts the changed state back. So call cache.Clear if the transaction does not commit.
 func NewWriter(tx *kv.Tx, cache *GroupCache) *Writer {
 	return &Writer{tx: tx, cache: cache, shards: map[ShardKey]*openShard{}}
 }

@@ -5,7 +5,8 @@
 //	"job-totals" totals → for each kind of jobs: level (1) | in progress (1) | failures (4) | number of jobs (8)
 //
 // The time in "job-order" is the lease's expiry, or the creation time of an unassigned job. So rows are added at the end and
-// deleted at the front, where a head cursor does not have to skip them. Sorted by name, live and deleted rows would be mixed.
+// deleted at the front, and a head cursor (see package kv) does not have to step over the deleted rows. If the rows were sorted by
+// name, live and deleted rows would be mixed.
 //
 // A group has at most a few tens of thousands of jobs, so the jobs of a range are found by a full scan.
 //
@@ -91,7 +92,7 @@ func get(jobs *kv.Bucket, name string) (*raftlogv1.JobState, error) {
 	return state, nil
 }
 
-// Put stores a job. was is the job's previous state, or nil for a new job.
+// Put stores a job. The first argument is the job's previous state, or nil for a new job. The second is its new state.
 func (w *Writer) Put(was, is *raftlogv1.JobState) error {
 	if was != nil {
 		if err := w.leave(was); err != nil {

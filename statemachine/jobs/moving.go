@@ -5,8 +5,8 @@ import raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 // Name returns the name of the bucket that holds the job records.
 func Name() []byte { return jobsName }
 
-// Install stores a job that was copied from another group, with the Raft index entry as its revision. It reports whether the job
-// is new.
+// Install stores a job that was copied from another group, and reports whether the job is new. The parameter entry is the index of
+// the Raft entry being applied, and becomes the job's revision.
 func (w *Writer) Install(name string, stored []byte, entry uint64) (bool, error) {
 	was, err := w.Get(name)
 	if err != nil {

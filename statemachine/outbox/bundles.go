@@ -18,15 +18,16 @@ import (
 // sixteenth of the tenant keyspace. The stream's job list names the bundles that exist, so readers never have to skip deleted
 // rows. For each tenant the stream stores only the last issued number. The finished number is derived from the bundles.
 
-// Each transfer thus changes one row of its own, where the older layout changes eight. Dropping the issued number too would save
-// about 5 % of a segment's CPU time with 2,000 tenants. But queries would have to read streams before tenants, which made small
-// queries on three nodes 30 % slower at the median in a prototype. And a tenant's group could not detect a missing transfer.
+// With bundles, each transfer changes only one row of its own (the issued number), while in the older layout it changes eight. Not
+// storing the issued number either would save about 5 % of a segment's CPU time with 2,000 tenants, but has two drawbacks. Queries
+// would have to read the streams before the tenants, which made small queries on three nodes 30 % slower at the median in a
+// prototype. And a tenant's group could not detect a missing transfer.
 const (
 	tagBundle = 'b'
 	tagJobs   = 'd'
 
 	parts = 16
-	// bundledPairBytes is the size of a pair's row once it holds only the issued number.
+	// bundledPairBytes is the size of the row of a stream and tenant in data format 9, where it holds only the issued number.
 	bundledPairBytes = 8
 )
 
@@ -178,8 +179,8 @@ type bundles struct {
 	// lists has a nil entry for a stream that does not use bundles.
 	lists  map[uint32]*jobList
 	loaded map[bundleID]*bundle
-	// writes is true for a writer, which must keep all loaded bundles because they hold its changes. A reader drops them when
-	// bytes exceeds viewBytes.
+	// The field writes is true for a writer, which must keep all loaded bundles because they hold its changes. A reader drops its
+	// loaded bundles when their total size exceeds viewBytes.
 	writes bool
 	bytes  int
 }
@@ -216,7 +217,7 @@ func (s *bundles) load(id bundleID) (*bundle, error) {
 	if s.writes {
 		row = s.rows.Get(id.key())
 	} else {
-		s.rows.Peek(id.key(), func(stored []byte) { row = bytes.Clone(stored) }) // the relay keeps using the blocks
+		s.rows.Peek(id.key(), func(stored []byte) { row = bytes.Clone(stored) }) // copy, because the relay keeps using the blocks
 	}
 	b, err := decodeBundle(id, row)
 	if err != nil {
@@ -328,8 +329,8 @@ func pairKey(shard uint32, tenant string) []byte {
 	return binary.BigEndian.AppendUint32(key, shard)
 }
 
-// issued returns the last transfer number that a stream with bundles has issued to a tenant. legacy is true if the stream and
-// tenant still have the two rows of earlier data formats.
+// issued returns the number of the last transfer that a stream with bundles has issued to a tenant. The result legacy is true if
+// the stream and tenant still have the two rows ('t' and 'w') of earlier data formats.
 func (s *bundles) issued(key []byte) (number uint64, legacy bool, err error) {
 	s.rows.Peek(key, func(row []byte) {
 		legacy = len(row) == 16

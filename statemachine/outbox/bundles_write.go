@@ -78,8 +78,8 @@ func (w *Writer) Use(cache *Issued) {
 	w.issued = cache
 }
 
-// lastIssued returns the number of the transfer that precedes next for the same stream and tenant. If they still have two rows of
-// an earlier data format, it deletes the second row.
+// lastIssued returns the number of the transfer that precedes the given position, for the same stream and tenant. If that stream
+// and tenant still have the two rows of an earlier data format, it deletes the 't' row, which data format 9 does not use.
 func (w *Writer) lastIssued(next Position, key []byte) (uint64, error) {
 	if w.issued == nil {
 		w.issued = NewIssued()

@@ -18,8 +18,8 @@ type Block struct {
 	Tenant, ID string
 }
 
-// Check verifies that the outbox is consistent, and matches the outbox blocks in the index, which are given in waiting. It calls
-// report for each inconsistency, and returns an error only if the context ends.
+// Check verifies that the outbox is consistent, and that it matches the parameter waiting, which holds the outbox blocks found in
+// the index. It calls report for each inconsistency, and returns an error only if the context ends.
 //
 // Each report names the broken invariant:
 //
@@ -66,10 +66,11 @@ type checker struct {
 	rows    *kv.Bucket
 	waiting map[Block]bool
 	report  func(error)
-	// sums and ends accumulate the transfers seen so far, until the row of their stream or tenant is checked.
+	// The maps sums and ends accumulate the transfers seen so far, until the row of their stream or tenant is checked.
 	sums map[uint32]Stream
 	ends map[chainID]link
-	// lists holds the job lists of the streams that use bundles. listed holds the bundles in those lists that were not seen yet.
+	// The map lists holds the job lists of the streams that use bundles. The map listed holds the bundles that these job lists
+	// name, and that the check has not seen yet.
 	lists  map[uint32]*jobList
 	listed map[bundleID]bool
 }

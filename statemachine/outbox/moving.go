@@ -10,8 +10,8 @@ import (
 // Name returns the name of the table's bucket.
 func Name() []byte { return rowsName }
 
-// PointTags returns the sorted first bytes of the keys that continue with a stream's point. All other rows are derived from
-// these, except for the rows that BundledPair selects.
+// PointTags returns, in sorted order, the tags (first key bytes) of the rows whose keys have a stream's point after the tag. All
+// other rows can be derived from these rows, except for those that BundledPair selects.
 func PointTags() []byte { return []byte{tagBundle, tagJobs, tagEntry, tagOrder, tagStream, tagTenant} }
 
 // PairTag is the first byte of the keys that start with a tenant.
@@ -51,7 +51,7 @@ func Install(tx *kv.Tx, key, value []byte) error {
 	}
 	second := pairKey(shard, string(tenant))
 	if value == nil && len(rows.Get(second)) == bundledPairBytes {
-		return write(key) // keep the second row: it already has the layout of data format 9
+		return write(key) // keep the 'w' row of this stream and tenant: it already has the layout of data format 9
 	}
 	return errors.Join(write(key), write(second))
 }

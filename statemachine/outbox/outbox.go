@@ -362,7 +362,7 @@ func (w *Writer) Finish(shard uint32, tenant string, x uint64) (blocks []string,
 	if err != nil {
 		return nil, err
 	}
-	// Follow the chain backwards. It rarely has more than one transfer, and seeking to its start costs more.
+	// Follow the chain backwards from its end. A chain rarely has more than one transfer, so this is cheaper than a seek to its start.
 	var inIndex [][]string
 	for at := x; at > p.Finished; {
 		key := entryKey(shard, tenant, at)

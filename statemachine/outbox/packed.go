@@ -13,8 +13,9 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/points"
 )
 
-// A packed transfer holds its blocks. They wait for only about a second, and an index shard for them would cost more than the
-// rest of the job's completion. Transfers of data formats 1 and 2 refer to blocks in the index instead.
+// A packed transfer holds the metadata of its blocks itself. The blocks wait for only about a second, and creating an index shard
+// for them would cost more than all the rest of completing the job. Transfers of data formats 1 and 2 refer to blocks in the index
+// instead.
 
 // Pack puts a block into a new transfer.
 func Pack(transfer *raftlogv1.Transfer, block *metastorev1.BlockMeta) error {
@@ -26,7 +27,7 @@ func Pack(transfer *raftlogv1.Transfer, block *metastorev1.BlockMeta) error {
 	return nil
 }
 
-// PackEncoded is like Pack for a block that is already encoded. The transfer keeps a reference to encoded.
+// PackEncoded is like Pack for a block that is already encoded. The transfer keeps a reference to the encoded bytes.
 func PackEncoded(transfer *raftlogv1.Transfer, block *metastorev1.BlockMeta, encoded []byte) {
 	if len(transfer.Packed) == 0 {
 		transfer.MinTime, transfer.MaxTime = block.GetMinTime(), block.GetMaxTime()
@@ -105,9 +106,9 @@ func (v View) packs(shard uint32, tenant string) (bool, error) {
 	return false, nil
 }
 
-// ForgetPacked removes the blocks that were created up to until from a tenant's packed transfers, and returns them. It skips
-// transfers whose jobs already knew of this deletion. Each changed transfer uses one unit of budget, and done is false if the
-// budget ran out.
+// ForgetPacked removes the blocks that were created up to the cutoff time from a tenant's packed transfers, and returns them. It
+// skips transfers whose jobs already knew of this deletion. The parameter budget counts down how many more transfers may be
+// changed. The result done is false if that count reached 0 before all blocks were removed.
 func (w *Writer) ForgetPacked(shard uint32, tenant string, until uint64, budget *int) (gone []*metastorev1.BlockMeta, done bool, err error) {
 	list, err := w.bundles.list(shard)
 	if err != nil {
@@ -163,7 +164,7 @@ func (w *Writer) ForgetPacked(shard uint32, tenant string, until uint64, budget 
 	return gone, done, nil
 }
 
-// divide splits a packed transfer into a transfer with the blocks created after until, and a list of the older blocks.
+// divide splits a packed transfer at a cutoff time. It returns a transfer with the newer blocks, and a list of the older blocks.
 func divide(transfer *raftlogv1.Transfer, until uint64) (left *raftlogv1.Transfer, old []*metastorev1.BlockMeta, err error) {
 	isOld := func(text string) bool {
 		id, err := ulid.ParseStrict(text)

@@ -103,8 +103,8 @@ func (v View) scan(prefix []byte) iter.Seq2[[]byte, []byte] {
 	return walk(v.rows, nil, func() *kv.Cursor { return v.rows.PrefixCursor(prefix) })
 }
 
-// walk iterates over rows, starting at the key from, or at the first row if from is nil. A key and its value are valid only until
-// the next iteration.
+// walk iterates over rows, starting at the given key, or at the first row if that key is nil. A key and its value are valid only
+// until the next iteration.
 func walk(rows *kv.Bucket, from []byte, open func() *kv.Cursor) iter.Seq2[[]byte, []byte] {
 	return func(yield func(k, stored []byte) bool) {
 		if rows == nil {
@@ -241,8 +241,8 @@ func (v View) Chain(shard uint32, tenant string) iter.Seq2[Entry, error] {
 }
 
 // chain lists a tenant's waiting transfers in the layout without bundles. It starts after the last finished transfer, because
-// recently deleted rows are as slow to skip as live ones. Most chains have one transfer, which is read by its key from the
-// memtable, without a search of the store's files.
+// stepping over the deleted rows of finished transfers is as slow as stepping over live rows. Most chains have only one transfer.
+// That transfer is read by its key, which finds it in the memtable without a search of the store's files.
 func chain(rows *kv.Bucket, shard uint32, tenant string, p Progress) iter.Seq2[Entry, error] {
 	prefix := chainKey(shard, tenant)
 	return func(yield func(Entry, error) bool) {

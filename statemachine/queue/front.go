@@ -2,16 +2,17 @@ package queue
 
 import "github.com/oklog/ulid/v2"
 
-// front caches the oldest blocks of a key that the transaction has read. Jobs take the oldest blocks, so one scan finds out
-// whether they are queued, when they arrived, and which block is the oldest after them.
+// front caches the oldest blocks of one queue, as far as the transaction has read them. Jobs take the oldest blocks, so a single
+// scan answers three questions: whether a job's blocks are queued, when they arrived, and which block will be the oldest once they
+// are taken.
 type front struct {
-	// places lists the blocks in queue order, including taken ones. came has the arrival times of the blocks that are still
-	// queued.
+	// The field places lists the blocks in queue order, including those that were taken. The map came has the arrival times of the
+	// blocks that are still queued.
 	places []Place
 	came   map[ulid.ULID]int64
 }
 
-// HasAll reports whether all the blocks are queued. It is fastest for the oldest blocks that earlier calls have not asked about.
+// HasAll reports whether all the blocks are queued. It is fastest when each call asks about the next oldest blocks of the queue.
 func (w *Writer) HasAll(key Key, ids []ulid.ULID) (bool, error) {
 	k, err := w.of(key)
 	if err != nil || len(ids) == 0 || k.now.blocks == 0 {

@@ -36,9 +36,9 @@ import (
 // Levels is the number of levels that are compacted. Blocks of level Levels are final.
 const Levels = 3
 
-// Full is, for each level, the number of queued blocks at which a key is listed in "queue-full". The numbers decide which rows
-// replicas write, so they must never change. If jobs are configured to be larger, the planner skips listed keys with too few
-// blocks.
+// Full is, for each level, the number of blocks that a queue needs in order to be listed in "queue-full". The numbers decide which
+// rows replicas write, so they must never change. If jobs are configured to take more blocks than this, the planner skips the
+// listed queues that are still too short.
 var Full = [Levels]int{20, 10, 10}
 
 // Key identifies a queue. Only blocks with the same key are compacted together.
@@ -104,7 +104,8 @@ func appendTime(to []byte, at int64) []byte {
 
 func decodeTime(b []byte) int64 { return int64(binary.BigEndian.Uint64(b) ^ (1 << 63)) }
 
-// orderKey returns the key's row in "queue-oldest" and "queue-full", which are sorted by the arrival of the oldest block.
+// orderKey returns the queue's row key in "queue-oldest" and "queue-full". Both are sorted by the arrival time of each queue's
+// oldest block.
 func (k Key) orderKey(oldest int64) []byte {
 	b := appendTime([]byte{byte(k.Level)}, oldest)
 	b = binary.BigEndian.AppendUint32(b, k.Shard)

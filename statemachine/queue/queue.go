@@ -32,8 +32,8 @@ const (
 
 var tableNames = [5][]byte{blocksName, oldestName, fullName, returnedName, totalsName}
 
-// NewWriter returns a writer for a writable transaction. Call Flush before the transaction commits. If it does not commit,
-// discard the cache known. known may be nil.
+// NewWriter returns a writer for a writable transaction. Call Flush before the transaction commits. The cache may be nil. If the
+// transaction does not commit, discard the cache.
 func NewWriter(tx *kv.Tx, known *Known) (*Writer, error) {
 	if known == nil {
 		known = NewKnown()
@@ -66,7 +66,7 @@ func (w *Writer) full() *kv.Bucket     { return w.table(fullTable) }
 func (w *Writer) returned() *kv.Bucket { return w.table(returnedTable) }
 func (w *Writer) totals() *kv.Bucket   { return w.table(totalsTable) }
 
-// Push queues a block that arrived at the log time at. A block that is already queued keeps its position.
+// Push queues a block that arrived at the given log time. A block that is already queued keeps its position.
 func (w *Writer) Push(key Key, id ulid.ULID, at int64) error {
 	k, err := w.of(key)
 	if err != nil || w.waits(k, id) {
@@ -158,7 +158,7 @@ func (w *Writer) Take(key Key, ids []ulid.ULID) error {
 	return w.change(k, -taken, oldest)
 }
 
-// move updates a key's row in an order table that lists only the keys with least or more blocks.
+// move updates a queue's row in an order table. The parameter least is the number of blocks that a queue needs to be listed there.
 func move(order func() *kv.Bucket, key Key, before, after numbers, least uint32) error {
 	was, is := before.blocks >= least, after.blocks >= least
 	if was == is && (!is || before.oldest == after.oldest) {
@@ -175,7 +175,7 @@ func move(order func() *kv.Bucket, key Key, before, after numbers, least uint32)
 	return nil
 }
 
-// Forget removes the blocks for which gone returns true from all queues and batches of a tenant and data shard.
+// Forget removes blocks from all queues and batches of a tenant and data shard. The given function selects the blocks to remove.
 func (w *Writer) Forget(tenant string, shard uint32, gone func(ulid.ULID) bool) error {
 	for level := range uint32(Levels) {
 		key := Key{tenant, shard, level}
@@ -254,8 +254,8 @@ func (w *Writer) Flush() error {
 	return nil
 }
 
-// Known caches rows from one writer to the next. It belongs to one table, and only one writer may use it at a time. Discard it if
-// a transaction does not commit, or if the table was changed without it.
+// Known caches rows from one writer to the next. A cache belongs to one table, and only one writer may use it at a time. Discard
+// the cache if a transaction does not commit, or if the table was changed by a writer that did not use the cache.
 type Known struct {
 	// made is true once the tables are known to exist.
 	made    bool
@@ -264,8 +264,8 @@ type Known struct {
 	counted [Levels]bool
 }
 
-// knownKeys limits the cached keys, of about 500 bytes each, and knownTenantIDs the cached ids of a tenant's key. Tenants have
-// many keys, and their blocks arrive nearly in order, so a few ids are enough.
+// knownKeys limits the number of cached queues, which take about 500 bytes each. knownTenantIDs limits the cached block ids in
+// each queue of a tenant. Tenants have many queues, and their blocks arrive nearly in order, so a few ids are enough.
 const knownKeys, knownTenantIDs = 8192, 8
 
 // NewKnown returns an empty cache.
@@ -275,11 +275,11 @@ func NewKnown() *Known { return &Known{keys: recent.New[Key, known](knownKeys)} 
 type known struct {
 	key    Key
 	prefix []byte
-	// stored is the summary in the table, and now is the summary that Flush will write.
+	// The field stored is the summary in the table. The field now is the summary that Flush will write.
 	stored, now numbers
 	changed     bool
-	// blocks caches the greatest queued ids once loaded is true. Loading costs a seek, so it is done only on a key's second
-	// lookup.
+	// blocks caches the greatest queued ids, and is valid only if the field loaded is true. Loading costs a seek, so it is put off
+	// until the second lookup in this queue.
 	blocks        recent.IDs
 	asked, loaded bool
 }

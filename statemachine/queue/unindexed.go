@@ -27,7 +27,8 @@ func (v View) withHeads(level uint32, order heads.Order, from int64, table iter.
 	}
 }
 
-// headsBefore yields the walk's keys that sort before end, or all of them if end is nil. It reports whether to continue.
+// headsBefore yields the walk's queues that sort before the parameter end, or all of them if end is nil. It reports whether the
+// caller should continue.
 func (v View) headsBefore(walk *heads.Walk, end *Waiting, yield func(Waiting, error) bool) bool {
 	for ; walk.Valid; walk.Next() {
 		pair := walk.Pair

@@ -41,7 +41,8 @@ func (v View) Oldest(level uint32) iter.Seq2[Waiting, error] {
 	return v.withHeads(level, heads.AllQueued, math.MinInt64, v.ordered(oldestName, []byte{byte(level)}))
 }
 
-// FullKeys is like Oldest, but lists only keys that have at least Full blocks, and whose oldest block arrived at from or later.
+// FullKeys is like Oldest, but lists only the queues that have at least Full[level] blocks, and whose oldest block arrived at or
+// after the given log time.
 func (v View) FullKeys(level uint32, from int64) iter.Seq2[Waiting, error] {
 	return v.withHeads(level, heads.FullQueues, from, v.ordered(fullName, appendTime([]byte{byte(level)}, from)))
 }

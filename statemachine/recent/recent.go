@@ -15,7 +15,7 @@ type Map[K comparable, V any] struct {
 	young, old map[K]*V
 }
 
-// New returns an empty map. Calling Age regularly keeps it at about twice the limit.
+// New returns an empty map. If Age is called regularly, the map holds at most about twice as many entries as the given limit.
 func New[K comparable, V any](limit int) *Map[K, V] {
 	return &Map[K, V]{limit: limit, young: map[K]*V{}}
 }
@@ -39,7 +39,8 @@ func (m *Map[K, V]) Put(key K, value *V) {
 	m.young[key] = value
 }
 
-// Age starts a new generation if the current one exceeds the limit. That evicts all entries not used in the current generation.
+// Age starts a new generation if the current one has more entries than the limit. That evicts all entries that were not used
+// during the generation that has just ended.
 func (m *Map[K, V]) Age() {
 	if len(m.young) > m.limit {
 		m.old, m.young = m.young, map[K]*V{}
@@ -49,7 +50,7 @@ func (m *Map[K, V]) Age() {
 // IDs caches the greatest ids of a set, so that most new ids are known to be absent without reading the store. This works because
 // ids start with a timestamp and arrive roughly in order. The zero value describes an empty set.
 type IDs struct {
-	// All ids in the set that are greater than floor are listed in above.
+	// Every id in the set that is greater than s.floor is listed in s.above.
 	floor ulid.ULID
 	above []ulid.ULID // ascending
 }
@@ -57,7 +58,7 @@ type IDs struct {
 // maxIDs is the maximum number of cached ids.
 const maxIDs = 256
 
-// After returns the IDs for a set of which only the greatest id is known.
+// After returns an IDs cache for a set whose greatest id is given, and whose other ids are unknown.
 func After(greatest ulid.ULID) IDs { return IDs{floor: greatest} }
 
 // Absent reports whether an id is certainly not in the set. Removals are not tracked, so it can return false for an absent id.

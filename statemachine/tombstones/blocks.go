@@ -12,8 +12,8 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Known caches rows from one writer to the next. It belongs to one table, and only one writer may use it at a time. Discard it if
-// a transaction does not commit, or if the table was changed without it.
+// Known caches rows from one writer to the next. A cache belongs to one table, and only one writer may use it at a time. Discard
+// the cache if a transaction does not commit, or if the table was changed by a writer that did not use the cache.
 type Known struct {
 	// made is true once the tables are known to exist.
 	made   bool
@@ -86,7 +86,8 @@ func (w *Writer) lastBuried(tenant string, shard uint32) uint64 {
 	return 0
 }
 
-// lastOf returns the suffix of the last key with the prefix of, or nil if there is none. All suffixes have the given length.
+// lastOf finds the last key with the given prefix, and returns the rest of that key, or nil if there is no such key. The rest
+// always has the given length.
 func lastOf(rows *kv.Bucket, of []byte, length int) []byte {
 	cursor := rows.PrefixCursor(of)
 	defer cursor.Release()
@@ -119,8 +120,8 @@ func (w *Writer) Buried(tenant string, shard uint32, partition uint64) bool {
 	return len(k) == len(of)+8 && string(k[:len(of)]) == string(of)
 }
 
-// SpareBlock removes a block from the tombstone that names it, if that tombstone yields. Call it before the block is indexed, so
-// that its object is not deleted.
+// SpareBlock removes a block from the tombstone that names it, if that tombstone yields to new blocks. Call it before the block is
+// indexed, so that the block's object is not deleted.
 func (w *Writer) SpareBlock(tenant string, shard uint32, id ulid.ULID) error {
 	if w.younger(tenant, shard, id) {
 		return nil
@@ -141,8 +142,8 @@ func (w *Writer) SpareBlock(tenant string, shard uint32, id ulid.ULID) error {
 	return w.put(t)
 }
 
-// SparePartition drops the partition tombstones that would delete the object of a new block in the partition, but only if all of
-// them yield. The other objects that they cover then stay in the bucket too.
+// SparePartition protects the object of a new block in a partition. It drops the partition tombstones that would delete the
+// object, but only if all of these tombstones yield to new blocks. The other objects that they cover then stay in the bucket too.
 func (w *Writer) SparePartition(tenant string, shard uint32, partition uint64) error {
 	if w.later(tenant, shard, partition) {
 		return nil

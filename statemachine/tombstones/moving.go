@@ -7,8 +7,8 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// A range move copies three tables: the tombstones themselves, and the two tables that map blocks and partitions to the latest
-// tombstone that names them. The keys of those two start with keyspace and point.
+// A range move copies three tables: the tombstones themselves, a table that maps each block to its latest tombstone, and a table
+// that does the same for partitions. The keys of the last two tables start with keyspace and point.
 
 // Name returns the name of the bucket that holds the tombstones.
 func Name() []byte { return rowsName }
@@ -54,15 +54,16 @@ func (w *Writer) Install(name string, t *raftlogv1.Tombstone) error {
 // MovedSuffix is appended, with the operation id, to the name of a moved tombstone for which MadeAnywhere is true.
 const MovedSuffix = " (moved %d)"
 
-// MadeAnywhere reports whether a tombstone may be in a group that does not own its point. Jobs of streams, and deletions in their
-// outboxes, create such tombstones. It is false once the name has MovedSuffix. Only the last character is tested for that: the
-// original names end with a digit, but can contain any text in the tenant's name.
+// MadeAnywhere reports, from a tombstone's name, whether the tombstone may be in a group that does not own its point. Such
+// tombstones are created by the jobs of streams, and by tenant deletions in the streams' outboxes. The result is false once the
+// name has MovedSuffix. The suffix is detected by its last character only: an original name always ends with a digit, but the
+// tenant name inside it can be any text.
 func MadeAnywhere(name string) bool {
 	return (strings.HasPrefix(name, Late) || strings.HasPrefix(name, Deleted)) && !strings.HasSuffix(name, ")")
 }
 
-// Late starts the names of tombstones for blocks that arrived too late to be indexed, and Deleted those for deleted blocks. They
-// cannot collide with job names, which have no spaces.
+// Late and Deleted are prefixes of tombstone names. Late is for blocks that arrived too late to be indexed, and Deleted is for
+// deleted blocks. These names cannot collide with job names, which have no spaces.
 const (
 	Late    = "late "
 	Deleted = "deleted by "

@@ -71,8 +71,7 @@ const (
 
 var tableNames = [4][]byte{rowsName, orderName, compactedName, totalsName}
 
-// NewWriter returns a writer for a writable transaction. If the transaction does not commit, discard the cache known. known may
-// be nil.
+// NewWriter returns a writer for a writable transaction. The cache may be nil. If the transaction does not commit, discard the cache.
 func NewWriter(tx *kv.Tx, known *Known) (*Writer, error) {
 	if known == nil {
 		known = NewKnown()
@@ -182,11 +181,11 @@ func (w *Writer) Carry(t *raftlogv1.Tombstone, job string) error {
 	if err := w.count(0, -1); err != nil {
 		return err
 	}
-	t.Job, t.Yields = job, false // it cannot yield any more, because the worker may delete its objects
+	t.Job, t.Yields = job, false // the tombstone can no longer yield to new blocks, because the worker may delete its objects
 	return w.put(t)
 }
 
-// Release takes a tombstone off its job. The tombstone waits again, from the log time since.
+// Release takes a tombstone off its job. The tombstone waits for a job again, starting at the given log time.
 func (w *Writer) Release(t *raftlogv1.Tombstone, since int64) error {
 	if err := w.count(0, 1); err != nil {
 		return err

@@ -28,7 +28,7 @@ func (v View) Get(name string) (*raftlogv1.Tombstone, error) {
 // Waiting lists the tombstones that are not assigned to a job, sorted by Since and then by name.
 func (v View) Waiting() iter.Seq2[*raftlogv1.Tombstone, error] { return v.WaitingSince(math.MinInt64) }
 
-// WaitingSince is like Waiting, but skips tombstones whose Since is before since.
+// WaitingSince is like Waiting, but skips tombstones whose Since field is before the given log time.
 func (v View) WaitingSince(since int64) iter.Seq2[*raftlogv1.Tombstone, error] {
 	return func(yield func(*raftlogv1.Tombstone, error) bool) {
 		if v.order == nil {
@@ -56,7 +56,8 @@ func (v View) WaitingSince(since int64) iter.Seq2[*raftlogv1.Tombstone, error] {
 	}
 }
 
-// Taking lists the tombstones that cover a whole partition of a tenant and shard: its own, and those of later partitions.
+// Taking lists the partition tombstones that would delete the objects of a partition of a tenant and shard: the tombstone of that
+// partition, and the tombstones of later partitions.
 func (v View) Taking(tenant string, shard uint32, partition uint64) iter.Seq2[*raftlogv1.Tombstone, error] {
 	return func(yield func(*raftlogv1.Tombstone, error) bool) {
 		if v.buried == nil {

@@ -4,7 +4,7 @@
 //	"accepted"         point (8) shard (4) tenant                   the head row
 //	"unindexed"        point (8) shard (4) length, tenant ULID (16) an encoded metastore.v1.BlockMeta
 //	"unindexed-order"  'o' time (8) shard (4) tenant                heads by their oldest queued block
-//	                   'f' time (8) shard (4) tenant                the same for heads with Full queued blocks
+//	                   'f' time (8) shard (4) tenant                the same, only for heads with at least Full queued blocks
 //	                   'n'                                          queued blocks of all heads (8)
 //
 // A head row starts with the mark of package accepted. Before data format 9 that is the whole row. From then on it
@@ -28,12 +28,12 @@ import (
 const (
 	// Level is the compaction level of unindexed blocks.
 	Level = 1
-	// Full is the number of queued blocks at which a head is listed in FullQueues.
+	// Full is the number of queued blocks that a head needs in order to be listed in FullQueues.
 	Full = 10
 	// UsualBlocks is the number of blocks at which a head's blocks are normally moved to the index.
 	UsualBlocks = 128
-	// MaxBlocks and MaxBlockBytes limit the number and size of a head's blocks, and so a query's work. The count must fit in a
-	// byte.
+	// MaxBlocks and MaxBlockBytes limit the number and size of a head's blocks, which also limits the work of a query. MaxBlocks
+	// must fit in a byte.
 	MaxBlocks     = 255
 	MaxBlockBytes = 8 << 10
 )

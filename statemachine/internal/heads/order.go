@@ -68,7 +68,7 @@ type Walk struct {
 	Err    error
 }
 
-// Walk starts at the first head whose oldest block was queued at the log time from or later. The caller must call Release.
+// Walk starts a walk at the first head whose oldest block was queued at or after the given log time. The caller must call Release.
 func (v View) Walk(order Order, from int64) Walk {
 	rows := v.tx.Bucket(orderName)
 	if rows == nil {

@@ -71,8 +71,8 @@ func (v View) Of(in points.Set, tenant string) iter.Seq2[*Head, error] {
 	}
 }
 
-// After lists the heads in point order, starting at point. It yields nil for each head without blocks, so that the caller can
-// limit its work.
+// After lists the heads in point order, starting at the given point. For a head without blocks it yields nil instead of skipping
+// the head, so that the caller can count the rows and limit its work.
 func (v View) After(point uint64) iter.Seq2[*Head, error] {
 	return func(yield func(*Head, error) bool) {
 		rows := v.tx.Bucket(accepted.Name())

@@ -27,7 +27,7 @@ type Writer struct {
 type Open struct {
 	Head
 	writer *Writer
-	// listed is the queue summary that the stored order rows reflect.
+	// listed is the summary of the head's queue at the time when its order rows were last written.
 	listed  Queue
 	changed bool
 }
@@ -68,7 +68,7 @@ func (h *Open) Changed() {
 	}
 }
 
-// Raise sets the head's floor to id if id is greater. It does nothing for a row from before data format 9.
+// Raise sets the head's Floor to the given id, if that id is greater. It does nothing for a row from before data format 9.
 func (h *Open) Raise(id ulid.ULID) {
 	if h.Started && id.Compare(h.Floor) > 0 {
 		h.Floor = id
@@ -81,8 +81,8 @@ func (h *Open) blockKey(id ulid.ULID) []byte {
 	return h.writer.key
 }
 
-// Add stores a new block and queues it at the log time at. It returns false, and changes nothing, if the block must be indexed
-// instead. decoder must be the decoder that produced the block.
+// Add stores a new block and queues it at the given log time. It returns false, and changes nothing, if the block must be indexed
+// instead. The given decoder must be the one that produced the block.
 func (h *Open) Add(id ulid.ULID, block *metastorev1.BlockMeta, decoder *metastorev1.BlockDecoder, at int64) (bool, error) {
 	if !h.Started || h.Indexing || len(h.Blocks) >= MaxBlocks || block.GetCompactionLevel() != Level {
 		return false, nil

@@ -47,9 +47,9 @@ type Writer struct {
 
 func (w *Writer) rows() Rows { return Held(w.Tx, w.Of, w.Operation) }
 
-// Take installs rows from the source group, which are sorted by name. If whole is set, the rows are the complete contents of that
-// span, and Take first deletes all other rows in it. If it reaches limit deletions, it stops and returns true, and the caller
-// must send the same rows again.
+// Take installs rows from the source group, which are sorted by name. If the parameter whole is not nil, the rows are the complete
+// contents of that span, so Take first deletes all other stored rows in the span. If the number of deletions reaches the given
+// limit, Take stops and returns true, and the caller must send the same rows again.
 func (w *Writer) Take(rows []*raftlogv1.MovedRow, whole *raftlogv1.MovedSpan, limit int) (more bool, err error) {
 	if whole != nil {
 		gone, err := w.unlisted(rows, whole, limit)
@@ -77,7 +77,8 @@ func (w *Writer) Take(rows []*raftlogv1.MovedRow, whole *raftlogv1.MovedSpan, li
 	return false, nil
 }
 
-// unlisted returns the names of up to limit stored rows in a span that are not among rows. It skips deletion records.
+// unlisted returns the names of the stored rows in a span that are missing from the given list of rows. It returns at most the
+// given number of names, and skips deletion records.
 func (w *Writer) unlisted(rows []*raftlogv1.MovedRow, whole *raftlogv1.MovedSpan, limit int) ([][]byte, error) {
 	listed := map[string]bool{}
 	for _, row := range rows {
@@ -100,7 +101,8 @@ func (w *Writer) unlisted(rows []*raftlogv1.MovedRow, whole *raftlogv1.MovedSpan
 }
 
 // sweep drops the index shards that became empty when rows were removed. This is needed if an earlier copy stopped in the middle
-// of an index shard: its record never arrived, so its rows are removed one by one.
+// of an index shard. Normally an index shard is dropped together with its record row, but here the record never arrived, so the
+// shard's rows were removed one by one.
 func (w *Writer) sweep(gone [][]byte) error {
 	var swept []byte
 	for _, name := range gone {
@@ -125,11 +127,12 @@ func (w *Writer) sweep(gone [][]byte) error {
 // shardRows is the cost of removing an index shard, measured in rows.
 const shardRows = 100
 
-// Purge removes about limit rows that follow the name after. It returns the name of the last removed row, or nil if there was
-// none.
+// Purge removes rows that sort after the given row name, up to about the given limit. It returns the name of the last removed row,
+// or nil if there was none.
 //
 // The next call can continue from that name, because no earlier row can reappear: the group accepts no writes for the range, and
-// derived rows sort after their source row or are removed with it. Starting over would have to skip all deleted rows.
+// derived rows sort after their source row or are removed with it. Starting from the beginning each time would be slow, because
+// the cursor would have to skip all deleted rows.
 func (w *Writer) Purge(after []byte, limit int) (last []byte, err error) {
 	last = after
 	if len(after) == 0 {

@@ -16,8 +16,8 @@ func (s *modelState) becomes(move int, state uint8, visit modelVisit) {
 	visit(modelEvent{what: "directory: " + what, group: -1, move: move, copy: -1}, &n)
 }
 
-// direct generates the directory's events: it decides and ends an operation, and its leader sends the steps to the groups. The
-// leader does not wait for a response before it sends the next step.
+// direct generates the directory's events. The directory decides and ends an operation, and its leader sends the steps to the
+// groups. The leader does not wait for a response before it sends the next step.
 func (m *model) direct(s *modelState, i int, visit modelVisit) {
 	_, source := s.place(i)
 	target := 1 - source

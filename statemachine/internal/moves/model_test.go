@@ -108,12 +108,12 @@ const (
 	sealsEarly
 	// Different drivers use the same copy number.
 	sharesNumbers
-	// A lagging directory leader mistakes an operation that it does not know yet for an ended one, and has the target drop its
-	// rows.
+	// A lagging directory leader sees rows of an operation that it does not know yet. It wrongly assumes that the operation has
+	// ended, and tells the target group to drop the rows.
 	dropsUnknown
 )
 
-// model holds the limits of a search, and the rule or sender behaviour that is deliberately broken in it.
+// model holds the limits of a search, and says which rule or sender behaviour is deliberately broken during that search.
 type model struct {
 	moves, copies, writes int
 	rules                 Rules

@@ -8,10 +8,11 @@ import (
 	"github.com/skerrydb/skerry/statemachine/tombstones"
 )
 
-// A stream's jobs create tombstones for tenants' objects in the stream's group, whichever group owns the tenant. So a group can
-// have such tombstones for points that it does not own. They stay in the source when the points move, and the target may already
-// have its own. They are copied too, because they may equally be the tenant group's own. The copy has a separate table tag, and a
-// name suffix that avoids collisions in the target.
+// A stream's jobs create tombstones for tenants' objects. These tombstones are stored in the stream's group, whichever group owns
+// the tenant, so a group can have them for points that it does not own. When a range moves, such tombstones stay in the source
+// group, and the target group may already have some of its own. They are still copied to the target, because the source may also
+// have created them as the tenant's owner. The copies are sent under a separate table tag, and their names get a suffix that
+// avoids collisions in the target.
 
 func (r Rows) suffix() string { return fmt.Sprintf(tombstones.MovedSuffix, r.operation) }
 
@@ -23,7 +24,8 @@ func (r Rows) movedName(name string) string {
 	return name + r.suffix()
 }
 
-// held converts a row's key as it is sent to the key in this group's store. They differ only for renamed tombstones.
+// held converts a row's key from the form in which it is sent to the form in this group's store. The two forms differ only for
+// renamed tombstones.
 func (r Rows) held(tag byte, key []byte) []byte {
 	if tag != tagShared || r.sent || len(key) == 0 {
 		return key

@@ -44,7 +44,7 @@ func Held(tx *kv.Tx, of *clusterv1.Range, operation uint64) Rows {
 // After lists the rows that follow a name. An empty name lists all rows.
 func (r Rows) After(name []byte) iter.Seq2[Row, error] { return r.Span(name, nil) }
 
-// Span lists the rows that follow name, up to and including last. An empty last means no upper limit.
+// Span lists the rows after the first given name, up to and including the second. An empty second name means no upper limit.
 func (r Rows) Span(name, last []byte) iter.Seq2[Row, error] {
 	return func(yield func(Row, error) bool) {
 		for _, t := range tables {
@@ -197,7 +197,7 @@ func (r Rows) Get(name []byte) ([]byte, error) {
 	return peek(rows, key, func(stored []byte) ([]byte, error) { return portableRow(key, stored) })
 }
 
-// peek reads a row and passes a copy of its value to read. It returns nil if the row is missing.
+// peek reads a row and passes a copy of its value to the given function. It returns nil if the row is missing.
 func peek(bucket *kv.Bucket, key []byte, read func(stored []byte) ([]byte, error)) ([]byte, error) {
 	var copied []byte
 	if !bucket.Peek(key, func(stored []byte) { copied = present(stored) }) {
@@ -230,8 +230,8 @@ func IsShard(name []byte) bool {
 	return name[0] == tagShards && ok && len(rest) == 0
 }
 
-// Share estimates the fraction of a range that comes before a row. It assumes that nearly all data is in index shards, and that
-// their points are spread evenly.
+// Share estimates the fraction of a range's data that comes before a row. It assumes that nearly all data is in index shards, and
+// that the index shards are spread evenly over the range.
 func Share(of *clusterv1.Range, name []byte) float64 {
 	switch {
 	case len(name) == 0 || name[0] < tagShards:

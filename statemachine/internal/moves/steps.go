@@ -45,7 +45,7 @@ const (
 	OnlyNewerCopies
 	// SealedStays keeps a range sealed until the directory has decided, because the target may become the owner at any moment.
 	SealedStays
-	// OnlyPresentCopy refuses FENCE and SEAL from any copy but the current one, because the target may lack that copy's rows.
+	// OnlyPresentCopy accepts FENCE and SEAL only for the current copy, because the target may lack the rows of any other copy.
 	OnlyPresentCopy
 	// FencedFirst requires FENCE before SEAL, because the target has only the writes up to the fence.
 	FencedFirst

@@ -60,8 +60,8 @@ func Store(tx *kv.Tx, operation uint64, m *raftlogv1.Move) error {
 	return rows.Put(key, encoded)
 }
 
-// Route adjusts the result of an ownership check for the group's moves. A nil result means that the group serves the span. The
-// source refuses writes once it is fenced, and reads once it is sealed.
+// Route takes the result of an ownership check, and adjusts it for the moves in which the group takes part. A nil result means
+// that the group serves the span. The source of a move refuses writes once the range is fenced, and reads too once it is sealed.
 func Route(group uint64, moves []*raftlogv1.Move, ref *clusterv1.RangeRef, refusal *clusterv1.RouteError, reads bool) *clusterv1.RouteError {
 	for _, m := range moves {
 		if !m.GetBefore().Overlaps(ref) {
@@ -70,8 +70,8 @@ func Route(group uint64, moves []*raftlogv1.Move, ref *clusterv1.RangeRef, refus
 		switch m.GetState() {
 		case raftlogv1.Move_STATE_FENCED, raftlogv1.Move_STATE_SEALED:
 			if refusal == nil && (!reads || m.GetState() == raftlogv1.Move_STATE_SEALED) {
-				// The move will be decided within milliseconds. This reason makes routers of all releases retry on the same
-				// replica.
+				// The move will be decided within milliseconds, so the router should retry on the same replica. Routers of all
+				// releases do that for EPOCH_AHEAD.
 				return &clusterv1.RouteError{Reason: clusterv1.RouteError_REASON_EPOCH_AHEAD}
 			}
 		case raftlogv1.Move_STATE_RECEIVING, raftlogv1.Move_STATE_COMPLETE:

@@ -39,7 +39,8 @@ const (
 type table struct {
 	tag    byte
 	bucket func(clusterv1.Keyspace) []byte
-	// parts returns the sorted key spans that contain a range's rows. read filters out any other rows in them.
+	// parts returns the sorted key spans that contain a range's rows. The spans may contain other rows too, which the function
+	// read filters out.
 	parts func(*clusterv1.Range) []part
 	// read returns a row's value in a form that does not depend on the group, or nil if the row is not in the range.
 	read func(r Rows, key, value []byte) ([]byte, error)
@@ -119,7 +120,8 @@ func outboxPoints(r *clusterv1.Range) (parts []part) {
 	return parts
 }
 
-// outboxPairs covers all of the outbox's pair rows. They are keyed by tenant, so a stream's rows can be anywhere among them.
+// outboxPairs returns a span over all outbox rows that belong to a pair of stream and tenant. These rows are keyed by tenant
+// first, so a stream's rows can be anywhere among them.
 func outboxPairs(r *clusterv1.Range) []part {
 	if r.GetKeyspace() != clusterv1.Keyspace_KEYSPACE_STREAM {
 		return nil
@@ -167,8 +169,8 @@ func readDeletion(r Rows, key, value []byte) ([]byte, error) {
 	return present(value), nil
 }
 
-// release encodes a tombstone for the target, and detaches it from its job if that job does not move too. The tombstone then
-// waits for a new job in the target, so its objects are deleted twice.
+// release encodes a tombstone for the target group. If the tombstone's job does not move too, the copy is detached from that job
+// and waits for a new job in the target. Its objects are then deleted twice, once by each group's job.
 func (r Rows) release(t *raftlogv1.Tombstone) ([]byte, error) {
 	if t.GetJob() == "" {
 		return t.MarshalVT()

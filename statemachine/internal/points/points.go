@@ -1,5 +1,5 @@
-// Package points tests whether points are in the spans of a request. There can be thousands of both, because a query of many
-// tenants has a span for each tenant.
+// Package points tests whether points of the hash space are in the spans of a request. A request can involve thousands of points
+// and thousands of spans, because a query of many tenants has a span for each tenant.
 package points
 
 import (
@@ -60,7 +60,7 @@ func (s Set) Has(keyspace clusterv1.Keyspace, point uint64) bool {
 	return s.any(keyspace, point, point)
 }
 
-// any reports whether any point from first to last is in the set.
+// any reports whether the set contains at least one point of the inclusive interval [first, last].
 func (s Set) any(keyspace clusterv1.Keyspace, first, last uint64) bool {
 	pieces := s.of(keyspace)
 	i := sort.Search(len(pieces), func(i int) bool { return pieces[i].last >= first })

@@ -16,10 +16,10 @@ import (
 
 // These values affect the results of commands, so they must never change.
 const (
-	// Kept is how long a row stays after its last change. The extra hour guarantees a full day, even if log time runs 1 % fast
-	// and the record of a client's add is renewAfter old.
+	// Kept is how long a row stays after its last change. It is one hour more than a day, to guarantee a full day even in the
+	// worst case: log time runs 1 % fast, and the stored time of a client's last add lags by up to renewAfter.
 	Kept = 25 * time.Hour
-	// renewAfter is the age at which the record of a client's add is rewritten by the next add.
+	// renewAfter is how old the stored time of a client's last add must be before the next add updates it.
 	renewAfter = 30 * time.Minute
 )
 
@@ -122,8 +122,9 @@ func (w Writer) NoteAdd(of Owner, now int64) error {
 	return w.Put(Row{Owner: of, ChangedAt: now})
 }
 
-// Remember records that compaction has replaced some blocks. Nearly all tenant blocks come from compaction, so no client can
-// repeat their adds. Tenant blocks are therefore recorded only in shards to which a client has recently added blocks.
+// Remember records that compaction has replaced some blocks, so that a client's repeated add cannot bring them back. Nearly all
+// tenant blocks were made by compaction and not added by a client, so no such repeat can happen for them. Tenant blocks are
+// therefore recorded only in shards to which a client has recently added blocks.
 func (w Writer) Remember(of Owner, ids []ulid.ULID, now int64) error {
 	if of.Tenant != "" {
 		_, added, err := w.changedAt(of.key())
@@ -138,7 +139,7 @@ func (w Writer) Remember(of Owner, ids []ulid.ULID, now int64) error {
 		if err != nil {
 			return err
 		}
-		// Merge only the ids up to the row's last id into the row, so that its key stays the same.
+		// Merge into the row only the ids that do not exceed its last id. The last id is part of the row's key, which must stay the same.
 		count := slices.IndexFunc(ids, func(id ulid.ULID) bool { return bytes.Compare(id[:], held.last()) > 0 })
 		if count < 0 || len(held.IDs) == 0 {
 			count = len(ids)
@@ -234,7 +235,7 @@ func (w Writer) remove(ordered []byte) error {
 	return w.tx.Bucket(rowsName).Delete(ordered[timeBytes:])
 }
 
-// Expire removes the oldest rows that have not changed for Kept, at most limit of them.
+// Expire removes rows that have not changed for the duration Kept, oldest first. It removes at most the given number of rows.
 func (w Writer) Expire(now int64, limit int) error {
 	before := now - int64(Kept)
 	if w.known.oldest >= before {
@@ -249,8 +250,8 @@ func (w Writer) Expire(now int64, limit int) error {
 	return err
 }
 
-// oldestRows returns the order keys of up to limit rows that last changed before a time. It caches the time of the next row and
-// starts there in the next call, so that it does not have to skip recently deleted rows.
+// oldestRows returns the keys in "replaced-order" of the rows that last changed before the given time, up to the given limit. It
+// remembers the time of the next row, and the next call starts there, so that it does not have to skip recently deleted rows.
 func (w Writer) oldestRows(before int64, limit int) ([][]byte, error) {
 	from := orderKey(w.known.oldest, nil)
 	w.known.oldest = math.MaxInt64
