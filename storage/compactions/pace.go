@@ -12,15 +12,16 @@ type Pace struct {
 	// Gather is how long a flushed table waits for more tables before they are compacted together. It does not apply while a
 	// compaction is already running. On a busy node, 15 s saves about 4% of the CPU time.
 	Gather time.Duration
-	// Rest pauses optional compactions after a tombstone-density compaction, for Rest times that compaction's duration. Queues
-	// fill every table with deleted rows, so Pebble would otherwise rewrite the lowest level for each table.
+	// Rest sets the pause of optional compactions after a tombstone-density compaction (one of a table with many deleted rows).
+	// The pause is that compaction's duration multiplied by Rest. Data that is used as a queue leaves deleted rows in every
+	// table, so without the pause Pebble would rewrite the lowest level once per table.
 	Rest int
 }
 
 const (
-	// gatherMax is the maximum number of flushed tables that wait, because reads have to search each of them.
+	// gatherMax limits how many flushed tables may wait for compaction. It is low because reads have to search each of them.
 	gatherMax = 6
-	// restMax is the longest pause, because deleted rows take up disk space.
+	// restMax limits the pause of optional compactions, because deleted rows take up disk space until they are compacted.
 	restMax = 3 * time.Minute
 	// pausedPollInterval is how often the scheduler checks whether a pause is over or a waiting compaction has become required.
 	pausedPollInterval = time.Second
@@ -28,8 +29,8 @@ const (
 	denseReason = "tombstone-density"
 )
 
-// flushed starts the Gather delay, or ends it early once gatherMax tables wait. Pebble calls it with its lock held, before it
-// requests a compaction.
+// flushed handles the end of a flush. It starts the delay of Pace.Gather, or ends that delay early once gatherMax tables are
+// waiting. Pebble calls it with Pebble's lock held, before requesting a compaction.
 func (s *Scheduler) flushed(info pebble.FlushInfo) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -10,9 +10,10 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Scheduler lets one Pebble store run as many concurrent compactions as its options allow, like Pebble's default scheduler.
-// The default scheduler polls ten times a second, which is a large part of an idle node's CPU use. This scheduler polls only
-// while compactions are running or paused (see Pace), because an idle store gets its next compaction when it asks.
+// Scheduler lets one Pebble store run as many concurrent compactions as its options allow, like Pebble's default scheduler. The
+// default scheduler polls ten times a second, which is a large part of an idle node's CPU use. This scheduler polls only while
+// compactions are running or paused (see Pace). An idle store needs no polling, because its next request for a compaction is
+// granted directly.
 //
 // A Scheduler can also delay compactions after the store is opened, so that the backlog of the previous process does not take
 // CPU from the startup. The delay ends early if writes need a compaction; see Open.
@@ -33,7 +34,7 @@ type Scheduler struct {
 	running  int  // number of compactions that are running or being offered
 	deferred bool // an optional compaction is waiting for the pause to end
 	granting bool
-	again    bool // the state changed while grant was running, so it must loop again
+	again    bool // the state changed while Scheduler.grant was running, so grant must loop again
 	closed   bool
 	settled  sync.Cond // signalled when granting ends
 }
@@ -57,8 +58,8 @@ func New(after time.Duration) *Scheduler {
 	return s
 }
 
-// Open opens a store whose compactions are delayed by the given duration, unless that would stall writes. Each start can add a
-// table to L0, so a crash-looping process would otherwise reach the write stall threshold.
+// Open opens a store whose compactions are delayed by the given duration, unless the delay would stall writes. Without that
+// exception, a crash-looping process would reach the write stall threshold, because each start can add a table to L0.
 func Open(dir string, options *pebble.Options, after time.Duration) (*pebble.DB, error) {
 	return OpenPaced(dir, options, after, Pace{})
 }
@@ -81,7 +82,7 @@ func OpenPaced(dir string, options *pebble.Options, after time.Duration, pace Pa
 	return db, err
 }
 
-// both returns a function that calls first, and then second unless it is nil.
+// both returns a function that calls the two given functions in order. The second function may be nil.
 func both[T any](first, second func(T)) func(T) {
 	if second == nil {
 		return first
@@ -120,7 +121,7 @@ func (s *Scheduler) endDelay() {
 	}
 }
 
-// Unregister implements pebble.CompactionScheduler. After it nothing is granted.
+// Unregister implements pebble.CompactionScheduler. No compaction is granted after it has returned.
 func (s *Scheduler) Unregister() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -132,8 +133,8 @@ func (s *Scheduler) Unregister() {
 	}
 }
 
-// TrySchedule implements pebble.CompactionScheduler. Pebble calls it with its lock held and keeps a refused compaction
-// waiting, so a later grant finds that compaction.
+// TrySchedule implements pebble.CompactionScheduler. Pebble calls it with Pebble's lock held. If the request is refused, Pebble
+// keeps the compaction waiting, so Scheduler.grant can start it later.
 func (s *Scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -141,10 +142,10 @@ func (s *Scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 		return false, nil
 	}
 	if s.running >= s.db.GetAllowedWithoutPermission() {
-		s.again = true // a slot that is being offered may turn out to be free
+		s.again = true // s.running includes a slot that is being offered, and Pebble may still decline that slot
 		return false, nil
 	}
-	if s.rests() { // only offer can find out whether the compaction is optional
+	if s.rests() { // only Scheduler.offer can find out whether the compaction is optional
 		s.again = true
 		s.pollTimer.Reset(0)
 		return false, nil

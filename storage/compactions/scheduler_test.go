@@ -143,7 +143,8 @@ func TestFewerBecomeAllowed(t *testing.T) {
 	s.is(t, 1, 1)
 }
 
-// If a request is refused because a slot is being offered, and the offer is declined, the request must be granted immediately.
+// A request for a compaction is refused while the scheduler is offering the free slot to the store. If the store declines that
+// offer, the refused request must be granted immediately.
 func TestRefusedDuringAnOffer(t *testing.T) {
 	s := newStore(1)
 	s.ask(1)

@@ -10,7 +10,7 @@ type arena struct {
 	free     []byte // the unused rest of the current block
 	pool     *blockPool
 	borrowed []*[arenaBlockBytes]byte
-	first    [1]*[arenaBlockBytes]byte // initial backing array of borrowed, which saves an allocation
+	first    [1]*[arenaBlockBytes]byte // initial backing array of the slice a.borrowed, which saves an allocation
 }
 
 const (

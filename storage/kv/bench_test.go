@@ -193,7 +193,8 @@ func boltPut(db *bolt.DB, from, n int, order func(int) int) error {
 	})
 }
 
-// compare runs both functions repeatedly and reports the time per operation. Each call performs ops operations.
+// compare runs both functions repeatedly and reports the time per operation. The parameter ops is the number of operations that
+// one call of either function performs.
 func compare(b *testing.B, ops int, ours, theirs func(b *testing.B)) {
 	n := b.N
 	b.ResetTimer()

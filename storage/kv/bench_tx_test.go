@@ -2,9 +2,9 @@ package kv
 
 import "testing"
 
-// BenchmarkTx measures how fast a transaction reads its own writes. Each transaction runs 1000 steps on a full store and
-// commits. Get uses the hash index. Cursors use the indexed batch, which is built when the first cursor moves. The case "from
-// the start" indexes each write immediately.
+// BenchmarkTx measures how fast a transaction reads its own writes. Each transaction runs 1000 steps on a full store and commits.
+// Get finds the writes through the hash index (writeIndex). Cursors find them through Pebble's indexed batch, which is built when
+// the first cursor moves. The cases named "indexed from the start" index each write immediately instead.
 //
 //	go test ./storage/kv -run '^$' -bench BenchmarkTx -kv.rows 100000
 func BenchmarkTx(b *testing.B) {

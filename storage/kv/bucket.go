@@ -14,20 +14,21 @@ type Bucket struct {
 	tx *Tx
 	span
 
-	// row and alive cache the bucket's own row. They are current while bucketVersion equals tx.bucketVersion.
+	// The fields row and alive cache the bucket's own row and whether it exists. They are valid while bucketVersion equals
+	// tx.bucketVersion.
 	row           bucketRow
 	alive         bool
 	bucketVersion uint64
 
-	// fresh is set if this transaction created the bucket and all writes to it went through this handle. A name greater than top
-	// then cannot exist, which saves a lookup.
+	// fresh is set if this transaction created the bucket and all writes to it went through this handle. In that case no name
+	// greater than b.top can exist, so such a name needs no lookup.
 	fresh   bool
 	removed uint64 // value of tx.removed when the bucket was created
 	top     []byte // the greatest name written
 	used    bool   // the handle was used since the last eviction pass over tx.handles
 }
 
-// isNew reports whether name is known to be absent from the bucket without a lookup.
+// isNew reports whether it is certain, without a lookup, that the bucket does not contain the name.
 func (b *Bucket) isNew(name []byte) bool {
 	return b.fresh && bytes.Compare(name, b.top) > 0
 }
@@ -69,8 +70,8 @@ func (b *Bucket) PrefixCursor(prefix []byte) *Cursor {
 }
 
 // HeadCursor returns a PrefixCursor optimized for a queue, in which the smallest names are deleted and greater ones are added.
-// The cost of First does not depend on how many names were deleted recently. The optimization applies only to read
-// transactions. If two prefixes overlap, it applies only to the prefix that was iterated first.
+// The cost of Cursor.First then does not depend on how many names were deleted recently. The optimization applies only to read
+// transactions. If HeadCursor is used with two overlapping prefixes, only the prefix that was iterated first is optimized.
 func (b *Bucket) HeadCursor(prefix []byte) *Cursor {
 	c := b.PrefixCursor(prefix)
 	c.head = !b.tx.writable
@@ -79,8 +80,8 @@ func (b *Bucket) HeadCursor(prefix []byte) *Cursor {
 
 func (b *Bucket) isRoot() bool { return b == &b.tx.root }
 
-// exists reports whether the bucket still exists, and refreshes the cached b.row. The root always exists and needs no refresh,
-// because its row holds only a sequence.
+// exists reports whether the bucket still exists, and refreshes the cached b.row. The root bucket always exists. Its cached row
+// needs no refresh, because that row holds only a sequence number.
 func (b *Bucket) exists() bool {
 	if b.isRoot() {
 		return true
@@ -105,7 +106,7 @@ func (b *Bucket) child(name []byte, end byte) []byte {
 	return key
 }
 
-// holdsBucket reports whether name is a nested bucket of b. The caller must have called exists.
+// holdsBucket reports whether name is a nested bucket of b. The caller must have called b.exists.
 func (b *Bucket) holdsBucket(name []byte) bool {
 	return b.row.nests && !b.isNew(name) && b.tx.has(b.child(name, endBucket))
 }
@@ -220,7 +221,7 @@ func (b *Bucket) NextSequence() (uint64, error) {
 	return v, nil
 }
 
-// setRow writes the bucket's own row. The caller must have called exists.
+// setRow writes the bucket's own row. The caller must have called b.exists.
 func (b *Bucket) setRow(row bucketRow) error {
 	if err := b.tx.setBucketRow(b.prefix, row); err != nil {
 		return err

@@ -67,7 +67,8 @@ func (b *Bucket) create(name []byte) (*Bucket, error) {
 	return known, nil
 }
 
-// prepareNest prepares b for a new nested bucket. It checks that no key has the name, and sets the nests flag in b's row.
+// prepareNest prepares b for a new nested bucket. It checks that no key has the same name, and sets the flag in b's row that says
+// that b has nested buckets.
 func (b *Bucket) prepareNest(name []byte) error {
 	if len(b.prefix) > maxHolderBytes {
 		return ErrKeyTooLarge
@@ -131,7 +132,7 @@ func (tx *Tx) removeSpan(s span) error {
 	tx.removed++
 	tx.changed.span(s.prefix)
 	if tx.follower != nil {
-		defer func() { tx.bucketVersion++ }() // the follower may open handles of the buckets being deleted
+		defer func() { tx.bucketVersion++ }() // the Tx.Follow callback may open handles of the buckets being deleted
 	}
 	if !all {
 		if tx.follower != nil {
@@ -147,7 +148,8 @@ func (tx *Tx) removeSpan(s span) error {
 	return nil
 }
 
-// firstRows returns up to limit row keys of a span, starting with the bucket's own row, and whether the span has no more.
+// firstRows returns the first row keys of a span, starting with the bucket's own row, up to the given limit. It also reports
+// whether these are all rows of the span.
 func (tx *Tx) firstRows(s span, limit int) (keys [][]byte, all bool) {
 	it := tx.newIterator(s.prefix, s.upper)
 	defer tx.freeIterator(it)
@@ -161,8 +163,7 @@ func (tx *Tx) firstRows(s span, limit int) (keys [][]byte, all bool) {
 	return keys, !ok
 }
 
-// MoveBucket moves the bucket child from src to dst, where nil means the root. See
-// Bucket.MoveBucket.
+// MoveBucket moves the nested bucket with the given name from src to dst. A nil src or dst means the root. See Bucket.MoveBucket.
 func (tx *Tx) MoveBucket(child []byte, src, dst *Bucket) error {
 	if src == nil {
 		src = &tx.root
@@ -173,8 +174,8 @@ func (tx *Tx) MoveBucket(child []byte, src, dst *Bucket) error {
 	return src.MoveBucket(child, dst)
 }
 
-// MoveBucket moves the nested bucket named key from b to dst, with all its contents and sequences. It rewrites every row.
-// Moving a bucket into itself returns ErrIncompatibleValue. After an error, nothing has changed.
+// MoveBucket moves the nested bucket with the given name from b to dst, with all its contents and sequences. It rewrites every
+// row. Moving a bucket into itself returns ErrIncompatibleValue. After an error, nothing has changed.
 func (b *Bucket) MoveBucket(key []byte, dst *Bucket) error {
 	tx := b.tx
 	if tx.db == nil || dst.tx.db == nil {
@@ -220,9 +221,9 @@ func (b *Bucket) MoveBucket(key []byte, dst *Bucket) error {
 	return tx.removeSpan(from)
 }
 
-// checkMove checks that the bucket with span s, nested in the bucket with row key parent, can be moved to the row key to. It
-// returns ErrTxTooLarge if the move does not fit in this transaction, and ErrKeyTooLarge if the path of a nested bucket would
-// become too long.
+// checkMove checks that a bucket can be moved. The arguments are the bucket's span, the row key of its current parent, and its
+// new row key. checkMove returns ErrTxTooLarge if the move does not fit in this transaction, and ErrKeyTooLarge if the path of a
+// nested bucket would become too long.
 func (tx *Tx) checkMove(s span, parent, to []byte) error {
 	it := tx.newIterator(s.prefix, s.upper)
 	defer tx.freeIterator(it)

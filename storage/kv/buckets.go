@@ -9,14 +9,14 @@ import (
 	"sync/atomic"
 )
 
-// bucketCache caches a namespace's bucket rows, including misses, so that transactions can open the same buckets again without
-// a read. The contents are valid for one version. A commit that changes a bucket row creates the next version, and the rows
-// that it did not change stay cached.
+// bucketCache caches a namespace's bucket rows, and also the lookups that found no bucket, so that transactions can open the same
+// buckets again without a read. The cache has a version number, and serves only transactions of that version. A commit that
+// changes a bucket row advances the version. The rows that the commit did not change stay cached.
 type bucketCache struct {
 	version atomic.Uint64 // odd while a change is being applied
 
 	mu   sync.RWMutex
-	of   uint64 // the version for which rows is valid
+	of   uint64 // the version for which the cached rows are valid
 	rows map[string]bucketLookup
 }
 
@@ -54,8 +54,8 @@ func (c *bucketCache) changeSome(rows *bucketChanges, fn func() error) error {
 	})
 }
 
-// during calls take, which takes a snapshot, and returns the cache version that matches the snapshot. It returns noVersion if
-// a change ran at the same time.
+// during runs the given function, which takes a snapshot of the store, and returns the cache version that matches that snapshot.
+// It returns noVersion if bucket rows were being changed at the same time.
 func (c *bucketCache) during(take func()) uint64 {
 	before := c.version.Load()
 	take()
@@ -149,8 +149,8 @@ func (c *bucketChanges) dropFrom(rows map[string]bucketLookup) {
 	}
 }
 
-// outermost sorts the prefixes and drops each one that starts with another. A row can then match only the last prefix that
-// sorts at or before it, which allows a binary search.
+// outermost sorts the prefixes, and drops every prefix that starts with another prefix of the list. The result allows a binary
+// search: the only prefix that a row can have is the last one that sorts at or before the row.
 func outermost(prefixes [][]byte) []string {
 	sorted := make([]string, len(prefixes))
 	for i, prefix := range prefixes {

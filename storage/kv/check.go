@@ -49,10 +49,13 @@ func describeRow(row []byte) string {
 // maxFaults is the maximum number of faults that one Check reports.
 const maxFaults = 100
 
-// Check reads every row of the namespace that the transaction sees, and returns up to 100 faults. It detects a missing or
-// malformed meta row, an impossible commit ID, rows outside any bucket, names that are badly encoded or too long, a name used
-// for both a key and a bucket, keys in the root, malformed bucket rows, nested buckets in a bucket that lacks the nests flag,
-// and paths that are too long.
+// Check reads every row of the namespace that the transaction sees, and returns up to 100 faults. It detects:
+//
+//   - a missing or malformed meta row, or an impossible commit ID;
+//   - rows outside any bucket, and keys in the root;
+//   - names that are badly encoded or too long, and paths that are too long;
+//   - a name that is used for both a key and a bucket;
+//   - malformed bucket rows, and buckets that have nested buckets but are not flagged as having any.
 //
 // Check only reads, so it works on a read-only store. It returns an error if it could not finish: the context ended, the
 // transaction is closed, or a file is unreadable.
@@ -88,7 +91,7 @@ type checker struct {
 	meta   bool // the meta row has been seen
 	rows   bool // a row other than the meta row has been seen
 	walk   *walker
-	marks  []bool // the nests flag of each bucket on the current path
+	marks  []bool // for each bucket on the current path, whether it is flagged as having nested buckets
 	faults []Fault
 }
 

@@ -15,16 +15,16 @@ type Cursor struct {
 	name   []byte      // name of the current element, even if it has since been deleted
 	kind   elementKind // kind of the current element when the cursor reached it
 
-	// it is the iterator borrowed from the transaction. If it is nil, the next move borrows one and seeks.
+	// The field it holds the iterator borrowed from the transaction. While it is nil, the next move borrows an iterator and seeks.
 	it    rowstore.Iterator
 	slot  int    // index of this cursor in tx.iters.lent or tx.iters.lending
 	onRow bool   // the iterator is positioned on a row of the current element
 	seen  uint64 // value of tx.writes when the iterator was last refreshed
-	own   uint64 // like seen, but also advanced by this cursor's own deletions
+	own   uint64 // like c.seen, but also advanced by this cursor's own deletions
 	dir   int    // direction of the last move: forward, backward, or 0 after First, Last or Seek
 
 	lending bool
-	nameBuf []byte // backing buffer of name in a lending cursor
+	nameBuf []byte // backing buffer of c.name in a LendingCursor
 
 	lower, upper []byte // row key bounds of a prefix cursor; nil means the whole bucket
 	head         bool   // see HeadCursor
@@ -177,8 +177,8 @@ func (c *Cursor) sees() bool {
 	return c.it != nil && (c.seen == writes || c.own == writes)
 }
 
-// trusts reports whether the iterator can move in direction dir without a refresh. The cursor's own deletions do not matter
-// while it keeps its direction, because it has already passed them.
+// trusts reports whether the iterator can move in the given direction without a refresh. Rows that this cursor deleted need no
+// refresh as long as the direction stays the same, because the iterator has already passed them.
 func (c *Cursor) trusts(dir int) bool {
 	if c.it != nil && c.seen == c.bucket.tx.writes {
 		return true
@@ -214,8 +214,8 @@ func (c *Cursor) refreshFor(dir int) {
 	}
 }
 
-// arrive updates the cursor after its iterator has moved. If the iterator found no row, the cursor's placement becomes
-// otherwise; the value placed keeps the cursor on its previous element.
+// arrive updates the cursor after its iterator has moved. If the iterator found no row, c.place is set to the last argument.
+// Passing the constant placed there keeps the cursor on its previous element.
 func (c *Cursor) arrive(valid bool, dir int, otherwise placement) (key, value []byte) {
 	if !valid {
 		if err := c.it.Error(); err != nil {
@@ -309,9 +309,9 @@ func (c *Cursor) release() {
 // tracks its position by name. So cursors need no closing, and many cursors share a few iterators.
 type iterators struct {
 	idle    []rowstore.Iterator
-	lent    []*Cursor // copying cursors that hold an iterator
-	lending []*Cursor // lending cursors that hold an iterator; it is never taken from them
-	victim  int       // index in lent of the cursor that last lost its iterator
+	lent    []*Cursor // ordinary (copying) cursors that hold an iterator
+	lending []*Cursor // cursors from LendingCursor that hold an iterator, which is never taken from them
+	victim  int       // index in the list lent of the last cursor that lost its iterator
 }
 
 const (
@@ -366,8 +366,8 @@ func (its *iterators) holders(c *Cursor) *[]*Cursor {
 	return &its.lent
 }
 
-// takeOne takes the iterator from one copying cursor. Lending cursors keep theirs, because their callers use the iterator's
-// memory, so the total may exceed maxLentIterators.
+// takeOne takes the iterator away from one ordinary (copying) cursor. A LendingCursor keeps its iterator, because its caller uses
+// the iterator's memory. So the number of iterators in use may exceed maxLentIterators.
 func (tx *Tx) takeOne() {
 	its := &tx.iters
 	its.victim = (its.victim + 1) % len(its.lent)
@@ -388,7 +388,8 @@ func (tx *Tx) takeBack(c *Cursor) {
 	tx.freeIterator(it)
 }
 
-// close closes all iterators, so cursors seek with new ones. It ignores errors, which were reported when they occurred.
+// close closes all iterators, so each cursor's next move seeks with a new iterator. It ignores errors, because they were reported
+// when they occurred.
 func (its *iterators) close() {
 	for _, holders := range [][]*Cursor{its.lent, its.lending} {
 		for _, c := range holders {

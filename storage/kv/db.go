@@ -188,7 +188,7 @@ func (db *DB) Close() error {
 // closed.
 type gate struct {
 	mu     sync.Mutex
-	left   sync.Cond // signalled when inside drops to zero
+	left   sync.Cond // signalled when the number of operations in flight drops to zero
 	open   bool
 	inside int
 }

@@ -133,7 +133,7 @@ func (d *differ) name(label string) []byte {
 	return []byte(rapid.SampledFrom(diffNames).Draw(d.t, label))
 }
 
-// key draws a name from a larger set, so that buckets get more entries.
+// key draws a name from a larger set than differ.name does, so that buckets get more entries.
 func (d *differ) key(label string) []byte {
 	if rapid.Bool().Draw(d.t, label+" from names") {
 		return d.name(label)

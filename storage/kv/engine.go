@@ -122,9 +122,9 @@ func (e *Engine) begin(store rowstore.Store) {
 	e.gate.init()
 }
 
-// Unlocked returns the reason why the store's directory is not locked, or nil if it is locked. Only a read-only store can be
-// unlocked, which happens if the lock file is missing or cannot be opened. Nothing then stops another process from writing to
-// the store, which would make reads fail.
+// Unlocked returns the reason why the store's directory is not locked, or nil if it is locked. Only a read-only store can be open
+// without the lock, which happens if the lock file is missing or cannot be opened. Nothing then stops another process from
+// writing to the store, and such writes would make this engine's reads fail.
 func (e *Engine) Unlocked() error { return e.dir.unlocked }
 
 // DB returns the database of a new or existing namespace. While the handle is open, calls for the same namespace return the
@@ -348,7 +348,7 @@ func (s *syncer) sync() error {
 type durable struct {
 	sync    func() error  // makes all applied commits durable
 	written atomic.Uint64 // number of commits applied
-	safe    uint64        // value of written at the last successful sync; only the running flush uses it
+	safe    uint64        // value of d.written at the last successful sync; only the running flush uses it
 }
 
 // flush returns nil when everything applied before the call is durable.

@@ -34,8 +34,8 @@ type engineDir struct {
 	unlocked error // why a read-only directory could not be locked
 }
 
-// openDir checks and locks the directory, and initializes it if needed. It does not modify a directory that it rejects or
-// opens read-only. A read-only open takes a shared lock, and only if the lock file exists and can be opened.
+// openDir checks and locks the directory, and initializes it if needed. It does not modify a directory that it rejects or opens
+// read-only. A read-only open takes a shared lock, or no lock if the lock file is missing or cannot be opened.
 func openDir(vfsys vfs.FS, path string, readOnly bool) (*engineDir, error) {
 	if path == "" {
 		return nil, errors.New("kv: empty path")

@@ -14,8 +14,9 @@ import (
 	"github.com/skerrydb/skerry/storage/paced"
 )
 
-// flushDelayDeleteRange is how long a range deletion may stay in the memtable before it forces a flush. Block compaction
-// empties index shards all the time, and each flush costs as much as writing thousands of rows.
+// flushDelayDeleteRange is how long a range deletion may stay in the memtable before it forces a flush. The delay is long because
+// range deletions are frequent: the compaction of Pyroscope's blocks empties index shards all the time. Each flush costs as much
+// as writing thousands of rows.
 const flushDelayDeleteRange = time.Minute
 
 // engineEvents is Pebble's event listener and logger. It logs warnings and errors, counts write stalls, and notifies waiting
@@ -100,7 +101,7 @@ func (e *engineEvents) backgroundError(err error) {
 	}
 }
 
-// flushFailures returns a channel that receives the next flush error. The caller must call end to unsubscribe.
+// flushFailures returns a channel that receives the next flush error. The caller must call the returned function to unsubscribe.
 func (e *engineEvents) flushFailures() (failed <-chan error, end func()) {
 	waiting := make(chan error, 1)
 	e.mu.Lock()

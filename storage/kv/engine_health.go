@@ -11,7 +11,7 @@ import (
 // health tracks the conditions that block writes. A write stall lasts from its begin event to its end event. A flush or
 // compaction failure lasts until the next success. A slow disk lasts while the health check keeps reporting it.
 //
-// Pebble retries failed background work immediately and forever, so pace adds a backoff.
+// Pebble retries failed background work immediately and forever, so the field pace adds a backoff.
 type health struct {
 	mu         sync.Mutex
 	stall      string // the reason of a write stall, "" if there is none
@@ -26,7 +26,8 @@ type health struct {
 const (
 	// slowDiskAfter is the duration after which a file operation is reported as slow.
 	slowDiskAfter = 5 * time.Second
-	// slowDiskMemory is how long a slow-disk report stays valid. It exceeds the interval between two reports of one operation.
+	// slowDiskMemory is how long a slow-disk report stays valid. It is longer than the interval at which the same hanging
+	// operation is reported again.
 	slowDiskMemory = 5 * time.Second
 )
 

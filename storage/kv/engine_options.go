@@ -20,9 +20,8 @@ import (
 type Durability int
 
 const (
-	// NoWAL writes no log. After a crash each namespace is at the state after some commit,
-	// in commit order; Engine.Sync makes everything committed before it durable. It is
-	// meant for state that a Raft log can replay.
+	// NoWAL writes no write-ahead log. After a crash, each namespace has all its commits up to some point, and none of the later
+	// ones. Engine.Sync makes all earlier commits durable. NoWAL is meant for state that can be replayed from a Raft log.
 	NoWAL Durability = iota
 	// WALNoSync writes a log but does not sync it on commit. It gives the same guarantee as NoWAL, but a crash loses less, and
 	// Engine.Sync costs one fsync instead of a flush.
@@ -144,9 +143,12 @@ const formatMajorVersion = pebble.FormatValueSeparation
 
 // pebbleOptions converts EngineOptions to Pebble's options.
 //
-// These alternatives were measured and rejected. Separating values of 512 bytes or more from their keys saves 40% of the CPU
-// time of loading and a third of the disk, but gets take twice as long, and seeks and scans 50% longer. Memtables of 64 MB
-// make ordered puts 10% faster, but need up to four times that much memory and more replay after a crash.
+// These alternatives were measured and rejected:
+//
+//   - Storing values of 512 bytes or more apart from their keys. That saves 40% of the CPU time for loading data, and a third
+//     of the disk. But gets take twice as long, and seeks and scans 50% longer.
+//   - Memtables of 64 MB. They make ordered puts 10% faster, but need up to four times 64 MB of memory, and more replay after
+//     a crash.
 func pebbleOptions(o EngineOptions, fs vfs.FS, events *engineEvents) *pebble.Options {
 	p := &pebble.Options{
 		FS:                 fs,
@@ -154,7 +156,7 @@ func pebbleOptions(o EngineOptions, fs vfs.FS, events *engineEvents) *pebble.Opt
 		ReadOnly:           o.ReadOnly,
 		ErrorIfNotExists:   o.ReadOnly,
 		DisableWAL:         o.Durability == NoWAL,
-		// Pebble charges its memtables, typically two, to the cache. Without this extra room, a 64 MB cache would hold nothing.
+		// Pebble counts its memtables, typically two, against the cache size. Without this extra room, a 64 MB cache would hold nothing.
 		CacheSize:     o.CacheBytes + 2*o.MemTableBytes,
 		MaxOpenFiles:  o.MaxOpenFiles,
 		MemTableSize:  uint64(o.MemTableBytes),
@@ -164,8 +166,9 @@ func pebbleOptions(o EngineOptions, fs vfs.FS, events *engineEvents) *pebble.Opt
 		// Allow four memtables, so that a burst during a flush does not stall every group on the node.
 		MemTableStopWritesThreshold: 4,
 
-		// Reads search every L0 sublevel, so compact from the first one (Pebble counts each sublevel twice). Thresholds of 4, 6 or 8
-		// made loading no faster. Stop writes late, because that stops all groups.
+		// Reads search every L0 sublevel, so start compacting as soon as there is one. That takes a threshold of 2, because
+		// Pebble counts each sublevel twice. Thresholds of 4, 6 or 8 did not make loading data faster. The threshold for stopping
+		// writes is high, because a write stall stops all groups.
 		L0CompactionThreshold: 2,
 		L0StopWritesThreshold: 40,
 
@@ -195,20 +198,21 @@ func pebbleOptions(o EngineOptions, fs vfs.FS, events *engineEvents) *pebble.Opt
 		// point read is no faster. A 512 KB index block gives tables of 16 to 64 MB a single-level index.
 		l.BlockSize = 32 << 10
 		l.IndexBlockSize = 512 << 10
-		// With 10 bits per key, about 1% of the gets of a missing key read a data block. Pebble skips the filter in the lowest level,
-		// where most gets find their key and the filter would only cost a cache miss.
+		// With 10 bits per key, only about 1% of the gets for a missing key have to read a data block. Pebble does not use the Bloom filter
+		// in the lowest level: most gets that reach that level find their key, so the filter would only cost a cache miss.
 		l.FilterPolicy = bloom.FilterPolicy(10)
 		if i > 0 {
 			p.TargetFileSizes[i] = 2 * p.TargetFileSizes[i-1]
 		}
 	}
-	// An ingest must be durable when it returns. A flushable ingest relies on the WAL, which NoWAL does not write.
+	// An ingest must be durable when it returns. Pebble's flushable ingests rely on the write-ahead log for that, and the mode
+	// NoWAL writes none.
 	p.Experimental.DisableIngestAsFlushable = func() bool { return true }
 	return p
 }
 
-// tableOptions returns the writer options for ingested tables. They match the lowest level, where the tables land if the
-// namespace was empty.
+// tableOptions returns the writer options for ingested tables. It uses the options of Pebble's lowest level, because the tables
+// end up in that level if the namespace was empty.
 func tableOptions(o EngineOptions, store *pebble.DB, fs vfs.FS, events *engineEvents) sstable.WriterOptions {
 	p := pebbleOptions(o, fs, events)
 	p.EnsureDefaults()

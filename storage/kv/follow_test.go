@@ -10,8 +10,8 @@ import (
 	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
-// A copy that a follower maintains must match the store after any transaction. The follower may read the transaction while it
-// is being notified.
+// A copy of the data that is maintained by a Tx.Follow callback must match the store after any transaction. The callback may read
+// from the transaction.
 func TestFollow(t *testing.T) {
 	slowtest.Skip(t)
 	for seed := range uint64(4) {

@@ -8,12 +8,12 @@ import (
 	"sync/atomic"
 )
 
-// heads caches the position of the first live row of each queue in a namespace. Consuming a queue leaves deleted rows at its
-// head until Pebble compacts them, and a scan from the start would have to skip them all every time. So heads records the row
-// that a HeadCursor found. In the same or a newer snapshot, only rows written since then can precede that row.
+// heads caches the position of the first live row (the head) of each queue in a namespace. Consuming a queue leaves deleted rows
+// at its start until Pebble compacts them, and every scan would have to skip them all. So the cache remembers the first row that
+// a HeadCursor found. In the same or a newer snapshot, only rows written after that scan can precede the remembered row.
 type heads struct {
-	// applied counts the commits that a new transaction is sure to see. begun is incremented earlier, before a commit becomes
-	// visible.
+	// The field applied counts the commits that a new transaction is sure to see. The field begun counts the same commits, but is
+	// incremented before a commit becomes visible.
 	applied atomic.Uint64
 
 	mu    sync.Mutex
@@ -25,11 +25,13 @@ type heads struct {
 type head struct {
 	lower, upper []byte
 
-	// No row exists in [lower, floor) in any snapshot that includes commit number since. floor is nil if it is unknown.
+	// The field floor is the key at which a scan may start, or nil if none is known. It is valid in every snapshot that includes
+	// the commit whose number is in the field since: such a snapshot has no row in [lower, floor).
 	floor []byte
 	since uint64
-	// sets holds the smallest row that each commit after commit number known wrote in this range. An entry is dropped when a later
-	// commit writes a smaller or equal row, so both commits and rows ascend.
+	// The field sets holds, for each recent commit, the smallest row that the commit wrote in this range. It covers the commits
+	// after the one whose number is in the field known. An entry is dropped when a later commit writes a smaller or equal row, so
+	// the entries ascend by both commit and row.
 	sets  []headSet
 	known uint64
 }
@@ -42,8 +44,8 @@ type headSet struct {
 // maxHeads limits the number of cached heads. When the limit is reached, the cache is cleared.
 const maxHeads = 256
 
-// maxHeadSets limits head.sets. A scan's result can be cached even if this many commits happened since its snapshot. It is a
-// variable so that a test can lower it.
+// maxHeadSets limits the length of head.sets. The first row that a scan found can still be cached if up to this many commits
+// happened after the scan's snapshot was taken. maxHeadSets is a variable so that a test can lower it.
 var maxHeadSets = 64
 
 // all returns the cached heads.
@@ -67,8 +69,8 @@ func holding(list []*head, row []byte) int {
 	return -1
 }
 
-// floor returns the key at which a scan from lower may start, for a snapshot that includes commit number at. It returns nil if
-// no such key is known.
+// floor returns the key to which a scan of the queue that starts at the given lower bound may skip, or nil if no such key is
+// known. The scan's snapshot must include the commit with the given number.
 func (h *heads) floor(lower []byte, at uint64) []byte {
 	list := h.all()
 	i := place(list, lower)
@@ -83,7 +85,7 @@ func (h *heads) floor(lower []byte, at uint64) []byte {
 	return nil
 }
 
-// found records that row is the first row in [lower, upper) in a snapshot that includes commit number at.
+// found records the first row that a scan found in [lower, upper). The scan's snapshot must include the commit with the given number.
 func (h *heads) found(lower, upper, row []byte, at uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -123,7 +125,8 @@ func (h *heads) remember(lower, upper []byte) *head {
 	return one
 }
 
-// commit lowers the heads to the rows in w, and then runs fn, which makes the transaction's writes visible.
+// commit records a transaction's writes, and moves each cached head position back if the transaction wrote a row before it. It
+// then runs fn, which makes the writes visible.
 func (h *heads) commit(w *headWrites, fn func() error) error {
 	h.mu.Lock()
 	h.begun++
@@ -162,7 +165,8 @@ func (h *heads) forget(fn func() error) error {
 	return fn()
 }
 
-// headWrites holds the smallest row that a transaction wrote in each head that existed when the transaction started.
+// headWrites holds, for each queue, the smallest row that a transaction wrote in it. It covers only the queues whose heads were
+// cached when the transaction started.
 type headWrites struct {
 	list []*head
 	rows [][]byte
@@ -178,8 +182,9 @@ func (w *headWrites) set(row []byte) {
 	}
 }
 
-// least returns the smallest row that the transaction wrote in the head, or nil if it wrote none. i is a hint for the head's
-// index. Writes to a head created after the transaction started were not tracked, so least returns that head's lower bound.
+// least returns the smallest row that the transaction wrote in the head's range, or nil if it wrote none. The parameter i is a
+// hint for the head's index in w.list. If the head was cached only after the transaction started, writes to its range were not
+// tracked, so least returns the range's lower bound to be safe.
 func (w *headWrites) least(i int, one *head) []byte {
 	if i >= len(w.list) || w.list[i] != one {
 		i = place(w.list, one.lower)

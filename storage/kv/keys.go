@@ -32,10 +32,12 @@ const (
 	namespaceLen = 1 + 8
 )
 
-// maxHolderBytes is the maximum row key length of a bucket that contains buckets. A row key is the path from the root, plus
-// two bytes per name and one per zero byte. The limit keeps a malicious stream from making a restore hold more than a few
-// hundred MB. Real programs do not reach it: it allows 64 levels of the longest all-zero names, 128 levels of other longest
-// names, and 350,000 levels of 10-byte names. One transaction reaches its 4 GiB limit at about 26,000 levels of 10-byte names.
+// maxHolderBytes is the maximum row key length of a bucket that contains buckets. A row key consists of the names on the path
+// from the root, plus two bytes per name and one extra byte for each zero byte in a name. The limit keeps a restore of a
+// malicious stream from using more than a few hundred MB of memory.
+//
+// Real programs do not reach the limit. It allows 128 levels of maximum-length names (64 if the names consist of zero bytes), or 350,000
+// levels of 10-byte names. For comparison, one transaction reaches its 4 GiB limit at about 26,000 levels of 10-byte names.
 const maxHolderBytes = 4 << 20
 
 // elementKind distinguishes keys from nested buckets.
@@ -82,7 +84,7 @@ func appendName(dst, name []byte) []byte {
 	}
 }
 
-// appendElement appends the escaped name with the terminator end.
+// appendElement appends the escaped name and its terminator, whose last byte is the given one.
 func appendElement(dst, name []byte, end byte) []byte {
 	return append(appendName(dst, name), byteEscape, end)
 }
@@ -98,8 +100,8 @@ func prefixEnd(prefix []byte) []byte {
 	return end
 }
 
-// cutElement decodes the first element of rest, which is a row key without its parent's prefix. It returns the name (appended
-// to dst), the element's kind, and the remaining bytes.
+// cutElement decodes the first path element of a row key from which the parent's prefix has been removed. It returns the name
+// (appended to dst), the element's kind, and the remaining bytes.
 func cutElement(dst, rest []byte) (name []byte, kind elementKind, tail []byte, err error) {
 	name = dst
 	for {
@@ -146,8 +148,9 @@ func newSpan(prefix []byte) span {
 	}
 }
 
-// bucketRow is the value of a bucket's own row: its sequence, and a flag that is set once it has had a nested bucket. While
-// the flag is clear, a put need not check whether its key names a bucket. So puts into plain data buckets read nothing.
+// bucketRow is the value of a bucket's own row: its sequence number, and a flag that is set once the bucket has had a nested
+// bucket. While the flag is clear, a put need not check whether a nested bucket has the same name as its key. So a put into a
+// bucket that holds only keys needs no read.
 type bucketRow struct {
 	sequence uint64
 	nests    bool

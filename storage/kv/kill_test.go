@@ -104,8 +104,8 @@ func TestKill(t *testing.T) {
 	}
 }
 
-// runAndKill starts a child process, and kills it after the given number of output lines. For each namespace, it returns the
-// last commit made and the last commit synced. before holds the commits from earlier rounds.
+// runAndKill starts a child process, and kills it after the given number of output lines. For each namespace, it returns the last
+// commit made and the last commit synced. The last argument holds the commit numbers that earlier rounds reached.
 func runAndKill(t *testing.T, dir string, mode Durability, lines int, before [killNamespaces]int) (done, synced [killNamespaces]int) {
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), envKillDir+"="+dir, fmt.Sprintf("%s=%d", envKillMode, mode))

@@ -128,8 +128,8 @@ func TestHugeValue(t *testing.T) {
 	}))
 }
 
-// TestManyHandles opens more buckets than a transaction caches handles for. Writes through a bucket's second handle must be
-// visible through its first.
+// TestManyHandles opens more buckets than fit into a transaction's cache of handles, so a bucket can get a second handle. Writes
+// through the second handle must be visible through the first.
 func TestManyHandles(t *testing.T) {
 	db := testDB(t)
 	update(t, db, func(tx *Tx) error {

@@ -53,10 +53,10 @@ const (
 	aloneMemTableBytes = 16 << 20
 )
 
-// Open opens the database in the directory path. If path is missing or is an empty file, Open creates the directory (but not
-// its parents) with the given mode plus search permission. Open waits while another handle holds the directory, and returns
-// ErrTimeout after Options.Timeout. It returns ErrInvalid if path holds something else. Unless NoSync is set, a commit that
-// has returned survives a crash of the machine.
+// Open opens the database in the directory at the given path. If the path is missing or is an empty file, Open creates the
+// directory (but not its parents), with the given mode plus execute permission. Open waits while another handle holds the
+// directory, and returns ErrTimeout after Options.Timeout. It returns ErrInvalid if the path holds something other than a
+// database. Unless NoSync is set, a commit that has returned survives a crash of the machine.
 func Open(path string, mode os.FileMode, options *Options) (*DB, error) {
 	if options == nil {
 		options = DefaultOptions

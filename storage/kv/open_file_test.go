@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestOpenTakesEmptyFile opens a path that holds an empty file from many goroutines at once, and expects a single database.
-// Open must reject and leave unchanged a non-empty file, and any file in read-only mode.
+// TestOpenTakesEmptyFile lets many goroutines open the same empty file at once, and expects them to create a single database.
+// Open must reject a non-empty file, and in read-only mode also an empty one. It must leave rejected files unchanged.
 func TestOpenTakesEmptyFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "db")
 	must(t, os.WriteFile(path, nil, 0o600))

@@ -58,9 +58,9 @@ func (s pebbleStore) Drop(n rowstore.Namespace) error {
 
 // Replace builds tables out of the rows and ingests them.
 //
-// The tables include a range deletion over the whole namespace. Everything in an ingested table gets one sequence number,
-// which is newer than all existing snapshots. So the deletion covers the old rows but not the new ones, and open readers see
-// no change. Excising the old rows would be cheaper, but would remove them from open snapshots.
+// The tables include a range deletion over the whole namespace. Everything in an ingested table gets the same sequence number,
+// which is newer than all existing snapshots. So the deletion covers the old rows but not the new ones, and open readers see no
+// change. Pebble's excise operation would remove the old rows more cheaply, but would also remove them from open snapshots.
 func (s pebbleStore) Replace(n rowstore.Namespace, fill func(add func(key, value []byte) error) error, swap func(apply func() error) error) error {
 	cover, err := s.holdsRows(n)
 	if err != nil {
@@ -87,8 +87,8 @@ func (s pebbleStore) Replace(n rowstore.Namespace, fill func(add func(key, value
 // flushTimeout is how long a restore waits for a write stall to end.
 const flushTimeout = time.Minute
 
-// flushWithTimeout is flush with a timeout, for callers that hold a lock. During a write stall even starting a flush blocks, and on a
-// full disk it would block forever.
+// flushWithTimeout flushes the memtables with a timeout, for callers that hold a lock. During a write stall even starting a flush
+// blocks, and on a full disk it would block forever.
 func (s pebbleStore) flushWithTimeout() error {
 	for deadline := time.Now().Add(flushTimeout); ; time.Sleep(10 * time.Millisecond) {
 		switch stalled, failing := s.events.health.writesWait(); {
@@ -197,17 +197,17 @@ func (v *pebbleView) Close() error {
 	return errors.Join(v.gets.close(), v.snap.Close())
 }
 
-// getter chooses how to do point reads of committed rows. Ascending reads share an iterator, which keeps its position in the
-// tables (0.5 µs per read instead of 1.9 µs). Other reads use Get, which stops at the first level that has the row.
+// getter chooses how to read single committed rows. Reads in ascending key order share an iterator, which keeps its position in
+// the tables (0.5 µs per read instead of 1.9 µs). Other reads use Pebble's Get, which stops at the first level that has the row.
 type getter struct {
 	it     *pebble.Iterator
 	last   []byte // key of the previous read
 	rising int    // score of recent reads in ascending order; see risingMin
 }
 
-// risingMin is the number of ascending reads after which the iterator is used. Random reads rarely reach it. A descending read
-// subtracts risingMin from the score, which is capped at 2*risingMin+1. So a long ascending run lets the next run use the
-// iterator from its first read.
+// risingMin is the score above which a getter uses its iterator. Each read in ascending key order adds 1 to the score, up to
+// 2*risingMin+1, and any other read subtracts risingMin. Random reads therefore rarely use the iterator. After a long ascending
+// run, the score stays high enough for the next run to use the iterator from its first read.
 const risingMin = 4
 
 // iterator returns the iterator with which to read key, or nil if a plain Get is better.
@@ -268,7 +268,7 @@ func (w *pebbleWriter) Get(key []byte) (value []byte, held io.Closer, found bool
 	return w.pebbleView.Get(key)
 }
 
-// Iterate returns an iterator over committed rows and, after Order, the writes.
+// Iterate returns an iterator over the committed rows. Once Order has been called, it also covers the batch's writes.
 func (w *pebbleWriter) Iterate(lower, upper []byte) (rowstore.Iterator, error) {
 	if w.indexed {
 		return pebbleIterate(w.batch, lower, upper)

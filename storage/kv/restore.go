@@ -12,8 +12,9 @@ import (
 // namespaces are not affected. The transaction ID becomes the stream's ID, or the last local ID plus one if that is greater.
 func (db *DB) Restore(r io.Reader) error { return db.RestoreAfter(r, nil, nil, nil) }
 
-// RestoreAfter is like Restore, but first passes the stream's value of key in the top-level bucket to seen, if the stream has
-// that key. If seen returns an error, the database is left unchanged.
+// RestoreAfter is like Restore, but lets the caller inspect one value before the database is replaced. If the stream has the
+// given key in the given top-level bucket, the callback is called with its value. If the callback returns an error, the database
+// is left unchanged.
 func (db *DB) RestoreAfter(r io.Reader, bucket, key []byte, seen func(value []byte) error) error {
 	if db.IsReadOnly() {
 		return ErrDatabaseReadOnly
@@ -36,7 +37,8 @@ func (db *DB) RestoreAfter(r io.Reader, bucket, key []byte, seen func(value []by
 	})
 }
 
-// restore replaces the namespace's rows with the stream's, and passes each row to show first. The caller must hold ns.writer.
+// restore replaces the namespace's rows with the stream's. It passes each row to the callback before adding it. The caller must
+// hold ns.writer.
 func (e *Engine) restore(ns *namespace, r io.Reader, show func(key, value []byte) error) error {
 	stream, err := newStreamReader(r)
 	if err != nil {
@@ -58,7 +60,7 @@ func (e *Engine) restore(ns *namespace, r io.Reader, show func(key, value []byte
 	return nil
 }
 
-// fill converts the stream to the rows of a namespace, and passes them to add in key order.
+// fill converts the stream to the rows of a namespace, and passes them to the callback in key order.
 func (stream *streamReader) fill(namespace, txID uint64, add func(key, value []byte) error) error {
 	meta := metaRow{txID: txID}.encode()
 	if err := add(metaKey(namespace), meta[:]); err != nil {

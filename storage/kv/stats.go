@@ -20,8 +20,8 @@ type Stats struct {
 	OpenTxN int // number of open read transactions
 }
 
-// Sub returns the change since other. Counters are subtracted, and gauges keep the receiver's values, except that OpenTxN is
-// zero. If other is nil, Sub returns a copy of the receiver.
+// Sub returns the change since an earlier Stats value. Counters are subtracted, and gauges keep the receiver's values, except
+// that OpenTxN is zero. If the argument is nil, Sub returns a copy of the receiver.
 func (s *Stats) Sub(other *Stats) Stats {
 	if other == nil {
 		return *s

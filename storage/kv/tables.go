@@ -15,8 +15,8 @@ import (
 // tableBytes is the approximate size of each table that a restore builds.
 const tableBytes = 64 << 20
 
-// tables builds sstables in a scratch directory from the sorted rows of one namespace. If cover is set, the tables include
-// range deletions that together span the whole namespace.
+// tables builds sstables in a scratch directory from the sorted rows of one namespace. If the field cover is set, the sstables
+// include range deletions that together span the whole namespace.
 type tables struct {
 	engine    *Engine
 	namespace uint64
@@ -82,7 +82,7 @@ func (t *tables) beginTable() error {
 	return nil
 }
 
-// closeTable syncs and closes the current table, whose span ends at end.
+// closeTable syncs and closes the current table. The argument is the key at which the table's span ends.
 func (t *tables) closeTable(end []byte) error {
 	w := t.w
 	t.w = nil

@@ -22,10 +22,10 @@ type Tx struct {
 	rows   rowstore.View   // the transaction's view of the rows; nil after it has ended
 	writer rowstore.Writer // the same object as rows in a write transaction, otherwise nil
 
-	// version is the bucketCache version that is valid for this transaction, except for the rows in changed.
+	// version is the bucketCache version that is valid for this transaction, except for the rows in tx.changed.
 	version uint64
-	// commits is a lower bound on the commits that the transaction sees, and heads tracks its writes. Both are for the cache of
-	// queue heads.
+	// These two fields serve the cache of queue heads (see the type heads). tx.commits is a lower bound on the number of commits
+	// that the transaction sees. tx.heads tracks the transaction's writes to the queues.
 	commits uint64
 	heads   headWrites
 
@@ -122,8 +122,8 @@ func (tx *Tx) Writable() bool { return tx.writable }
 // functions run in the order of registration.
 func (tx *Tx) OnCommit(fn func()) { tx.onCommit = append(tx.onCommit, fn) }
 
-// Commit makes the writes visible to transactions that begin later, and durable as the database's
-// settings say. After an error nothing was written.
+// Commit makes the writes visible to transactions that begin later. Whether they are durable when Commit returns depends on the
+// database's settings. After an error, nothing was written.
 func (tx *Tx) Commit() error {
 	tx.refuseManaged("commit")
 	if tx.db == nil {
@@ -254,8 +254,8 @@ func (tx *Tx) setBucketRow(key []byte, row bucketRow) error {
 	return nil
 }
 
-// addBucketRow writes the row of a new bucket. It invalidates handles only if the transaction has removed a bucket, because a
-// stale handle may then have the same name.
+// addBucketRow writes the row of a new bucket. It invalidates the rows that handles have cached only if the transaction has
+// removed a bucket, because only then can an old handle have the same name as the new bucket.
 func (tx *Tx) addBucketRow(key []byte, row bucketRow) error {
 	tx.rowRoom = row.encode()
 	if err := tx.set(key, tx.rowRoom[:]); err != nil {
@@ -268,8 +268,8 @@ func (tx *Tx) addBucketRow(key []byte, row bucketRow) error {
 	return nil
 }
 
-// order makes the writes so far visible to iterators. It closes the iterators that can never see them, so cursors seek with
-// new ones.
+// order makes the writes so far visible to iterators. If the existing iterators can never see those writes, it closes them, and
+// each cursor's next move seeks with a new iterator.
 func (tx *Tx) order() {
 	if tx.writes == 0 {
 		return
@@ -283,7 +283,7 @@ func (tx *Tx) order() {
 	}
 }
 
-// lookup returns a row's value, valid until the next read. If held is not nil it must be closed.
+// lookup returns a row's value, which is valid until the next read. If it also returns a Closer, the caller must close it.
 func (tx *Tx) lookup(key []byte) (value []byte, held io.Closer, found bool) {
 	value, held, found, err := tx.rows.Get(key)
 	if err != nil {

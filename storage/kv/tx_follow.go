@@ -19,7 +19,8 @@ type Change struct {
 // write, and must not retain its argument.
 func (tx *Tx) Follow(fn func(Change)) { tx.follower = fn }
 
-// notifyFollower reports a write to the follower. It saves and restores key, because the follower's reads may overwrite that buffer.
+// notifyFollower reports a write to the callback that was registered with Follow. It saves and restores the key's bytes, because
+// reads in the callback may overwrite that buffer.
 func (tx *Tx) notifyFollower(key, value []byte, gone bool) {
 	kept := bytes.Clone(key)
 	defer copy(key, kept)

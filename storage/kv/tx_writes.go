@@ -25,7 +25,7 @@ type writeSlot struct {
 	hash, at uint32
 }
 
-// deletedRange is a range deletion at batch offset at. It hides committed rows and earlier writes in the batch.
+// deletedRange is a range deletion, with its offset in the batch. It hides committed rows and earlier writes in the batch.
 type deletedRange struct {
 	at            uint32
 	lower, higher []byte
@@ -38,7 +38,7 @@ const (
 	maxDeletedRanges = 16
 )
 
-// update indexes the writes added since the last call. It reports whether find may be used.
+// update indexes the writes added since the last call. It reports whether writeIndex.find may be used.
 func (w *writeIndex) update(repr []byte) bool {
 	if w.end < len(repr) {
 		w.read(repr)
@@ -46,8 +46,8 @@ func (w *writeIndex) update(repr []byte) bool {
 	return len(w.ranges) <= maxDeletedRanges
 }
 
-// find returns the value of the latest write to a row. known is false if the batch has not touched the row. If the batch
-// deleted the row, known is true and found is false.
+// find returns the value of the latest write to a row. The result known is false if the batch has not touched the row. If the
+// batch deleted the row, it returns known == true and found == false.
 func (w *writeIndex) find(repr, key []byte) (value []byte, found, known bool) {
 	slot := w.slot(repr, key, w.hash(key))
 	for i := range w.ranges {

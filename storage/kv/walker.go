@@ -19,8 +19,8 @@ func newWalker(root []byte) *walker {
 	return &walker{prefix: bytes.Clone(root), depths: []int{len(root)}}
 }
 
-// step processes the next row key, and returns how many buckets ended before that row. If the row is a bucket, the walker
-// enters it. It does so even when it returns an error because a key has the same name.
+// step processes the next row key, and returns how many buckets ended before that row. If the row is a bucket, the walker enters
+// that bucket, even if step returns an error because a key has the same name.
 func (w *walker) step(key []byte) (ended int, err error) {
 	for !bytes.HasPrefix(key, w.prefix) {
 		if len(w.depths) == 1 {

@@ -39,9 +39,9 @@ type Bucket interface {
 	// Get returns the whole object. It returns ErrNotFound if the object is missing, and ErrTooLarge if it is larger than limit
 	// bytes. limit must be positive.
 	Get(ctx context.Context, name string, limit int64) ([]byte, error)
-	// GetRange returns up to length bytes starting at offset, and the size of the whole object. A negative offset counts from the
-	// end, and is clamped to the start of the object. The result is short only if the object ends; a truncated response is an
-	// error. A missing object gives ErrNotFound.
+	// GetRange returns a range of an object's bytes, and the size of the whole object. A negative offset counts from the end, and
+	// is clamped to the start of the object. The result is shorter than the requested length only if the object ends first; a
+	// truncated response is an error. A missing object gives ErrNotFound.
 	GetRange(ctx context.Context, name string, offset, length int64) (content []byte, size int64, err error)
 	// Put stores an object, and replaces any existing object of that name.
 	Put(ctx context.Context, name string, content []byte) error
@@ -70,8 +70,8 @@ type ListOptions struct {
 	Prefix string
 	// After limits the listing to names that sort after it. It need not name an existing object, and may be empty.
 	After string
-	// Delimited lists only the level directly under Prefix, like a directory listing. Names with a further slash are cut after
-	// that slash, and each such common prefix is yielded once, as an entry with Prefix set.
+	// Delimited lists only the level directly under ListOptions.Prefix, like a directory listing. Names with a further slash are
+	// cut after that slash. Each such common prefix is yielded once, with Entry.Prefix set to true.
 	Delimited bool
 }
 

@@ -19,7 +19,7 @@ type objectBody struct {
 	modified time.Time
 }
 
-// errNoLength is returned for a response without a length, because truncation could not be detected.
+// errNoLength is returned for a response without a Content-Length, because there would be no way to tell whether it was truncated.
 var errNoLength = fmt.Errorf("%w: the response has no Content-Length: is a proxy using chunked encoding?", ErrUnsupported)
 
 // newObjectBody takes ownership of a response body. length is -1 if it is unknown.

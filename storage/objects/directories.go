@@ -24,12 +24,12 @@ func (f *Folder) makeRoot() error {
 	}
 }
 
-// makeDirectories creates the directories between existing and last. It syncs each parent before it creates the next level, so
-// a crash can leave a shorter path but never an unreachable object.
+// makeDirectories creates the directories that lead from an existing directory down to the given last one. It syncs each parent
+// before it creates the next level, so a crash can leave a shorter path but never an unreachable object.
 //
-// It syncs the parent even if the directory already exists, because a concurrent Put or a crashed process may have created it
-// without syncing. A cache of synced directories would avoid that, but would need a size limit, since each object may have its
-// own directory.
+// It syncs the parent even if the child directory already exists, because a concurrent Put or a crashed process may have created
+// the child without syncing. A cache of synced directories would save these syncs, but it would need a size limit, since each
+// object may have its own directory.
 func (f *Folder) makeDirectories(existing, last string) error {
 	below, err := filepath.Rel(existing, last)
 	if err != nil || below == "." {

@@ -32,7 +32,7 @@ func (d *disk) sync(directory string) error {
 	return nil
 }
 
-// reaches reports whether path would still be reachable from the directory above after a power failure.
+// reaches reports whether a path would still be reachable from the given ancestor directory after a power failure.
 func (d *disk) reaches(above, path string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 // possibly a temporary file that listings do not show.
 type Folder struct {
 	root string
-	// known identifies the root directory (device and inode) as of the last successful check; see present.
+	// known identifies the root directory (device and inode) as of the last successful check; see Folder.present.
 	known atomic.Pointer[fs.FileInfo]
 	// sync fsyncs a directory. Tests replace it to observe calls and inject failures.
 	sync func(directory string) error
@@ -158,7 +158,7 @@ func (f *Folder) path(ctx context.Context, name string) (string, error) {
 }
 
 // notFound converts a missing-file error (including ENOTDIR) to ErrNotFound. If the whole folder is missing or unmounted, it
-// returns that error instead, because the object may well exist.
+// returns an error about the folder instead, because the object may well exist.
 func (f *Folder) notFound(err error, name string) error {
 	if !missing(err) {
 		return err
@@ -173,8 +173,8 @@ func missing(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }
 
-// present returns an error if the folder is missing or has been unmounted. An unmount leaves the mount point, which is a
-// different, empty directory. A different directory that is not empty is accepted as a remount.
+// present returns an error if the folder is missing or has been unmounted. It recognizes an unmount by what is left at the path: the mount
+// point, which is empty and has another device or inode than before. A changed directory that is not empty is accepted as a remount.
 func (f *Folder) present() error {
 	info, err := os.Stat(f.root)
 	if err != nil || !info.IsDir() {

@@ -30,7 +30,7 @@ func newObjstoreMetrics() objstoreMetrics {
 		}, labels),
 		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "objstore_bucket_operation_duration_seconds", Help: "skerry_objects_operation_duration_seconds, for Pyroscope's dashboards.", ConstLabels: bucket,
-			// Use the same buckets as Pyroscope's components, so that quantiles can be computed across both.
+			// Use the same histogram buckets as Pyroscope's components, so that quantiles can be computed across Skerry and Pyroscope.
 			Buckets:                     []float64{0.001, 0.01, 0.1, 0.3, 0.6, 1, 3, 6, 9, 20, 30, 60, 90, 120},
 			NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100, NativeHistogramMinResetDuration: time.Hour,
 		}, labels),

@@ -21,8 +21,8 @@ type Options struct {
 	Remote *RemoteOptions
 }
 
-// Open returns the configured bucket, wrapped with metrics. It creates and tests a folder, but sends no request to a remote
-// store.
+// Open returns the configured bucket, wrapped with metrics. For a local folder, it creates the directory and tests it. For a
+// remote store, it sends no request.
 func Open(options Options, metrics prometheus.Registerer) (Bucket, error) {
 	bucket, err := options.backend(metrics)
 	if err != nil {

@@ -16,17 +16,17 @@ const pageEntries = 1000
 // The token is empty for the first page and after the last. A page may be empty although more follow.
 type pageFunc func(ctx context.Context, options ListOptions, token string) (page []Entry, next string, err error)
 
-// paged is a bucket whose lists can be resumed at a page's token.
+// paged is a bucket whose listings can be resumed with a page token.
 type paged interface {
 	listPage(ctx context.Context, options ListOptions, token string) (page []Entry, next string, err error)
 }
 
 type listProgressKey struct{}
 
-// WithListProgress returns a context whose lists call progress after each page that a store returns, on the
-// goroutine that reads the list. A store may return many pages without an entry, so a caller that watches
-// for stalled lists cannot go by entries alone. Progress is also called before a list waits for throttling to end,
-// with the length of the pause.
+// WithListProgress returns a context that makes listings report their progress to the given function. The function is called
+// after each page that the store returns, on the goroutine that reads the listing. It is also called before the listing waits for
+// throttling to end, with the length of that pause. A caller that watches for stalled listings needs these calls, because a store
+// may return many pages without a single entry.
 func WithListProgress(ctx context.Context, progress func(pause time.Duration)) context.Context {
 	return context.WithValue(ctx, listProgressKey{}, progress)
 }
@@ -70,7 +70,7 @@ func yieldPages(ctx context.Context, options ListOptions, fetch pageFunc, yield 
 		if next == "" {
 			return nil
 		}
-		// Remembering the tokens of pages 1, 2, 4, 8, ... finds a cycle of any length.
+		// Detect a cycle of any length by remembering the token of page 1, then of page 2, 4, 8 and so on.
 		if next == token || next == earlierToken {
 			return fmt.Errorf("%w: the listing repeats the same pages in a loop", ErrUnsupported)
 		}
@@ -81,8 +81,8 @@ func yieldPages(ctx context.Context, options ListOptions, fetch pageFunc, yield 
 	}
 }
 
-// sortedEntries returns the entries of a page that come after a name. It sorts them, because stores list
-// common prefixes after all objects. It drops invalid names, such as the empty objects that stand for directories.
+// sortedEntries returns the entries of a page that sort after the given name. It sorts them, because stores list common prefixes
+// after all objects. It drops entries with invalid names, such as the empty objects that stand for directories.
 func sortedEntries(page []Entry, after string) []Entry {
 	page = slices.DeleteFunc(page, func(entry Entry) bool {
 		name, slash := strings.CutSuffix(entry.Name, "/")
@@ -92,7 +92,8 @@ func sortedEntries(page []Entry, after string) []Entry {
 	return page
 }
 
-// pagesOf returns the pages of any bucket. If the bucket has no tokens, the last name of a page is the token.
+// pagesOf returns a function that lists any bucket page by page. If the bucket has no page tokens of its own, the last name on a
+// page serves as the token for the next page.
 func pagesOf(bucket Bucket) pageFunc {
 	if store, ok := bucket.(paged); ok {
 		return store.listPage
@@ -103,7 +104,7 @@ func pagesOf(bucket Bucket) pageFunc {
 			if err != nil && len(page) == 0 {
 				return nil, "", err
 			}
-			// The entries before an error are valid, so return them. If the error persists, the next page returns it.
+			// The entries before an error are valid, so return them. If the error persists, fetching the next page returns it.
 			if err != nil || len(page) == pageEntries {
 				return page, page[len(page)-1].Name, nil
 			}

@@ -13,8 +13,8 @@ import (
 // loopback.
 var environmentProxy = http.ProxyFromEnvironment
 
-// proxyFor follows HTTP_PROXY, HTTPS_PROXY and NO_PROXY, except for a cloud's metadata server. A proxy cannot reach this
-// machine's metadata server. It would reach its own, and return the credentials of another machine.
+// proxyFor follows HTTP_PROXY, HTTPS_PROXY and NO_PROXY, except for requests to a cloud's metadata server. A proxy cannot reach
+// this machine's metadata server. It would reach the metadata server of its own machine, and return that machine's credentials.
 func proxyFor(request *http.Request) (*url.URL, error) {
 	if isMetadataServer(request.URL) {
 		return nil, nil
@@ -24,7 +24,7 @@ func proxyFor(request *http.Request) (*url.URL, error) {
 
 var (
 	metadataNames = []string{"metadata", "metadata.google.internal"}
-	// The clouds' IPv4 addresses for metadata are link-local. These are the IPv6 ones of AWS and Google.
+	// The IPv6 addresses of the metadata servers of AWS and Google. The IPv4 addresses need no list, because they are link-local.
 	metadataNetworks = []netip.Prefix{netip.MustParsePrefix("fd00:ec2::/32"), netip.MustParsePrefix("fd20:ce::254/128")}
 	// The clouds' libraries take the address of the metadata server from these variables, as a URL or as HOST:PORT.
 	metadataVariables = []string{

@@ -11,8 +11,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// RetryOptions limits how long an operation may take: Attempts times Timeout, plus the backoff, plus ThrottleLimit. Zero
-// values select the defaults: 3 attempts of 10 s each, and a backoff of up to 100 ms that doubles up to 2 s.
+// RetryOptions limits how long an operation may take: at most Attempts × Timeout, plus the backoff, plus ThrottleLimit. Zero values select
+// the defaults: 3 attempts of 10 s each, and a backoff whose upper bound starts at 100 ms and doubles until it reaches 2 s.
 type RetryOptions struct {
 	// Timeout limits one attempt. For a listing, it applies to each page.
 	Timeout  time.Duration
@@ -20,9 +20,8 @@ type RetryOptions struct {
 	// FirstWait is the upper bound of the first backoff, and the bound doubles with each retry. Each wait is random between zero
 	// and the bound, so that clients that failed together do not retry together.
 	FirstWait time.Duration
-	// ThrottleLimit is how long an operation is repeated while the store throttles it. Those
-	// attempts do not count against Attempts. Zero is four times Attempts times Timeout. With
-	// a negative limit, throttling counts like any other failure.
+	// ThrottleLimit is how long an operation is repeated while the store throttles it. Throttled attempts do not count against Attempts. Zero
+	// selects the default, 4 × Attempts × Timeout. With a negative limit, throttling counts like any other failure.
 	ThrottleLimit time.Duration
 }
 

@@ -134,7 +134,7 @@ func TestThrottledListReportsItsPauses(t *testing.T) {
 	})
 }
 
-// interrupted is a bucket without tokens whose lists fail after two entries.
+// interrupted is a bucket that has no page tokens, and whose listings fail after two entries.
 type interrupted struct{ objects.Bucket }
 
 func (b interrupted) List(ctx context.Context, options objects.ListOptions) iter.Seq2[objects.Entry, error] {

@@ -100,8 +100,8 @@ func OpenS3(options S3Options, metrics prometheus.Registerer) (*S3, error) {
 	keys := s3Credentials(options, role)
 	core, err := minio.NewCore(options.Endpoint, &minio.Options{
 		Creds: keys, Secure: !options.Insecure, Region: options.Region, BucketLookup: lookup,
-		// Disable the library's retries. They repeat conditional puts that may already have succeeded, and they do not cover truncated
-		// bodies.
+		// Disable the library's retries. They would repeat conditional puts that may already have succeeded, and they would not
+		// retry a response with a truncated body.
 		MaxRetries: 1,
 		Transport:  singlePage{timeRecorder{skew, transport}},
 	})

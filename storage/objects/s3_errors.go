@@ -74,7 +74,7 @@ var keyErrors = map[string]bool{
 }
 
 // transientErrors are error codes that are transient, even with a 4xx status: timeouts, throttling and corruption in transit.
-// AuthorizationHeaderMalformed is included because the client library learns the right region from it.
+// AuthorizationHeaderMalformed is included because the client library learns the right region from that error, so a retry can succeed.
 var transientErrors = map[string]bool{
 	"RequestTimeout": true, "RequestExpired": true, "IncompleteBody": true, "BadDigest": true, "XAmzContentSHA256Mismatch": true,
 	"Throttling": true, "ThrottlingException": true, "RequestThrottled": true, "RequestLimitExceeded": true, "SlowDown": true,

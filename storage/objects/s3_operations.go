@@ -78,8 +78,8 @@ func (s *S3) GetRange(ctx context.Context, name string, offset, length int64) ([
 	return content, answer.size, nil
 }
 
-// Attributes implements Bucket. It reads one byte instead of sending HEAD, because a HEAD response has no body to distinguish
-// a missing object from a missing bucket, or S3 from a proxy.
+// Attributes implements Bucket. It reads one byte instead of sending HEAD, because a HEAD response has no body. Without a body, a
+// missing object looks like a missing bucket, and a proxy's response looks like one from S3.
 func (s *S3) Attributes(ctx context.Context, name string) (Attributes, error) {
 	answer, err := s.get(ctx, name, "bytes=0-0")
 	if invalidRange(err) {
@@ -94,8 +94,8 @@ func (s *S3) Attributes(ctx context.Context, name string) (Attributes, error) {
 	return Attributes{Size: answer.size, Modified: answer.modified}, s.s3Error(ctx, err, "stat", name)
 }
 
-// whole gets an object's attributes after a range request was rejected, usually because the object is empty. It does not read
-// the body, so for a non-empty object the connection cannot be reused.
+// whole gets an object's attributes with a request for the whole object. It is used after a range request was rejected, usually
+// because the object is empty. It does not read the body, so for a non-empty object the connection cannot be reused.
 func (s *S3) whole(ctx context.Context, name string) (Attributes, error) {
 	answer, err := s.get(ctx, name, "")
 	if err != nil {
@@ -113,7 +113,7 @@ func (s *S3) Delete(ctx context.Context, name string) error {
 	return s.s3Error(ctx, err, "delete", name)
 }
 
-// get requests the range wanted, or the whole object if wanted is empty. It returns the library's errors unconverted.
+// get requests the given byte range, or the whole object if the range is "". It returns the library's errors unconverted.
 func (s *S3) get(ctx context.Context, name, wanted string) (objectBody, error) {
 	if err := checkName(name); err != nil {
 		return objectBody{}, err

@@ -11,13 +11,13 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 )
 
-// s3Role provides the credentials of the pod's or machine's IAM role. The client library renews them after 80% of their
-// lifetime, and never calls the methods concurrently.
+// s3Role provides the credentials of the pod's or machine's IAM role. The client library renews the credentials after 80% of
+// their lifetime, and never calls s3Role's methods concurrently.
 type s3Role struct {
 	credentials.IAM
 	last credentials.Value
-	// fault records why no credentials could be fetched. The library continues anonymously, and S3 then reports only "access
-	// denied".
+	// fault records why no credentials could be fetched. The reason would otherwise be lost: the library continues anonymously,
+	// and S3 then reports only "access denied".
 	fault atomic.Pointer[error]
 }
 

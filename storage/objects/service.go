@@ -7,7 +7,7 @@ import (
 )
 
 // Service sends the requests for one bucket of one cloud's object store. Open wraps it in a Bucket that validates names, sorts
-// listings, verifies ranges and retries. So a Service must not retry.
+// listings, verifies ranges, and retries failed requests. A Service therefore must not retry on its own.
 //
 // A Service may return ErrNotFound only if the bucket is known to exist. It may also return ErrExists or an *Answer. Any other
 // error counts as transient. Methods are called concurrently.
@@ -19,8 +19,9 @@ type Service interface {
 	// Write stores an object with one request.
 	Write(ctx context.Context, name string, content []byte, ifAbsent bool) error
 	Remove(ctx context.Context, name string) error
-	// Page returns one page of a listing, with about the given number of entries in any order, and the token of the next page. The
-	// token is empty for the first page and after the last. The page may include entries that are not after options.After.
+	// Page returns one page of a listing, and the token of the next page. The page has about the given number of entries, in any
+	// order. It may include names that sort at or before options.After. Pass an empty token to get the first page; the last page
+	// returns an empty token.
 	Page(ctx context.Context, options ListOptions, token string, entries int) (page []Entry, next string, err error)
 }
 
@@ -35,8 +36,8 @@ type Description struct {
 	Reserved string
 }
 
-// Span is a byte range of an object. A Length of 0 means the whole object. Otherwise, a negative Offset means the last -Offset
-// bytes.
+// Span is a byte range of an object. A Length of 0 means the whole object. Otherwise, a negative Offset counts from the end of
+// the object: an Offset of -n means the last n bytes.
 type Span struct{ Offset, Length int64 }
 
 // Header returns the HTTP Range header for the span.

@@ -14,12 +14,12 @@ import (
 const (
 	// tokenTimeout limits requests for credentials, because some libraries do not pass the context to them.
 	tokenTimeout = 10 * time.Second
-	// skewTolerated is the clock skew at which rejected credentials are blamed on the clock. Stores tolerate 15 minutes, and
-	// token issuers less.
+	// skewTolerated is the clock skew from which a rejection of the credentials is reported as a wrong clock. Object stores
+	// tolerate 15 minutes of skew, and token issuers tolerate less.
 	skewTolerated = 5 * time.Minute
 )
 
-// dialContext connects to a store, even while the nameservers are slow or down.
+// dialContext opens connections to a store. It keeps working while the nameservers are slow or down.
 var dialContext = dns.Default.HTTPDialer(net.Dialer{Timeout: 5 * time.Second, KeepAlive: 30 * time.Second})
 
 // newTransport returns a transport tuned for many small requests to one host.

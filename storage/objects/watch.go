@@ -13,7 +13,7 @@ const (
 	checkAgainAfter = 30 * time.Second
 	// checkFreshFor is how long the result of a check is reused.
 	checkFreshFor = 2 * time.Second
-	// checkSlowAfter is the duration after which a check, which is three small requests, reports the store as slow.
+	// checkSlowAfter is how long a health check (three small requests) may take before the store is reported as slow.
 	checkSlowAfter = 3 * time.Second
 	checkTimeout   = time.Minute
 )
@@ -25,7 +25,7 @@ type Watched struct {
 	asked chan struct{}
 
 	mu sync.Mutex
-	// began is the start of the running check, or zero if none is running. ended is the end of the last check.
+	// The field began is when the running check started, or zero if none is running. The field ended is when the last check ended.
 	began, ended time.Time
 	fault        error
 	wasSlow      bool
@@ -33,8 +33,8 @@ type Watched struct {
 	done chan struct{}
 }
 
-// Watch checks a bucket in the background until the context ends. It calls changed with the first result, and whenever the
-// cause changes. A nil error means that the bucket is healthy.
+// Watch checks a bucket in the background until the context ends. It calls the given function with the first result, and again
+// whenever the result's Cause changes. A nil error means that the bucket is healthy.
 func Watch(ctx context.Context, bucket Bucket, changed func(error)) *Watched {
 	w := &Watched{Bucket: bucket, asked: make(chan struct{}, 1), done: make(chan struct{}), began: time.Now()}
 	go w.run(ctx, changed)
@@ -95,8 +95,8 @@ func (w *Watched) slow() error {
 	return nil
 }
 
-// Fault returns the bucket's current error, or nil if it is healthy. It waits for a fresh check until the context ends, and
-// then returns the latest known state.
+// Fault returns the bucket's current error, or nil if it is healthy. Unless the last check is recent, it waits for a new check.
+// If the context ends first, it returns the latest known state.
 func (w *Watched) Fault(ctx context.Context) error {
 	w.mu.Lock()
 	fresh, done := time.Since(w.ended) < checkFreshFor, w.done

@@ -21,7 +21,7 @@ func IsDamage(err error) bool {
 type Damage struct {
 	mu   sync.Mutex
 	path string
-	// compaction is set after a compaction failed on corrupt data. stalled is set while writes wait for compactions.
+	// The field compaction is set after a compaction failed on corrupt data. The field stalled is set while writes wait for compactions.
 	compaction, stalled bool
 }
 
@@ -48,8 +48,8 @@ func (d *Damage) Stalled(reason string) {
 	d.stalled = strings.Contains(reason, "L0")
 }
 
-// Check returns an error that names the corrupt file, as long as that file exists. Pebble cannot compact a corrupt file, so
-// new tables may pile up above it until writes stall forever. In that case blocksWrites is true.
+// Check returns an error that names the corrupt file, as long as that file exists. Pebble cannot compact a corrupt file, so new
+// tables may pile up in the levels above it until writes stall forever. Once that has happened, blocksWrites is true.
 func (d *Damage) Check(files vfs.FS) (blocksWrites bool, err error) {
 	d.mu.Lock()
 	path, blocksWrites := d.path, d.compaction && d.stalled

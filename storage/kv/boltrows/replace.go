@@ -57,7 +57,7 @@ func (s *Store) move(id uint64, db *bolt.DB) error {
 	return err
 }
 
-// filler writes sorted rows in transactions of about limit bytes each.
+// filler writes sorted rows, and commits a transaction each time it has written about filler.limit bytes.
 type filler struct {
 	db     *bolt.DB
 	limit  int

@@ -24,9 +24,9 @@ type Store interface {
 	Namespaces() ([]uint64, error)
 	// Drop removes all rows of a namespace, atomically. Sync makes it durable.
 	Drop(Namespace) error
-	// Replace replaces all rows of a namespace with the rows that fill adds in key order. If fill fails, nothing changes. When the
-	// new rows are ready, Replace calls swap, and swap must call apply to make them visible. The change is durable when Replace
-	// returns.
+	// Replace replaces all rows of a namespace. The callback fill supplies the new rows in key order; if it fails, nothing
+	// changes. When the new rows are ready, Replace calls the callback swap with a function apply. The callback must call apply,
+	// which makes the rows visible. The change is durable when Replace returns.
 	Replace(n Namespace, fill func(add func(key, value []byte) error) error, swap func(apply func() error) error) error
 	// Sync makes all earlier commits durable. It is never called concurrently with itself.
 	Sync() error
@@ -38,8 +38,8 @@ type Store interface {
 
 // View reads one state of a namespace. It is not safe for concurrent use, except for Iterate on a read-only view.
 type View interface {
-	// Get returns the value of a row, valid until the next read unless the view is Stable. If held is not nil
-	// it must be closed.
+	// Get returns the value of a row. The value is valid only until the next read, unless Stable returns true. If Get also
+	// returns a Closer, the caller must close it.
 	Get(key []byte) (value []byte, held io.Closer, found bool, err error)
 	// Iterate returns an unpositioned iterator over the rows in [lower, upper).
 	Iterate(lower, upper []byte) (Iterator, error)
@@ -61,8 +61,8 @@ type Writer interface {
 	// Order makes all writes so far visible to Iterate and Reset. If it returns true, existing iterators will never see the writes
 	// and must be closed.
 	Order() (renewed bool, err error)
-	// Commit makes all writes visible at once, and durable if sync is set. Close must follow. After an error
-	// nothing was written.
+	// Commit makes all writes visible at once, and also durable if its argument is true. After an error, nothing was written. The
+	// caller must call Close afterwards.
 	Commit(sync bool) error
 }
 

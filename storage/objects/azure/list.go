@@ -42,8 +42,9 @@ func (s *service) Page(ctx context.Context, options objects.ListOptions, token s
 	return page, value(list.NextMarker), nil
 }
 
-// listStart is both a context key and a request policy. It adds the name under that key to the request as startFrom, before
-// the request is signed. This version of the library has a StartFrom option, but does not send it.
+// listStart is both a context key and a request policy. As a policy, it reads a blob name from the request's context, and adds it
+// as the query parameter startFrom before the request is signed. That is needed because this version of the Azure library has a
+// StartFrom option, but does not send it.
 type listStart struct{}
 
 func (key listStart) Do(request *policy.Request) (*http.Response, error) {
@@ -53,8 +54,8 @@ func (key listStart) Do(request *policy.Request) (*http.Response, error) {
 	return request.Next()
 }
 
-// startFrom returns a name at which the listing can start without missing an entry. It may be earlier than options.After,
-// because a hierarchical namespace sorts "/" first: a listing from "a-b" would miss "a/b".
+// startFrom returns a name at which the listing can start without missing an entry. The name may sort before options.After, because accounts
+// with a hierarchical namespace sort "/" before other characters. There, a listing that starts at "a-b" would miss "a/b".
 func startFrom(options objects.ListOptions) string {
 	below, within := strings.CutPrefix(options.After, options.Prefix)
 	if low := strings.IndexFunc(below, func(r rune) bool { return r < '/' }); low >= 0 {

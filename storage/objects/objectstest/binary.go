@@ -29,9 +29,9 @@ const (
 // errNotThere means that the S3 server is unavailable, so tests that need it are skipped.
 var errNotThere = errors.New("the S3 server is not available")
 
-// Binary returns the path of the S3 server's binary. It is built once per version and kept in the user's cache directory. The
-// test is skipped if the source cannot be downloaded, and in short mode. With the race detector, short mode skips the test
-// only if the binary has not been built yet.
+// Binary returns the path of the S3 server's binary. The binary is built once per version and kept in the user's cache directory.
+// Binary skips the test if the source cannot be downloaded, or if the tests run with -short. With both -short and -race, it skips
+// the test only if the binary has not been built yet.
 func Binary(t testing.TB) string {
 	t.Helper()
 	slowtest.Skip(t)

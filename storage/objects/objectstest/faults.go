@@ -64,7 +64,7 @@ func Between(t testing.TB, server *Server) *Faults {
 	return f
 }
 
-// Inject sets the function that chooses each request's fault, and clears the request log. Calls of decide are serialized.
+// Inject sets the function that chooses each request's fault, and clears the request log. The function is never called concurrently.
 func (f *Faults) Inject(decide func(*http.Request) Fault) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

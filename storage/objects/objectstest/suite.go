@@ -16,7 +16,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Run checks that a backend meets the contract of objects.Bucket. Each call of open must return an empty bucket.
+// Run checks that a backend meets the contract of objects.Bucket. The given function must return an empty bucket on each call.
 func Run(t *testing.T, open func(t *testing.T) objects.Bucket) {
 	for name, test := range map[string]func(*testing.T, objects.Bucket){
 		"missing objects": missing, "whole objects": whole, "limits": limits, "ranges": ranges, "refused names": refusedNames,

@@ -100,7 +100,8 @@ func TestTokensComeLateAndAreRenewed(t *testing.T) {
 			}
 			m.issueFor(time.Hour)
 			if strings.HasPrefix(name, "azure") {
-				// Azure's library renews a token early only if it is at least 30 s old or was rejected, so reject it.
+				// Azure's library renews a token before it expires only if the token is at least 30 s old or was rejected. So let
+				// the store reject the token.
 				m.serve(inTurn(xmlError(401, "InvalidAuthenticationInfo", ""), reply(200, "x"), reply(200, "x")))
 			}
 			for range 2 {

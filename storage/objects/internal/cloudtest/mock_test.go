@@ -34,7 +34,8 @@ type mock struct {
 	mu       sync.Mutex
 	answer   http.HandlerFunc
 	requests []*http.Request
-	// logins records the token requests. lifetime is how long new tokens are valid; 0 rejects the requests.
+	// The field logins records the token requests. The field lifetime is how long new tokens are valid; if it is 0, token
+	// requests are rejected.
 	logins   []string
 	lifetime time.Duration
 }

@@ -28,7 +28,7 @@ func azurePage(blobs, next string) http.HandlerFunc {
 	return reply(200, "<EnumerationResults><Blobs>"+blobs+"</Blobs><NextMarker>"+next+"</NextMarker></EnumerationResults>")
 }
 
-// A listing must cope with pages that are short or empty, or that include the name given as After.
+// A listing must cope with pages that are short or empty, and with pages that include the name in ListOptions.After itself.
 func TestListsGoThroughAllPages(t *testing.T) {
 	m := newMock(t)
 	const modified = `"last_modified": "2026-01-02T03:04:05.678900"`

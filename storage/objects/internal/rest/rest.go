@@ -47,7 +47,7 @@ func Segment(name string) string { return "/" + strings.ReplaceAll(url.QueryEsca
 // Path escapes a name as a URL path, and keeps its slashes.
 func Path(name string) string { return strings.ReplaceAll(Segment(name), "%2F", "/") }
 
-// ListQuery builds the query parameters of a list request. It adds the parameters in others, and omits empty values.
+// ListQuery builds the query parameters of a list request. It adds the parameters in the given map, and omits empty values.
 func ListQuery(options objects.ListOptions, others map[string]string) url.Values {
 	query := url.Values{"prefix": {options.Prefix}}
 	if options.Delimited {
@@ -103,8 +103,8 @@ func Foreign(response *http.Response) error {
 		response.StatusCode, response.Header.Get("Content-Type"))
 }
 
-// Send sends a request. It accepts a 2xx or 404 response only if it has the header mark, which identifies the service. Errors
-// omit the URL, because it may contain a signature.
+// Send sends a request. It accepts a 2xx or 404 response only if the response has the header with the given name, which shows
+// that it came from the service. Errors omit the URL, because the URL may contain a signature.
 func Send(client *http.Client, request *http.Request, mark string) (*http.Response, error) {
 	response, err := client.Do(request)
 	if failed, ok := errors.AsType[*url.Error](err); ok {
@@ -138,7 +138,8 @@ func Missing(ctx context.Context, service objects.Service, name string, err erro
 	case err == nil:
 		return objects.ErrNotFound
 	case Status(err) == http.StatusForbidden:
-		// Do not wrap the Answer, or the caller would blame the operation's own permission instead of the list permission.
+		// The missing permission is the one for listing. Format the error with %v instead of wrapping it: if the caller found an
+		// *objects.Answer inside, it would name the permission of the original operation instead.
 		return objects.CauseDenied.Mark(fmt.Errorf("%w: %v; this needs %s", objects.ErrRefused, err, service.Describe().Permissions.List))
 	}
 	return err

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// renewBefore is how long before expiry a token is renewed. Google's metadata server returns the same token until a few
-	// minutes before it expires.
+	// renewBefore is how long before expiry a token is renewed. Renewing much earlier would not help, because Google's metadata
+	// server returns the same token until a few minutes before it expires.
 	renewBefore = 3 * time.Minute
 	// renewPause is the wait after a failed renewal, as long as the old token is still valid.
 	renewPause = 15 * time.Second
@@ -31,7 +31,7 @@ type Token struct {
 type Tokens struct {
 	fetch   func(context.Context) (Token, error)
 	current atomic.Pointer[Token]
-	// turn is a cancellable lock. It is held during a fetch, and guards failed.
+	// turn is a lock whose wait can be cancelled. It is held while a token is fetched, and guards the field failed.
 	turn   chan struct{}
 	failed time.Time
 }
