@@ -5,8 +5,9 @@
 //	unsubscribe := watchdog.Subscribe(func(directory string, status disk.Status) { ... })
 //	defer watchdog.Close()
 //
-// For each directory, one goroutine writes and syncs a small probe file, and another reads the free space. A third one times
-// them and never touches the disk. So a hanging sync, which cannot be interrupted, is noticed while it hangs.
+// For each directory, one goroutine writes and syncs a small probe file, and another reads the free space. A third goroutine
+// measures how long the other two take, and never touches the disk. So a hanging sync, which cannot be interrupted, is noticed
+// while it still hangs.
 //
 //	         2 s          10 s
 //	healthy ──────► slow ──────► stalled     a probe has been running for this long;

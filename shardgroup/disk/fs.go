@@ -29,8 +29,9 @@ type FS interface {
 // systemFS is the operating system's file system.
 type systemFS struct{}
 
-// Probe reopens the file each time, because an open file would outlive its directory or mount. It overwrites the same block,
-// which needs no new space on most file systems. The sync must still reach the disk, for the content and the modification time.
+// Probe reopens the file each time, because writes to an open file would not reveal that its directory or mount is gone. It
+// overwrites the same disk block, which needs no new space on most file systems. The sync still has to reach the disk, because
+// the file's content and modification time have changed.
 func (systemFS) Probe(directory string) error {
 	file, err := os.OpenFile(filepath.Join(directory, ProbeFile), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {

@@ -7,11 +7,11 @@ import (
 )
 
 const (
-	// lastingWindow is the number of intervals over which the median sync time is taken, so that a single spike does not mark the
-	// disk as slow. More than half of them must have a measurement.
+	// lastingWindow is the number of probe intervals over which the median sync time is taken, so that a single spike does not
+	// mark the disk as slow. There is no median until more than lastingWindow/2 intervals have been measured.
 	lastingWindow = 15
-	// lastingMemory is the number of intervals over which the worst median is kept, so that the state of an intermittently slow disk
-	// does not flap.
+	// lastingMemory is the number of probe intervals for which the highest median sync time is remembered, so that the state of
+	// an intermittently slow disk does not flap.
 	lastingMemory = 120
 	// slowSync is the sync time from which a disk counts as slow. Even spinning disks are faster, unless they are overloaded.
 	slowSync = 100 * time.Millisecond
@@ -64,7 +64,7 @@ func (l *lasting) worst() time.Duration {
 	return slices.Max(l.medians)
 }
 
-// keep adds a value at the end, and drops the first one if there are too many.
+// keep appends a value to a sliding window, and drops the oldest value if the window is full.
 func keep(values []time.Duration, value time.Duration, most int) []time.Duration {
 	if len(values) == most {
 		values = slices.Delete(values, 0, 1)

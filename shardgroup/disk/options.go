@@ -81,8 +81,8 @@ func (o Options) limits(total uint64) (soft, hard uint64) {
 	return soft, hard
 }
 
-// level classifies the free space. To leave a bad level, the free space must exceed that level's limit by 25%, so that the level
-// does not flap.
+// level classifies the free space as Normal, Low or Full. A disk leaves Low or Full only when its free space is 25% above the
+// limit of that level, so that the level does not flap.
 func (o Options) level(before Level, free, total uint64) Level {
 	soft, hard := o.limits(total)
 	below := func(limit uint64, already bool) bool {

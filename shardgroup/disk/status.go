@@ -36,8 +36,8 @@ type Status struct {
 	Since time.Time
 	// Err is why a disk failed, nil in other states.
 	Err error
-	// Sync is the sustained sync time, ignoring short spikes. While a probe is overdue, it is at least that probe's running time. It
-	// is 0 until enough syncs have been measured.
+	// Sync is how long syncs have been taking, ignoring short spikes. While a probe is overdue, Sync is at least as long as that
+	// probe has been running. Sync is 0 until enough syncs have been measured.
 	Sync  time.Duration
 	Level Level
 	// FreeBytes is what the node may still use; TotalBytes is the size of the disk,

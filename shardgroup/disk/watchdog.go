@@ -20,16 +20,17 @@ type Watchdog struct {
 	registerer prometheus.Registerer
 	metrics    *metrics
 	cancel     context.CancelFunc
-	// watchers tracks the watcher goroutines, which always end. asked tracks their file system calls, which may hang.
+	// The wait group watchers tracks the watcher goroutines, which always end. The wait group asked tracks their file system
+	// calls, which may hang.
 	watchers sync.WaitGroup
 	asked    sync.WaitGroup
 	close    sync.Once
-	// judged has a channel per watcher, which is closed after its first probe and its first free space check.
+	// judged has one channel per watcher. A watcher closes its channel after its first probe and its first free space check.
 	judged []chan struct{}
 	// synced collects the sync times of each directory. The map does not change after Watch.
 	synced map[string]*syncs
 
-	// telling is held while subscribers are called, so that each one sees all changes in order.
+	// telling is held while subscribers are called, so that each subscriber sees all changes in order.
 	telling     sync.Mutex
 	subscribers map[int]func(string, Status)
 	next        int

@@ -9,8 +9,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// watcher determines the status of one directory's disk. Only the goroutine of run uses its fields, and that goroutine never
-// touches the disk.
+// watcher determines the status of one directory's disk. Its fields are used only by the goroutine that executes the method run,
+// and that goroutine never touches the disk.
 type watcher struct {
 	*Watchdog
 	directory string
@@ -24,7 +24,7 @@ type watcher struct {
 	// judged is closed once both the first probe and the first free space check have completed.
 	wasProbed, wasMeasured bool
 	judged                 chan struct{}
-	// syncs holds the syncs since the last tick, and lasting derives the sustained sync time from them.
+	// The field syncs collects the sync times since the last tick. The field lasting derives the sustained sync time from them.
 	syncs   *syncs
 	lasting lasting
 	// late is true while the running probe has taken longer than SlowAfter.
@@ -132,8 +132,8 @@ func (w *watcher) ask(to chan<- answer, do func() answer) {
 	})
 }
 
-// tick updates the sustained sync time from the syncs of the last interval. probing is the running time of the current probe, or
-// 0. If no sync completed, that time is used as a lower bound.
+// tick updates the sustained sync time from the syncs of the last interval. The argument is how long the current probe has been
+// running, or 0 if none is running. If no sync completed in the interval, the argument is used as a lower bound of the sync time.
 func (w *watcher) tick(probing time.Duration) {
 	mean, some := w.syncs.take()
 	switch {
@@ -174,7 +174,8 @@ func (w *watcher) probed(found answer) {
 	}
 	switch {
 	case scarce(found.err):
-		// This error says nothing about the disk, so keep a Failed state. Only clear the effect of the overdue probe, which has ended.
+		// This error says nothing about the disk, so a Failed disk stays Failed. Any other state is recomputed, because the probe
+		// has ended and is no longer overdue.
 		w.logScarce(found.err)
 		if w.status.State != Failed {
 			w.enter(w.working(), nil)

@@ -44,8 +44,8 @@ func readAll(paths []string) (contents [][]byte, err error) {
 	return contents, nil
 }
 
-// parseAll parses and merges the files. It fails if any file is unusable, because that file may have set longer retention periods.
-// Each message in Faults is prefixed with the path of its file.
+// parseAll parses and merges the files. It fails if any file is unusable, because skipping that file could shorten retention
+// periods and so delete data. Each message in Faults is prefixed with the path of its file.
 func parseAll(paths []string, contents [][]byte) (all *Overrides, err error) {
 	for i, path := range paths {
 		parsed, err := Parse(contents[i])
@@ -64,8 +64,8 @@ func parseAll(paths []string, contents [][]byte) (all *Overrides, err error) {
 	return all, nil
 }
 
-// overlay merges a later file into o. The later file wins for each limit that it sets. A tenant that is in Doubts in either file stays
-// in Doubts.
+// overlay merges a later file into o. The later file wins for each limit that it sets. If either file suspends a tenant's
+// retention (see Overrides.Doubts), it stays suspended.
 func (o *Overrides) overlay(later *Overrides) {
 	maps.Copy(o.Periods, later.Periods)
 	maps.Copy(o.Doubts, later.Doubts)

@@ -74,7 +74,7 @@ func probablyMeant(name string) []string {
 	return slices.Compact(guesses)
 }
 
-// lookalikes has Cyrillic and Greek letters that resemble the letters at the same positions in latin.
+// lookalikes lists Cyrillic and Greek letters. Each resembles the letter at the same position in the variable latin.
 var (
 	lookalikes = []rune("аеіјорсѕухАВЕКМНОРСТХοΑΒΕΖΗΙΚΜΝΟΡΤΥΧ")
 	latin      = []rune("aeijopcsyxABEKMHOPCTXoABEZHIKMNOPTYX")

@@ -48,7 +48,8 @@ type File struct {
 	successful, successAt, inDoubt prometheus.Gauge
 
 	mu sync.Mutex
-	// seen is the content that was last read, or nil if the read failed. failed is the reason why the file is unusable, if it is.
+	// The field seen holds the content that was last read, or nil if the read failed. The field failed says why the file is
+	// unusable, and is nil if it is usable.
 	seen   [][]byte
 	failed error
 	// parsed is the last usable content of the file, or nil if the file has never been usable.

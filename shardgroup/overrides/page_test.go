@@ -11,8 +11,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/overrides"
 )
 
-// The settings page must list exactly the limits that Skerry reads. The test treats a limit as read if giving it a list of values,
-// which is never valid, causes an error.
+// The settings page must list exactly the limits that Skerry reads. To find those limits, the test gives each known limit a list
+// as its value, which is never valid. If the parser reports an error, Skerry reads that limit.
 func TestSettingsPageNamesTheLimits(t *testing.T) {
 	names, err := os.ReadFile("limits.txt")
 	if err != nil {

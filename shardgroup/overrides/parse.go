@@ -19,8 +19,8 @@ import (
 type Overrides struct {
 	// Periods has the per-tenant retention periods, where 0 means forever. Tenants in Doubts have the period 0.
 	Periods map[string]time.Duration
-	// Doubts has the tenants whose retention period is uncertain because of an error in the file, with that error. No data of these
-	// tenants may expire.
+	// Doubts has the tenants whose retention period is uncertain because of an error in the file. It maps each tenant to the text
+	// of that error. No data of these tenants may expire.
 	Doubts map[string]string
 	// Placement has the per-tenant limits of adaptive placement.
 	Placement map[string]adaptive.Override
@@ -159,7 +159,8 @@ func (r *reader) document(document *yaml.Node) error {
 
 // tenants reads the `overrides` section.
 func (r *reader) tenants(entries []entry) error {
-	// above is the previous tenant. bare is set if that tenant has no limits, which may mean that they were not indented.
+	// The variable above holds the previous tenant's name. The variable bare is true if that tenant has no limits, which may mean
+	// that its limits were not indented.
 	above, bare := "", false
 	for i, e := range entries {
 		switch {
@@ -226,8 +227,9 @@ func (r *reader) tenant(tenant string, entries []entry) {
 	}
 }
 
-// strays looks for tenants that are not directly below `overrides`, and suspends their retention. Otherwise the default period would
-// delete their data. Mappings with an anchor are skipped, because they are templates for aliases.
+// strays looks for tenants that were indented wrongly, so that they are not directly below `overrides`. It suspends their
+// retention, because otherwise the default period would delete their data. Mappings with a YAML anchor are skipped, because they
+// are templates for aliases.
 func (r *reader) strays(e entry) {
 	if e.value.Kind != yaml.MappingNode || e.value.Anchor != "" {
 		return

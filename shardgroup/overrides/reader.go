@@ -21,7 +21,7 @@ type entry struct {
 	name  string
 	line  int
 	value *yaml.Node
-	// again is the line of a duplicate of the key, or 0.
+	// again is the number of the line in which the key appears a second time, or 0 if the key is unique.
 	again int
 }
 
@@ -68,7 +68,8 @@ func (r *reader) merge(mapping *yaml.Node, at map[string]int, merged map[*yaml.N
 	}
 }
 
-// keyName returns the text of a key. YAML also allows a list as a key, which people write to give several tenants the same limits.
+// keyName returns the text of a key. The key may also be a list, which YAML allows and which people write to give several tenants
+// the same limits.
 func (r *reader) keyName(key *yaml.Node) string {
 	if key.Kind == yaml.ScalarNode {
 		return key.Value

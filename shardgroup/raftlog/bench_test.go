@@ -44,7 +44,7 @@ func benchmarkSave(b *testing.B, journal bool) {
 					if err := l.SaveRaftState(updates, 1); err != nil {
 						b.Fatal(err)
 					}
-					// Truncate the log regularly, as rounds of snapshot records do.
+					// Truncate the log regularly, as a node does when it makes snapshot records.
 					if kept := uint64((64 << 20) / (groups * max(bytes, 4<<10))); index%kept == 0 {
 						for g := range updates {
 							if err := l.RemoveEntriesTo(uint64(2+g), 1, index-kept); err != nil {

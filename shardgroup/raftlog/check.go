@@ -53,7 +53,8 @@ func (l *Log) checkSome(of id, from uint64) (next uint64, more bool, err error) 
 	return next, next <= r.last, err
 }
 
-// firstFrom returns the first entry that a replica has from an index on, and the index after its last entry if there is none.
+// firstFrom returns the index of a replica's first entry at or after the given index. If there is no such entry, it returns the
+// replica's last index plus one.
 func (l *Log) firstFrom(r *replica, from uint64) (uint64, error) {
 	iterator, err := l.entries(r.id, from, 0)
 	if err != nil {

@@ -95,8 +95,8 @@ func TestDamageIsTold(t *testing.T) {
 	check(t, torn, of, want)
 }
 
-// Pebble mistakes corruption of its last write for a crash. If that write was a seal, the later records in the journal reveal
-// the loss.
+// If Pebble's last write is corrupt, Pebble takes that for a crash and drops the write. If the dropped write was a seal (a
+// checkpoint of the journal), the later records in the journal must reveal the loss.
 func TestLostSealIsTold(t *testing.T) {
 	one, two := id{ShardID: 1, ReplicaID: 1}, id{ShardID: 2, ReplicaID: 1}
 	save := func(l *Log, of id, term, index uint64, size int) error {
@@ -138,8 +138,8 @@ func TestLostSealIsTold(t *testing.T) {
 	}
 }
 
-// reuse is a log of one replica in two files of four pages each. Records are at the same offsets in each use of a file, so stale
-// records line up with new ones after a crash.
+// reuse is a test log of one replica, whose journal alternates between two files of four pages each. Records are at the same
+// offsets each time a file is reused, so after a crash the stale records line up with the new ones.
 type reuse struct {
 	*Log
 	t    *testing.T
@@ -149,7 +149,7 @@ type reuse struct {
 	first int
 	// sealed is true if a seal follows that first record.
 	sealed bool
-	// firstUse is the content that the third segment's file had when it was the first segment.
+	// firstUse is the old content of the reused file, which held segment 1 and now holds segment 3.
 	firstUse []byte
 }
 
@@ -192,7 +192,8 @@ func (r *reuse) begin() {
 // sealRows forces a seal, with a write that bypasses the journal.
 func (r *reuse) sealRows() { must(r.t, r.RemoveNodeData(2, 1)) }
 
-// add saves a record of the given size. Its entry is filled with the last byte of the segment's mark.
+// add saves a record of the given size. Every byte of the entry's command equals the last byte of the segment's mark (the 8 bytes
+// that start each record).
 func (r *reuse) add(size int) {
 	const numbers = 6 + 1 + 2 + checksumBytes
 	entry := raftpb.Entry{Term: r.want.state.Term, Index: r.want.last() + 1}
@@ -232,8 +233,8 @@ func (r *reuse) tear(size int) {
 	}
 }
 
-// A record header spans two pages, and a crash may write either one. The new mark must never combine with the rest of an old
-// record.
+// A record's header spans two pages, and a crash may write only one of them. The new mark at the start of the header must never
+// combine with the rest of an old record to form a valid record.
 func TestTornRecordsReviveNoOldOnes(t *testing.T) {
 	slowtest.Skip(t)
 	for before := range headerBytes + 1 {
@@ -244,8 +245,8 @@ func TestTornRecordsReviveNoOldOnes(t *testing.T) {
 	}
 }
 
-// Torn records must not revive old ones after a restart either, when the previous process left an old record just past the page
-// boundary.
+// A partly written record must not make an old record valid again, even after a restart. In this test, the previous process left
+// an old record just past the page boundary.
 func TestTornRecordsAfterAStart(t *testing.T) {
 	r := newReuse(t, pageBytes-8, false)
 	j, closed := &r.journal, r.Log
@@ -261,11 +262,11 @@ func TestTornRecordsAfterAStart(t *testing.T) {
 	r.tear(2 * pageBytes)
 }
 
-// An old mark differs from the new one only in its last byte. A torn record that happens to write this byte must not count as
-// damage.
+// The mark that starts a stale record differs from the current mark only in its last byte. A partly written record may happen to
+// overwrite that byte, and so turn the stale mark into the current one. That must not be reported as damage.
 func TestTornRecordsMakeNoMarks(t *testing.T) {
 	r := newReuse(t, pageBytes-7, false)
-	// The third record of the first use began 7 bytes before a page ends.
+	// When this file held the first segment, its third record began 7 bytes before the end of a page.
 	if at := 3*pageBytes - 7; binary.BigEndian.Uint64(contentOf(t, r.disk, r.journal.active().path)[at:]) != r.journal.markOf(1) {
 		t.Fatalf("no old mark at byte %d", at)
 	}

@@ -4,8 +4,9 @@
 //
 // Dragonboat's own log store also syncs each change of the commit index, which doubles the number of syncs. That is unnecessary,
 // because a quorum can recover the commit index (figure 2 of the Raft paper keeps it in memory only). Here a new commit index is
-// stored with the next entry or vote. It is synced at once only if it commits a membership change: dragonboat derives the quorum
-// from the committed membership, so the last of two voters would otherwise wait forever for the voter that left.
+// stored with the next entry or vote. It is synced at once only if it commits a membership change, because dragonboat derives the
+// quorum from the committed membership. Otherwise, if one of two voters was removed, the remaining voter could forget the removal
+// in a crash, and then wait forever for the removed voter.
 //
 // Rows in Pebble, all numbers big endian:
 //

@@ -16,7 +16,8 @@ import (
 // journalSizes holds the size of the first segment, the maximum size of a segment, and the maximum size of the journal.
 type journalSizes struct{ first, segment, all int }
 
-// The default journal holds a little more than five rounds of snapshot records, which is how long an entry is normally kept.
+// An entry is normally kept until five rounds of snapshot records have been made. The default journal is a little larger than the
+// entries that are written in that time.
 var defaultSizes = journalSizes{first: 2 << 20, segment: 16 << 20, all: 384 << 20}
 
 // journal is the sequence of segment files to which saves are appended.
@@ -58,7 +59,7 @@ func (j *journal) segment(number uint64) *segment {
 	return nil
 }
 
-// lacks returns an entry location whose segment is missing or too short, if there is one.
+// lacks looks for an entry location whose segment file is missing or too short, and reports whether it found one.
 func (j *journal) lacks(all places) (place, bool) {
 	for len(all) > 0 {
 		in := all.upTo(all[0].segment)
@@ -107,8 +108,9 @@ func (j *journal) files() []*segment {
 	return append(slices.Clip(j.segments), j.spare)
 }
 
-// leaveGap skips up to 16 bytes before the next record, and is called for each seal. If the seal is lost, recovery stops at the
-// gap, finds records after it, and reports damage. The next header is aligned within one disk sector, so it cannot be torn.
+// leaveGap skips up to 16 bytes before the next record. It is called for each seal (a checkpoint in Pebble), so that a lost seal
+// is detected: recovery then stops at the gap, finds records after it, and reports damage. The gap also aligns the next header
+// within one disk sector, so that a crash cannot write only part of that header.
 func (j *journal) leaveGap() {
 	j.end = min((j.end/headerBytes+1)*headerBytes, j.active().size)
 }
@@ -122,7 +124,8 @@ func (j *journal) position() []byte {
 	return row
 }
 
-// open opens the segments up to the stored position, which is nil if there is none. A later segment is an unused spare.
+// open opens the segment files up to the journal position that is stored in Pebble. The argument is nil if no position is stored.
+// A segment after that position is an unused spare.
 func (j *journal) open(position []byte) error {
 	var last, size uint64
 	word := func(i int) uint64 { return binary.BigEndian.Uint64(position[8*i:]) }
@@ -170,9 +173,9 @@ func (j *journal) open(position []byte) error {
 	return nil
 }
 
-// dropSpare removes a segment after the stored position, because it may be incomplete. If it contains a record, the seal that
-// activated it was lost, which is damage. If there is no stored position, the salt is unknown, so any nonzero byte counts as a
-// record.
+// dropSpare removes a spare segment that lies after the stored journal position, because the file may be incomplete. A spare must
+// not contain a record. If it does, the seal (checkpoint) that activated the segment was lost, and dropSpare reports damage.
+// Without a stored position the salt is unknown and records cannot be recognized, so any nonzero byte counts as a record.
 func (j *journal) dropSpare(s *segment, first bool) error {
 	content := make([]byte, s.size)
 	err := s.read(content, 0)
@@ -199,12 +202,12 @@ func (j *journal) openSegment(number uint64) (*segment, error) {
 	return s, nil
 }
 
-// A new segment is filled with zeros in writes of fillBytes, because the kernel may cache each write as one large page. It is
-// synced every fillStep bytes, because saves must wait for these syncs.
+// A new segment is filled with zeros in small writes of fillBytes each, because the kernel may cache a large write as one large page. The
+// file is synced after every fillStep bytes. That keeps each sync short, which matters because saves have to wait for these syncs.
 const fillBytes, fillStep = 16 << 10, 512 << 10
 
-// create makes a durable segment that is filled with zeros, and calls rest after each fillStep. Like recycle, it does not change
-// the list of segments.
+// create makes a durable segment that is filled with zeros. It calls the function rest after every fillStep bytes. Like recycle,
+// create does not change the list of segments.
 func (j *journal) create(number uint64, size int, rest func()) (*segment, error) {
 	if err := errors.Join(j.fs.MkdirAll(j.dir, 0o755), j.syncDir(j.fs.PathDir(j.dir))); err != nil {
 		return nil, err

@@ -142,8 +142,8 @@ func TestPowerFailsAnywhere(t *testing.T) {
 	}
 }
 
-// The journal stays bounded, because segments are reused. Neither a quiet group nor a group that keeps all its entries prevents
-// that.
+// The journal's size stays bounded, because segments are reused. That must also hold with a group that rarely writes, and with a
+// group that never removes its entries.
 func TestJournalIsBounded(t *testing.T) {
 	for _, forgets := range []bool{true, false} {
 		fs := vfs.NewCrashableMem()
@@ -391,7 +391,8 @@ func TestCallsAfterClose(t *testing.T) {
 	}
 }
 
-// Zeroing a new segment pauses to leave disk bandwidth to saves, unless they will soon need that segment.
+// While a new segment is filled with zeros, the log pauses regularly to leave disk bandwidth for saves. It does not pause if
+// saves will soon need that segment.
 func TestFillingRests(t *testing.T) {
 	of, want := id{ShardID: 1, ReplicaID: 1}, &expected{}
 	l := openIn(t, vfs.NewMem())

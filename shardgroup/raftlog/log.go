@@ -21,8 +21,8 @@ import (
 	"github.com/skerrydb/skerry/storage/paced"
 )
 
-// name and binaryFormat are recorded in the node host's directory: another log
-// store, or another format of this one, is refused.
+// The constants name and binaryFormat are recorded in the node host's directory. Dragonboat refuses to open that directory with
+// another log store, or with another format of this one.
 const (
 	name         = "skerry-raftlog"
 	binaryFormat = 1
@@ -45,16 +45,16 @@ func NewFactory(compactAfter time.Duration, log *zap.Logger, registerer promethe
 	return Factory{compactAfter: compactAfter, log: log, registerer: registerer}
 }
 
-// Telling returns a factory whose logs call synced with the duration of each sync. The function is called concurrently, and must
-// not block.
+// Telling returns a factory whose logs report the duration of each sync to the given function. The function is called
+// concurrently, and must not block.
 func (f Factory) Telling(synced func(took time.Duration)) Factory {
 	f.synced = synced
 	return f
 }
 
-// Journaling returns a factory whose logs start a journal once allowed returns true. By then, releases without journal support
-// must refuse the data directory, because they would lose the journal's entries. The function is called during saves, and must
-// not block.
+// Journaling returns a factory whose logs start a journal once the given function returns true. The function must not return true
+// while a release without journal support could still open the data directory, because such a release would lose the journal's
+// entries. The function is called during saves, and must not block.
 func (f Factory) Journaling(allowed func() bool) Factory {
 	f.journaling = allowed
 	return f
@@ -63,8 +63,9 @@ func (f Factory) Journaling(allowed func() bool) Factory {
 // Name implements config.LogDBFactory.
 func (Factory) Name() string { return name }
 
-// Create implements config.LogDBFactory. It opens the log in the first directory. The busy callback is never called: it takes a
-// lock that dragonboat holds while it saves, and the only worker that would act on it is blocked in that save anyway.
+// Create implements config.LogDBFactory. It opens the log in the first directory. The log never calls dragonboat's busy callback,
+// because the callback takes a lock that dragonboat holds during a save. The callback would not help anyway: the only worker that
+// would react to it is blocked in that same save.
 func (f Factory) Create(_ config.NodeHostConfig, _ config.LogDBCallback, dirs, _ []string) (raftio.ILogDB, error) {
 	l, err := open(vfs.Default, filepath.Join(dirs[0], "log"), f.compactAfter, f.log, f.registerer)
 	if err != nil {
@@ -102,7 +103,7 @@ type Log struct {
 
 	// writing is held while a replica's log is changed. It is acquired before mu.
 	writing sync.Mutex
-	// mu guards the fields below. It is released during syncs and Pebble writes; see aside.
+	// mu guards the fields below. It is released during syncs and Pebble writes; see Log.aside.
 	mu       sync.Mutex
 	replicas map[id]*replica
 	journal  journal

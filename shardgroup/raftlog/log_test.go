@@ -70,7 +70,8 @@ func (e *expected) append(more []raftpb.Entry) {
 	e.entries = append(e.entries, more...)
 }
 
-// learnCommit adopts the commit index that survived a crash. It may be older, and Raft would recover the rest.
+// learnCommit sets the expected commit index to the one that survived a crash. That index may be lower than before the crash,
+// which is allowed because Raft recovers it.
 func (e *expected) learnCommit(l *Log, of id) {
 	if state, err := l.ReadRaftState(of.ShardID, of.ReplicaID, e.snapshot); err == nil {
 		e.state.Commit, e.durable = state.State.Commit, state.State.Commit
@@ -313,8 +314,8 @@ func TestLargeSavesAreDivided(t *testing.T) {
 	must(t, l.Close())
 }
 
-// The commit of a membership change survives a crash, in whichever way it became committed. Otherwise the last of two voters
-// could forget that it is alone, and wait forever for the voter that left.
+// The commit index of a membership change survives a crash, however the change became committed. Otherwise, after one of two
+// voters was removed, the remaining voter could forget the removal and wait forever for the removed voter.
 func TestCommittedMembershipIsKept(t *testing.T) { bothWays(t, testCommittedMembershipIsKept) }
 
 func testCommittedMembershipIsKept(t *testing.T, openIn opener) {

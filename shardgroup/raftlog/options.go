@@ -15,10 +15,10 @@ import (
 // formatMajorVersion is pinned, so that upgrading Pebble does not change the on-disk format.
 const formatMajorVersion = pebble.FormatValueSeparation
 
-// pebbleOptions tunes Pebble for a log: entries are written once, read only by lagging followers, and removed a few rounds of
-// snapshot records later. Each table has entries of all groups, so a compaction rewrites the whole log. Compaction therefore
-// starts only at 16 tables (Pebble counts each twice), which is about as much as the log keeps. Without a journal, compacting at
-// two tables costs a node 5% more CPU time and 14% more disk writes.
+// pebbleOptions tunes Pebble for a log: entries are written once, read only by lagging followers, and removed after a few rounds
+// of snapshot records. Each table has entries of all groups, so a compaction rewrites the whole log. Compaction therefore starts
+// only at 16 tables, which is about the amount of data that the log keeps. (L0CompactionThreshold is 32, because Pebble counts
+// each table twice.) On a node without a journal, starting at two tables costs 5% more CPU time and 14% more disk writes.
 func pebbleOptions(fs *paced.FS, events *events) *pebble.Options {
 	o := &pebble.Options{
 		FS:                 fs,

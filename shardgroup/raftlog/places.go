@@ -15,7 +15,7 @@ type place struct {
 // places lists the locations of one replica's entries, sorted by index and therefore by segment and offset.
 type places []place
 
-// from returns the position of the first place whose entry index is at least index.
+// from returns the position in p of the first entry at or after the given Raft index.
 func (p places) from(index uint64) int {
 	i, _ := slices.BinarySearchFunc(p, index, func(at place, index uint64) int { return cmp.Compare(at.index, index) })
 	return i

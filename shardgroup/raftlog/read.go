@@ -59,8 +59,9 @@ func (l *Log) IterateEntries(entries []raftpb.Entry, size, groupID, replicaID, l
 	return entries, size, nil
 }
 
-// walk visits the entries in [low, high), where a high of 0 means no limit. It stops at a missing entry, or when visit returns
-// false. The journal takes precedence over the rows, because a row with the same index may hold a replaced entry.
+// walk calls the function visit for each entry in [low, high); high == 0 means no upper limit. It stops at a missing entry, or
+// when visit returns false. An entry in the journal takes precedence over a Pebble row with the same index, because the row may
+// hold an entry that has been replaced.
 func (l *Log) walk(r *replica, low, high uint64, visit func(raftpb.Entry) (more bool)) (err error) {
 	var rows *pebble.Iterator
 	defer func() {

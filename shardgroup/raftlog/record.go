@@ -71,7 +71,8 @@ func (l *Log) replayRecord(offset int, body []byte) error {
 	return nil
 }
 
-// entry reads the entry at a place. It also returns the encoded entry, which is stored in buffer; the buffer grows if necessary.
+// entry reads the entry at a location in the segment, and returns it both decoded and encoded. The encoded bytes are stored in
+// *buffer, which grows if necessary.
 func (s *segment) entry(at place, buffer *[]byte) (entry raftpb.Entry, encoded []byte, err error) {
 	length := checksumBytes + int(at.size)
 	*buffer = slices.Grow((*buffer)[:0], length)[:length]

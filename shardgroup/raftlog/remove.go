@@ -54,10 +54,11 @@ func (l *Log) ImportSnapshot(snapshot raftpb.Snapshot, replicaID uint64) error {
 	})
 }
 
-// replace durably deletes all rows of a replica, and writes the rows that the function others adds.
+// replace durably deletes all rows of a replica. The given function can add new rows to the same batch.
 func (l *Log) replace(of id, others func(*pebble.Batch) error) error {
 	defer l.lockForWriting()()
-	// Clear the in-memory state, so that no seal or move writes it back. The next use reloads it from the rows.
+	// Clear the in-memory state, so that neither a seal nor a move of journal entries writes it back to Pebble. The next use
+	// reloads the state from the rows.
 	if r := l.replicas[of]; r != nil {
 		*r = replica{id: of}
 	}

@@ -10,7 +10,7 @@ import (
 // replica is the in-memory state of one replica's log.
 type replica struct {
 	id
-	// saved is the durable term, vote and commit index. state holds their current values.
+	// The field saved holds the durable term, vote and commit index. The field state holds their current values.
 	saved, state raftpb.State
 	// Index of the last entry, 0 for none, and of the last snapshot record.
 	last, snapshot uint64
@@ -19,8 +19,9 @@ type replica struct {
 	// places locates the entries that are in the journal. All other entries are rows in Pebble.
 	places places
 
-	// These fields track changes that the rows do not have yet. replaced is the first index of the replaced entries, or 0. newState
-	// and newPlaces are true if the state or the places have changed.
+	// These fields track changes that are not in Pebble's rows yet. The field replaced is the lowest index from which entries
+	// were replaced, or 0 if none were. newState is true if the Raft state has changed, and newPlaces if the entries' journal
+	// locations have changed.
 	replaced            uint64
 	newState, newPlaces bool
 }
@@ -93,9 +94,9 @@ func (r *replica) take(u *raftpb.Update) bool {
 	return true
 }
 
-// mustStore reports whether the state must be synced: the term or vote has changed, or the commit index may cover a membership
-// change. A quorum can recover any other commit index. But after a membership change, the removed members may forget the group,
-// and the old quorum is then unreachable.
+// mustStore reports whether the Raft state must be synced now. That is the case if the term or the vote has changed, or if the
+// new commit index may cover a membership change. Any other commit index can be recovered from a quorum after a crash. The commit
+// of a membership change cannot: the removed members may forget the group, and the old quorum can then no longer be reached.
 func (r *replica) mustStore() bool {
 	return r.state.Term != r.saved.Term || r.state.Vote != r.saved.Vote ||
 		r.state.Commit != r.saved.Commit && r.saved.Commit < r.change
@@ -107,7 +108,7 @@ func (r *replica) keepState() {
 	r.saved = r.state
 }
 
-// replaceFrom drops the entries from an index on, which is at least 1.
+// replaceFrom drops the entries at and after the given index. The index must be at least 1.
 func (r *replica) replaceFrom(index uint64) {
 	if index > r.last {
 		return
@@ -124,7 +125,7 @@ func (r *replica) placed(at place) {
 	r.places, r.newPlaces, r.last = append(r.places, at), true, at.index
 }
 
-// keepPlaces replaces the replica's places with a subset of them.
+// keepPlaces keeps only the given subset of the replica's journal locations.
 func (r *replica) keepPlaces(some places) {
 	r.newPlaces = r.newPlaces || len(some) < len(r.places)
 	r.places = some

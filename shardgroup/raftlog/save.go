@@ -158,8 +158,7 @@ func (l *Log) putSnapshots(updates []raftpb.Update) error {
 	return l.unlessFailed(l.commit(batch, pebble.NoSync))
 }
 
-// add puts an update's entries and snapshot record into a batch, and reports whether anything of the
-// update must be durable.
+// add puts an update's entries and snapshot record into a batch, and reports whether the update needs a sync.
 func (r *replica) add(batch *pebble.Batch, u *raftpb.Update) (bool, error) {
 	newer, err := r.addSnapshot(batch, &u.Snapshot)
 	if err != nil {

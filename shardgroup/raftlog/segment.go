@@ -47,8 +47,9 @@ func damaged(path, format string, args ...any) error {
 
 // write fills in the header of a record, and writes the record without a sync. It may overwrite the slice's spare capacity.
 //
-// It also zeroes the space of the next header. That header may span two pages, and a crash may write only one of them. Without
-// the zeros, a new mark could then precede the length, checksum and body of an old record.
+// It also writes zeros where the next record's header will go. That header may span two pages, and a crash may write only one of
+// them. Without the zeros, the new header's mark could then be followed by the length, checksum and body of an old record, and
+// the old record would look valid.
 func (s *segment) write(offset int, record []byte) error {
 	body := record[headerBytes:]
 	binary.BigEndian.PutUint64(record, s.mark)
@@ -61,7 +62,7 @@ func (s *segment) write(offset int, record []byte) error {
 	return err
 }
 
-// read fills into with the bytes at an offset. A short file counts as damage.
+// read fills the buffer with the bytes at an offset. A file that is too short counts as damage.
 func (s *segment) read(into []byte, offset int) error {
 	if n, err := s.file.ReadAt(into, int64(offset)); n < len(into) {
 		if errors.Is(err, io.EOF) {
@@ -84,8 +85,8 @@ func (s *segment) recordAt(data []byte) []byte {
 	return data[:length:length]
 }
 
-// recordIn reports whether a valid record starts anywhere in data. A mark alone proves nothing, because a torn write can turn an
-// old mark into the current one.
+// recordIn reports whether a complete, valid record starts anywhere in data. Finding the mark that starts each record is not
+// enough, because a partial write can turn a stale mark into the current one.
 func (s *segment) recordIn(data []byte) bool {
 	mark := binary.BigEndian.AppendUint64(nil, s.mark)
 	for at := bytes.Index(data, mark); at >= 0; at = bytes.Index(data, mark) {
@@ -100,8 +101,8 @@ func (s *segment) recordIn(data []byte) bool {
 // replay visits the bodies of the records from an offset on, and returns the offset of their end. The records are durable when
 // it returns.
 //
-// A record is written only after the previous record or seal is durable, so a crash can tear only the last record. A valid
-// record after the end therefore means that an earlier record is damaged, or that a seal was lost.
+// A record is written only after the previous record or seal is durable, so only the last record can be incomplete after a crash.
+// If a valid record follows the offset at which the replay stopped, then an earlier record is damaged, or a seal was lost.
 func (s *segment) replay(from int, visit func(offset int, body []byte) error) (end int, err error) {
 	rest := make([]byte, s.size-from)
 	if err := s.read(rest, from); err != nil {
@@ -119,10 +120,11 @@ func (s *segment) replay(from int, visit func(offset int, body []byte) error) (e
 		return 0, damaged(s.path, "records follow byte %d, but the record at that offset is corrupt, or the log's database has lost a write", end)
 	}
 	if last == nil {
-		// The space of the next header must be zeroed; see write.
+		// Zero the bytes where the next record's header will go; segment.write explains why.
 		_, err := s.file.WriteAt(make([]byte, min(headerBytes, len(rest))), int64(end))
 		return end, errors.Join(err, s.file.SyncData())
 	}
-	// Rewrite the last record. If its sync failed earlier, it is in the page cache, but the kernel would never write it to the disk.
+	// Write the last record again. If its sync failed earlier, the record is in the page cache, but the kernel would never write
+	// it to the disk.
 	return end, errors.Join(s.write(end-len(last), last), s.file.SyncData())
 }

@@ -13,15 +13,15 @@ import (
 )
 
 const (
-	// The oldest segment is reused, instead of growing the journal, once at most 1/neededPart of it is still needed. It rarely
-	// becomes completely free, because quiet groups keep their entries for a long time.
+	// The oldest segment is reused, instead of growing the journal, once live entries take up at most 1/neededPart of it. Waiting
+	// until it has no live entries would rarely work, because groups with few writes keep their entries for a long time.
 	neededPart = 8
 	// moveBytes is how many bytes of entries are moved from the journal to rows at a time. Saves are blocked during each move.
 	moveBytes = 256 << 10
 	// sparePause is the pause after a failure to prepare a segment.
 	sparePause = 5 * time.Second
-	// fillRest is the pause after each step of zeroing a segment, and limits that to 25 MiB/s. Otherwise the zeros would use up the
-	// throughput of a throttled disk, and delay saves.
+	// fillRest is the pause after each step of filling a new segment with zeros. It limits those writes to 25 MiB/s. Otherwise
+	// they would use up the throughput of a throttled disk, and delay saves.
 	fillRest = 20 * time.Millisecond
 )
 
@@ -47,7 +47,7 @@ func (l *Log) keepSpare(ctx context.Context) {
 	}
 }
 
-// makeSpare prepares the next segment. It reuses the oldest segment if that is expendable, and otherwise creates a new file.
+// makeSpare prepares the next segment. It reuses the oldest segment's file if Log.expendable allows that, and otherwise creates a new file.
 func (l *Log) makeSpare() error {
 	j := &l.journal
 	for {
@@ -87,8 +87,8 @@ func (l *Log) restUnlessUrgent() {
 	}
 }
 
-// expendable returns the oldest segment if little of it is still needed, or if the journal cannot grow by more bytes. Otherwise
-// it returns nil.
+// expendable returns the oldest segment if it should be reused, and otherwise nil. The segment should be reused if little of it
+// is still needed, or if adding the given number of bytes would take the journal over its maximum size.
 func (l *Log) expendable(more int) *segment {
 	j := &l.journal
 	if len(j.segments) < 2 {
@@ -119,7 +119,7 @@ func (l *Log) empty(oldest *segment) error {
 				return err
 			}
 		}
-		// Sync each batch now, so that the final seal does not block saves for one large sync.
+		// Sync each batch now. Otherwise the seal at the end would have to sync all of them at once, and would block saves for that long.
 		if err := errors.Join(l.move(of, some, encoded), l.syncRows()); err != nil {
 			return err
 		}
@@ -128,7 +128,8 @@ func (l *Log) empty(oldest *segment) error {
 	return l.sealWith(nil)
 }
 
-// leftIn returns a replica that has entries in the oldest segment, and the places of about moveBytes of them.
+// leftIn returns a replica that still has entries in the oldest segment. It also returns the locations of some of these entries,
+// about moveBytes in total.
 func (l *Log) leftIn(oldest *segment) (*replica, places) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -144,8 +145,8 @@ func (l *Log) leftIn(oldest *segment) (*replica, places) {
 	return nil, nil
 }
 
-// move writes entries as rows, skipping those that were replaced or removed while they were being read. Until the next seal, a
-// restart still finds the entries in the journal.
+// move copies journal entries to Pebble rows. It skips entries that were replaced or removed while the caller was reading them.
+// Until the next seal, a restart still finds the entries in the journal.
 func (l *Log) move(r *replica, some places, encoded [][]byte) error {
 	defer l.lockForWriting()()
 	if l.failed != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// lockForWriting acquires writing and mu, and returns a function that releases them.
+// lockForWriting locks l.writing and l.mu, and returns a function that unlocks both.
 func (l *Log) lockForWriting() (unlock func()) {
 	l.writing.Lock()
 	l.mu.Lock()
@@ -17,8 +17,8 @@ func (l *Log) lockForWriting() (unlock func()) {
 	}
 }
 
-// aside runs a disk write with mu released, so that reads are not blocked. That is safe: until a save returns, Raft has its
-// entries in memory and does not read them from the log.
+// aside runs a disk write with l.mu released, so that reads are not blocked. That is safe because Raft keeps a save's entries in
+// memory until the save returns, and does not read them from the log.
 func (l *Log) aside(write func() error) error {
 	l.mu.Unlock()
 	defer l.mu.Lock()
@@ -68,7 +68,7 @@ func (l *Log) seal(batch *pebble.Batch) error {
 	return nil
 }
 
-// sealWith seals with a new batch, to which write adds rows first. write may be nil.
+// sealWith makes a checkpoint (see Log.seal) with a new batch. The given function, unless it is nil, first adds rows to that batch.
 func (l *Log) sealWith(write func(*pebble.Batch) error) error {
 	if l.failed != nil {
 		return l.failed

@@ -1,5 +1,5 @@
-// Package spread keeps the released names of the types that implement adaptive placement; see Node.SpreadDatasets. This package
-// is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+// Package spread holds aliases for the types that implement adaptive placement; see Node.SpreadDatasets. This package is a part
+// of the Skerry server, and is not meant for other programs; its released names keep working.
 package spread
 
 import (
@@ -30,7 +30,7 @@ func NewCounters(process string, now func() time.Time, metrics *Metrics) *Counte
 	return adaptive.NewCounters(process, now, metrics)
 }
 
-// NewManager returns a manager for one term of leadership. It calls now only once.
+// NewManager returns a manager for one term of leadership. It reads the clock (the function now) only once.
 func NewManager(options Options, cluster Cluster, node string, now func() time.Time, log *zap.Logger, metrics *Metrics) *Manager {
 	return adaptive.NewManager(options, cluster, node, now, log, metrics)
 }

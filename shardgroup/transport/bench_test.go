@@ -8,8 +8,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// BenchmarkSend measures messages between two transports over loopback, including decoding. It sends entries of a fixed size,
-// one message per frame, and heartbeats without a hint, which are batched.
+// BenchmarkSend measures sending messages between two transports over loopback, including decoding. Some cases send entries of a
+// fixed size, with one message per frame. Another case sends heartbeats that confirm no read, which the transport batches.
 func BenchmarkSend(b *testing.B) {
 	for _, size := range []int{256, 4 << 10, 64 << 10, 1 << 20} {
 		b.Run(fmt.Sprintf("entry=%d", size), func(b *testing.B) {

@@ -12,7 +12,8 @@ import (
 	"time"
 )
 
-// After the handshake there are frames: a header and its payload.
+// After the handshake, a connection carries frames. Each frame is a header followed by a payload. The header has these fields,
+// with their sizes in bytes:
 //
 //	mark 2, method 1, 0, payload length 4, CRC32C of the payload 4, CRC32C of the header 4
 //
@@ -21,8 +22,8 @@ const (
 	headerBytes        = 16
 	mark        uint16 = 0x5b52
 
-	// messagesBytesMax limits the payload of a batch of messages. Dragonboat batches up to 64 MiB, and sends a larger message alone.
-	// Such a message holds a single Raft entry, or 64 MiB of entries plus overhead.
+	// messagesBytesMax limits the payload of a batch of messages. Dragonboat's batches hold up to 64 MiB, but a larger message is
+	// sent in a batch of its own. Such a message holds either a single Raft entry, or 64 MiB of entries plus overhead.
 	messagesBytesMax = 80 << 20
 	// A chunk holds 2 MiB of a snapshot, and the group's membership.
 	chunkBytesMax = 4 << 20

@@ -10,8 +10,8 @@ import (
 const (
 	// gatherFor is how long heartbeats wait to be batched with those of other groups.
 	gatherFor = 3 * time.Millisecond
-	// gatherCommitsFor is how long commit notifications wait. At 100 or more entries per second, the group's next entry arrives
-	// within this time and makes the notification unnecessary.
+	// gatherCommitsFor is how long a message that only announces a new commit index is delayed. At 100 or more entries per second, the
+	// group's next entry is sent within this time. It carries the commit index too, so the delayed message can be dropped.
 	gatherCommitsFor = 10 * time.Millisecond
 	gatherMax        = 4096 // maximum number of waiting messages
 )
@@ -19,17 +19,17 @@ const (
 // gathered holds non-urgent messages, which are delayed briefly so that several groups share a frame. They are sent before any
 // later message, so the order is preserved. Two kinds of message are not urgent:
 //
-//   - Heartbeats and their responses, except those with a hint, which confirm leadership for a read.
+//   - Heartbeats and their responses, except those that confirm leadership for a read (their Hint is set).
 //   - Commit notifications: Replicate messages without entries. A leader sends one after each entry, and the next entry carries
-//     the same information. If that entry comes in time, the notification and its response are saved. A follower that reads
-//     meanwhile learns the commit index from the heartbeat that confirms leadership.
+//     the same information. If that entry comes in time, neither the notification nor its response has to be sent. A follower
+//     that serves a read meanwhile learns the commit index from the heartbeat that confirms leadership.
 type gathered struct {
 	waiting raftpb.MessageBatch
 	most    time.Duration // the delay with which the flush timer was last set
 	flush   *time.Timer   // sends the waiting messages
 }
 
-// hold queues a batch and returns true if none of its messages is urgent.
+// hold queues a batch for later if none of its messages is urgent. It reports whether it queued the batch.
 func (g *gathered) hold(batch raftpb.MessageBatch) bool {
 	if len(g.waiting.Requests)+len(batch.Requests) > gatherMax {
 		return false
@@ -52,8 +52,8 @@ func (g *gathered) hold(batch raftpb.MessageBatch) bool {
 	return true
 }
 
-// with returns the waiting messages followed by the batch, and empties the queue. The result is valid until the next call of
-// hold.
+// with returns the waiting messages followed by those of the given batch, and empties the queue. The result is valid until
+// gathered.hold is called again.
 func (g *gathered) with(batch raftpb.MessageBatch) raftpb.MessageBatch {
 	waiting := g.waiting
 	if len(waiting.Requests) == 0 {
@@ -80,7 +80,7 @@ func canDelay(m *raftpb.Message) bool {
 
 func onlyCommits(m *raftpb.Message) bool { return m.Type == raftpb.Replicate && len(m.Entries) == 0 }
 
-// dropRedundant removes the waiting commit notifications that a message in others makes redundant.
+// dropRedundant removes each waiting commit notification that is made redundant by a message in the second list.
 func dropRedundant(waiting, others []raftpb.Message) []raftpb.Message {
 	return slices.DeleteFunc(waiting, func(m raftpb.Message) bool {
 		return onlyCommits(&m) && slices.ContainsFunc(others, func(o raftpb.Message) bool {

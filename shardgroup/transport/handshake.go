@@ -8,8 +8,8 @@ import (
 	"io"
 )
 
-// A connection starts with a hello and its response. Both start with the magic and the version, in all future versions too. The
-// rest may change with the version.
+// A connection starts with a hello and its answer. Both begin with the magic bytes and the version, and will in all future
+// versions too. The other fields may change with the version. Sizes are in bytes:
 //
 //	hello   magic 8, version 2, kind 2, deployment 8, address length 2, address, CRC32C 4
 //	answer  magic 8, version 2, verdict 2, deployment 8, CRC32C 4
@@ -71,7 +71,7 @@ func appendPrefix(to []byte) []byte {
 	return binary.BigEndian.AppendUint16(append(to, magic...), formatVersion)
 }
 
-// readPrefix fails with ErrStranger or ErrVersion.
+// readPrefix reads the magic bytes and the version. It returns ErrStranger for wrong magic bytes, and ErrVersion for another version.
 func readPrefix(from io.Reader) ([]byte, error) {
 	prefix := make([]byte, prefixBytes)
 	if n, err := io.ReadFull(from, prefix); err != nil {

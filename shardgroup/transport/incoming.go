@@ -79,7 +79,8 @@ func (t *Transport) welcome(raw net.Conn) (net.Conn, hello, error) {
 		return nil, hello{}, err
 	}
 	if err != nil {
-		// Wait for the caller to disconnect. Closing first, with bytes of its hello unread, could make the caller lose the response.
+		// Wait for the caller to disconnect. If this side closed first while part of the hello is still unread, the caller could
+		// lose the response.
 		_, _ = io.CopyN(io.Discard, conn, 2*addressBytesMax)
 		return nil, hello{}, err
 	}

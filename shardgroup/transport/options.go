@@ -126,7 +126,7 @@ type timeouts struct {
 	ack       time.Duration // for the acknowledgement of a snapshot, which is synced to disk first
 	keepAlive time.Duration // idle time before TCP keep-alive probes start
 	unacked   time.Duration // how long sent data may stay unacknowledged before TCP breaks the connection
-	repeat    time.Duration // how long a large message is not resent, plus more for its size; negative disables this
+	repeat    time.Duration // how long duplicates of a large message are dropped, plus its transfer time; negative means never
 }
 
 var defaultTimeouts = timeouts{

@@ -54,8 +54,8 @@ func (t *Transport) connect(ctx context.Context, target string, k kind) (*link, 
 	return l, nil
 }
 
-// dial connects and does the caller's part of the handshake. Each of the two has its own timeout, and the lookup of the
-// target's name counts toward neither.
+// dial opens a TCP connection and performs the caller's side of the handshake. The connect and the handshake each have their own
+// timeout. The DNS lookup of the target counts toward neither timeout.
 func (t *Transport) dial(ctx context.Context, target string, k kind) (net.Conn, net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -65,7 +65,7 @@ func (t *Transport) dial(ctx context.Context, target string, k kind) (net.Conn, 
 	if err := t.damage(faultCtx, target, Dial); err != nil {
 		return nil, nil, err
 	}
-	dialer := net.Dialer{Timeout: t.timeouts.dial, KeepAlive: -1} // tune sets the keep-alive
+	dialer := net.Dialer{Timeout: t.timeouts.dial, KeepAlive: -1} // Transport.tune sets the keep-alive instead
 	if ip := t.options.LocalIP; ip.IsValid() {
 		dialer.LocalAddr = &net.TCPAddr{IP: ip.AsSlice(), Zone: ip.Zone()}
 	}
@@ -144,7 +144,7 @@ type link struct {
 	cancel context.CancelCauseFunc
 	stop   func() bool
 	acks   chan struct{}
-	done   chan struct{} // closed when listen returned
+	done   chan struct{} // closed when link.listen has returned
 }
 
 var (

@@ -77,7 +77,7 @@ func startPeer(t testing.TB, o peerOptions) *peer {
 	return p
 }
 
-// but returns a copy of the timeouts in which the nonzero fields of given take precedence.
+// but returns a copy of t, overridden by the nonzero fields of the argument.
 func (t timeouts) but(given timeouts) timeouts {
 	for _, pair := range []struct{ to, from *time.Duration }{
 		{&t.dial, &given.dial}, {&t.handshake, &given.handshake}, {&t.piece, &given.piece},

@@ -8,9 +8,9 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// peerConnection sends messages over a link, and reconnects when the link has failed. Followers exchange no messages until an
-// election, so they may not notice that a peer has restarted. Without the reconnect, the dead link would cost the election a
-// vote: after a send error, dragonboat drops the message and sends nothing to that peer for up to 1.25 s.
+// peerConnection sends messages over a link, and reconnects when the link has failed. Followers send each other nothing until
+// there is an election, so they may not notice that a peer has restarted. Without the reconnect, a vote would be lost on the dead
+// link: after a send error, dragonboat drops the message and sends nothing to that peer for up to 1.25 s.
 type peerConnection struct {
 	link   *link
 	parent context.Context

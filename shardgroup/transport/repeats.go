@@ -7,18 +7,19 @@ import (
 )
 
 const (
-	// repeatBytesMin is the size of entries above which a repeated message is dropped.
+	// repeatBytesMin is a threshold: a duplicate message is dropped only if its entries are larger than this.
 	repeatBytesMin = 256 << 10
-	// repeatBytesPerSecond is the assumed transfer rate. Repeats of a larger message are dropped for proportionally longer.
+	// repeatBytesPerSecond is the assumed transfer rate. The time for which a message's duplicates are dropped is extended by the
+	// time that sending the message takes at this rate.
 	repeatBytesPerSecond = 16 << 20
 	// repeatsMax limits the number of replicas that are tracked per connection.
 	repeatsMax = 256
 )
 
 // repeats suppresses duplicates of the large messages that a connection sent recently. A leader resends a replica's missing
-// entries after each heartbeat response, which can mean tens of megabytes while the first copy is still in flight. Raft
-// tolerates loss and retries, so duplicates are dropped for a while. A new connection starts with an empty record, so a message
-// that was lost with the old connection can be resent at once.
+// entries after each heartbeat response, which can mean tens of megabytes while the first copy is still in flight. Dropping the
+// duplicates for a while is safe, because Raft tolerates lost messages and sends them again. A new connection remembers no
+// messages, so a message that was lost with the old connection can be resent at once.
 //
 // Only the sending goroutine may use it.
 type repeats struct {
@@ -29,15 +30,15 @@ type repeats struct {
 // replica identifies the recipient of a message.
 type replica struct{ shard, replica uint64 }
 
-// largeMessage identifies a sent message by its term and the index before its first entry. Duplicates are dropped up to the time
-// until.
+// largeMessage identifies a sent message by its term and by the index before its first entry. It also holds the time until which
+// duplicates of the message are dropped.
 type largeMessage struct {
 	term, after uint64
 	until       time.Time
 }
 
-// take returns the messages of a batch that should be sent, and the number of dropped duplicates. The returned messages count as
-// sent, and the caller must then call sent or lost.
+// take returns the messages of a batch that should be sent, and the number of dropped duplicates. It records the returned
+// messages as sent. The caller must report the outcome of the send with repeats.sent or repeats.lost.
 func (r *repeats) take(messages []raftpb.Message, now time.Time) ([]raftpb.Message, int) {
 	dropped := 0
 	kept := messages
@@ -57,7 +58,7 @@ func (r *repeats) take(messages []raftpb.Message, now time.Time) ([]raftpb.Messa
 	return kept, dropped
 }
 
-// sent restarts the suppression period of messages that have just been written.
+// sent is called after messages have been written. It restarts the period in which their duplicates are dropped.
 func (r *repeats) sent(messages []raftpb.Message, now time.Time) {
 	for _, message := range messages {
 		r.note(message, now)

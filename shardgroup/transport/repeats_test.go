@@ -52,7 +52,8 @@ func TestRepeats(t *testing.T) {
 	}
 }
 
-// Repeats of larger messages are dropped for longer. Small messages, and the other messages in a batch with a repeat, are sent.
+// The larger a message is, the longer its duplicates are dropped. Small messages are always sent, and so are the other messages
+// of a batch that contains a duplicate.
 func TestRepeatsInABatch(t *testing.T) {
 	begin := time.Unix(1000, 0)
 	r := repeats{within: time.Second}

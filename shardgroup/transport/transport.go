@@ -63,11 +63,10 @@ func (t *Transport) Name() string {
 	return "skerry-tcp"
 }
 
-// Start implements raftio.ITransport: it listens. Close must follow, also after
-// an error.
+// Start implements raftio.ITransport by starting to listen. The caller must call Close later, even if Start fails.
 func (t *Transport) Start() error {
 	if ip := t.options.LocalIP; ip.IsValid() {
-		// Check the local IP now, so that a wrong one fails the start and not every dial.
+		// Check the local IP now, so that a wrong IP makes Start fail, instead of making every dial fail later.
 		probe, err := net.Listen("tcp", net.JoinHostPort(ip.String(), "0"))
 		if err != nil {
 			return fmt.Errorf("connections to other nodes cannot come from %s: use an address of this host, or none: %w", ip, err)
@@ -76,7 +75,7 @@ func (t *Transport) Start() error {
 			return err
 		}
 	}
-	// Disable the default keep-alive, because tune sets our own.
+	// Disable the default keep-alive, because Transport.tune configures it instead.
 	listener, err := (&net.ListenConfig{KeepAlive: -1}).Listen(t.ctx, "tcp", t.listen)
 	if err != nil {
 		return fmt.Errorf("listen for Raft: %w", err)
@@ -133,8 +132,8 @@ func (t *Transport) Close() error {
 	return err
 }
 
-// admit registers a connection, and enforces the limit on incoming ones. After a success, the caller must run a goroutine that
-// calls dismiss when the connection is closed.
+// admit registers a connection, and enforces the limit on incoming connections. If admit succeeds, the caller must run a
+// goroutine that calls Transport.dismiss when the connection is closed.
 func (t *Transport) admit(direction string, conn net.Conn) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

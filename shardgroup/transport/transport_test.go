@@ -387,7 +387,7 @@ func TestPeerLeaves(t *testing.T) {
 	}
 }
 
-// A connection is closed when either the caller or the listener closes only its write side.
+// If either the caller or the listener closes only its write side, the whole connection is closed.
 func TestHalfClose(t *testing.T) {
 	b := startPeer(t, peerOptions{})
 	conn := greeted(t, b.address, messageKind)
