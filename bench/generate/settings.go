@@ -90,9 +90,10 @@ func (s Settings) Validate() error {
 	demand(s.Shards >= 1 && s.Shards <= shardsMax, "shards is %d: want 1 to %d", s.Shards, shardsMax)
 	demand(s.TenantShards >= 0 && s.TenantShards <= min(s.Shards, tenantShardsMax), "tenant-shards is %d: want 0 to %d",
 		s.TenantShards, min(s.Shards, tenantShardsMax))
-	demand(s.TenantShards <= 0 || s.Tenants*s.TenantShards >= s.Shards, "%d tenants on %d shards each leave some of the %d shards empty: use fewer shards",
+	demand(s.TenantShards <= 0 || s.Tenants*s.TenantShards >= s.Shards,
+		"%d tenants that write to %d shards each would leave some of the %d shards empty: use fewer shards",
 		s.Tenants, s.TenantShards, s.Shards)
-	demand(s.TenantShards == 0 || s.LargeTenant == 0, "the large tenant writes to all shards: leave out large-tenant or tenant-shards")
+	demand(s.TenantShards == 0 || s.LargeTenant == 0, "cannot combine large-tenant with tenant-shards, because the large tenant writes to all shards")
 	demand(s.End >= daysMax*24*3600*1000 && s.End < 1<<47, "end is %d: want Unix milliseconds", s.End)
 	return errors.Join(faults...)
 }

@@ -34,7 +34,7 @@ func Write(w io.Writer, sides []result.Side, rows []result.Row) error {
 		b.WriteString("<p class=\"bad\">" + html.EscapeString(warning) + ".</p>\n")
 	}
 	writeRows(&b, sides, rows)
-	b.WriteString("<h2>Latency</h2>\n<p>Measured from the scheduled start of each call. Each line is the median of a side's repetitions.</p>" +
+	b.WriteString("<h2>Latency</h2>\n<p>Measured from the scheduled start of each call. Each line shows one target's median over all repetitions.</p>" +
 		"<div class=\"plots\">\n")
 	for _, key := range result.Keys(sides) {
 		b.WriteString("<div>" + latency(sides, key).svg() + "</div>\n")
@@ -75,7 +75,7 @@ func writeSides(b *strings.Builder, sides []result.Side) {
 }
 
 func writeRows(b *strings.Builder, sides []result.Side, rows []result.Row) {
-	b.WriteString("<h2>Ratios</h2>\n<p>Medians over repetitions with 95 % intervals; × is the ratio to the first side. " +
+	b.WriteString("<h2>Ratios</h2>\n<p>Medians over repetitions with 95 % intervals; × is the ratio to the first target. " +
 		"“?” means too few repetitions for an interval.</p>\n<table><tr><th>scenario</th><th>metric</th>")
 	for n, s := range sides {
 		fmt.Fprintf(b, "<th>%s</th>", html.EscapeString(s.Name))

@@ -55,7 +55,7 @@ func Find(ctx context.Context, conn grpc.ClientConnInterface, shards int) (*Rang
 		}
 	}
 	if r.now == nil {
-		return nil, errors.New("the cluster has no range for segments: create the cluster with: skerry init")
+		return nil, errors.New("the cluster has no range for segments; create the cluster with: skerry init")
 	}
 	for _, group := range state.GetMap().GetGroups() {
 		id := group.GetGroupId()
@@ -67,7 +67,7 @@ func Find(ctx context.Context, conn grpc.ClientConnInterface, shards int) (*Rang
 		}
 	}
 	if r.other == 0 {
-		return nil, errors.New("the cluster has no other data group to move a range to: add one with: skerry groups create")
+		return nil, errors.New("the cluster has no other data group to move a range to; add one with: skerry groups create")
 	}
 	return r, nil
 }
@@ -119,7 +119,8 @@ func (r *Range) Move(ctx context.Context) (Moved, error) {
 		case ctx.Err() != nil:
 			return moved, ctx.Err()
 		case time.Since(heard) > silenceLimit:
-			return moved, errors.Join(fmt.Errorf("for %s the cluster has not reported the status of operation %d: see: skerry operations", silenceLimit, id), err)
+			return moved, errors.Join(fmt.Errorf("for %s the cluster has not reported the status of operation %d; see: skerry operations",
+				silenceLimit, id), err)
 		}
 		select {
 		case <-ctx.Done():

@@ -140,7 +140,8 @@ func (a *asking) ask(ctx context.Context, caller int, n uint64) (func() error, e
 		return func() error {
 			a.items.Add(uint64(len(answer.GetLabels())))
 			if got := check.NewHasher().LabelSets(answer.GetLabels()); got != q.base {
-				return fmt.Errorf("labels %v of %v: the response has the digest %v, want %v", q.query.Labels, q.query.Tenants, got, q.base)
+				return fmt.Errorf("query for the labels %v of tenants %v: the response has the digest %v, want %v",
+					q.query.Labels, q.query.Tenants, got, q.base)
 			}
 			return nil
 		}, nil
@@ -249,7 +250,7 @@ func explain(g *generate.Generator, q *check.Query, answer []hashedBlock, sure, 
 	for id := range got {
 		extra.add(id)
 	}
-	return fmt.Errorf("blocks %s of %v from %d to %d: wrong response with %d blocks: %s%s%s",
+	return fmt.Errorf("query for blocks %s of tenants %v from %d to %d: wrong response with %d blocks: %s%s%s",
 		q.Selector(), q.Tenants, q.From, q.To, len(answer), lost, other, extra)
 }
 

@@ -210,7 +210,7 @@ func (s *Session) CheckBytes(ctx context.Context) error {
 		}
 		for _, service := range append(s.g.Services(), "") {
 			if got[service] != want[tenant][service] {
-				return &WrongError{fmt.Sprintf("%s, service %q: datasets of %d bytes, want %d", tenant, service, got[service], want[tenant][service])}
+				return &WrongError{fmt.Sprintf("%s, service %q: the datasets total %d bytes, want %d", tenant, service, got[service], want[tenant][service])}
 			}
 			delete(got, service)
 		}

@@ -50,7 +50,7 @@ func (s *Session) smallQuery(ctx context.Context, caller int, n uint64) (func() 
 			}
 		}
 		if most := s.tally.bounds(key).most; sum < least || sum > most {
-			return fmt.Errorf("%s of %s: datasets of %d bytes, want %d to %d", key.service, key.tenant, sum, least, most)
+			return fmt.Errorf("service %s of %s: the datasets total %d bytes, want %d to %d", key.service, key.tenant, sum, least, most)
 		}
 		return nil
 	}, nil

@@ -10,8 +10,8 @@ import (
 // These texts describe a server that uses the wrong protocol. The function Plain puts them into its result, so a caller can search the
 // result for them and add advice.
 const (
-	Closed  = "the server closed the connection at once, as one does that speaks TLS"
-	NoTLS   = "the server speaks no TLS"
+	Closed  = "the server closed the connection at once, which may mean that it expects TLS"
+	NoTLS   = "the server does not use TLS"
 	NotGRPC = "the server speaks HTTP/1.1, not gRPC"
 )
 

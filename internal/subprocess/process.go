@@ -177,7 +177,7 @@ func (p *Process) Terminate(timeout time.Duration) error {
 	case <-exited:
 		return p.End()
 	case <-time.After(timeout):
-		return fmt.Errorf("%s did not end within %v of SIGTERM", p.Name, timeout)
+		return fmt.Errorf("%s did not exit within %v of SIGTERM", p.Name, timeout)
 	}
 }
 
@@ -214,7 +214,7 @@ func (p *Process) AwaitReady(ctx context.Context) error {
 		}
 		select {
 		case <-p.Exited():
-			return fmt.Errorf("%s ended before it was ready: %w\n%s", p.Name, p.End(), p.Tail(20))
+			return fmt.Errorf("%s exited before it was ready: %w\n%s", p.Name, p.End(), p.Tail(20))
 		case <-ctx.Done():
 			return fmt.Errorf("%s is not ready: %w (%s)", p.Name, context.Cause(ctx), last)
 		case <-time.After(cmp.Or(p.ReadyPoll, readyPoll)):

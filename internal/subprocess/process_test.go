@@ -103,7 +103,7 @@ func TestProcessThatIgnoresSIGTERM(t *testing.T) {
 	p := shell(t, `trap '' TERM; echo up; while :; do sleep 0.01; done`)
 	p.wantStart(t)
 	p.wantLog(t, "\nup")
-	if err := p.Terminate(50 * time.Millisecond); err == nil || !strings.Contains(err.Error(), "did not end") {
+	if err := p.Terminate(50 * time.Millisecond); err == nil || !strings.Contains(err.Error(), "did not exit") {
 		t.Errorf("ended with %v", err)
 	}
 }

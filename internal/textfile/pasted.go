@@ -28,13 +28,13 @@ func CheckPasted(text []byte) error {
 	for i, line := range strings.Split(string(text), "\n") {
 		line, _, _ = strings.Cut(line, "#")
 		if strings.HasPrefix(strings.TrimLeft(line, " "), "\t") {
-			return fmt.Errorf("line %d is indented with a tab, which YAML does not allow: write spaces", i+1)
+			return fmt.Errorf("line %d is indented with a tab, which YAML does not allow: indent with spaces", i+1)
 		}
 		if strings.HasPrefix(line, "```") {
-			return fmt.Errorf("line %d is the ``` around a code block in Markdown: delete the line", i+1)
+			return fmt.Errorf("line %d is a Markdown code fence (```): delete the line", i+1)
 		}
 		if odd := OddSpace(line); odd != "" {
-			return fmt.Errorf("line %d has %s, which YAML takes for a letter: delete it, or type a space in its place", i+1, odd)
+			return fmt.Errorf("line %d has %s, which YAML does not treat as whitespace: delete it, or type a space in its place", i+1, odd)
 		}
 	}
 	return nil

@@ -21,7 +21,7 @@ import (
 func Read(path string, bytesMax int) ([]byte, error) {
 	file, err := os.Open(path)
 	if err != nil && looksLikeContent.MatchString(path) {
-		return nil, errors.New("the path looks like a key or a token: write that into a file, and give the file's path")
+		return nil, errors.New("the value looks like a key or a token, not a file path: save it in a file, and give that file's path")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: check that the path is right and that this user may read it", err)

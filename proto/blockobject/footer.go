@@ -24,7 +24,7 @@ const (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // ErrFooter is returned for data whose footer is missing or corrupt.
-var ErrFooter = errors.New("no footer of a block")
+var ErrFooter = errors.New("no valid block footer")
 
 // Encode returns the footer for a block. Like Pyroscope, it leaves Size at 0, because the object's size is not known yet when the
 // footer is written. The caller must set MetadataOffset.
@@ -42,7 +42,7 @@ func Encode(block *metastorev1.BlockMeta) ([]byte, error) {
 // Length returns the length of an object's footer. tail must hold at least the object's last 8 bytes.
 func Length(tail []byte) (int64, error) {
 	if len(tail) < trailerSize {
-		return 0, fmt.Errorf("%w: %d bytes are too few", ErrFooter, len(tail))
+		return 0, fmt.Errorf("%w: the data has only %d bytes", ErrFooter, len(tail))
 	}
 	length := binary.BigEndian.Uint32(tail[len(tail)-trailerSize:])
 	if length == 0 {

@@ -68,7 +68,8 @@ func (s *expressionsSize) measure(text string) error {
 			}
 			s.instructions += programSize(tree)
 			if s.instructions > maxInstructions {
-				return fmt.Errorf("the regular expressions are too large: their repeats multiply to %d steps, at most %d are allowed", s.instructions, maxInstructions)
+				return fmt.Errorf("the regular expressions are too large: their repeats would compile to %d instructions, at most %d are allowed",
+					s.instructions, maxInstructions)
 			}
 		}
 		regexp = item.Typ == parser.EQL_REGEX || item.Typ == parser.NEQ_REGEX

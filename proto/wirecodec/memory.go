@@ -10,7 +10,7 @@ import (
 )
 
 // ErrNoMemory means that other responses are using the whole memory budget for responses.
-var ErrNoMemory = errors.New("other queries are using all memory for responses: try again later, or narrow the time range or the selector")
+var ErrNoMemory = errors.New("other queries are using all the memory reserved for responses: try again later, or narrow the time range or the selector")
 
 const (
 	// freeShare is the memory that each call may use without being counted, so that small responses never wait for large ones.

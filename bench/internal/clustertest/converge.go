@@ -169,7 +169,7 @@ func (c *Cluster) replicasAgree(ctx context.Context, m *clusterv1.RangeMap) (map
 			// harmless, because this group deletes nothing based on log time.
 			excused := replica.GetGroupId() == clusterv1.DirectoryGroup && c.startedAhead.Load()
 			if ahead := time.Until(time.Unix(0, replica.GetLogTime())); ahead > logTimeAhead && !excused {
-				return nil, fmt.Errorf("group %d has followed a wrong clock: its log time is %s ahead", replica.GetGroupId(), ahead)
+				return nil, fmt.Errorf("group %d has followed a wrong clock: its log time is %s ahead of real time", replica.GetGroupId(), ahead)
 			}
 			told[replica.GetGroupId()] = append(told[replica.GetGroupId()], replica)
 			if placed(m, replica.GetGroupId(), answer.GetNodeId()) != replica.GetReplicaId() {

@@ -124,7 +124,7 @@ func TestFileFaults(t *testing.T) {
 		{"below a sibling without effect", "metastore:\n  raft:\n    index: {cleanup_interval: 0s}\n", []string{"line 3: index is", "directly below metastore"}},
 		{"below a section that is read", "log:\n  storage:\n    backend: s3\n", []string{`line 2: unknown key "log.storage"`, "storage belongs at the top level"}},
 		{"not indented", "storage:\ns3:\n  region: a\n", []string{`line 2: unknown key "s3" (check its indentation: s3 belongs below storage)`}},
-		{"Markdown", "```yaml\ngroups: 1\n```\n", []string{"line 1 is the ``` around"}},
+		{"Markdown", "```yaml\ngroups: 1\n```\n", []string{"line 1 is a Markdown code fence"}},
 		{"tab", "groups: 1\nlog:\n\tlevel: warn\n", []string{"line 3 is indented with a tab"}},
 		{"indented with no-break spaces", "log:\n\u00a0\u00a0level: warn\n", []string{"line 2 has a no-break space (U+00A0)"}},
 		{"no-break space after a colon", "groups: 1\nzone:\u00a0a\nlog.level: warn\n", []string{"line 2 has a no-break space"}},

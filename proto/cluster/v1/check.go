@@ -22,17 +22,17 @@ func CheckDirectory(source *RangeMap) error {
 			return fmt.Errorf("range map: group %d %w", group.GetGroupId(), err)
 		}
 		if id := group.GetGroupId(); id >= cluster.GetNextGroupId() {
-			return fmt.Errorf("range map: group id %d is in use, and the next one is %d", id, cluster.GetNextGroupId())
+			return fmt.Errorf("range map: group id %d is in use, but the next id to assign is only %d", id, cluster.GetNextGroupId())
 		}
 	}
 	for id := range replicas {
 		if id >= cluster.GetNextReplicaId() {
-			return fmt.Errorf("range map: replica id %d is in use, and the next one is %d", id, cluster.GetNextReplicaId())
+			return fmt.Errorf("range map: replica id %d is in use, but the next id to assign is only %d", id, cluster.GetNextReplicaId())
 		}
 	}
 	for _, r := range source.GetRanges() {
 		if id := r.GetRangeId(); id >= cluster.GetNextRangeId() {
-			return fmt.Errorf("range map: range id %d is in use, and the next one is %d", id, cluster.GetNextRangeId())
+			return fmt.Errorf("range map: range id %d is in use, but the next id to assign is only %d", id, cluster.GetNextRangeId())
 		}
 	}
 	return nil
@@ -64,14 +64,14 @@ func checkPredecessors(c *Cluster) error {
 	case len(ids) > MaxPredecessors:
 		return fmt.Errorf("the cluster has %d predecessors, at most %d are allowed", len(ids), MaxPredecessors)
 	case slices.Contains(ids, "") || slices.Contains(ids, c.GetClusterId()):
-		return errors.New("a predecessor has no id, or the id of the cluster itself")
+		return errors.New("a predecessor cluster has an empty id, or the same id as this cluster")
 	}
 	return nil
 }
 
 func checkGroup(group *Group, seen map[uint64]bool) error {
 	if len(group.GetFounders()) == 0 {
-		return fmt.Errorf("does not say which replicas it was made with")
+		return fmt.Errorf("does not list the replicas that it was created with")
 	}
 	nodes := map[string]bool{}
 	for _, replica := range group.GetReplicas() {

@@ -26,11 +26,11 @@ func Apply(old *RangeMap, delta *MapDelta) (*RangeMap, error) {
 	case is == nil:
 		return nil, fmt.Errorf("map delta: no cluster record")
 	case was.GetClusterId() != is.GetClusterId():
-		return nil, fmt.Errorf("map delta: of cluster %q, this is a map of cluster %q", is.GetClusterId(), was.GetClusterId())
+		return nil, fmt.Errorf("map delta: the delta is for cluster %q, but the map is for cluster %q", is.GetClusterId(), was.GetClusterId())
 	case was.GetMapVersion() != delta.GetFromVersion():
-		return nil, fmt.Errorf("map delta: from version %d, this is version %d", delta.GetFromVersion(), was.GetMapVersion())
+		return nil, fmt.Errorf("map delta: the delta applies to version %d, but the map has version %d", delta.GetFromVersion(), was.GetMapVersion())
 	case is.GetMapVersion() < was.GetMapVersion():
-		return nil, fmt.Errorf("map delta: leads back from version %d to %d", was.GetMapVersion(), is.GetMapVersion())
+		return nil, fmt.Errorf("map delta: the delta would take the map back from version %d to %d", was.GetMapVersion(), is.GetMapVersion())
 	}
 	m := &RangeMap{Cluster: is}
 	var err error

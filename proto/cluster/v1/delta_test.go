@@ -81,9 +81,9 @@ func TestWrongDeltasAreRefused(t *testing.T) {
 	old.Cluster.MapVersion = 7
 	for want, delta := range map[string]*clusterv1.MapDelta{
 		"no cluster record":              {FromVersion: 7},
-		"of cluster \"other\"":           {FromVersion: 7, Cluster: &clusterv1.Cluster{ClusterId: "other", MapVersion: 8}},
-		"from version 6":                 {FromVersion: 6, Cluster: &clusterv1.Cluster{ClusterId: "c", MapVersion: 8}},
-		"from version 8":                 {FromVersion: 8, Cluster: &clusterv1.Cluster{ClusterId: "c", MapVersion: 9}},
+		"is for cluster \"other\"":       {FromVersion: 7, Cluster: &clusterv1.Cluster{ClusterId: "other", MapVersion: 8}},
+		"applies to version 6":           {FromVersion: 6, Cluster: &clusterv1.Cluster{ClusterId: "c", MapVersion: 8}},
+		"applies to version 8":           {FromVersion: 8, Cluster: &clusterv1.Cluster{ClusterId: "c", MapVersion: 9}},
 		"back from version 7 to 6":       {FromVersion: 7, Cluster: &clusterv1.Cluster{ClusterId: "c", MapVersion: 6}},
 		"range 99 is to be removed, but": {FromVersion: 7, Cluster: &clusterv1.Cluster{ClusterId: "c", MapVersion: 8}, RemovedRanges: []uint64{99}},
 		"node x is to be removed, but":   {FromVersion: 7, Cluster: &clusterv1.Cluster{ClusterId: "c", MapVersion: 8}, RemovedNodes: []string{"x"}},

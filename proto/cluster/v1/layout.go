@@ -31,7 +31,8 @@ type InitialLayout struct {
 // the first StreamGroups. The cluster starts with the newest data format that this build and all nodes support.
 func NewRangeMap(layout InitialLayout) (*RangeMap, error) {
 	if layout.Groups < 1 || layout.StreamGroups < 1 || layout.StreamGroups > layout.Groups {
-		return nil, fmt.Errorf("cannot lay out %d groups with %d for streams: want 1 <= streams <= groups", layout.Groups, layout.StreamGroups)
+		return nil, fmt.Errorf("cannot create %d data groups with %d stream groups among them: want 1 <= stream groups <= data groups",
+			layout.Groups, layout.StreamGroups)
 	}
 	nodes := append([]*Node{layout.Node}, layout.Peers...)
 	if len(nodes) > MaxReplicas {

@@ -118,7 +118,7 @@ func TestBadMapsAreRefused(t *testing.T) {
 
 func TestBadReplicasAreRefused(t *testing.T) {
 	for want, damage := range map[string]func(*clusterv1.RangeMap){
-		"does not say which replicas":      func(m *clusterv1.RangeMap) { m.Groups[2].Founders = nil },
+		"does not list the replicas":       func(m *clusterv1.RangeMap) { m.Groups[2].Founders = nil },
 		"replica id 1, which is":           func(m *clusterv1.RangeMap) { m.Groups[2].Replicas[0].ReplicaId = 1 },
 		"replica id 0, which is":           func(m *clusterv1.RangeMap) { m.Groups[2].Replicas[0].ReplicaId = 0 },
 		"has two replicas on node":         func(m *clusterv1.RangeMap) { m.Groups[2].Replicas[1].NodeId = "m" },
@@ -131,7 +131,7 @@ func TestBadReplicasAreRefused(t *testing.T) {
 		"a replica on unknown node \"x":    func(m *clusterv1.RangeMap) { m.Groups[2].Replicas[1].NodeId = "x" },
 		"predecessors needs data format 8": func(m *clusterv1.RangeMap) { m.Cluster.ActiveVersion, m.Cluster.Predecessors = 7, []string{"old"} },
 		"has 33 predecessors":              func(m *clusterv1.RangeMap) { m.Cluster.ActiveVersion, m.Cluster.Predecessors = 8, make([]string, 33) },
-		"the id of the cluster itself":     func(m *clusterv1.RangeMap) { m.Cluster.ActiveVersion, m.Cluster.Predecessors = 8, []string{"old", "c"} },
+		"the same id as this cluster":      func(m *clusterv1.RangeMap) { m.Cluster.ActiveVersion, m.Cluster.Predecessors = 8, []string{"old", "c"} },
 	} {
 		m, err := clusterv1.NewRangeMap(clusterv1.InitialLayout{
 			ClusterID: "c", Node: &clusterv1.Node{NodeId: "n"}, Peers: []*clusterv1.Node{{NodeId: "m"}}, Groups: 2, StreamGroups: 1,

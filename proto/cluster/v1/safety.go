@@ -58,7 +58,8 @@ func (s *Settings) Check(format uint32) error {
 // error.
 func NeedsFormat(what string, needed, active uint32) error {
 	if active < needed {
-		return fmt.Errorf("%s takes data format %d, the cluster uses %d: once all nodes run this release, run: skerry upgrade finalize", what, needed, active)
+		return fmt.Errorf("%s needs data format %d, but the cluster uses %d: once all nodes run this release, run: skerry upgrade finalize",
+			what, needed, active)
 	}
 	return nil
 }

@@ -31,11 +31,11 @@ func ParseJobName(name string) (tenant string, shard, level uint32, err error) {
 	}
 	wideLevel, err := strconv.ParseUint(name[atLevel+2:], 10, 32)
 	if err != nil {
-		return "", 0, 0, bad("level is no number")
+		return "", 0, 0, bad("level is not a number")
 	}
 	wideShard, err := strconv.ParseUint(name[atShard+2:atLevel], 10, 32)
 	if err != nil {
-		return "", 0, 0, bad("shard is no number")
+		return "", 0, 0, bad("shard is not a number")
 	}
 	tenant, ok := unescape(name[atTenant+2 : atShard])
 	if !ok {

@@ -17,7 +17,7 @@ func (c *CertificateReport) RenewBy() int64 {
 // Name describes the certificate for use in messages.
 func (c *CertificateReport) Name() string {
 	if c.GetAuthority() != "" {
-		return fmt.Sprintf("the authority %q in %s", c.GetAuthority(), c.GetFile())
+		return fmt.Sprintf("the certificate authority %q in %s", c.GetAuthority(), c.GetFile())
 	}
 	return "the certificate in " + c.GetFile()
 }

@@ -15,7 +15,7 @@ func CostItems() []CostItem {
 	return []CostItem{
 		{"shards", "Index shards with data of the queried tenants and time range.", func(c *QueryCost) *uint64 { return &c.Shards }},
 		{"shards_skipped", "Index shards skipped because the selector matches none of their label sets.", func(c *QueryCost) *uint64 { return &c.ShardsSkipped }},
-		{"blocks_tested", "Blocks whose time and label sets were compared.", func(c *QueryCost) *uint64 { return &c.BlocksTested }},
+		{"blocks_tested", "Blocks whose time range and label sets were compared with the query.", func(c *QueryCost) *uint64 { return &c.BlocksTested }},
 		{"blocks_decoded", "Blocks whose datasets were read.", func(c *QueryCost) *uint64 { return &c.BlocksDecoded }},
 		{"blocks_returned", "Blocks in the responses of groups.", func(c *QueryCost) *uint64 { return &c.BlocksReturned }},
 		{"bytes_returned", "Encoded size of the responses of groups.", func(c *QueryCost) *uint64 { return &c.BytesReturned }},

@@ -122,7 +122,7 @@ func (c *namedChannel) check(ctx context.Context, header metadata.MD, outcome er
 		// A program that embeds the node service may not set the name headers, so ask for its identity.
 		hello, err := NewNodeServiceClient(c.ClientConnInterface).Hello(ctx, &HelloRequest{})
 		if err != nil {
-			return status.Errorf(codes.Unavailable, "%v, or one that does not identify itself; expected node %s of cluster %s", ErrStranger,
+			return status.Errorf(codes.Unavailable, "%v, or the node there does not identify itself; expected node %s of cluster %s", ErrStranger,
 				c.meant.NodeID, c.meant.ClusterID)
 		}
 		is = Names{ClusterID: hello.GetClusterId(), NodeID: hello.GetNode().GetNodeId()}

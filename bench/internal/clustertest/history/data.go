@@ -151,7 +151,7 @@ func (j *judge) see(q *Query) {
 		s := &states[serial]
 		s.seen = min(s.seen, q.Return)
 		if q.Return < s.called {
-			j.report.add(RuleEarly, "%v by the query [%s, %s], first tried: %s",
+			j.report.add(RuleEarly, "%v was found by the query [%s, %s]; first attempt to add it: %s",
 				Datum{q.Lane, serial}, at(q.Call), at(q.Return), at(s.called))
 		}
 	}
@@ -164,7 +164,7 @@ func (j *judge) judge(q *Query) {
 		s := &states[serial]
 		s.found++
 		if s.found == 2 {
-			j.report.add(RuleTwice, "%v by the query [%s, %s], first tried: %s, last: %s",
+			j.report.add(RuleTwice, "%v was found by the query [%s, %s]; first attempt to add it: %s, last attempt: %s",
 				Datum{q.Lane, serial}, at(q.Call), at(q.Return), at(s.called), at(s.last))
 		}
 		if s.point != 0 && s.called != math.MaxInt64 && s.called > j.latest[s.point] {
@@ -190,9 +190,10 @@ func (j *judge) judge(q *Query) {
 func (j *judge) absent(q *Query, datum Datum, s *state) {
 	switch {
 	case q.Call > s.acked:
-		j.report.add(RuleLost, "%v was acknowledged at %s, the query [%s, %s] does not find it", datum, at(s.acked), at(q.Call), at(q.Return))
+		j.report.add(RuleLost, "%v was acknowledged at %s, but the query [%s, %s] does not find it", datum, at(s.acked), at(q.Call), at(q.Return))
 	case q.Call > s.seen:
-		j.report.add(RuleVanished, "%v was found by a query that ended at %s, the query [%s, %s] does not find it", datum, at(s.seen), at(q.Call), at(q.Return))
+		j.report.add(RuleVanished, "%v was found by a query that ended at %s, but the query [%s, %s] does not find it",
+			datum, at(s.seen), at(q.Call), at(q.Return))
 	case s.point != 0 && s.visible() < j.latest[s.point]:
 		j.report.add(RuleTorn, "%v was stored by %s; the query [%s, %s] misses it, but finds a datum of the same point that was first added at %s",
 			datum, at(s.visible()), at(q.Call), at(q.Return), at(j.latest[s.point]))

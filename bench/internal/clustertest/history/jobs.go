@@ -93,7 +93,7 @@ func (j *Jobs) Check() JobsReport {
 			r.Results++
 		}
 		if len(one.seen) > 1 {
-			r.add(RuleTwoResults, "job %s: results of the tokens %d", name, slices.Sorted(maps.Keys(one.seen)))
+			r.add(RuleTwoResults, "job %s: queries saw a result for each of the tokens %d", name, slices.Sorted(maps.Keys(one.seen)))
 		}
 		for _, token := range slices.Sorted(maps.Keys(one.seen)) {
 			r.winner(name, one, token)
@@ -151,7 +151,7 @@ func (r *JobsReport) order(what string, grants []Grant) {
 			}
 		}
 		if last.Token > g.Token || last.Token == g.Token && last.Job != g.Job {
-			r.add(RuleTokenOrder, "%s: token %d was given for job %s in [%s, %s], token %d for job %s before, in [%s, %s]", what,
+			r.add(RuleTokenOrder, "%s: token %d was granted for job %s in [%s, %s], after token %d had been granted for job %s in [%s, %s]", what,
 				g.Token, g.Job, at(g.Call), at(g.Return), last.Token, last.Job, at(last.Call), at(last.Return))
 		}
 	}
@@ -175,11 +175,12 @@ func (r *JobsReport) winner(name string, one *job, token uint64) {
 	for _, g := range one.grants {
 		switch {
 		case g.Call > done:
-			r.add(RuleGivenAgain, "job %s: done with token %d by %s, given with token %d at %s", name, token, at(done), g.Token, at(g.Call))
+			r.add(RuleGivenAgain, "job %s was completed with token %d no later than %s, but granted again with token %d at %s",
+				name, token, at(done), g.Token, at(g.Call))
 		case g.Token > token:
 			// This is a violation whichever event came first. If the newer grant came first, a stale result was accepted. Otherwise a
 			// completed job was assigned again.
-			r.add(RuleFenced, "job %s: the result of token %d was accepted, reported at %s; token %d was granted in [%s, %s]",
+			r.add(RuleFenced, "job %s: the result with token %d, reported at %s, was accepted, although token %d was granted in [%s, %s]",
 				name, token, at(called), g.Token, at(g.Call), at(g.Return))
 		}
 	}

@@ -155,7 +155,7 @@ func decommission(ctx context.Context, n *Nemesis) (string, func() error, error)
 		return "", nil, err
 	}
 	if up := countOf(state, clusterv1.NodeState_NODE_STATE_UP); up <= membersMin {
-		return "", nil, nothing("%d nodes are UP", up)
+		return "", nil, nothing("only %d nodes are UP", up)
 	}
 	node, id, err := n.wanted(ctx, state)
 	if err != nil {
@@ -238,7 +238,7 @@ func split(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	}
 	ranges := state.GetMap().GetRanges()
 	if len(ranges) >= rangesMax {
-		return "", nil, nothing("there are %d ranges", len(ranges))
+		return "", nil, nothing("there are already %d ranges", len(ranges))
 	}
 	r := ranges[n.random.IntN(len(ranges))]
 	action := &nodev1.SplitAction{RangeId: r.GetRangeId()}
@@ -275,7 +275,7 @@ func createGroup(ctx context.Context, n *Nemesis) (string, func() error, error) 
 		return "", nil, err
 	}
 	if count := len(state.GetMap().GetGroups()); count >= groupsMax {
-		return "", nil, nothing("there are %d groups", count)
+		return "", nil, nothing("there are already %d groups", count)
 	}
 	return "", nil, n.operate(ctx, &nodev1.OperateRequest{Action: &nodev1.OperateRequest_CreateGroups{CreateGroups: &nodev1.CreateGroupsAction{Count: 1}}})
 }

@@ -93,7 +93,7 @@ func (c *client) query(ctx context.Context, lanes []uint32, s scope) error {
 func (c *client) note(found map[uint32][]uint32, block *metastorev1.BlockMeta, dataset *metastorev1.Dataset) {
 	labels := dataset.GetLabels()
 	var datum history.Datum
-	err := errors.New("want one label")
+	err := errors.New("the dataset does not have exactly one label")
 	if len(labels) == 3 {
 		datum, err = parseDatum(block.StringAt(labels[2]))
 	}

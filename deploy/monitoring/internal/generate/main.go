@@ -17,7 +17,7 @@ import (
 const anySkerry = `job=~".*skerry.*"`
 
 func main() {
-	chart := flag.String("chart", "", "folder for the Helm chart's copies: Helm reads nothing outside of a chart")
+	chart := flag.String("chart", "", "folder in the Helm chart for copies of the generated files, because Helm cannot read files outside a chart")
 	flag.Parse()
 	made, err := files(".", *chart)
 	for name, content := range made {
