@@ -114,7 +114,7 @@ func (s *indexService) validate(list *metastorev1.BlockList) error {
 		return errors.New("tenant is not UTF-8")
 	}
 	if ids := len(list.GetBlocks()); ids > s.router.options.MaxIDs {
-		return fmt.Errorf("%d block ids, at most %d are allowed", ids, s.router.options.MaxIDs)
+		return fmt.Errorf("the request has %d block ids, at most %d are allowed", ids, s.router.options.MaxIDs)
 	}
 	for _, id := range list.GetBlocks() {
 		if _, err := metastorev1.ParseID(id); err != nil {

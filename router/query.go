@@ -140,10 +140,10 @@ func (o Options) checkQuery(request queryRequest) error {
 		return fmt.Errorf("tenant_id is required")
 	}
 	if n := len(request.GetTenantId()); n > o.MaxTenants {
-		return fmt.Errorf("%d tenants, at most %d are allowed", n, o.MaxTenants)
+		return fmt.Errorf("the request has %d tenants, at most %d are allowed", n, o.MaxTenants)
 	}
 	if n := len(request.GetLabels()); n > o.MaxLabels {
-		return fmt.Errorf("%d labels, at most %d are allowed", n, o.MaxLabels)
+		return fmt.Errorf("the request has %d labels, at most %d are allowed", n, o.MaxLabels)
 	}
 	if n := request.SizeVT(); n > o.MaxQueryBytes {
 		return fmt.Errorf("the request has %d bytes, at most %d are allowed", n, o.MaxQueryBytes)

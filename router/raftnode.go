@@ -81,5 +81,5 @@ func (s *raftNodeService) PromoteToLeader(context.Context, *raftnode.PromoteToLe
 }
 
 func membershipRefusal() error {
-	return status.Error(codes.InvalidArgument, "not supported: use the skerry command")
+	return status.Error(codes.InvalidArgument, "changing Raft members or leaders through this API is not supported: use the skerry command")
 }

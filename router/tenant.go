@@ -95,11 +95,12 @@ func (s *tenantService) DeleteTenant(ctx context.Context, request *metastorev1.D
 	switch {
 	case !s.router.options.AllowTenantDeletion:
 		return nil, status.Error(codes.InvalidArgument,
-			"this router may not delete tenants, because deletion is irreversible: send the request to a router that runs with -tenants.allow-delete")
+			"tenant deletion is disabled on this router, because it is irreversible: send the request to a router that runs with -tenants.allow-delete")
 	case tenant == "":
 		return nil, status.Error(codes.InvalidArgument, "tenant_id is required")
 	case !utf8.ValidString(tenant) || len(tenant) > metastorev1.MaxTenantBytes:
-		return nil, status.Errorf(codes.InvalidArgument, "tenant_id has %d bytes; it must be UTF-8 of at most %d", len(tenant), metastorev1.MaxTenantBytes)
+		return nil, status.Errorf(codes.InvalidArgument, "tenant_id has %d bytes; it must be valid UTF-8 and have at most %d bytes",
+			len(tenant), metastorev1.MaxTenantBytes)
 	}
 	now, err := s.router.fanout.Now(ctx, s.router.options.QueryBudget/2)
 	if err != nil {

@@ -36,7 +36,7 @@ func newTenantStatsService(r *Router) *tenantStatsService {
 func (s *tenantStatsService) ListTenantStats(ctx context.Context, request *adminv1.ListTenantStatsRequest) (*adminv1.ListTenantStatsResponse, error) {
 	tenants := request.GetTenantIds()
 	if len(tenants) > maxTenantStats {
-		return nil, status.Errorf(codes.InvalidArgument, "%d tenants, at most %d are allowed at a time", len(tenants), maxTenantStats)
+		return nil, status.Errorf(codes.InvalidArgument, "the request has %d tenants, at most %d are allowed", len(tenants), maxTenantStats)
 	}
 	for _, tenant := range tenants {
 		if !utf8.ValidString(tenant) {

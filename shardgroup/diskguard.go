@@ -69,7 +69,8 @@ func (g *diskGuard) watch(options disk.Options, registerer prometheus.Registerer
 func (g *diskGuard) onDisk(status disk.Status) {
 	full := status.Level == disk.Full
 	if g.host.Suspend(full) {
-		g.log.Warn("the disk became full or has free space again", zap.Bool("replicas_stopped", full), zap.Uint64("free_bytes", status.FreeBytes))
+		g.log.Warn("replicas were stopped because the disk is full, or restarted because it has free space again",
+			zap.Bool("replicas_stopped", full), zap.Uint64("free_bytes", status.FreeBytes))
 		g.member.Changed()
 	}
 	switch status.State {
@@ -116,7 +117,7 @@ func (g *diskGuard) RoomForBlocks() error {
 		return nil
 	}
 	if _, level := g.watchdog.Worst(); level != disk.Normal {
-		return fmt.Errorf("%w: the disk of node %s is almost full: free space, add nodes, or shorten retention", fault.ErrNotReady, g.host.NodeID())
+		return fmt.Errorf("%w: the disk of node %s is almost full: free up space, add nodes, or shorten retention", fault.ErrNotReady, g.host.NodeID())
 	}
 	return nil
 }

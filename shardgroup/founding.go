@@ -27,7 +27,7 @@ type FoundingLayout struct {
 // NewFounding returns the first map of a new cluster. Each of its nodes must get this map, unchanged, in Options.Founding.
 func NewFounding(layout FoundingLayout) (*clusterv1.RangeMap, error) {
 	if len(layout.Nodes) == 0 {
-		return nil, errors.New("create a cluster: no nodes")
+		return nil, errors.New("cannot create a cluster without nodes")
 	}
 	o := Options{Groups: layout.Groups, StreamGroups: layout.StreamGroups}.withDefaults()
 	// A node's description of itself has no State yet, so fill in the default.

@@ -39,7 +39,8 @@ func newMetrics(registerer prometheus.Registerer) *metrics {
 	})
 	m.misdirected = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "skerry_node_misdirected_calls_total",
-		Help: "Calls refused because they were addressed to another node that had this address before (stranger), or named no target node (nameless).",
+		Help: "Calls that the node refused, by reason: stranger (addressed to another node that had this address before), " +
+			"or nameless (the call named no target node).",
 	}, []string{"reason"})
 	m.heartbeats = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "skerry_node_heartbeats_total",
@@ -72,7 +73,8 @@ func (m *metrics) watchIndexCache(cache *statemachine.Cache) {
 		}, func() float64 { return float64(cache.Bytes()) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "skerry_index_stream_loads_total",
-			Help: "Times that a stream's label sets were read from disk to add or remove segments. Above one per second, raise -store.index-cache-bytes.",
+			Help: "Times that a stream's label sets were read from disk to add or remove segments. " +
+				"If this grows by more than one per second, raise -store.index-cache-bytes.",
 		}, func() float64 { return float64(cache.StreamLoads()) }),
 	)
 }

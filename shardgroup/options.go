@@ -253,11 +253,12 @@ func (o Options) validateCompaction() []error {
 	}
 	levels := o.Compaction.Compaction.Levels
 	if len(levels) > queue.Levels {
-		return append(errs, fmt.Errorf("compaction: %d levels, the queue has %d", len(levels), queue.Levels))
+		return append(errs, fmt.Errorf("compaction: %d levels are configured, but the queue supports only %d", len(levels), queue.Levels))
 	}
 	for level, rules := range levels {
 		if want := queue.Full[level]; rules.BlocksMax != want {
-			errs = append(errs, fmt.Errorf("compaction: level %d: %d blocks in a job, must be %d, because all replicas order the queue for that number",
+			errs = append(errs, fmt.Errorf("compaction: level %d: %d blocks in a job, must be %d, "+
+				"because the order of the compaction queue on all replicas depends on that number",
 				level, rules.BlocksMax, want))
 		}
 	}

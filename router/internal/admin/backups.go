@@ -35,7 +35,7 @@ func passOn[Q interface{ GetNodeId() string }, A any](ctx context.Context, s *Se
 	}
 	node := m.Node(request.GetNodeId())
 	if node == nil || node.Gone() {
-		return nil, status.Errorf(codes.Unavailable, "the router knows no node %.64q", request.GetNodeId())
+		return nil, status.Errorf(codes.Unavailable, "node %.64q is not in the router's map of the cluster", request.GetNodeId())
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.options.LongBudget)
 	defer cancel()

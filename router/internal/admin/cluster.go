@@ -46,7 +46,7 @@ func (s *Service) statuses(ctx context.Context, m *clusterv1.Map) []*adminv1.Nod
 	var answers []*adminv1.NodeStatus
 	for _, node := range m.Proto().GetNodes() {
 		if removed(node) {
-			answers = append(answers, &adminv1.NodeStatus{NodeId: node.GetNodeId(), Error: "not asked: it was removed from the cluster"})
+			answers = append(answers, &adminv1.NodeStatus{NodeId: node.GetNodeId(), Error: "not contacted, because the node was removed from the cluster"})
 			continue
 		}
 		a := told[0]
@@ -68,10 +68,10 @@ func (s *Service) Operate(ctx context.Context, request *adminv1.OperateRequest) 
 	case 0:
 		operation.RequestId = make([]byte, 16)
 		if _, err := rand.Read(operation.RequestId); err != nil {
-			return nil, status.Errorf(codes.Internal, "make a request id: %v", err)
+			return nil, status.Errorf(codes.Internal, "cannot generate a request id: %v", err)
 		}
 	default:
-		return nil, status.Errorf(codes.InvalidArgument, "request_id has %d bytes; leave it out, or give 16", len(operation.GetRequestId()))
+		return nil, status.Errorf(codes.InvalidArgument, "request_id has %d bytes; it must be empty or have exactly 16 bytes", len(operation.GetRequestId()))
 	}
 	// The operation's strings will be stored, so they must be valid UTF-8. Our codec does not check that, but proto.Marshal does.
 	if _, err := proto.Marshal(operation); err != nil {

@@ -138,7 +138,8 @@ func (s *Service) ControlCompaction(ctx context.Context, request *adminv1.Contro
 			return nil, err
 		case !may:
 			return nil, status.Error(codes.FailedPrecondition,
-				"the cluster was restored, and would compact the same data twice: skerry rebuild resumes compaction; see skerry doctor")
+				"cannot resume compaction: the cluster was restored from a backup and would compact the same data twice; "+
+					"skerry rebuild resumes compaction itself (see skerry doctor)")
 		}
 	}
 	answers, err := askGroups(ctx, s, fanout.ControlCall, request.GetGroupIds(), 0, control)

@@ -93,7 +93,8 @@ func (s *Service) takenOver(ctx context.Context) error {
 	}
 	if err == nil && !m.Proto().GetCluster().TakenOver() {
 		err = status.Error(codes.FailedPrecondition,
-			"dead letters are left to another metastore until a client adds a block here; to take over now: skerry dlq take-over")
+			"this cluster has not taken over its bucket, so dead letters are left to another metastore until a client adds a block to this cluster; "+
+				"to take over now, run: skerry dlq take-over")
 	}
 	return err
 }

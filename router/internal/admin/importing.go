@@ -29,7 +29,7 @@ const (
 // some of the blocks may then have been added.
 func (s *Service) ImportBlocks(ctx context.Context, request *adminv1.ImportBlocksRequest) (*adminv1.ImportBlocksResponse, error) {
 	if n := len(request.GetBlocks()); n > importBlocksMax {
-		return nil, status.Errorf(codes.InvalidArgument, "%d blocks, at most %d are allowed in one request", n, importBlocksMax)
+		return nil, status.Errorf(codes.InvalidArgument, "the request has %d blocks, at most %d are allowed", n, importBlocksMax)
 	}
 	if n := request.SizeVT(); n > importBytesMax && len(request.GetBlocks()) > 1 {
 		return nil, status.Errorf(codes.InvalidArgument, "the blocks have %d bytes, at most %d are allowed in one request", n, importBytesMax)
@@ -82,7 +82,7 @@ func (s *Service) ImportBlocks(ctx context.Context, request *adminv1.ImportBlock
 func (s *Service) importBlock(ctx context.Context, encoded []byte) (bool, error) {
 	block := &metastorev1.BlockMeta{}
 	if err := block.UnmarshalVT(encoded); err != nil {
-		return false, status.Errorf(codes.InvalidArgument, "not a block's metadata: %v", err)
+		return false, status.Errorf(codes.InvalidArgument, "cannot decode the block's metadata: %v", err)
 	}
 	if err := metastorev1.ValidateBlock(block); err != nil {
 		return false, status.Error(codes.InvalidArgument, err.Error())
@@ -96,7 +96,7 @@ func (s *Service) importBlock(ctx context.Context, encoded []byte) (bool, error)
 // ImportTombstones sends each tombstone to the group that owns its point.
 func (s *Service) ImportTombstones(ctx context.Context, request *adminv1.ImportTombstonesRequest) (*adminv1.ImportTombstonesResponse, error) {
 	if n := len(request.GetTombstones()); n > importTombstonesMax {
-		return nil, status.Errorf(codes.InvalidArgument, "%d tombstones, at most %d are allowed in one request", n, importTombstonesMax)
+		return nil, status.Errorf(codes.InvalidArgument, "the request has %d tombstones, at most %d are allowed", n, importTombstonesMax)
 	}
 	type owner struct {
 		tenant string

@@ -24,7 +24,7 @@ func (s *Service) ApproveRetention(ctx context.Context, request *adminv1.Approve
 	if approval.GetPeriod() <= 0 || approval.GetUntil() <= 0 || !utf8.ValidString(approval.GetTenant()) {
 		return nil, status.Error(codes.InvalidArgument, "an approval needs a positive retention period, an end time, and a tenant in UTF-8")
 	}
-	if err := s.needsFormat(ctx, clusterv1.FeatureRetentionApprovals, fanout.ApproveRetentionCall, "retention approvals are available"); err != nil {
+	if err := s.needsFormat(ctx, clusterv1.FeatureRetentionApprovals, fanout.ApproveRetentionCall, "approving retention"); err != nil {
 		return nil, err
 	}
 	answers, err := askGroups(ctx, s, fanout.ApproveRetentionCall, request.GetGroupIds(), 0,
@@ -44,9 +44,9 @@ func (s *Service) ApproveRetention(ctx context.Context, request *adminv1.Approve
 // UndoRetention asks groups to keep the objects of blocks that retention has recently removed.
 func (s *Service) UndoRetention(ctx context.Context, request *adminv1.UndoRetentionRequest) (*adminv1.UndoRetentionResponse, error) {
 	if request.GetSince() <= 0 {
-		return nil, status.Error(codes.InvalidArgument, "the time since which removals should be undone is required")
+		return nil, status.Error(codes.InvalidArgument, "a start time is required: removals made since that time will be undone")
 	}
-	if err := s.needsFormat(ctx, clusterv1.FeatureRetentionApprovals, fanout.UndoRetentionCall, "removals can be undone"); err != nil {
+	if err := s.needsFormat(ctx, clusterv1.FeatureRetentionApprovals, fanout.UndoRetentionCall, "undoing removals"); err != nil {
 		return nil, err
 	}
 	answers, err := askGroups(ctx, s, fanout.UndoRetentionCall, request.GetGroupIds(), 0,
@@ -78,7 +78,7 @@ func (s *Service) takeOut(ctx context.Context, request *adminv1.RemoveBlocksRequ
 ) (*adminv1.RemoveBlocksResponse, error) {
 	blocks := request.GetBlocks()
 	if n := len(blocks.GetBlocks()); n == 0 || n > removalMax {
-		return nil, status.Errorf(codes.InvalidArgument, "%d blocks, want 1 to %d", n, removalMax)
+		return nil, status.Errorf(codes.InvalidArgument, "the request has %d blocks, must have 1 to %d", n, removalMax)
 	}
 	for _, id := range blocks.GetBlocks() {
 		if _, err := metastorev1.ParseID(id); err != nil {
@@ -88,7 +88,7 @@ func (s *Service) takeOut(ctx context.Context, request *adminv1.RemoveBlocksRequ
 	if !utf8.ValidString(blocks.GetTenant()) {
 		return nil, status.Errorf(codes.InvalidArgument, "the tenant %.64q is not UTF-8", blocks.GetTenant())
 	}
-	if err := s.needsFormat(ctx, feature, fanout.RemoveBlocksCall, "blocks can be removed"); err != nil {
+	if err := s.needsFormat(ctx, feature, fanout.RemoveBlocksCall, "removing blocks"); err != nil {
 		return nil, err
 	}
 	response := &adminv1.RemoveBlocksResponse{}

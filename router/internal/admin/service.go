@@ -178,7 +178,7 @@ func askGroups[A interface{ SizeVT() int }](
 	ctx context.Context, s *Service, call fanout.Call, ids []uint64, limit uint32, ask groupCall[A],
 ) ([]groupAnswer[A], error) {
 	if limit > listLimitMax {
-		return nil, status.Errorf(codes.InvalidArgument, "limit is %d, at most %d are listed", limit, listLimitMax)
+		return nil, status.Errorf(codes.InvalidArgument, "limit is %d, must be at most %d", limit, listLimitMax)
 	}
 	inner, cancel := context.WithTimeout(ctx, s.options.Budget)
 	defer cancel()
@@ -227,7 +227,7 @@ func askGroups[A interface{ SizeVT() int }](
 	}
 	if n := size.Load(); n > int64(s.options.MaxAnswerBytes) {
 		return nil, status.Errorf(codes.InvalidArgument,
-			"the response would have %d bytes, at most %d are allowed: ask for fewer groups, or with a lower limit", n, s.options.MaxAnswerBytes)
+			"the response would have %d bytes, at most %d are allowed: request fewer groups, or set a lower limit", n, s.options.MaxAnswerBytes)
 	}
 	return answers, nil
 }
@@ -259,6 +259,6 @@ func (s *Service) needsFormat(ctx context.Context, feature clusterv1.Feature, ca
 		return err
 	}
 	return status.Errorf(codes.FailedPrecondition,
-		"%s from data format %d on, the cluster uses %d: once all nodes run this release, run: skerry upgrade finalize",
+		"%s requires data format %d or later, but the cluster uses %d: once all nodes run this release, run: skerry upgrade finalize",
 		what, feature.Format(), s.fanout.Source.Map().Proto().GetCluster().FormatOrFirst())
 }

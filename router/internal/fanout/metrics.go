@@ -19,7 +19,8 @@ func newFanoutMetrics() *fanoutMetrics {
 		}, []string{"call"}),
 		overloaded: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_overloaded_requests_total",
-			Help: "Queries refused because all replicas, or the router itself, were overloaded. Retries within 3 s are refused at once.",
+			Help: "Queries refused because all replicas, or the router itself, were overloaded. " +
+				"For the next 3 s, the router refuses most retries of such a query without calling a node.",
 		}, []string{"call"}),
 		received: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_answer_bytes_total",
@@ -27,7 +28,8 @@ func newFanoutMetrics() *fanoutMetrics {
 		}, []string{"node_zone"}),
 		hedges: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_hedges_total",
-			Help: "Slow reads that were hedged to a second replica: won (the hedge responded first), lost, or refused (the hedge budget was used up).",
+			Help: "Slow reads that were also sent to a second replica (hedged), by outcome: won (the second replica responded first), " +
+				"lost (the first one did), or refused (not sent, because of the rate limit on hedges).",
 		}, []string{"call", "outcome"}),
 	}
 }

@@ -105,7 +105,7 @@ func (a *agreement) reread(behind stale) ([]fanout.Span, error) {
 	if a.rereads == maxRereads {
 		a.log.Warn("the transfer watermarks of streams and tenants are inconsistent", zap.String("call", a.call),
 			zap.Int("streams_behind", len(behind.streams)), zap.Int("tenants_behind", len(behind.tenants)))
-		return nil, a.exhausted("transfers", "transfers between groups overtook each of %d reads", maxRereads+1)
+		return nil, a.exhausted("transfers", "the query got inconsistent results in all %d reads, because blocks kept moving between groups", maxRereads+1)
 	}
 	a.rereads++
 	var reasons []string
@@ -164,11 +164,13 @@ func newRoundMetrics() *roundMetrics {
 	return &roundMetrics{
 		rounds: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_transfer_rounds_total",
-			Help: "Extra read rounds of queries: tenants_behind or streams_behind (a transfer happened during the query), or strict (for a snapshot).",
+			Help: "Extra rounds of reads that queries needed, by reason: tenants_behind or streams_behind (blocks moved between groups " +
+				"during the query), or strict (the query requested a consistent snapshot).",
 		}, []string{"reason"}),
 		exhausted: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_transfer_exhausted_total",
-			Help: "Queries that failed after too many inconsistent reads, by reason: transfers, or strict (the data kept changing).",
+			Help: "Queries that failed after too many inconsistent reads, by reason: transfers (blocks kept moving between groups), " +
+				"or strict (the data kept changing during a strict query).",
 		}, []string{"call", "reason"}),
 		rereads: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "skerry_router_transfer_rereads", Help: "Number of extra read rounds that one query needed.",

@@ -189,7 +189,7 @@ func (p *Pool) NamedClient(address string, meant nodev1.Names, demanded bool) (n
 // connection returns the connection to an address, and creates it if necessary. The caller holds mu.
 func (p *Pool) connection(address string) (*connection, error) {
 	if address == "" {
-		return nil, errors.New("connect to a node: it has no address")
+		return nil, errors.New("cannot connect to a node that has no address")
 	}
 	if p.closed {
 		return nil, ErrPoolClosed

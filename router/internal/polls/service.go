@@ -70,7 +70,7 @@ func (s *Service) PollCompactionJobs(ctx context.Context, request *metastorev1.P
 	outcomes := s.metrics.polls
 	if updates := len(request.GetStatusUpdates()); updates > s.options.MaxUpdates {
 		outcomes.WithLabelValues("invalid").Inc()
-		return nil, status.Errorf(codes.InvalidArgument, "%d status updates, at most %d are allowed in one poll", updates, s.options.MaxUpdates)
+		return nil, status.Errorf(codes.InvalidArgument, "the poll has %d status updates, at most %d are allowed", updates, s.options.MaxUpdates)
 	}
 	inner, cancel := context.WithTimeout(ctx, s.options.Budget)
 	defer cancel()
@@ -98,7 +98,7 @@ func (s *Service) PollCompactionJobs(ctx context.Context, request *metastorev1.P
 	stop()
 	if p.heard == 0 && p.unserved > 0 {
 		outcomes.WithLabelValues("unserved").Inc()
-		return nil, status.Error(codes.Unimplemented, "the nodes do not serve compaction: upgrade them; blocks are kept as they were added")
+		return nil, status.Error(codes.Unimplemented, "the nodes do not support compaction: upgrade them; until then, blocks stay uncompacted")
 	}
 	outcome := "ok"
 	if p.kept > 0 {
@@ -151,7 +151,7 @@ func newPoll(s *Service, updates []*metastorev1.CompactionJobStatusUpdate) *poll
 			// again in every poll. The job is reassigned when its lease expires.
 			p.answered[i] = true
 			s.metrics.updates.WithLabelValues("bad").Inc()
-			s.log.Warn("a compaction result is not UTF-8 and is ignored; the job will be assigned again: look at the worker that reported it",
+			s.log.Warn("ignoring a compaction result with invalid UTF-8; the job will be assigned again; check the worker that reported it",
 				zap.String("job", update.GetName()))
 		default:
 			p.points[i] = fanout.PointSpan(tenant, shard)
@@ -201,9 +201,9 @@ func (p *poll) checkReports(caller context.Context) error {
 		return nil
 	}
 	if p.heard == 0 && nodeclient.AsStatus(p.lost).Code() == codes.Unimplemented {
-		return status.Error(codes.Unimplemented, "the nodes do not serve compaction: upgrade them, then report the results again")
+		return status.Error(codes.Unimplemented, "the nodes do not support compaction: upgrade them, then report the results again")
 	}
-	return status.Errorf(codes.Unavailable, "%d results were not accepted, such as that of job %.128s: report them again (%s)",
+	return status.Errorf(codes.Unavailable, "%d results were not accepted, including the result of job %.128s: report them again (%s)",
 		unanswered, example, nodeclient.AsStatus(p.lost).Message())
 }
 
@@ -249,7 +249,8 @@ func (p *poll) take(group uint64, slots int, answer *metastorev1.PollCompactionJ
 	for _, job := range answer.GetCompactionJobs() {
 		assignment := assignments[job.GetName()]
 		if assignment == nil || taken == slots {
-			p.log.Error("a group returned jobs without assignments, or more than it was offered", zap.Uint64("group", group), zap.Int("slots", slots))
+			p.log.Error("a group returned a job without an assignment, or more jobs than the slots offered to it",
+				zap.Uint64("group", group), zap.Int("slots", slots))
 			break
 		}
 		taken++
@@ -294,7 +295,8 @@ func newPollMetrics() *pollMetrics {
 		}, []string{"outcome"}),
 		offers: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_poll_offers_total",
-			Help: "Offers of workers' slots to groups: taken (the group assigned jobs), empty (it assigned none) or failed.",
+			Help: "Calls that offered a compaction worker's free job slots to a group, by outcome: " +
+				"taken (the group assigned jobs), empty (it assigned none) or failed.",
 		}, []string{"outcome"}),
 		probes: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_router_poll_probes_total",
@@ -302,7 +304,7 @@ func newPollMetrics() *pollMetrics {
 		}),
 		jobs: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_poll_jobs_total",
-			Help: "Compaction jobs handed to workers, by level of their sources.",
+			Help: "Compaction jobs handed to workers, by the compaction level of their source blocks.",
 		}, []string{"level"}),
 		unreachable: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_poll_unreachable_groups_total",

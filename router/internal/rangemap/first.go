@@ -14,7 +14,7 @@ import (
 
 var (
 	errTwoClusters = errors.New("-join leads to two clusters")
-	errOwnNode     = errors.New("the node of this process has not joined that cluster")
+	errOwnNode     = errors.New("the range map is from a cluster that the node in this process has not joined")
 )
 
 // take adopts a map that a node has sent. The first map permanently decides which cluster the router serves, so its cluster is first
@@ -48,7 +48,7 @@ func (s *Source) checkFirstCluster(ctx context.Context, id string) error {
 		return slices.ContainsFunc(responses, func(hello *nodev1.HelloResponse) bool { return slices.Contains(hello.GetPredecessors(), cluster) })
 	}
 	if superseded(id) {
-		return fmt.Errorf("cluster %.64q is superseded by another one at the addresses of -join", id)
+		return fmt.Errorf("cluster %.64q has been superseded by another cluster that responds at the -join addresses", id)
 	}
 	for _, hello := range responses {
 		if other := hello.GetClusterId(); other != "" && other != id && !superseded(other) {

@@ -40,7 +40,8 @@ func (w *Watcher) Fault() error {
 	case w.successor != "":
 		return fmt.Errorf("%w: cluster %.64q has taken the place of cluster %s; restart this router", ErrSuperseded, w.successor, own)
 	case time.Since(w.fresh) > strandedAfter:
-		return fmt.Errorf("%w: no node of cluster %s answers, and cluster %.64q answers in their place; if that is the right one, restart this router",
+		return fmt.Errorf("%w: no node of cluster %s responds, and nodes of cluster %.64q respond instead; "+
+			"to switch to that cluster, restart this router",
 			errStranded, own, w.foreign)
 	}
 	return nil

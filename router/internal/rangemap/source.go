@@ -80,7 +80,7 @@ func newMapMetrics() *mapMetrics {
 		}, []string{"result"}),
 		hints: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_router_map_hints_total",
-			Help: "Corrections of the range map by groups.",
+			Help: "Times that the router corrected its range map with newer ranges that a group returned.",
 		}),
 		version: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_router_map_version",
@@ -181,7 +181,7 @@ func (s *Source) Learn(hints []*clusterv1.Range) {
 	if err != nil {
 		// This happens, for example, if a hint names a group that the map does not list yet. The caller then sees that the map is
 		// unchanged, and refreshes it.
-		s.log.Info("cannot use a group's descriptors", zap.Error(err))
+		s.log.Info("cannot correct the range map with the range descriptors that a group returned", zap.Error(err))
 		return
 	}
 	if learnt != current {

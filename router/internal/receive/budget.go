@@ -52,8 +52,8 @@ func NewBudget(bytes int64, log *zap.Logger) *Budget {
 		bytes: bytes, log: log,
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_requests_refused_total",
-			Help: "Requests refused while they were received: above a limit (size), because other requests had the memory (memory), " +
-				"or because the client stopped sending (timeout). The log names the call and the client.",
+			Help: "Requests refused while being received, by reason: size (the request exceeded a limit), memory (other requests were using the memory), " +
+				"or timeout (the client stopped sending). The log names the call and the client.",
 		}, []string{"reason"}),
 		undecodable: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_undecodable_requests_total",
@@ -70,7 +70,8 @@ func NewBudget(bytes int64, log *zap.Logger) *Budget {
 func (b *Budget) Collectors() []prometheus.Collector {
 	return []prometheus.Collector{b.refused, b.undecodable, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "skerry_requests_bytes",
-		Help: "Memory of requests that are being received or served. Large requests are refused at three quarters of -limits.max-requests-bytes.",
+		Help: "Memory used by requests that are being received or served. " +
+			"Large requests are refused once this reaches three quarters of -limits.max-requests-bytes.",
 	}, func() float64 { return float64(b.used.Load()) })}
 }
 

@@ -22,8 +22,8 @@ func newCallMetrics() callMetrics {
 	m := callMetrics{
 		ended: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_server_calls_total",
-			Help: "Calls from Pyroscope's components, by gRPC code. InvalidArgument is a client error, " +
-				"and Overloaded is Unavailable caused by a limit. RestoreBlock is an add by skerry rebuild.",
+			Help: "Calls from Pyroscope's components, by gRPC code. InvalidArgument is a client error. " +
+				"The code Overloaded stands for Unavailable errors caused by a limit. The call RestoreBlock stands for AddBlock calls from skerry rebuild.",
 		}, []string{"call", "code"}),
 		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "skerry_server_call_duration_seconds",

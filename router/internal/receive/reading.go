@@ -179,7 +179,7 @@ func (c *call) unpack(format byte, packed []byte) ([]byte, error) {
 	name := c.from.RecvCompress()
 	compressor := encoding.GetCompressor(name)
 	if format != 1 || compressor == nil {
-		return nil, c.undecodable(fmt.Errorf("it has the format %d and the compression %q", format, name))
+		return nil, c.undecodable(fmt.Errorf("unsupported compression (gRPC compressed flag %d, encoding %q)", format, name))
 	}
 	u := &unpacking{call: c, packed: int64(len(packed))}
 	// A gzip stream ends with its uncompressed size. A client may understate it, so the output is still counted as it is produced.
@@ -229,7 +229,7 @@ func (u *unpacking) Read(into []byte) (int, error) {
 // one buffer at the end.
 func (u *unpacking) admit() error {
 	size := max(u.size, u.stated)
-	if err := u.call.checkSize(size, " or more when unpacked"); err != nil {
+	if err := u.call.checkSize(size, " or more when decompressed"); err != nil {
 		return err
 	}
 	return u.call.hold(u.packed + unpackerBytes + 2*size)
@@ -263,10 +263,11 @@ func (c *call) hold(request int64) error {
 }
 
 func (c *call) refuseMemory(needed, mark int64) error {
-	code, text := codes.Unavailable, "other requests are using all memory for requests (-limits.max-requests-bytes): try again later"
+	code, text := codes.Unavailable, "other requests have used up the memory limit (-limits.max-requests-bytes): try again later"
 	if needed > mark {
 		code = codes.InvalidArgument
-		text = fmt.Sprintf("the request needs at least %d bytes of memory, and one request may take %d: send less, or raise -limits.max-requests-bytes",
+		text = fmt.Sprintf("the request needs at least %d bytes of memory, but the limit for one request is %d: "+
+			"send a smaller request, or raise -limits.max-requests-bytes",
 			needed, mark)
 	}
 	// Use RESOURCE_EXHAUSTED for calls to the node API. Routers and nodes treat only this code as overload, after which they keep

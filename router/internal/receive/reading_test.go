@@ -175,9 +175,9 @@ func TestLargeRequestsAreRefusedEarly(t *testing.T) {
 		code               codes.Code
 		text               string
 	}{
-		"gzip, the RPC's limit":   {addRoute, "gzip", gzipped, codes.InvalidArgument, "when unpacked, at most 4194304"},
+		"gzip, the RPC's limit":   {addRoute, "gzip", gzipped, codes.InvalidArgument, "when decompressed, at most 4194304"},
 		"gzip, its stated size":   {addRoute, "gzip", pack(t, "gzip", make([]byte, 5*mib)), codes.InvalidArgument, "has 5242880 bytes"},
-		"snappy, the RPC's limit": {addRoute, "snappy", snappy, codes.InvalidArgument, "when unpacked, at most 4194304"},
+		"snappy, the RPC's limit": {addRoute, "snappy", snappy, codes.InvalidArgument, "when decompressed, at most 4194304"},
 		"gzip, the budget":        {pollRoute, "gzip", gzipped, codes.InvalidArgument, "raise -limits.max-requests-bytes"},
 		"snappy, the budget":      {pollRoute, "snappy", snappy, codes.InvalidArgument, "raise -limits.max-requests-bytes"},
 		"empty datasets":          {addRoute, "", record(1, datasets), codes.InvalidArgument, "of memory"},
