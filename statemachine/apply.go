@@ -196,7 +196,7 @@ func (u *update) tooNew(format uint32) (*raftlogv1.Result, error) {
 		return nil, err
 	}
 	if active := cluster.FormatOrFirst(); format > active {
-		return results.Conflict("the command needs data format %d, the cluster uses %d: activate format %d first", format, active, format), nil
+		return results.Conflict("the command needs data format %d, but the cluster uses %d: activate format %d first", format, active, format), nil
 	}
 	return nil, nil
 }

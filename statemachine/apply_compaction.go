@@ -42,7 +42,8 @@ func (u *update) decideCompaction(command *raftlogv1.Command, packs bool) (*raft
 		return refused, nil
 	}
 	if decision.GetLastToken() != u.header.lastToken {
-		return results.Conflict("stale decision: it expects the last fencing token to be %d, but it is %d", decision.GetLastToken(), u.header.lastToken), nil
+		return results.Conflict("stale decision: it expects the last fencing token to be %d, but the group's last token is %d",
+			decision.GetLastToken(), u.header.lastToken), nil
 	}
 	if u.header.paused && len(decision.GetAssign())+len(decision.GetCreate()) > 0 {
 		return results.Conflict("compaction is paused"), nil
@@ -174,7 +175,7 @@ func checkCompletion(state *raftlogv1.JobState, completion *raftlogv1.JobComplet
 		return err
 	}
 	if (len(completion.GetBlocks()) > 0) != (len(completion.GetSources()) > 0) {
-		return fmt.Errorf("job %q reports %d sources and %d result blocks: it must have both or neither",
+		return fmt.Errorf("job %q reports %d sources and %d result blocks: either both counts must be 0, or neither",
 			job.GetName(), len(completion.GetSources()), len(completion.GetBlocks()))
 	}
 	results := map[string]bool{}

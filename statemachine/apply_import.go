@@ -74,7 +74,7 @@ func checkTombstone(t *raftlogv1.Tombstone, span *clusterv1.RangeRef) error {
 		return ErrWrongSpan
 	}
 	if (len(t.GetBlocks()) == 0) == (t.GetPartition() == 0) {
-		return fmt.Errorf("%w %.128q: want either blocks or a partition", errTombstone, t.GetName())
+		return fmt.Errorf("%w %.128q: it must name either blocks or a partition", errTombstone, t.GetName())
 	}
 	if len(t.GetBlocks()) > tombstoneBlocks || t.GetPartition()%index.PartitionSeconds != 0 {
 		return fmt.Errorf("%w %.128q: too many blocks (%d), or an invalid partition (%d)", errTombstone, t.GetName(), len(t.GetBlocks()), t.GetPartition())

@@ -99,7 +99,7 @@ func (u *update) endJobsWith(r *raftlogv1.RemoveBlocks, ids []ulid.ULID) error {
 // checkRemoval checks that the blocks' point is in the command's span. It returns the ids sorted and without duplicates.
 func checkRemoval(r *raftlogv1.RemoveBlocks, span *clusterv1.RangeRef) ([]ulid.ULID, error) {
 	if n := len(r.GetBlocks()); n == 0 || n > RemovalMax {
-		return nil, fmt.Errorf("%w: %d blocks, want 1 to %d", errRemoval, n, RemovalMax)
+		return nil, fmt.Errorf("%w: it names %d blocks, but must name 1 to %d", errRemoval, n, RemovalMax)
 	}
 	if n := len(r.GetTenant()); n > metastorev1.MaxTenantBytes {
 		return nil, fmt.Errorf("%w: the tenant's name has %d bytes, at most %d are allowed", errRemoval, n, metastorev1.MaxTenantBytes)

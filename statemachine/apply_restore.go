@@ -65,7 +65,7 @@ func restore(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	case u.restored.GetEnded() || step.GetPosition() != u.restored.GetPosition():
 		result = results.Already()
 	case step.GetEnd() != nil && step.GetEnd().GetBlocks() != u.header.blocks:
-		return results.Conflict("group %d has %d blocks after the restore, but the backup lists %d for it",
+		return results.Conflict("group %d has %d blocks after the restore, but should have %d according to the backup",
 			u.header.groupID, u.header.blocks, step.GetEnd().GetBlocks()), nil
 	default:
 		if err := u.restoreStep(step); err != nil {

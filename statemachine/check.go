@@ -26,7 +26,8 @@ func Check(ctx context.Context, tx *kv.Tx, report func(fault error)) error {
 	}
 	for _, m := range under {
 		if s := m.GetState(); s == raftlogv1.Move_STATE_RECEIVING || s == raftlogv1.Move_STATE_LEAVING {
-			report(fmt.Errorf("operation %d is moving a range to or from this group, so its data is incomplete: check again after the move", m.GetOperationId()))
+			report(fmt.Errorf("operation %d is moving a range to or from this group, so the group's data is incomplete: check again after the move",
+				m.GetOperationId()))
 			return nil
 		}
 	}

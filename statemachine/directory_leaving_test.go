@@ -39,7 +39,7 @@ func TestGroupsLeave(t *testing.T) {
 	request := byte(10)
 	for _, r := range ranges {
 		if r.GetGroupId() != from {
-			d.run([]changeStep{{request, move(r.GetRangeId(), r.GetEpoch(), from), "CONFLICT", "is leaving and takes no ranges"}})
+			d.run([]changeStep{{request, move(r.GetRangeId(), r.GetEpoch(), from), "CONFLICT", "is leaving and cannot accept ranges"}})
 			request++
 			continue
 		}

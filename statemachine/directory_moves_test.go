@@ -38,7 +38,7 @@ func TestMoveRange(t *testing.T) {
 		{2, move(1, 1, 9), "CONFLICT v2", "there is no group 9"},
 		{2, move(1, 1, 1), "CONFLICT v2", "group 1 is the directory"},
 		{2, move(1, 1, 2), "CONFLICT v2", "range 1 is in group 2 already"},
-		{2, move(1, 1, 4), "CONFLICT v2", "group 4 is creating and takes no ranges: choose one that is active"},
+		{2, move(1, 1, 4), "CONFLICT v2", "group 4 is creating and cannot accept ranges: choose an active group"},
 		{2, move(1, 1, 3), "OK v3 g2 op1", ""},
 		{2, move(1, 1, 3), "ALREADY v3 g2 op1", ""},
 		{3, move(1, 1, 3), "CONFLICT v3", "range 1 is in operation 1"},

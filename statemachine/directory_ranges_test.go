@@ -139,7 +139,7 @@ func TestSettingsAndFormats(t *testing.T) {
 		{0, format(2), "OK v9", ""},
 		{0, format(2), "ALREADY v9", ""},
 		{0, format(1), "CONFLICT v9", "cannot go back to 1"},
-		{0, register(testNode("e", 1)), "CONFLICT v9", "the cluster uses data format 2, but the node's build works with 1 to 1"},
+		{0, register(testNode("e", 1)), "CONFLICT v9", "the cluster uses data format 2, but the node supports only formats 1 to 1"},
 	})
 	if c := d.directory().Map.Cluster; c.ActiveVersion != 2 || !proto.Equal(c.Settings, &clusterv1.Settings{}) {
 		t.Errorf("cluster %v", c)

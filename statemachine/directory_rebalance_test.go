@@ -22,8 +22,8 @@ func rebalances(t *testing.T) []*raftlogv1.Entry {
 	}
 	d := newDirectoryWith(t, clusterv1.FifthFormat)
 	d.run([]changeStep{
-		{1, steer(1, paused), "CONFLICT", "not the last one"},
-		{2, &clusterv1.Rebalance{Id: 2}, "CONFLICT", "the next rebalance is 1"},
+		{1, steer(1, paused), "CONFLICT", "not the most recent rebalance"},
+		{2, &clusterv1.Rebalance{Id: 2}, "CONFLICT", "the next rebalance must have id 1"},
 		{3, &clusterv1.Rebalance{Id: 1, Moves: plan(2)}, "INVALID", "from one group to another"},
 		{4, &clusterv1.Rebalance{Id: 1, Moves: slices.Repeat(plan(3), 257)}, "INVALID", "up to 256"},
 		{5, &clusterv1.Rebalance{Id: 1, Moves: plan(3)}, "OK", "v"},
@@ -35,13 +35,13 @@ func rebalances(t *testing.T) []*raftlogv1.Entry {
 		{10, steer(1, stopped), "OK", "v"},
 		{11, steer(1, running), "CONFLICT", "has ended"},
 		{12, &clusterv1.Rebalance{Id: 2, Goal: &clusterv1.RebalanceGoal{Fill: true}}, "OK", "v"},
-		{13, steer(1, stopped), "CONFLICT", "not the last one"},
+		{13, steer(1, stopped), "CONFLICT", "not the most recent rebalance"},
 		{14, steer(2, running, plan(3)...), "OK", "v"},
 		{15, steer(2, running, plan(4)...), "ALREADY", "v"},
 		{17, &raftlogv1.SteerRebalance{Id: 2, State: running, MovesAtOnce: 3}, "OK", "v"},
 		{18, &raftlogv1.SteerRebalance{Id: 2, State: running, MovesAtOnce: 3}, "ALREADY", "v"},
 		{16, steer(2, done), "OK", "v"},
-		{5, &clusterv1.Rebalance{Id: 1, Moves: plan(3)}, "CONFLICT", "the next rebalance is 3"},
+		{5, &clusterv1.Rebalance{Id: 1, Moves: plan(3)}, "CONFLICT", "the next rebalance must have id 3"},
 	})
 	if r := d.directory().Rebalance; r.GetId() != 2 || r.GetState() != done || r.GetMovesAtOnce() != 3 || r.GetMoves()[0].GetToGroup() != 3 {
 		t.Errorf("the directory has %v", r)

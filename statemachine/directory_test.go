@@ -186,7 +186,7 @@ func TestRegisterNode(t *testing.T) {
 		{0, register(with(testNode("a", 0), func(n *clusterv1.Node) { n.RaftAddress = "a:9" })), "OK v6", ""},
 		{0, register(with(testNode("e", 1), func(n *clusterv1.Node) { n.RaftAddress = "b:1" })), "CONFLICT v6", "address b:1 is registered to node b"},
 		{0, register(with(testNode("e", 1), func(n *clusterv1.Node) { n.ApiAddress = "b:2" })), "CONFLICT v6", "address b:2 is registered to node b"},
-		{0, register(with(testNode("e", 1), func(n *clusterv1.Node) { n.MinFormat, n.MaxFormat = 2, 3 })), "CONFLICT v6", "the node's build works with 2 to 3"},
+		{0, register(with(testNode("e", 1), func(n *clusterv1.Node) { n.MinFormat, n.MaxFormat = 2, 3 })), "CONFLICT v6", "the node supports only formats 2 to 3"},
 		{0, register(with(testNode("d", 3), func(n *clusterv1.Node) { n.MinFormat = 2 })), "CONFLICT v6", "the cluster uses data format 1"},
 		// The addresses of LOST and REMOVED nodes can be reused.
 		{0, setState("c", lost), "OK v7", ""},

@@ -180,7 +180,7 @@ func (c *change) decide() (step, error) {
 // of calls the function decide if the data format that the feature needs is active. Otherwise it refuses the change.
 func (c *change) of(feature clusterv1.Feature, decide func() (step, error)) (step, error) {
 	if !c.cluster.Supports(feature) {
-		return refuse("the change needs data format %d, the cluster uses %d: once all nodes run this release, run skerry upgrade finalize",
+		return refuse("the change needs data format %d, but the cluster uses %d: once all nodes run this release, run skerry upgrade finalize",
 			feature.Format(), c.cluster.FormatOrFirst())
 	}
 	return decide()
@@ -241,7 +241,7 @@ func (c *change) changeSettings(settings, before *clusterv1.Settings) (step, err
 	case !odd(settings.GetReplicationFactor()) || !odd(settings.GetDirectoryReplicas()):
 		return badChange("the number of replicas must be odd, from 1 to 9, or 0 for the default")
 	case settings.GetRepairAfter() > 0 && settings.GetRepairAfter() < minRepairAfter:
-		return badChange("the time until repair must be at least 10s, or 0 for the default, or negative for never")
+		return badChange("the delay before a repair must be at least 10s; use 0 for the default, or a negative value to never repair")
 	case proto.Equal(settings, c.cluster.GetSettings()), c.cluster.GetSettings() == nil && proto.Equal(settings, &clusterv1.Settings{}):
 		return step{}, nil
 	case before != nil && !proto.Equal(before, c.cluster.GetSettings()) && (c.cluster.GetSettings() != nil || !proto.Equal(before, &clusterv1.Settings{})):
@@ -288,7 +288,7 @@ func (c *change) activateFormat(format uint32, takenOver bool) (step, error) {
 func CheckFormat(nodes []*clusterv1.Node, format uint32) error {
 	for _, node := range nodes {
 		if !node.Gone() && !node.WorksWith(format) {
-			return fmt.Errorf("node %s runs release %q, which works with data formats %d to %d, not with %d: upgrade it first",
+			return fmt.Errorf("node %s runs release %q, which works with data formats %d to %d, not with %d: upgrade that node first",
 				node.GetNodeId(), node.GetVersion(), max(node.GetMinFormat(), clusterv1.FirstFormat), max(node.GetMaxFormat(), clusterv1.FirstFormat), format)
 		}
 	}

@@ -153,7 +153,8 @@ func (c *change) setReplicaRole(p *raftlogv1.SetReplicaRole) (step, error) {
 	case replica.GetRole() == p.GetRole():
 		return step{}, nil
 	case replica.GetRole() == leaving:
-		return refuse("replica %d is leaving group %d, which cannot be undone: add a new one once it has left", p.GetReplicaId(), p.GetGroupId())
+		return refuse("replica %d is leaving group %d, which cannot be undone: wait until it has left, then add a new replica",
+			p.GetReplicaId(), p.GetGroupId())
 	case p.GetRole() == learner:
 		return refuse("replica %d of group %d is a voter and cannot become a learner: remove it, and add a new replica", p.GetReplicaId(), p.GetGroupId())
 	case p.GetRole() == leaving && replica.GetRole() == voter && len(group.Voters()) == 1:

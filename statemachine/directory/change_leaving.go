@@ -81,7 +81,7 @@ func (c *change) removeGroup(id uint64) (step, error) {
 	for _, op := range known {
 		about := op.GetGroupId() == id || slices.ContainsFunc(op.GetAfter(), func(r *clusterv1.Range) bool { return r.GetGroupId() == id })
 		if about && !op.Ended() {
-			return refuse("operation %d still needs group %d", op.GetOperationId(), id)
+			return refuse("operation %d has not ended, and still involves group %d", op.GetOperationId(), id)
 		}
 	}
 	return step{apply: func() error { return c.w.DeleteGroup(id) }}, nil

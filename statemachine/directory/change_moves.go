@@ -34,11 +34,11 @@ func (c *change) startMove(p *raftlogv1.StartMove) (step, error) {
 	case target == nil:
 		return refuse("there is no group %d: run skerry groups to list the groups", p.GetGroupId())
 	case target.GetGroupId() == clusterv1.DirectoryGroup:
-		return refuse("group %d is the directory and takes no ranges: choose another group", target.GetGroupId())
+		return refuse("group %d is the directory and cannot own ranges: choose another group", target.GetGroupId())
 	case target.GetGroupId() == row.GetGroupId():
 		return refuse("range %d is in group %d already: choose another group", row.GetRangeId(), row.GetGroupId())
 	case target.GetState() != clusterv1.GroupState_GROUP_STATE_ACTIVE:
-		return refuse("group %d is %s and takes no ranges: choose one that is active", target.GetGroupId(), groupStateName(target))
+		return refuse("group %d is %s and cannot accept ranges: choose an active group", target.GetGroupId(), groupStateName(target))
 	}
 	return step{apply: func() error {
 		rows := []*clusterv1.Range{row}
@@ -179,7 +179,8 @@ func inPlace(op *clusterv1.Operation) []*clusterv1.Range {
 func (c *change) marked(op *clusterv1.Operation, rows []*clusterv1.Range) (*clusterv1.Range, error) {
 	row, err := c.w.Range(rows[0].GetRangeId())
 	if err == nil && row.GetOperationId() != op.GetOperationId() {
-		err = fmt.Errorf("directory: operation %d has not ended, but range %d is not marked with it", op.GetOperationId(), rows[0].GetRangeId())
+		err = fmt.Errorf("directory: operation %d has not ended, but the record of range %d does not refer to that operation",
+			op.GetOperationId(), rows[0].GetRangeId())
 	}
 	return row, err
 }

@@ -76,14 +76,14 @@ func (c *change) enterNode(came *clusterv1.Node, over []*raftlogv1.NodeStart) (s
 		if !slices.ContainsFunc(over, func(s *raftlogv1.NodeStart) bool {
 			return s.GetNodeId() == other.GetNodeId() && s.GetBoots() == other.GetBoots()
 		}) {
-			return refuse("address %s is registered to node %s: give node %s another address, or restart it if the address is now its own",
+			return refuse("address %s is registered to node %s: give node %s another address, or restart it if it has taken over this address",
 				address, other.GetNodeId(), id)
 		}
 		displaced = append(displaced, other)
 	}
 	switch format := c.cluster.FormatOrFirst(); {
 	case !came.WorksWith(format):
-		return refuse("the cluster uses data format %d, but the node's build works with %d to %d: run a release that supports the cluster's format",
+		return refuse("the cluster uses data format %d, but the node supports only formats %d to %d: run a release that supports the cluster's format",
 			format, max(came.GetMinFormat(), clusterv1.FirstFormat), max(came.GetMaxFormat(), clusterv1.FirstFormat))
 	case !known && (present >= maxNodes || len(nodes) >= maxNodeRecords):
 		return refuse("the cluster has %d nodes (%d including removed ones), and the limits are %d and %d: "+
@@ -114,7 +114,7 @@ func restarted(known, came *clusterv1.Node) *raftlogv1.Result {
 	case came.GetBoots() == known.GetBoots() && came.GetBoots() > 0 && known.GetRaftAddress() != "" &&
 		(came.GetRaftAddress() != known.GetRaftAddress() || came.GetApiAddress() != known.GetApiAddress()):
 		return results.Conflict("node %s is registered at %s with start count %d, and a process at %s has the same count: "+
-			"the data directory was copied; stop one of them and start it with an empty data directory",
+			"the data directory was copied; stop one of the two processes, and restart it with an empty data directory",
 			id, known.GetRaftAddress(), known.GetBoots(), came.GetRaftAddress())
 	}
 	return nil

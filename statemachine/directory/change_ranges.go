@@ -98,7 +98,7 @@ func (c *change) freeRange(id, epoch uint64) (*clusterv1.Range, *raftlogv1.Resul
 	case row.GetEpoch() != epoch:
 		return nil, results.Conflict("range %d is at epoch %d, not %d: reload the map and retry", id, row.GetEpoch(), epoch), nil
 	case row.GetOperationId() != 0:
-		return nil, results.Conflict("range %d is in operation %d: wait until that has ended", id, row.GetOperationId()), nil
+		return nil, results.Conflict("range %d is in operation %d: wait until that operation has ended", id, row.GetOperationId()), nil
 	}
 	return row, nil, nil
 }
@@ -192,7 +192,8 @@ func (c *change) settle(op *clusterv1.Operation) error {
 			return err
 		}
 		if row.GetOperationId() != op.GetOperationId() {
-			return fmt.Errorf("directory: operation %d runs, but range %d is not marked with it", op.GetOperationId(), before.GetRangeId())
+			return fmt.Errorf("directory: operation %d is running, but the record of range %d does not refer to that operation",
+				op.GetOperationId(), before.GetRangeId())
 		}
 		if op.GetState() == clusterv1.Operation_STATE_DONE {
 			err = c.w.DeleteRange(row.GetRangeId())

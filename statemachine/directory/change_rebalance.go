@@ -36,7 +36,7 @@ func (c *change) beginRebalance(want *clusterv1.Rebalance) (step, error) {
 	case last.Open():
 		return refuse("rebalance %d has not ended: wait for it, or run skerry rebalance stop", last.GetId())
 	case want.GetId() != last.GetId()+1:
-		return refuse("the next rebalance is %d, not %d: check the cluster's state and retry", last.GetId()+1, want.GetId())
+		return refuse("the next rebalance must have id %d, not %d: check the cluster's state and retry", last.GetId()+1, want.GetId())
 	}
 	return step{apply: func() error {
 		return put(c.w.root, rebalanceKey, &clusterv1.Rebalance{
@@ -60,7 +60,7 @@ func (c *change) steerRebalance(p *raftlogv1.SteerRebalance) (step, error) {
 	case !wellPlanned(p.GetMoves()):
 		return badChange(badPlan)
 	case r == nil || r.GetId() != p.GetId():
-		return refuse("rebalance %d is not the last one: see skerry rebalance status", p.GetId())
+		return refuse("rebalance %d is not the most recent rebalance: see skerry rebalance status", p.GetId())
 	case r.GetState() == p.GetState() && !plans && rate == r.GetBytesPerSecond() && atOnce == r.GetMovesAtOnce():
 		return step{}, nil
 	case !r.Open():

@@ -62,11 +62,11 @@ func (c *change) advanceRestoration(p *clusterv1.Restoration) (step, error) {
 	r := c.cluster.GetRestoration()
 	switch {
 	case r == nil || r.GetBackupId() != p.GetBackupId():
-		return refuse("the cluster is not restored from backup %q", text(p.GetBackupId()))
+		return refuse("the cluster has no record of a restore from backup %q", text(p.GetBackupId()))
 	case p.GetState() <= r.GetState():
 		return step{}, nil
 	case p.GetState() != r.GetState()+1 || !r.Open():
-		return refuse("a restore must be loaded first, before it can finish: repeat the command that started it")
+		return refuse("the restore cannot finish before the backup is fully loaded: repeat the command that started the restore")
 	}
 	return step{apply: func() error {
 		if r.Loading() {

@@ -93,10 +93,10 @@ func (c *checker) blocks(s *shardView) {
 			continue
 		}
 		if number >= s.record.Next {
-			c.fault(s.key, "counts", "block number %d is not below the record's next number %d", number, s.record.Next)
+			c.fault(s.key, "counts", "block number %d must be less than the next block number in the shard record, which is %d", number, s.record.Next)
 		}
 		if !bytes.Equal(s.bucket.Get(idKey(h.id)), k[1:]) {
-			c.fault(s.key, "ids", "block %d is %s, but its ID row has the number %x", number, h.id, s.bucket.Get(idKey(h.id)))
+			c.fault(s.key, "ids", "block number %d has the ID %s, but the row of that ID refers to block number %x", number, h.id, s.bucket.Get(idKey(h.id)))
 		}
 		if PartitionOf(h.id) != s.key.Partition {
 			c.fault(s.key, "ids", "block %s belongs to another partition", h.id)

@@ -72,7 +72,7 @@ func (l *loader) chunks(tag byte, count func() uint32, want uint32, fn func([]by
 		key := numberedKey(tag, count())
 		row := l.rows.get(key)
 		if row == nil {
-			return fmt.Errorf("%w: rows %q end at number %d, but the record expects %d", errDictionary, tag, count(), want)
+			return fmt.Errorf("%w: the rows with tag %q hold only %d items, but the shard record counts %d", errDictionary, tag, count(), want)
 		}
 		if err := fn(row); err != nil {
 			return err
@@ -80,7 +80,7 @@ func (l *loader) chunks(tag byte, count func() uint32, want uint32, fn func([]by
 		l.read += len(key) + len(row)
 	}
 	if count() > want {
-		return fmt.Errorf("%w: rows %q continue to number %d, but the record expects %d", errDictionary, tag, count(), want)
+		return fmt.Errorf("%w: the rows with tag %q hold %d items, but the shard record counts only %d", errDictionary, tag, count(), want)
 	}
 	return nil
 }

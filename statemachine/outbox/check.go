@@ -97,7 +97,7 @@ func (c *checker) entry(k, stored []byte) error {
 		c.fault("order", "transfer %d of stream %d to %q has no order row", x, shard, tenant)
 	}
 	if c.lists[shard] != nil {
-		c.fault("bundles", "transfer %d of stream %d to %q is not in a bundle, but the stream has a job list", x, shard, tenant)
+		c.fault("bundles", "transfer %d of stream %d to %q is not in a bundle, although the stream uses bundles", x, shard, tenant)
 	}
 	return c.transfer(shard, tenant, x, transfer)
 }
@@ -251,7 +251,7 @@ func (c *checker) tenant(k, stored []byte) error {
 		end = link{p.Finished, p.Finished}
 	}
 	if end != (link{p.Finished, p.Issued}) {
-		c.fault("chain", "stream %d to %q has finished %d and issued %d, but its waiting transfers run from %d to %d",
+		c.fault("chain", "the transfers of stream %d to %q are finished up to %d and issued up to %d, but the waiting ones run from %d to %d",
 			shard, id.tenant, p.Finished, p.Issued, end.from, end.to)
 	}
 	if got := c.rows.Get(append(ownerKey(id.tenant), k[1:streamSize]...)); string(got) != string(stored) {
@@ -271,7 +271,7 @@ func (c *checker) owner(k, stored []byte) error {
 		end, waits := c.ends[id]
 		delete(c.ends, id)
 		if waits && end.to != issued {
-			c.fault("chain", "stream %d to %q has issued %d, but the last waiting transfer is %d", id.stream, tenant, issued, end.to)
+			c.fault("chain", "the transfers of stream %d to %q are issued up to %d, but the last waiting one is %d", id.stream, tenant, issued, end.to)
 		}
 		if c.lists[id.stream] == nil {
 			return errNoJobList(id.stream)

@@ -161,7 +161,7 @@ func decodeTransfer(stored []byte) (*raftlogv1.Transfer, error) {
 func checkPacked(transfer *raftlogv1.Transfer) error {
 	packed := len(transfer.Packed)
 	if packed > 0 && packed != len(transfer.Blocks) {
-		return fmt.Errorf("%w: %d of %d blocks are packed", errRow, packed, len(transfer.Blocks))
+		return fmt.Errorf("%w: the transfer holds %d packed blocks, but lists %d block ids", errRow, packed, len(transfer.Blocks))
 	}
 	return nil
 }

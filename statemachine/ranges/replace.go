@@ -23,11 +23,11 @@ func NewReplacement(before, after []*clusterv1.Range) (*Replacement, error) {
 		case row.GetRangeId() == 0 || ids[row.GetRangeId()]:
 			return nil, fmt.Errorf("range id %d is 0 or not unique", row.GetRangeId())
 		case row.GetKeyspace() != before[0].GetKeyspace() || row.GetGroupId() != before[0].GetGroupId():
-			return nil, fmt.Errorf("range %d belongs to another keyspace or group", row.GetRangeId())
+			return nil, fmt.Errorf("range %d is not in the same keyspace and group as the other ranges", row.GetRangeId())
 		case i < len(before):
 			epoch = max(epoch, row.GetEpoch())
 		case epoch == math.MaxUint64 || row.GetEpoch() != epoch+1:
-			return nil, fmt.Errorf("range %d has epoch %d, but must have the epoch after %d", row.GetRangeId(), row.GetEpoch(), epoch)
+			return nil, fmt.Errorf("new range %d has epoch %d, but its epoch must be exactly one higher than %d", row.GetRangeId(), row.GetEpoch(), epoch)
 		case row.GetOperationId() != 0:
 			return nil, fmt.Errorf("range %d has an operation id, which only the directory's ranges may have", row.GetRangeId())
 		}

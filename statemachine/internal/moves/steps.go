@@ -186,7 +186,7 @@ func (d decision) open() Verdict {
 	case d.move != nil && d.GetCopy() == d.move.GetCopy():
 		return d.already()
 	case d.move != nil && d.breaks(OnlyNewerCopies, d.GetCopy() > d.move.GetCopy()):
-		return d.refuse("copy %d has replaced copy %d", d.move.GetCopy(), d.GetCopy())
+		return d.refuse("a newer copy of the range has started: copy %d has replaced copy %d", d.move.GetCopy(), d.GetCopy())
 	}
 	m := d.becomes(raftlogv1.Move_STATE_OPEN)
 	m.Copy = d.GetCopy()

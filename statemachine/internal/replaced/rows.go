@@ -66,7 +66,7 @@ type Row struct {
 // Check returns an error if the row cannot be stored.
 func (r Row) Check() error {
 	if len(r.IDs)%idBytes != 0 || len(r.IDs) > rowIDs*idBytes {
-		return fmt.Errorf("%w: %d bytes of ids", errRow, len(r.IDs))
+		return fmt.Errorf("%w: the list of ids has an invalid length of %d bytes", errRow, len(r.IDs))
 	}
 	if !slices.IsSortedFunc(r.ids(), ulid.ULID.Compare) {
 		return fmt.Errorf("%w: the ids are not sorted", errRow)
