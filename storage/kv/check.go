@@ -148,7 +148,7 @@ func (c *checker) element(key, value []byte) {
 		return
 	}
 	if holder := len(c.marks) - 1; !c.marks[holder] {
-		c.fault(c.walk.parent(), "bucket has nested buckets but lacks the flag for them")
+		c.fault(c.walk.parent(), "bucket has nested buckets but its row lacks the flag that says so")
 		c.marks[holder] = true // report this only once per bucket
 	}
 	if holder := c.walk.parent(); len(holder) > maxHolderBytes {

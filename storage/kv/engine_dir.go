@@ -140,7 +140,7 @@ func (d *engineDir) checkFormat() error {
 		return fmt.Errorf("kv: %s has an unreadable %s file: %w", d.path, fileFormat, ErrForeignDirectory)
 	}
 	if version > formatVersion {
-		return fmt.Errorf("kv: %s has format %d, this binary reads up to %d: %w; start a newer binary",
+		return fmt.Errorf("kv: %s has format %d, but this binary reads only up to format %d: %w; start a newer binary",
 			d.path, version, formatVersion, ErrNewerFormat)
 	}
 	return nil

@@ -78,7 +78,7 @@ func (e *Engine) Metrics() prometheus.Collector {
 		counter("wal_written_bytes_total", "Bytes written to the write-ahead log.", func(m *pebble.Metrics, _ *engineEvents) float64 {
 			return float64(m.WAL.BytesWritten)
 		}),
-		gauge("stalled", "1 while writes are stalled, flushes or compactions fail, or the disk hangs. Adds may block.",
+		gauge("stalled", "1 while writes are stalled, flushes or compactions fail, or the disk hangs. AddBlock calls may then hang.",
 			func(_ *pebble.Metrics, e *engineEvents) float64 {
 				if e.health.reason() != "" {
 					return 1
@@ -88,7 +88,7 @@ func (e *Engine) Metrics() prometheus.Collector {
 		counter("write_stalls_total", "Write stalls, in which writes waited for a flush or a compaction.", func(_ *pebble.Metrics, e *engineEvents) float64 {
 			return float64(e.stalls.Load())
 		}),
-		counter("write_stall_seconds_total", "Time spent in write stalls, which block adds. Growth means that the disk is too slow for the load.",
+		counter("write_stall_seconds_total", "Time spent in write stalls, during which AddBlock calls wait. Growth means that the disk is too slow for the load.",
 			func(_ *pebble.Metrics, e *engineEvents) float64 {
 				return time.Duration(e.stallNanos.Load()).Seconds()
 			}),

@@ -100,20 +100,20 @@ func (o EngineOptions) Validate() error {
 		fault("unknown durability %d", int(o.Durability))
 	}
 	if o.CacheBytes < 0 {
-		fault("cache bytes %d must not be negative", o.CacheBytes)
+		fault("CacheBytes (%d) must not be negative", o.CacheBytes)
 	}
 	if o.MemTableBytes != 0 && (o.MemTableBytes < minMemTableBytes || o.MemTableBytes > maxMemTableBytes) {
-		fault("mem table bytes %d must be between %d and %d", o.MemTableBytes, minMemTableBytes, maxMemTableBytes)
+		fault("MemTableBytes (%d) must be between %d and %d", o.MemTableBytes, minMemTableBytes, maxMemTableBytes)
 	}
 	if o.CompactAfter < 0 || o.CompactAfter > maxCompactAfter {
-		fault("compact after %v must be between 0 and %v", o.CompactAfter, maxCompactAfter)
+		fault("CompactAfter (%v) must be between 0 and %v", o.CompactAfter, maxCompactAfter)
 	}
 	if p := o.CompactPace; p.Gather < 0 || p.Gather > maxCompactAfter || p.Rest < 0 || p.Rest > maxCompactRest {
-		fault("compact pace: Gather (%v) must be between 0 and %v, and Rest (%d) between 0 and %d",
+		fault("CompactPace: Gather (%v) must be between 0 and %v, and Rest (%d) between 0 and %d",
 			p.Gather, maxCompactAfter, p.Rest, maxCompactRest)
 	}
 	if o.MaxOpenFiles != 0 && o.MaxOpenFiles < minOpenFiles {
-		fault("max open files %d must be at least %d", o.MaxOpenFiles, minOpenFiles)
+		fault("MaxOpenFiles (%d) must be at least %d", o.MaxOpenFiles, minOpenFiles)
 	}
 	return errors.Join(faults...)
 }

@@ -193,7 +193,7 @@ func (r metaRow) encode() [metaRowLen]byte {
 
 func decodeMetaRow(v []byte) (metaRow, error) {
 	if len(v) > 0 && v[0] > layoutVersion {
-		return metaRow{}, fmt.Errorf("kv: namespace layout %d is newer than %d: %w",
+		return metaRow{}, fmt.Errorf("kv: the namespace's layout version %d is newer than this binary's version %d: %w",
 			v[0], layoutVersion, ErrNewerFormat)
 	}
 	if len(v) != metaRowLen || v[0] != layoutVersion {

@@ -53,7 +53,7 @@ func newStreamReader(r io.Reader) (*streamReader, error) {
 		return nil, corrupt("not a database stream")
 	}
 	if rest[0] > streamVersion {
-		return nil, fmt.Errorf("kv: stream of version %d, this binary reads up to %d: %w",
+		return nil, fmt.Errorf("kv: the stream has version %d, but this binary reads only up to version %d: %w",
 			rest[0], streamVersion, ErrNewerFormat)
 	}
 	s.txID = binary.BigEndian.Uint64(rest[1:])
@@ -105,7 +105,7 @@ func (s *streamReader) readKey() error {
 
 func (s *streamReader) readBucket() error {
 	if !s.levels[len(s.levels)-1].nests {
-		return corrupt("record %d is a nested bucket, but its parent lacks the flag for that", s.records)
+		return corrupt("record %d is a nested bucket, but its parent lacks the flag that allows nested buckets", s.records)
 	}
 	err := s.readName()
 	if err != nil {

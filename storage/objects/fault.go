@@ -27,7 +27,7 @@ const (
 
 var remedies = map[Cause]string{
 	CauseDenied:      "grant the permission; if it is already granted, look for a bucket policy, object lock or firewall that blocks the request",
-	CauseCredentials: "correct or renew the credentials; credentials in the settings need a restart",
+	CauseCredentials: "correct or renew the credentials; if they are in the settings, restart the process after changing them",
 	CauseClock:       "correct the machine's clock, and keep it synchronized with NTP",
 	CauseRegion:      "set the region and the endpoint of the bucket",
 	CauseMissing:     "create the bucket, or correct its name in the settings",

@@ -75,7 +75,7 @@ skerry_objects_written_bytes_total 8
 # HELP skerry_objects_listed_entries_total Entries returned by object store listings.
 # TYPE skerry_objects_listed_entries_total counter
 skerry_objects_listed_entries_total 2
-# HELP objstore_bucket_operations_total skerry_objects_operations_total, for Pyroscope's dashboards.
+# HELP objstore_bucket_operations_total Same as skerry_objects_operations_total, under the name that Pyroscope's dashboards query.
 # TYPE objstore_bucket_operations_total counter
 objstore_bucket_operations_total{bucket="storage",operation="attributes"} 0
 objstore_bucket_operations_total{bucket="storage",operation="delete"} 1

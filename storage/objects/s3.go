@@ -80,7 +80,7 @@ func OpenS3(options S3Options, metrics prometheus.Registerer) (*S3, error) {
 	case strings.Contains(options.Endpoint, "/"):
 		return nil, fmt.Errorf("the endpoint is %q: want HOST or HOST:PORT, without https://", options.Endpoint)
 	case options.Bucket == "" || strings.ContainsAny(options.Bucket, "/ "):
-		return nil, fmt.Errorf("the bucket's name is %q: want the name of a bucket", options.Bucket)
+		return nil, fmt.Errorf("the bucket's name is %q: want a non-empty name without slashes or spaces", options.Bucket)
 	case !known:
 		return nil, fmt.Errorf("unknown bucket lookup type %q", options.Lookup)
 	case (options.AccessKeyID == "") != (options.SecretAccessKey == ""):

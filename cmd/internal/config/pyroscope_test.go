@@ -115,7 +115,7 @@ func TestWhatCannotBeHonoured(t *testing.T) {
 		{"storage: {backend: azure, azure: {container_name: c, connection_string: shh}}", "cannot be parsed"},
 		{"storage: {backend: azure, azure: {container_name: c, account_name: a, account_key: shh}}", "base64"},
 		{"storage: {backend: azure, azure: {container_name: c, account_name: a, client_secret: shh}}", "az-tenant-id"},
-		{"storage: {backend: swift, swift: {container_name: c, auth_url: 'http://127.0.0.1'}}", "names no version"},
+		{"storage: {backend: swift, swift: {container_name: c, auth_url: 'http://127.0.0.1'}}", "contains no API version"},
 		{"storage: {backend: cos, cos: {bucket: b, secret_id: i, secret_key: shh}}", "storage.cos.app-id"},
 	} {
 		_, err := Parse(CommandServe, []string{"-config.file", writeFile(t, c[0])}, environment(), io.Discard)

@@ -30,7 +30,8 @@ type service struct {
 
 func (s *service) Describe() objects.Description {
 	needs := func(action, letter string) string {
-		return "containers/blobs/" + action + " of the role Storage Blob Data Contributor, or the permission " + letter + " in a shared access signature"
+		return "containers/blobs/" + action + " (included in the role Storage Blob Data Contributor), or the permission " +
+			letter + " in a shared access signature"
 	}
 	return objects.Description{Where: s.where, Reserved: `\`, Permissions: objects.Permissions{
 		List: needs("read", "l"), Read: needs("read", "r"), Write: needs("write", "w"), Delete: needs("delete", "d"),

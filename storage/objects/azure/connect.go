@@ -30,7 +30,7 @@ func (o Options) Connect(bucket string, clients objects.Clients) (objects.Servic
 		return nil, err
 	}
 	address, _, _ := strings.Cut(client.URL(), "?")
-	where, err := rest.Address("the URL from storage.azure.account-name and endpoint-suffix, or from connection-string,", address)
+	where, err := rest.Address("the address built from storage.azure.account-name and endpoint-suffix (or from connection-string)", address)
 	if err != nil {
 		return nil, err
 	}

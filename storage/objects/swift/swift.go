@@ -42,7 +42,7 @@ func (o Options) Connect(bucket string, clients objects.Clients) (objects.Servic
 		return nil, err
 	}
 	if o.AuthVersion == 0 && !versioned.MatchString(address) {
-		return nil, errors.New("storage.swift.auth-url names no version: end it with /v3, or set storage.swift.auth-version")
+		return nil, errors.New("storage.swift.auth-url contains no API version: end it with /v3, or set storage.swift.auth-version")
 	}
 	return &service{
 		client: clients.Objects, container: bucket, where: "swift://" + bucket + " of " + address,
@@ -70,7 +70,7 @@ func (o Options) logIn(ctx context.Context, client *http.Client) (rest.Token, er
 }
 
 func (s *service) Describe() objects.Description {
-	const either = "an operator's role in the project, or an entry in the container's "
+	const either = "one of Swift's operator roles in the project, or an entry in the container's ACL "
 	return objects.Description{Where: s.where, Suffixes: true, Permissions: objects.Permissions{
 		List: either + "X-Container-Read", Read: either + "X-Container-Read", Write: either + "X-Container-Write", Delete: either + "X-Container-Write",
 	}}

@@ -149,7 +149,7 @@ func Missing(ctx context.Context, service objects.Service, name string, err erro
 func Address(setting, address string) (string, error) {
 	u, err := url.Parse(address)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil || u.RawQuery != "" {
-		return "", fmt.Errorf("%s is not a valid URL: want https://HOST, without a user or a query", setting)
+		return "", fmt.Errorf("%s is not a valid URL: want https://HOST, without a user name or a query string", setting)
 	}
 	return strings.TrimRight(address, "/"), nil
 }
