@@ -221,8 +221,8 @@ func (w *Watchdog) logChange(directory string, before, now Status) {
 	case now.Level < before.Level:
 		log.Info("the disk has space again", zap.Stringer("level", now.Level))
 	case now.Level == Low:
-		log.Warn("the disk is almost full: free space, or enlarge it")
+		log.Warn("the disk is almost full: free up space, or enlarge the disk")
 	case now.Level == Full:
-		log.Error("the disk is full: free space, or enlarge it")
+		log.Error("the disk is full: free up space, or enlarge the disk")
 	}
 }

@@ -31,7 +31,7 @@ func whyImpossible(name string) string {
 	case name == "":
 		return "it is empty"
 	case name == "." || name == "..":
-		return "it names a folder"
+		return "the names . and .. are reserved for directories"
 	case len(name) > nameBytesMax:
 		return fmt.Sprintf("it has more than %d characters", nameBytesMax)
 	}
@@ -101,7 +101,7 @@ func (r *reader) checkName(e entry) {
 	if why == "" {
 		return
 	}
-	text := fmt.Sprintf("no tenant of Pyroscope can be named %+.64q: %s; write each tenant as a key of its own", e.name, why)
+	text := fmt.Sprintf("no tenant of Pyroscope can be named %+.64q: %s; write each tenant as a separate YAML key", e.name, why)
 	meant := probablyMeant(e.name)
 	if len(meant) > 0 {
 		text += fmt.Sprintf(" (probably meant: %.200s)", strings.Join(meant, ", "))
@@ -113,5 +113,5 @@ func (r *reader) checkName(e entry) {
 func disguisedLimit(name string) bool { return !known[name] && known[strings.TrimSpace(name)] }
 
 func disguisedLimitText(name string) string {
-	return fmt.Sprintf("%+.64q has white space that YAML treats as part of the key, such as no-break spaces: write ordinary spaces", name)
+	return fmt.Sprintf("%+.64q has white space that YAML treats as part of the key, such as no-break spaces: replace it with ordinary spaces", name)
 }

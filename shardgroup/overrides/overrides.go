@@ -64,7 +64,8 @@ func Open(path string, log *zap.Logger, registerer prometheus.Registerer) (*File
 	f := &File{
 		paths: Paths(path), log: log.With(zap.String("file", path)), registerer: registerer,
 		successful: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_overrides_last_reload_successful", Help: "1 if the overrides file had no errors at the last reload. If 0, skerry doctor shows the line.",
+			Name: "skerry_overrides_last_reload_successful",
+			Help: "1 if the overrides file had no errors at the last reload. If it is 0, skerry doctor shows which line has the error.",
 		}),
 		successAt: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_overrides_last_reload_success_timestamp_seconds", Help: "Time of the last reload of the overrides file without errors; 0 for never.",
@@ -201,10 +202,10 @@ func (f *File) take(parsed *Overrides, err error) {
 	log := f.log.With(zap.Int("retention_periods", len(parsed.Periods)-len(parsed.Doubts)), zap.Int("placement_limits", len(parsed.Placement)),
 		zap.Int("read_limits", len(parsed.Reads)))
 	if parsed.FaultCount == 0 {
-		log.Info("read the overrides")
+		log.Info("loaded the overrides file")
 		return
 	}
-	log.Error("read the overrides, but the limits of some tenants have errors: correct them", zap.Int("faults", parsed.FaultCount),
+	log.Error("loaded the overrides file, but the limits of some tenants have errors: correct them", zap.Int("faults", parsed.FaultCount),
 		zap.Strings("first_faults", parsed.Faults), zap.Int("tenants_of_which_nothing_expires", len(parsed.Doubts)))
 }
 

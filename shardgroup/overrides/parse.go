@@ -68,7 +68,7 @@ func Parse(content []byte) (*Overrides, error) {
 		return nil, err
 	}
 	if r.left <= 0 {
-		return nil, fmt.Errorf("with its aliases (*NAME) the file has more than %d keys: write fewer", entriesMax)
+		return nil, fmt.Errorf("the file has more than %d keys once its YAML aliases (*NAME) are expanded: use fewer keys or aliases", entriesMax)
 	}
 	for tenant := range r.parsed.Doubts {
 		r.parsed.Periods[tenant] = 0
@@ -115,7 +115,8 @@ func decode(content []byte) (*yaml.Node, error) {
 	case err != nil:
 		return nil, explain(content, err)
 	case !empty(more.Content[0]):
-		return nil, fmt.Errorf("line %d: a second document begins: write one `overrides` with all tenants", more.Content[0].Line)
+		return nil, fmt.Errorf("line %d: a second document begins here, but only one YAML document is allowed: "+
+			"put all tenants under one `overrides` key", more.Content[0].Line)
 	}
 	return document.Content[0], nil
 }
@@ -127,7 +128,7 @@ func empty(node *yaml.Node) bool {
 // document reads the whole file.
 func (r *reader) document(document *yaml.Node) error {
 	if document != nil && !empty(document) && document.Kind != yaml.MappingNode {
-		return fmt.Errorf("line %d: the file must begin with the key `overrides`, and tenants below it", document.Line)
+		return fmt.Errorf("line %d: the file must begin with the key `overrides`, with the tenants indented below it", document.Line)
 	}
 	var section *yaml.Node
 	for _, e := range r.entries(document) {
@@ -147,12 +148,13 @@ func (r *reader) document(document *yaml.Node) error {
 	}
 	switch {
 	case section == nil:
-		return errors.New("the file has no `overrides`: write `overrides: {}` if no tenant has any")
+		return errors.New("the file has no `overrides` key: write `overrides: {}` if no tenant has overrides")
 	case empty(section):
 		// The file may still be being written.
-		return errors.New("`overrides` is followed by nothing: write `overrides: {}` if no tenant has any")
+		return errors.New("the key `overrides` has no value: write `overrides: {}` if no tenant has overrides")
 	case section.Kind != yaml.MappingNode:
-		return fmt.Errorf("line %d: `overrides` is followed by no tenants: write each as a key, as in `overrides: {TENANT: {retention_period: 31d}}`", section.Line)
+		return fmt.Errorf("line %d: `overrides` is not a mapping of tenants: write each tenant as a key, "+
+			"as in `overrides: {TENANT: {retention_period: 31d}}`", section.Line)
 	}
 	return r.tenants(r.entries(section))
 }
@@ -168,7 +170,7 @@ func (r *reader) tenants(entries []entry) error {
 			return fmt.Errorf("line %d: %s belongs to no tenant: write it under a tenant", e.line, e.name)
 		case known[e.name]:
 			// The limit was not indented, and belongs to the previous tenant.
-			r.suspendRetention(e.line, fmt.Sprintf("%s is at the level of the tenants: indent it under its tenant", e.name), e.name, above)
+			r.suspendRetention(e.line, fmt.Sprintf("%s is indented like a tenant, but is a limit: indent it under its tenant", e.name), e.name, above)
 			continue
 		case disguisedLimit(e.name):
 			r.suspendRetention(e.line, disguisedLimitText(e.name), above)
@@ -183,7 +185,8 @@ func (r *reader) tenants(entries []entry) error {
 			if bare {
 				about = append(about, above)
 			}
-			r.suspendRetention(e.line, fmt.Sprintf("tenant %.64q is followed by no limits: write them below it, as in `retention_period: 31d`", e.name), about...)
+			r.suspendRetention(e.line, fmt.Sprintf("tenant %.64q is not a mapping of limits: "+
+				"indent its limits below it, as in `retention_period: 31d`", e.name), about...)
 			continue
 		}
 		above, bare = e.name, empty(e.value)
@@ -237,7 +240,7 @@ func (r *reader) strays(e entry) {
 	below := r.entries(e.value)
 	for _, limit := range below {
 		if known[limit.name] {
-			text := fmt.Sprintf("%.64q has limits of a tenant, but is not directly under `overrides`: correct its indentation", e.name)
+			text := fmt.Sprintf("%.64q looks like a tenant with limits, but is not directly under `overrides`: correct its indentation", e.name)
 			r.suspendRetention(e.line, text, append(probablyMeant(e.name), e.name)...)
 			return
 		}

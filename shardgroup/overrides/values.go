@@ -27,9 +27,9 @@ type fault struct {
 
 func (v *values) period(node *yaml.Node) *time.Duration {
 	const name = "retention_period"
-	period := v.duration(node, name, "write a duration such as 31d, or 0 for ever")
+	period := v.duration(node, name, "write a duration such as 31d, or 0 to keep data forever")
 	if period != nil && *period != 0 && *period < periodMin {
-		v.fault(node, name, fmt.Sprintf("%.32q is less than an hour: m means minutes; write days, as in 90d, or 0 for ever", node.Value))
+		v.fault(node, name, fmt.Sprintf("%.32q is less than an hour (m means minutes, not months): write days, as in 90d, or 0 to keep data forever", node.Value))
 		return nil
 	}
 	return period
@@ -83,10 +83,10 @@ func (v *values) scalar(node *yaml.Node, name, advice string) bool {
 	case node == nil:
 		return false
 	case empty(node):
-		v.fault(node, name, "it is followed by nothing: "+advice)
+		v.fault(node, name, "it has no value: "+advice)
 		return false
 	case node.Kind != yaml.ScalarNode:
-		v.fault(node, name, "it is followed by several values: "+advice)
+		v.fault(node, name, "it has several values instead of one: "+advice)
 		return false
 	}
 	return true

@@ -155,7 +155,7 @@ func (j *journal) open(position []byte) error {
 		return damaged(j.pathOf(last), "it is missing")
 	}
 	if len(numbers) > 0 && numbers[len(numbers)-1] > last+1 {
-		return damaged(j.pathOf(numbers[len(numbers)-1]), "it is newer than the log's database")
+		return damaged(j.pathOf(numbers[len(numbers)-1]), "this journal file is newer than the log's Pebble database")
 	}
 	for _, number := range numbers {
 		s, err := j.openSegment(number)
@@ -180,7 +180,7 @@ func (j *journal) dropSpare(s *segment, first bool) error {
 	content := make([]byte, s.size)
 	err := s.read(content, 0)
 	if s.recordIn(content) || first && slices.ContainsFunc(content, func(b byte) bool { return b != 0 }) {
-		err = damaged(s.path, "it is newer than the log's database")
+		err = damaged(s.path, "this journal file is newer than the log's Pebble database")
 	}
 	if err == nil {
 		err = j.fs.Remove(s.path)

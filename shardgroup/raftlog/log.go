@@ -176,7 +176,7 @@ func (l *Log) openJournal() error {
 			return err
 		}
 		if at, missing := j.lacks(r.places); missing {
-			return damaged(j.pathOf(at.segment), "it is missing or truncated, and held entry %d of group %d", at.index, of.ShardID)
+			return damaged(j.pathOf(at.segment), "this journal file should hold entry %d of group %d, but is missing or truncated", at.index, of.ShardID)
 		}
 	}
 	j.end, err = j.active().replay(j.end, l.replayRecord)

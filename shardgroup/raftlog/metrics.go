@@ -30,7 +30,7 @@ func newMetrics(registerer prometheus.Registerer) *metrics {
 		registerer: registerer,
 		syncs: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "skerry_raft_log_sync_duration_seconds",
-			Help:    "Duration of syncs of the Raft log, which all groups share. Each add waits for one sync. Above 10 ms the disk is slow.",
+			Help:    "Duration of syncs of the Raft log, which all groups share. Each AddBlock call waits for one sync. Above 10 ms the disk is slow.",
 			Buckets: prometheus.ExponentialBuckets(0.0001, 2, 16),
 		}),
 		bytes: prometheus.NewCounter(prometheus.CounterOpts{
@@ -44,7 +44,7 @@ func newMetrics(registerer prometheus.Registerer) *metrics {
 		}),
 		bypassed: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_raft_log_journal_bypassed_total",
-			Help: "Saves that bypassed the Raft log's journal, which is slower: they were large, carried a snapshot, or no journal file was ready.",
+			Help: "Saves that bypassed the Raft log's journal because they were large, had a snapshot, or no journal file was ready. Such saves are slower.",
 		}),
 		moved: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_raft_log_journal_moved_bytes_total",

@@ -69,7 +69,7 @@ func (*events) Infof(string, ...any) {}
 
 // Errorf logs at level error.
 func (e *events) Errorf(format string, args ...any) {
-	e.log.Error("Raft log store", zap.String("message", fmt.Sprintf(format, args...)))
+	e.log.Error("the Raft log's Pebble database reported an error", zap.String("message", fmt.Sprintf(format, args...)))
 }
 
 // Fatalf panics. Pebble calls it when it can neither complete nor undo a write, and would treat a return as success.

@@ -34,7 +34,8 @@ func (l *Log) ReadRaftState(groupID, replicaID, snapshotIndex uint64) (raftio.Ra
 	}
 	state.FirstIndex, state.EntryCount = first, r.last+1-first
 	if state.EntryCount == 0 || state.FirstIndex > snapshotIndex+1 {
-		return raftio.RaftState{}, fmt.Errorf("%w: group %d: entries begin at %d, the snapshot ends at %d", ErrDamaged, groupID, state.FirstIndex, snapshotIndex)
+		return raftio.RaftState{}, fmt.Errorf("%w: group %d: the log's entries begin at index %d, but its snapshot ends at index %d",
+			ErrDamaged, groupID, state.FirstIndex, snapshotIndex)
 	}
 	return state, nil
 }

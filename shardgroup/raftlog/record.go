@@ -56,7 +56,8 @@ func (l *Log) replayRecord(offset int, body []byte) error {
 			index, size := in.next(), in.next()
 			in.skip(checksumBytes)
 			if end := max(r.last, r.snapshot); index > end+1 && !in.malformed {
-				return damaged(s.path, "it continues with entry %d of group %d, but the log's database ends at entry %d", index, r.ShardID, end)
+				return damaged(s.path, "entries are missing: the journal continues with entry %d of group %d, but the log before it ends at entry %d",
+					index, r.ShardID, end)
 			}
 			r.replaceFrom(index)
 			r.placed(place{index, s.number, uint32(offset + len(body) - len(in.rest)), uint32(size)})

@@ -117,7 +117,8 @@ func (s *segment) replay(from int, visit func(offset int, body []byte) error) (e
 		last, rest, end = record, rest[len(record):], end+len(record)
 	}
 	if s.recordIn(rest) {
-		return 0, damaged(s.path, "records follow byte %d, but the record at that offset is corrupt, or the log's database has lost a write", end)
+		return 0, damaged(s.path, "there is no valid record at byte %d, although valid records follow: "+
+			"either that record is corrupt, or the log's Pebble database has lost a write", end)
 	}
 	if last == nil {
 		// Zero the bytes where the next record's header will go; segment.write explains why.

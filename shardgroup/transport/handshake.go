@@ -84,7 +84,7 @@ func readPrefix(from io.Reader) ([]byte, error) {
 		return nil, stranger(prefix)
 	}
 	if version := binary.BigEndian.Uint16(prefix[len(magic):]); version != formatVersion {
-		return nil, fmt.Errorf("%w: %d, this node speaks %d", ErrVersion, version, formatVersion)
+		return nil, fmt.Errorf("%w: the peer uses version %d, and this node uses version %d", ErrVersion, version, formatVersion)
 	}
 	return prefix, nil
 }
@@ -110,7 +110,7 @@ func readHello(from io.Reader) (hello, error) {
 	h := hello{kind: kind(binary.BigEndian.Uint16(rest)), deployment: binary.BigEndian.Uint64(rest[2:])}
 	length := int(binary.BigEndian.Uint16(rest[10:]))
 	if length > addressBytesMax {
-		return hello{}, fmt.Errorf("%w: its address has %d bytes", ErrStranger, length)
+		return hello{}, fmt.Errorf("%w: the address in its hello is too long (%d bytes)", ErrStranger, length)
 	}
 	tail := make([]byte, length+4)
 	if _, err := io.ReadFull(from, tail); err != nil {
@@ -160,9 +160,9 @@ func readAnswer(from io.Reader, deployment uint64) error {
 	theirs := binary.BigEndian.Uint64(rest[2:])
 	switch v := verdict(binary.BigEndian.Uint16(rest)); {
 	case v == otherCluster || theirs != deployment:
-		return fmt.Errorf("%w: its deployment id is %d, this node's %d", ErrForeign, theirs, deployment)
+		return fmt.Errorf("%w: its deployment id is %d, but this node's is %d", ErrForeign, theirs, deployment)
 	case v == otherVersion:
-		return fmt.Errorf("%w: this node speaks %d", ErrVersion, formatVersion)
+		return fmt.Errorf("%w: the peer does not accept this node's version %d", ErrVersion, formatVersion)
 	case v != accepted:
 		return fmt.Errorf("%w: its handshake response (%d) is unknown", ErrStranger, v)
 	}

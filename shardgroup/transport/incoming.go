@@ -64,7 +64,7 @@ func (t *Transport) welcome(raw net.Conn) (net.Conn, hello, error) {
 	}
 	caller, err := readHello(conn)
 	if err == nil && caller.deployment != t.self.deployment {
-		err = fmt.Errorf("%w: %s has deployment id %d, this node %d", ErrForeign, caller.address, caller.deployment, t.self.deployment)
+		err = fmt.Errorf("%w: %s has deployment id %d, but this node has %d", ErrForeign, caller.address, caller.deployment, t.self.deployment)
 	}
 	answer := accepted
 	switch {
@@ -101,7 +101,7 @@ func (t *Transport) refuse(log *zap.Logger, err error) {
 		reason, line = refusedTLS, "refused a Raft connection: TLS failed"
 		var invalid x509.CertificateInvalidError
 		if errors.As(err, &invalid) && invalid.Reason == x509.Expired {
-			line += ": by this node's clock the caller's certificate is not valid: set the clock if it is wrong, else renew the certificate"
+			line += ": the caller's certificate is expired or not yet valid by this node's clock: correct the clock if it is wrong, or renew the certificate"
 		}
 	case errors.Is(err, ErrForeign):
 		reason = refusedCluster

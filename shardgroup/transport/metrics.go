@@ -19,8 +19,8 @@ func newMetrics() *metrics {
 		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: "skerry_raft_transport_" + name, Help: help}, []string{label})
 	}
 	m := &metrics{
-		sentBytes:      counter("sent_bytes_total", "Bytes of frames sent to other nodes, before TLS.", "kind"),
-		receivedBytes:  counter("received_bytes_total", "Bytes of frames received from other nodes, after TLS.", "kind"),
+		sentBytes:      counter("sent_bytes_total", "Bytes of frames sent to other nodes, excluding TLS overhead.", "kind"),
+		receivedBytes:  counter("received_bytes_total", "Bytes of frames received from other nodes, excluding TLS overhead.", "kind"),
 		sentFrames:     counter("sent_frames_total", "Batches of messages and chunks of snapshots sent to other nodes.", "kind"),
 		receivedFrames: counter("received_frames_total", "Batches of messages and chunks of snapshots received from other nodes.", "kind"),
 		connections: prometheus.NewGaugeVec(prometheus.GaugeOpts{

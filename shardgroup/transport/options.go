@@ -72,20 +72,20 @@ func (o Options) Validate() error {
 		if _, port, err := net.SplitHostPort(o.ListenAddress); err != nil {
 			errs = append(errs, fmt.Errorf("the Raft listen address %q is not HOST:PORT: %w", o.ListenAddress, err))
 		} else if _, err := strconv.ParseUint(port, 10, 16); err != nil {
-			errs = append(errs, fmt.Errorf("the Raft listen address %q has no port from 0 to 65535", o.ListenAddress))
+			errs = append(errs, fmt.Errorf("the Raft listen address %q needs a port number from 0 to 65535", o.ListenAddress))
 		}
 	}
 	if o.LocalIP.IsValid() && o.LocalIP.IsUnspecified() {
-		errs = append(errs, fmt.Errorf("the local IP of Raft connections is %s: name one address, or none", o.LocalIP))
+		errs = append(errs, fmt.Errorf("the local IP of Raft connections is the wildcard %s: set one specific address, or leave it unset", o.LocalIP))
 	}
 	if (o.ServerTLS == nil) != (o.ClientTLS == nil && o.ClientTLSFor == nil) {
-		errs = append(errs, errors.New("only one side of Raft connections has TLS: set both the server's and the client's, or neither"))
+		errs = append(errs, errors.New("only one side of Raft connections has TLS: configure it for both the server and the client, or for neither"))
 	}
 	if s := o.ServerTLS; s != nil && len(s.Certificates) == 0 && s.GetCertificate == nil && s.GetConfigForClient == nil {
 		errs = append(errs, errors.New("the Raft server's TLS configuration has no certificate"))
 	}
 	if o.ConnectionsMax < 0 {
-		errs = append(errs, fmt.Errorf("the limit of Raft connections is %d, must be positive, or 0 for %d", o.ConnectionsMax, defaultConnectionsMax))
+		errs = append(errs, fmt.Errorf("the limit of Raft connections is %d, must be positive, or 0 for the default of %d", o.ConnectionsMax, defaultConnectionsMax))
 	}
 	return errors.Join(errs...)
 }

@@ -113,7 +113,8 @@ func (t *Transport) present(ctx context.Context, raw net.Conn, target string, k 
 	if err := readAnswer(conn, self.deployment); errors.Is(err, io.EOF) {
 		return nil, fmt.Errorf("the peer hung up during the handshake: it has too many connections, or only one side uses TLS; see its log: %w", err)
 	} else if err != nil && strings.Contains(err.Error(), "remote error: tls: expired certificate") {
-		return nil, fmt.Errorf("by the other side's clock this node's certificate is not valid: set that clock if it is wrong, else renew the certificate: %w", err)
+		return nil, fmt.Errorf("this node's certificate is expired or not yet valid by the peer's clock: "+
+			"correct that clock if it is wrong, or renew the certificate: %w", err)
 	} else if err != nil {
 		return nil, fmt.Errorf("handshake: %w", err)
 	}

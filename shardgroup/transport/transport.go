@@ -69,7 +69,7 @@ func (t *Transport) Start() error {
 		// Check the local IP now, so that a wrong IP makes Start fail, instead of making every dial fail later.
 		probe, err := net.Listen("tcp", net.JoinHostPort(ip.String(), "0"))
 		if err != nil {
-			return fmt.Errorf("connections to other nodes cannot come from %s: use an address of this host, or none: %w", ip, err)
+			return fmt.Errorf("connections to other nodes cannot come from %s: set the local IP to an address of this host, or leave it unset: %w", ip, err)
 		}
 		if err := probe.Close(); err != nil {
 			return err

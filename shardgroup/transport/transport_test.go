@@ -132,11 +132,11 @@ func TestSnapshotNotTaken(t *testing.T) {
 func TestForeignClusterIsRefused(t *testing.T) {
 	a, b := startPeer(t, peerOptions{deployment: 8}), startPeer(t, peerOptions{})
 	_, err := a.GetConnection(t.Context(), b.address)
-	if !errors.Is(err, ErrForeign) || !strings.Contains(err.Error(), "deployment id is 7, this node's 8") {
+	if !errors.Is(err, ErrForeign) || !strings.Contains(err.Error(), "deployment id is 7, but this node's is 8") {
 		t.Errorf("got %v", err)
 	}
 	b.logged(t, "belongs to another cluster")
-	b.logged(t, "test.invalid:1 has deployment id 8, this node 7")
+	b.logged(t, "test.invalid:1 has deployment id 8, but this node has 7")
 	if b.value(t, "refused_connections_total", "cluster") != 1 || a.value(t, "failed_dials_total") != 1 {
 		t.Error("not counted")
 	}
@@ -517,8 +517,8 @@ func TestStartFails(t *testing.T) {
 func TestValidate(t *testing.T) {
 	for want, options := range map[string]Options{
 		`"nonsense" is not HOST:PORT`: {ListenAddress: "nonsense"},
-		`no port from 0`:              {ListenAddress: "a:http"},
-		"name one address":            {LocalIP: netip.IPv4Unspecified()},
+		`needs a port number from 0`:  {ListenAddress: "a:http"},
+		"set one specific address":    {LocalIP: netip.IPv4Unspecified()},
 		"must be positive":            {ConnectionsMax: -1},
 	} {
 		if _, err := NewFactory(options, zap.NewNop(), nil); err == nil || !strings.Contains(err.Error(), want) {
