@@ -29,17 +29,17 @@ func TestCopiesAreRefused(t *testing.T) {
 	f.stop("b")
 	for range 3 {
 		_, err = f.open("old", at("old"))
-		wantRefusal(t, "an old copy", err, "has started 2 times, this data directory knows of 1")
+		wantRefusal(t, "an old copy", err, "has started 2 times, but this data directory records only 1")
 		// Start the old copy at the original's address, as if a machine had been rolled back.
 		_, err = f.open("old", at("b"))
-		wantRefusal(t, "an old copy at the same address", err, "has started 2 times, this data directory knows of 1")
+		wantRefusal(t, "an old copy at the same address", err, "has started 2 times, but this data directory records only 1")
 	}
 	// An up-to-date copy can replace the stopped original. From then on, only the copy may start.
 	f.copy("b", "moved")
 	f.start("moved", at("moved"))
 	for range 2 {
 		_, err = f.open("b", nil)
-		wantRefusal(t, "the original of a copy", err, "has started 3 times, this data directory knows of 2")
+		wantRefusal(t, "the original of a copy", err, "has started 3 times, but this data directory records only 2")
 		f.stop("moved")
 	}
 	f.start("moved", at("moved"))
@@ -57,7 +57,7 @@ func TestProcessThatWasReplacedEnds(t *testing.T) {
 	retried(t, func() (*nodev1.JoinResponse, error) {
 		return f.node("a").Service().Join(t.Context(), &nodev1.JoinRequest{Node: moved, ClusterId: b.ClusterID(), ProcessId: "another"})
 	})
-	wantFault(t, b, "has started 2 times, this data directory knows of 1")
+	wantFault(t, b, "has started 2 times, but this data directory records only 1")
 	for _, name := range []string{"a", "c"} {
 		select {
 		case err := <-f.node(name).Failed():

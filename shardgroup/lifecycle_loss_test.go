@@ -56,7 +56,7 @@ func TestLogLosesItsEnd(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	wantFault(t, c, "the Raft log lost its end")
+	wantFault(t, c, "the Raft log lost its last entries")
 	f.stop("c")
 	for range 2 {
 		_, err := f.open("c", nil)

@@ -32,13 +32,13 @@ func TestRebalance(t *testing.T) {
 	skerry("bench load -blocks 4000 -days 1 -out "+loaded, 0, "")
 	skerry("rebalance plan", 0, `4,000(?s:.*)there is one group`)
 	skerry("rebalance start", 0, "nothing to do")
-	skerry("rebalance pause", 1, "no rebalance runs")
+	skerry("rebalance pause", 1, "no rebalance is running")
 	skerry("rebalance stop", 0, "nothing to do")
 	for _, limit := range []string{"rebalance start -rate 0", "rebalance start -moves 0", "settings set rebalance-rate=0", "settings set rebalance-moves=0",
 		"settings set rebalance-after=0s", "settings set group-adds=0", "settings set rebalance=on", "rebalance plan -streams.groups 0"} {
 		skerry(limit, 2, "want")
 	}
-	skerry("groups create -fill -streams.groups 3", 1, "cannot be in 3 of 2 groups")
+	skerry("groups create -fill -streams.groups 3", 1, "cannot spread streams over 3 groups, because there are only 2")
 	skerry("groups create -wait", 0, "new: group 3")
 	soon(t, "the new group to have a leader", func() bool { return skerry("rebalance plan", 0, `(?s)^(?:.*(-plan))?`) != "" })
 

@@ -95,8 +95,8 @@ func (m *Manager) Describe(request *nodev1.DescribePlacementRequest) *nodev1.Des
 	case fault != nil:
 		response.Error = fault.Error()
 	case !m.takenOver():
-		response.Error = "placement rules are not written before a client has added a block here, or while another cluster owns the bucket; " +
-			"see skerry doctor, and to take over now: skerry dlq take-over"
+		response.Error = "placement rules are not written, because no client has added a block to this cluster yet, or another cluster owns the bucket; " +
+			"see skerry doctor; to take over the bucket now, run skerry dlq take-over"
 	case idle:
 		response.Error = "nothing has been added lately: the placement rules are not updated, because another metastore may be writing them"
 	}

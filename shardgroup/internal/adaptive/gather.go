@@ -110,7 +110,7 @@ func (g *gathered) askOne(ctx context.Context, node string) (answer, error) {
 		}
 		after = page.GetCounters()[last].GetNumber()
 	}
-	return answer{}, fmt.Errorf("it has more than %d pages", maxPages)
+	return answer{}, fmt.Errorf("the response has more than %d pages", maxPages)
 }
 
 // take passes the growth of each of a node's counters to the callback add. If the node's process is seen for the first time, its

@@ -46,9 +46,9 @@ func NewMetrics() *Metrics {
 		pulls:  vector("pulls", "Requests to nodes for their per-dataset byte counters. After failures the rules underestimate the usage.", "result"),
 		writes: vector("writes", "Writes of placement rules and statistics. After failures, distributors keep using the old rules.", "object", "result"),
 		dropped: vector("dropped", "Input that adaptive placement dropped: segments that arrived minutes late (old), "+
-			"or data beyond the limit on the node's counters (counter), the manager's rates (rate) or the rules (rule).", "what"),
+			"or data that exceeded the maximum number of counters on a node (counter), of tracked rates (rate) or of rules (rule).", "what"),
 		limit: prometheus.NewDesc("pyroscope_adaptive_placement_dataset_shard_limit",
-			"Shards that a dataset is to be spread over.", append(dataset, "load_balancing"), nil),
+			"Number of shards over which the placement rules spread a dataset.", append(dataset, "load_balancing"), nil),
 		usage: prometheus.NewDesc("pyroscope_adaptive_placement_dataset_shard_usage_bytes_per_second",
 			"Bytes per second added to a dataset.", dataset, nil),
 		shardUsage: prometheus.NewDesc("pyroscope_adaptive_placement_dataset_shard_usage_per_shard_bytes_per_second",
@@ -58,11 +58,11 @@ func NewMetrics() *Metrics {
 	}
 	for name, help := range map[string]string{
 		gaugeUpdated: "When placement rules were last made, Unix seconds. Only the manager exports it.",
-		gaugeRules:   "Placement rules. Only the manager exports it.",
+		gaugeRules:   "Number of placement rules. Only the manager exports it.",
 		gaugeStats:   "Datasets in the placement statistics. Only the manager exports it.",
 		gaugeRates:   "Per-shard ingestion rates that the manager tracks.",
 		gaugeSkewed:  "Datasets whose load is so uneven across shards that round-robin would suit them better. Only the manager exports it.",
-		gaugeWritten: "When the manager last wrote both objects, Unix seconds; 0 for never.",
+		gaugeWritten: "When the manager last wrote both the rules and the statistics to the bucket, Unix seconds; 0 for never.",
 	} {
 		m.gauges[name] = prometheus.NewDesc(name, help, nil, nil)
 	}

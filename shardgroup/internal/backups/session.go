@@ -151,7 +151,7 @@ func (one *session) tablesOf(request *nodev1.ReadTableRequest) (*tables, error) 
 	case t != nil && t.group == request.GetGroupId() && t.marks == request.GetMarks() && (n == t.made || n+1 == t.made):
 		return t, t.err
 	case n > 0:
-		return nil, fmt.Errorf("%w: table %d of group %d is not the next one", fault.ErrBadRequest, n, request.GetGroupId())
+		return nil, fmt.Errorf("%w: table %d of group %d was requested out of order", fault.ErrBadRequest, n, request.GetGroupId())
 	default:
 		state, err := statemachine.Pin(tx)
 		if err != nil {

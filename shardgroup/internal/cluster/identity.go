@@ -115,7 +115,7 @@ func newIdentity(dir string, id Identity) (Identity, error) {
 		return Identity{}, fault.Unidentified(dir, "%s is missing, although the directory holds data", identityFile)
 	}
 	if len(entries) > 0 {
-		return Identity{}, fmt.Errorf("%w %s: it holds files (%s, …) but no %s, so they are not Skerry's: choose an empty or a new directory",
+		return Identity{}, fmt.Errorf("%w %s: it holds files (%s, …) but no %s, so the files are not Skerry's: choose an empty or a new directory",
 			fault.ErrDataDir, dir, entries[0].Name(), identityFile)
 	}
 	return id, id.write(dir)

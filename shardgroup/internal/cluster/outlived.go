@@ -19,7 +19,8 @@ func Outlived(m *clusterv1.Map, came *clusterv1.Node) error {
 	case known.Gone():
 		return fault.NodeRemoved(known)
 	case came.GetBoots() < known.GetBoots():
-		return fmt.Errorf("%w: node %s has started %d times, this data directory knows of %d: it has since run at %s, or the directory is an old copy; "+
+		return fmt.Errorf("%w: node %s has started %d times, but this data directory records only %d: "+
+			"the node has since run at %s, or the directory is an old copy; "+
 			"stop this process, and if the node is not running elsewhere, start with an empty data directory",
 			fault.ErrUnwanted, known.GetNodeId(), known.GetBoots(), came.GetBoots(), known.GetApiAddress())
 	case came.GetBoots() == known.GetBoots() && moved(known, came):

@@ -52,7 +52,7 @@ func newMetrics() *metrics {
 		completed:  scheduler("completed", "Compaction jobs that succeeded."),
 		assigned:   scheduler("assigned", "Compaction jobs assigned to a worker for the first time."),
 		reassigned: scheduler("reassigned", "Compaction jobs given to another worker after their lease ended."),
-		evicted:    scheduler("evicted", "Failed compaction jobs dissolved to make room in a full queue."),
+		evicted:    scheduler("evicted", "Failed compaction jobs removed to make room in a full job queue."),
 		givenUp:    jobs("skerry_compaction_given_up_jobs_total", "Compaction jobs abandoned after too many failures. Their blocks are retried in smaller jobs."),
 		failed: jobs("skerry_compaction_failed_jobs_total",
 			"Compaction job failures: refused results and expired leases. Growth means that workers crash or restart."),

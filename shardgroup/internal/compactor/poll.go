@@ -138,7 +138,7 @@ func (p *polls) assignCreated(ctx context.Context, first decision) {
 func (p *polls) enter(ctx context.Context) error {
 	if p.waiting.Add(1) > maxWaitingPolls {
 		p.waiting.Add(-1)
-		return fmt.Errorf("%w: %d polls are already waiting: run fewer workers, or let them poll less often", fault.ErrOverloaded, maxWaitingPolls)
+		return fmt.Errorf("%w: %d polls are already waiting: run fewer workers, or increase their poll interval", fault.ErrOverloaded, maxWaitingPolls)
 	}
 	defer p.waiting.Add(-1)
 	select {
@@ -309,7 +309,8 @@ func (p *polls) propose(ctx context.Context, d decision) error {
 	default:
 		// The planner and the state machine disagree about what is valid.
 		p.metrics.decisions.WithLabelValues("invalid").Inc()
-		p.log.Error("a decision about compaction is not valid, report this", zap.Stringer("status", result.GetStatus()), zap.String("message", result.GetMessage()))
+		p.log.Error("a compaction decision is invalid: report this as a bug",
+			zap.Stringer("status", result.GetStatus()), zap.String("message", result.GetMessage()))
 		return fmt.Errorf("%w: %s: %s", fault.ErrRefused, result.GetStatus(), result.GetMessage())
 	}
 }

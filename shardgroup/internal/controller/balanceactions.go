@@ -79,7 +79,8 @@ func (c *Controller) PlanRebalance(ctx context.Context, goal *clusterv1.Rebalanc
 func checkGoal(goal *clusterv1.RebalanceGoal, ranges placement.Ranges, added int) error {
 	groups := max(len(ranges.Groups)+added, ranges.WantedGroups())
 	if int(goal.GetStreamGroups()) > groups {
-		return fmt.Errorf("%w: streams cannot be in %d of %d groups: ask for fewer, or run skerry groups create", fault.ErrBadRequest, goal.GetStreamGroups(), groups)
+		return fmt.Errorf("%w: cannot spread streams over %d groups, because there are only %d: ask for fewer, or run skerry groups create",
+			fault.ErrBadRequest, goal.GetStreamGroups(), groups)
 	}
 	return nil
 }
@@ -110,7 +111,7 @@ func (o *operating) rebalance(ctx context.Context, want *nodev1.RebalanceAction)
 		return nil, fmt.Errorf("%w: the rebalance action must be start, pause, resume or stop", fault.ErrBadRequest)
 	}
 	if !last.Open() && last.GetState() != steer.GetState() {
-		return nil, fmt.Errorf("%w: no rebalance runs: start one with skerry rebalance start", fault.ErrUnwise)
+		return nil, fmt.Errorf("%w: no rebalance is running: start one with skerry rebalance start", fault.ErrUnwise)
 	}
 	steps[0] = fmt.Sprintf("rebalance %d %s", last.GetId(), steps[0])
 	response, err := o.change(ctx, steps, &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_SteerRebalance{SteerRebalance: steer}})
@@ -188,7 +189,7 @@ func (o *operating) beginRebalance(ctx context.Context, r *clusterv1.Rebalance) 
 	case r.GetGoal().GetFill():
 		what = "moves ranges to the new groups to even out the load"
 	default:
-		what = "fits the groups to the nodes, with a plan that it makes once all groups are ready"
+		what = "fits the groups to the nodes (its plan is made once all groups are ready)"
 	}
 	r.Goal = &clusterv1.RebalanceGoal{StreamGroups: cmp.Or(r.GetGoal().GetStreamGroups(), o.ranges().ChosenStreamGroups()), Fill: r.GetGoal().GetFill()}
 	step := fmt.Sprintf("rebalance %d %s: %s at most, %d at a time", r.GetId(), what,
@@ -223,7 +224,8 @@ func (o *operating) createAndFill(ctx context.Context, want *nodev1.CreateGroups
 	if nodes, err := placement.ChooseNodes(o.picture, o.placement()); err == nil && !o.begunBefore() {
 		for _, g := range placement.Judge(o.picture, o.placement()).Groups {
 			if voters := min(g.Voters, g.Factor); g.ID != clusterv1.DirectoryGroup && len(nodes) < voters {
-				return nil, fmt.Errorf("%w: new groups would have %d of the %d voters that group %d has, and take no data: bring nodes back or add some, see skerry nodes",
+				return nil, fmt.Errorf("%w: new groups would have %d of the %d voters that group %d has, so no data would move to them: "+
+					"bring nodes back or add nodes; see skerry nodes",
 					fault.ErrUnwise, len(nodes), voters, g.ID)
 			}
 		}
@@ -234,7 +236,7 @@ func (o *operating) createAndFill(ctx context.Context, want *nodev1.CreateGroups
 	}
 	begun, err := o.beginRebalance(ctx, &clusterv1.Rebalance{Goal: &clusterv1.RebalanceGoal{StreamGroups: want.GetFill().GetStreamGroups(), Fill: true}})
 	if err != nil {
-		return nil, fmt.Errorf("the groups were created; skerry rebalance start fills them: %w", err)
+		return nil, fmt.Errorf("the groups were created, but are still empty (run skerry rebalance start to fill them): %w", err)
 	}
 	begun.Steps, begun.GroupIds = append(created.GetSteps(), begun.GetSteps()...), created.GetGroupIds()
 	return begun, nil

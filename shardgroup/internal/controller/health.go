@@ -33,7 +33,7 @@ var (
 		"Blocks in the group's index. Endless growth means that compaction or retention is behind.", []string{"group"}, nil)
 	backupDesc = prometheus.NewDesc("skerry_cluster_backup_age_seconds",
 		"Age of the last backup; no series without one. With a schedule, manual backups do not reset it. "+
-			"The older it is, the more a rebuild has to read after a restore.", nil, nil)
+			"The older the backup, the more of the bucket a rebuild must read after a restore.", nil, nil)
 	comparedDesc = prometheus.NewDesc("skerry_cluster_group_comparison_age_seconds",
 		"Time since the group's replicas were compared. If far above compare-every, a replica is down or behind.", []string{"group"}, nil)
 	behindDesc = prometheus.NewDesc("skerry_cluster_replica_behind_entries",

@@ -26,7 +26,7 @@ func (o *operating) removeGroup(ctx context.Context, want *nodev1.RemoveGroupAct
 		steps = []string{fmt.Sprintf("the ranges of group %d move to the groups with the least data, one after the other", id), "then its replicas are removed"}
 		for _, r := range o.picture.Map.GetRanges() {
 			if r.GetGroupId() == id {
-				steps = append(steps, fmt.Sprintf("range %d is to move", r.GetRangeId()))
+				steps = append(steps, fmt.Sprintf("range %d will be moved", r.GetRangeId()))
 			}
 		}
 		steps = o.besideRebalance(steps)

@@ -38,7 +38,8 @@ func (c *Controller) clearLeftovers(ctx context.Context, picture placement.Pictu
 			c.launch(ctx, lasting, work{operation: move.GetOperationId()}, leaderOf(picture, group), func(ctx context.Context) bool {
 				m := &mover{look: c.picture, aliveWithin: c.placement().AliveWithin, node: c.node}
 				_, err := m.makeWay(ctx, group, &raftlogv1.MoveOutcome{Obstacle: move.GetOperationId(), Move: move})
-				c.count("operation", fmt.Sprint(move.GetOperationId()), fmt.Sprintf("clear group %d of operation %d", group, move.GetOperationId()), err)
+				c.count("operation", fmt.Sprint(move.GetOperationId()),
+					fmt.Sprintf("clean up in group %d after operation %d", group, move.GetOperationId()), err)
 				return false // the group's next report shows whether more work is left
 			})
 		}

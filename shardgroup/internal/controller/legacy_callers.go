@@ -27,7 +27,7 @@ func (o *operating) namesKnown(format uint32) error {
 		return nil
 	}
 	slices.Sort(hosts)
-	return fmt.Errorf("%w: routers of an older release still call, from %s: upgrade or stop them first; "+
-		"a router still counts for %s after its upgrade (-force if you know better)",
+	return fmt.Errorf("%w: routers of an older release are still sending requests, from %s: upgrade or stop them first; "+
+		"a router stays on this list for %s after its upgrade (-force if you know better)",
 		fault.ErrUnwise, strings.Join(slices.Compact(hosts), ", "), cluster.NamelessPatience)
 }

@@ -89,9 +89,9 @@ func (o *operating) controlOperation(ctx context.Context, want *nodev1.ControlOp
 	held, _ := recorded(o.picture, o.operations).Pace(op)
 	switch cancels := want.GetAction() == nodev1.ControlOperationAction_ACTION_CANCEL; {
 	case op.GetKind() != clusterv1.Operation_KIND_MOVE:
-		return nil, fmt.Errorf("%w: operation %d moves no range: it ends by itself", fault.ErrUnwise, id)
+		return nil, fmt.Errorf("%w: operation %d is not a range move, so it cannot be paused, resumed or cancelled: it ends by itself", fault.ErrUnwise, id)
 	case held && !op.GetPaused() && want.GetAction() == nodev1.ControlOperationAction_ACTION_RESUME:
-		return nil, fmt.Errorf("%w: operation %d pauses with its rebalance: run skerry rebalance resume", fault.ErrUnwise, id)
+		return nil, fmt.Errorf("%w: operation %d is paused because its rebalance is not running: run skerry rebalance resume", fault.ErrUnwise, id)
 	case op.GetState() == clusterv1.Operation_STATE_RUNNING || cancels && owner == source: // cancelling a move that was already given up changes nothing
 	case owner == source:
 		return nil, fmt.Errorf("%w: operation %d was given up: start a new move instead", fault.ErrUnwise, id)

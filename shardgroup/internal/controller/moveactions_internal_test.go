@@ -105,7 +105,7 @@ func TestControlOfMovesIsChecked(t *testing.T) {
 		{7, cancel, "operation 7 is given up: the range stays in group 2"},
 		{7, 0, "bad request: the action must be pause, resume or cancel"},
 		{9, cancel, "bad request: there is no operation 9"},
-		{2, cancel, "refused by a check: operation 2 moves no range"},
+		{2, cancel, "refused by a check: operation 2 is not a range move"},
 		{6, cancel, "refused by a check: operation 6 cannot be stopped, because it is already committed: move the range back instead"},
 		{4, pause, "it is already committed: move the range back instead"},
 		{5, cancel, "operation 5 is given up"}, // cancelling twice is allowed

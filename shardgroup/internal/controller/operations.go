@@ -179,7 +179,7 @@ func (o *operating) createGroups(ctx context.Context, want *nodev1.CreateGroupsA
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", fault.ErrUnwise, err)
 		}
-		response.Steps = append(response.Steps, fmt.Sprintf("an empty group with replicas on nodes %s", strings.Join(nodes, ", ")))
+		response.Steps = append(response.Steps, fmt.Sprintf("an empty group is created, with replicas on nodes %s", strings.Join(nodes, ", ")))
 		if o.request.GetDryRun() {
 			continue
 		}
@@ -237,7 +237,8 @@ func (o *operating) merge(ctx context.Context, want *nodev1.MergeAction) (*nodev
 		}
 	}
 	if next == nil {
-		return nil, fmt.Errorf("%w: range %d is the last of its keyspace: merge the one before it", fault.ErrUnwise, r.GetRangeId())
+		return nil, fmt.Errorf("%w: range %d is the last of its keyspace, so there is no next range to merge with: specify the range before it",
+			fault.ErrUnwise, r.GetRangeId())
 	}
 	if next.GetGroupId() != r.GetGroupId() {
 		return nil, fmt.Errorf("%w: range %d belongs to group %d, the next range %d to group %d: only ranges of one group can be merged",
@@ -364,7 +365,7 @@ func settingsChanged(before, after *clusterv1.Settings) []string {
 		}
 	}
 	if len(steps) == 0 {
-		return []string{"the settings mean the same as before"}
+		return []string{"the effective settings do not change"}
 	}
 	return steps
 }

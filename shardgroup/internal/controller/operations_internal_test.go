@@ -38,7 +38,7 @@ func TestSettingsChanged(t *testing.T) {
 			"leader-balance becomes off, was on"},
 		{all, &clusterv1.Settings{ReplicationFactor: 5, DirectoryReplicas: 3, RepairAfter: -1, LeaderBalanceOff: true}, "repair-after becomes never, was 1m0s"},
 		{nil, &clusterv1.Settings{JobSegments: 40}, "job-segments becomes 40, was 20; job-bytes becomes 512 MiB, was unlimited"},
-		{nil, &clusterv1.Settings{ReplicationFactor: 3}, "the settings mean the same as before"},
+		{nil, &clusterv1.Settings{ReplicationFactor: 3}, "the effective settings do not change"},
 	} {
 		if got := strings.Join(settingsChanged(c.before, c.after), "; "); got != c.want {
 			t.Errorf("got %q, want %q", got, c.want)

@@ -112,7 +112,8 @@ func (c *Controller) measure(ctx context.Context, requests map[string]*nodev1.Me
 			case err != nil:
 				return fmt.Errorf("node %s did not report its load: %s", id, status.Convert(err).Message())
 			case answer.GetUncounted() > 0:
-				return fmt.Errorf("node %s has counted the blocks of %d of %d ranges", id, len(request.GetRanges())-int(answer.GetUncounted()), len(request.GetRanges()))
+				return fmt.Errorf("node %s has so far counted the blocks in only %d of %d ranges",
+					id, len(request.GetRanges())-int(answer.GetUncounted()), len(request.GetRanges()))
 			}
 			mu.Lock()
 			defer mu.Unlock()

@@ -51,7 +51,7 @@ func (l *DeadLetters) Quarantine(life context.Context, block *metastorev1.BlockM
 			err := l.store.Load().folders.Quarantine(ctx, block, reason.Error())
 			cancel()
 			if err == nil {
-				log.Warn("the block is in quarantine, so dead letters and rebuilds leave it out; see: skerry dlq list -rejected")
+				log.Warn("the block is in quarantine, so dead letter recovery and rebuilds skip it; see: skerry dlq list -rejected")
 				return
 			}
 			if attempt == 0 {

@@ -164,7 +164,7 @@ func (l *DeadLetters) ListDLQ(ctx context.Context, request *nodev1.ListDLQReques
 		limit = lettersListed
 	}
 	if limit > lettersListedMax {
-		return nil, status.Errorf(codes.InvalidArgument, "limit is %d, at most %d are listed", limit, lettersListedMax)
+		return nil, status.Errorf(codes.InvalidArgument, "the requested limit is %d, but at most %d dead letters can be listed", limit, lettersListedMax)
 	}
 	entries, next, err := d.folders.List(ctx, request.GetRejected(), request.GetAfter(), limit)
 	if err != nil {
@@ -201,9 +201,9 @@ func checkKeys(keys []string, all bool) error {
 	case len(keys) > letterKeysMax:
 		return status.Errorf(codes.InvalidArgument, "%d keys, at most %d are allowed", len(keys), letterKeysMax)
 	case len(keys) == 0 && !all:
-		return status.Error(codes.InvalidArgument, "name keys, or say all")
+		return status.Error(codes.InvalidArgument, "specify either keys or the all flag")
 	case len(keys) > 0 && all:
-		return status.Error(codes.InvalidArgument, "name keys, or say all, not both")
+		return status.Error(codes.InvalidArgument, "specify either keys or the all flag, not both")
 	}
 	return nil
 }

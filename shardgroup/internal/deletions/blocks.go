@@ -42,7 +42,7 @@ func (d *Deletions) takeOut(ctx context.Context, request *nodev1.RemoveBlocksReq
 		return nil, fmt.Errorf("%w: %d blocks, want 1 to %d", fault.ErrBadRequest, n, statemachine.RemovalMax)
 	}
 	if !request.GetRange().Valid() {
-		return nil, fmt.Errorf("%w: no valid range", fault.ErrBadRequest)
+		return nil, fmt.Errorf("%w: the request has no valid range", fault.ErrBadRequest)
 	}
 	// Replicas of older releases would halt when they apply this command. The router checks the data format too, but the router's map
 	// and this node's map may each be out of date.

@@ -44,7 +44,7 @@ func New(options Options, log *zap.Logger) *Deletions {
 		options: options, log: log,
 		checks: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_deletion_checks_total",
-			Help: "Checks in the bucket of tombstones of deleted tenants, by outcome: the objects are gone, some are present, the check failed.",
+			Help: "Checks that a deleted tenant's objects are gone from the bucket, by outcome: all are gone, some are present, the check failed.",
 		}, []string{"outcome"}),
 		strays: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_tombstones_strays_total",

@@ -33,7 +33,7 @@ func (d *Deletions) importTombstones(ctx context.Context, request *nodev1.Import
 		return nil, fmt.Errorf("%w: %d tombstones, want 1 to %d", fault.ErrBadRequest, n, maxImportedTombstones)
 	}
 	if !request.GetRange().Valid() {
-		return nil, fmt.Errorf("%w: no valid range", fault.ErrBadRequest)
+		return nil, fmt.Errorf("%w: the request has no valid range", fault.ErrBadRequest)
 	}
 	command := &raftlogv1.ImportTombstones{}
 	// Two distinct tombstones of the other metastore may map to the same name here (see importedTombstone), so remove duplicates.
@@ -85,7 +85,8 @@ func importedTombstone(foreign *metastorev1.Tombstones) (*raftlogv1.Tombstone, e
 	}
 	if blocks != nil {
 		if blocks.GetName() == "" || len(blocks.GetBlocks()) == 0 {
-			return nil, fmt.Errorf("%w: tombstone %.128q names %d blocks", fault.ErrBadRequest, blocks.GetName(), len(blocks.GetBlocks()))
+			return nil, fmt.Errorf("%w: tombstone %.128q names %d blocks, but needs a name and at least one block",
+				fault.ErrBadRequest, blocks.GetName(), len(blocks.GetBlocks()))
 		}
 		return &raftlogv1.Tombstone{
 			Name: "imported: " + blocks.GetName(), Tenant: blocks.GetTenant(), Shard: blocks.GetShard(),
@@ -94,7 +95,8 @@ func importedTombstone(foreign *metastorev1.Tombstones) (*raftlogv1.Tombstone, e
 	}
 	start, length := shard.GetTimestamp(), shard.GetDuration()
 	if start < 0 || length <= 0 || start > math.MaxInt64-length {
-		return nil, fmt.Errorf("%w: tombstone %.128q of a shard begins at %d and lasts %d", fault.ErrBadRequest, shard.GetName(), start, length)
+		return nil, fmt.Errorf("%w: shard tombstone %.128q has an invalid time range: start %d, duration %d",
+			fault.ErrBadRequest, shard.GetName(), start, length)
 	}
 	end := time.Duration(start + length).Truncate(retention.PartitionDuration)
 	if end <= retention.PartitionDuration {

@@ -8,7 +8,7 @@ import (
 // These texts never advise restoring a copy of the data directory, because the node would then forget votes and entries that it has
 // acknowledged.
 const (
-	replaceAdvice = "keep the directory; in a cluster, start a node with an empty one, then run: skerry replace "
+	replaceAdvice = "keep this directory; in a cluster, start a node with an empty directory, then run: skerry replace "
 	restoreAdvice = "skerry restore -from BACKUP -data-dir DIR"
 )
 

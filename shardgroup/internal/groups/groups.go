@@ -102,7 +102,7 @@ func CheckRanges(ranges []*clusterv1.RangeRef) error {
 	sorted := slices.Clone(ranges)
 	for _, ref := range sorted {
 		if !ref.Valid() {
-			return fmt.Errorf("%w: no valid range", fault.ErrBadRequest)
+			return fmt.Errorf("%w: the request has no valid range", fault.ErrBadRequest)
 		}
 	}
 	slices.SortFunc(sorted, func(a, b *clusterv1.RangeRef) int {

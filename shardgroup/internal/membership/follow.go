@@ -107,7 +107,7 @@ func (f *follower) followRemote(ctx context.Context) error {
 		m := update.GetSnapshot()
 		if delta := update.GetDelta(); delta != nil {
 			if current == nil {
-				return fmt.Errorf("%s sends changes of a map that it never sent", address)
+				return fmt.Errorf("%s sent changes to the map without sending the map first", address)
 			}
 			if m, err = clusterv1.Apply(current.Proto(), delta); err != nil {
 				return err

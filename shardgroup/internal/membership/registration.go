@@ -65,7 +65,7 @@ func (r *registrar) admitNode(ctx context.Context, request *nodev1.JoinRequest) 
 	case err == nil:
 		r.cluster.Book.Learn(record)
 		for _, start := range change.GetAdmitNode().GetOver() {
-			r.log.Info("a node has taken over another node's address; if its data directory is empty, the old node's replicas are recreated",
+			r.log.Info("a node has taken over another node's address; if the new node's data directory is empty, the old node's replicas are recreated",
 				zap.String("node", record.GetNodeId()), zap.String("address", record.GetApiAddress()), zap.String("replaces", start.GetNodeId()))
 		}
 		return m, nil
@@ -144,16 +144,16 @@ func (r *registrar) checkOver(ctx context.Context, known, came *clusterv1.Node, 
 	answer, err := r.helloAt(ctx, came.GetApiAddress())
 	switch {
 	case err != nil:
-		return fmt.Errorf("node %s cannot be reached at %s to prove that it is there: %s", came.GetNodeId(), came.GetApiAddress(), status.Convert(err).Message())
+		return fmt.Errorf("node %s cannot be reached at %s to verify its address: %s", came.GetNodeId(), came.GetApiAddress(), status.Convert(err).Message())
 	case answer.GetNode().GetNodeId() != came.GetNodeId() || answer.GetProcessId() != processID:
-		return fmt.Errorf("at %s node %s answers, not node %s: give each an address of its own, see -node.advertise-address",
+		return fmt.Errorf("at %s node %s answers, not node %s: give each node its own address; see -node.advertise-address",
 			came.GetApiAddress(), answer.GetNode().GetNodeId(), came.GetNodeId())
 	case known.GetApiAddress() == came.GetApiAddress():
 		return nil
 	}
 	answer, err = r.helloAt(ctx, known.GetApiAddress())
 	if err == nil && answer.GetNode().GetNodeId() == known.GetNodeId() && answer.GetNode().GetRaftAddress() == came.GetRaftAddress() {
-		return fmt.Errorf("that node is still running with this address: give each an address of its own, see -raft.advertise-address")
+		return fmt.Errorf("that node is still running with this address: give each node its own address; see -raft.advertise-address")
 	}
 	return nil
 }

@@ -45,7 +45,7 @@ func TestWhoIsAtAnAddress(t *testing.T) {
 		fault  string
 	}{
 		"it answers":     {node("new", "a:1", "a:2"), 2, map[string]*nodev1.HelloResponse{"a:1": process("new", "a:2", "p")}, true, ""},
-		"nobody answers": {node("new", "a:1", "a:2"), 2, nil, false, "node new cannot be reached at a:1 to prove that it is there: connection refused"},
+		"nobody answers": {node("new", "a:1", "a:2"), 2, nil, false, "node new cannot be reached at a:1 to verify its address: connection refused"},
 		"the other one answers": {node("new", "a:1", "a:2"), 2, map[string]*nodev1.HelloResponse{"a:1": process("old", "a:2", "q")}, false,
 			"at a:1 node old answers, not node new"},
 		"a copy of it answers": {node("new", "a:1", "a:2"), 2, map[string]*nodev1.HelloResponse{"a:1": process("new", "a:2", "q")}, false, "not node new"},

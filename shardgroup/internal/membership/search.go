@@ -165,7 +165,8 @@ func (j *joiner) checkBeside(ctx context.Context, created *clusterv1.Cluster) er
 		if other := d.hello.GetClusterId(); other != "" && other != created.GetClusterId() && !created.Supersedes(other) {
 			beside := &outsideError{other, d.address, errors.New("the node retries every second")}
 			errors.As(j.attempts.last(), &beside)
-			return fmt.Errorf("%w: %w; to create another cluster with this node, start it with a -join that leads to no cluster", fault.ErrUnwanted, beside)
+			return fmt.Errorf("%w: %w; to create another cluster with this node, restart it with -join addresses that do not lead to an existing cluster",
+				fault.ErrUnwanted, beside)
 		}
 	}
 	return nil

@@ -127,7 +127,7 @@ func (c *Copier) Run(ctx context.Context) (Outcome, error) {
 		case errors.Is(err, errWrong):
 			c.wrong++
 			if c.wrong >= c.options.Attempts {
-				return Outcome{Refusal: fmt.Sprintf("%s, in %d copies: report this", err, c.wrong)}, nil
+				return Outcome{Refusal: fmt.Sprintf("%s, in %d attempts to copy the range: report this as a bug", err, c.wrong)}, nil
 			}
 			c.drop()
 		case errors.Is(err, statemachine.ErrWatchLost):
@@ -383,9 +383,9 @@ func (c *Copier) reopen(cause error) (Outcome, error) {
 		}
 	}
 	if c.fenced {
-		return Outcome{}, fmt.Errorf("the range may be fenced until its group has a leader: %w", cause)
+		return Outcome{}, fmt.Errorf("the range may refuse writes until its group has a leader: %w", cause)
 	}
-	return Outcome{}, fmt.Errorf("the range accepts writes again: %w", cause)
+	return Outcome{}, fmt.Errorf("finishing the copy failed, and the range accepts writes again: %w", cause)
 }
 
 // reopenPause is the delay between attempts to lift the fence.

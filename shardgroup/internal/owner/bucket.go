@@ -70,7 +70,8 @@ func (b *Bucket) LeftAlone() bool {
 // CheckOwner refuses an operator's change to the dead letters of another cluster.
 func (b *Bucket) CheckOwner() error {
 	if other := b.guard.Load().Report().GetOwner(); other != "" {
-		return status.Errorf(codes.FailedPrecondition, "cluster %s owns the bucket and its dead letters: ask that cluster, or see skerry doctor", other)
+		return status.Errorf(codes.FailedPrecondition,
+			"cluster %s owns the bucket and its dead letters: send the command to that cluster, or see skerry doctor", other)
 	}
 	return nil
 }
@@ -95,7 +96,7 @@ func (b *Bucket) CheckFree(ctx context.Context) error {
 			"skerry mirror has reserved %s for Pyroscope's metastore: if no other Skerry cluster uses the bucket, delete %s",
 			store, RecordName)
 	case found != nil:
-		return status.Errorf(codes.FailedPrecondition, "%s belongs to cluster %s, and a new cluster would have an empty index of it: "+
+		return status.Errorf(codes.FailedPrecondition, "%s belongs to cluster %s, and a new cluster would know none of the blocks in it: "+
 			"bring back the old volumes, restore a backup with skerry init -restore, or use another bucket", store, found.ClusterID)
 	}
 	return nil

@@ -220,7 +220,7 @@ func (g *Guard) TakeOver(ctx context.Context, actor, reason string, dryRun bool)
 	case found != nil && found.Mirror:
 		step += ", in place of Pyroscope's metastore, which must be stopped"
 	case found != nil:
-		step += fmt.Sprintf(", in place of cluster %s, which stops deleting objects and must get no more adds", found.ClusterID)
+		step += fmt.Sprintf(", in place of cluster %s, which stops deleting objects and must receive no more blocks", found.ClusterID)
 	}
 	if dryRun {
 		return step, nil

@@ -77,7 +77,7 @@ func (h replicaState) fault() error {
 	case h.recorded == 0 && h.logged:
 		return errors.New("there is a Raft log, but the store does not know the group")
 	case h.recorded == 0 && h.applied > 0:
-		return fmt.Errorf("the store holds data up to entry %d of a group that it does not know", h.applied)
+		return fmt.Errorf("the store holds the group's data up to entry %d, but has no record of a replica of the group", h.applied)
 	case h.recorded != 0 && h.recorded != h.replicaID:
 		return ErrReplaced
 	case !h.logged && h.applied > 0:
@@ -198,7 +198,7 @@ func (i *inventory) admitLog(groupID, replicaID uint64) (err error) {
 // node stops, even if only one group noticed the loss. The reason is that a disk that loses synced data loses the latest writes of all
 // groups, including votes, and a replica that forgot a vote must never vote again under its id.
 func (i *inventory) lostEnd(groupID, last, acknowledged uint64) error {
-	what := fmt.Sprintf("group %d: the Raft log lost its end: it ends at entry %d, the node had acknowledged entry %d", groupID, last, acknowledged)
+	what := fmt.Sprintf("group %d: the Raft log lost its last entries: it ends at entry %d, but the node had acknowledged entry %d", groupID, last, acknowledged)
 	if err := durable.Write(i.raftDir(), lostFile, []byte(what+"\n")); err != nil {
 		i.log.Error("cannot record that the Raft log lost acknowledged entries; the next start will detect the loss again", zap.Error(err))
 	}

@@ -43,7 +43,7 @@ func followHostname(raftDir, hostname string, deployment uint64) error {
 	}
 	switch {
 	case len(hosts) > 1:
-		return fmt.Errorf("%w: %s holds the Raft logs of %d hosts (%v); only one can be this node's: move the others away",
+		return fmt.Errorf("%w: %s holds the Raft logs of %d hosts (%v); only one can be this node's: move the others out of the data directory",
 			fault.ErrDataDir, raftDir, len(hosts), hosts)
 	case len(hosts) == 1 && hosts[0] != hostname:
 		if err := os.Rename(filepath.Join(raftDir, hosts[0]), filepath.Join(raftDir, hostname)); err != nil {
@@ -73,7 +73,7 @@ func rewriteRaftStatus(raftDir, hostname string, deployment uint64) error {
 		return fmt.Errorf("%w: %s: %w", fault.ErrDataDir, filepath.Join(raftDir, raftStatusFile), err)
 	}
 	if status.DeploymentId != deployment {
-		return fault.Unusable(filepath.Dir(raftDir), "", "%s belongs to another cluster than identity.json", raftDir)
+		return fault.Unusable(filepath.Dir(raftDir), "", "%s belongs to a different cluster than the one named in identity.json", raftDir)
 	}
 	if status.Hostname == hostname {
 		return nil

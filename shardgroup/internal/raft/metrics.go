@@ -67,7 +67,7 @@ func NewMetrics() *Metrics {
 	m := &Metrics{
 		raftState: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "pyroscope_metastore_raft_state",
-			Help: "1 for Leader if the node leads any group, for Follower otherwise. One series per process.",
+			Help: "Always 1. The state label is Leader if the node leads any group, and Follower otherwise. One series per process.",
 		}, []string{"state"}),
 		groupLeading: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "skerry_group_leader", Help: "1 if the node's replica leads the group. A group without a leader serves nothing.",

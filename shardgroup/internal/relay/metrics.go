@@ -73,7 +73,7 @@ var (
 	transfersAgeDesc = prometheus.NewDesc("skerry_transfers_oldest_seconds",
 		"Age of the oldest transfer in the outboxes of a group's streams. If it reaches minutes, run skerry transfers.", []string{"group"}, nil)
 	outboxesFullDesc = prometheus.NewDesc("skerry_transfers_full_outboxes",
-		"Streams of a group whose segments are not compacted since their outbox is full.", []string{"group"}, nil)
+		"Streams in a group that have a full outbox, which stops the compaction of their segments.", []string{"group"}, nil)
 )
 
 // outboxes reports, at scrape time, the outbox backlog of the groups that the node leads.

@@ -75,7 +75,7 @@ func checkTransfers(request *nodev1.AcceptTransfersRequest) error {
 		return fmt.Errorf("%w: the transfers have %d bytes, at most %d are allowed", fault.ErrBadRequest, size, maxTransfersBytes)
 	}
 	if !request.GetRange().Valid() || request.GetRange().GetKeyspace() != clusterv1.Keyspace_KEYSPACE_TENANT {
-		return fmt.Errorf("%w: no valid range of tenants", fault.ErrBadRequest)
+		return fmt.Errorf("%w: the request has no valid range of tenants", fault.ErrBadRequest)
 	}
 	return nil
 }
@@ -89,7 +89,7 @@ func checkTransferredBlocks(request *nodev1.AcceptTransfersRequest) error {
 				err = metastorev1.CheckLimits(block)
 			}
 			if err == nil && (block.TenantName() != transfer.GetTenant() || block.GetShard() != transfer.GetStream()) {
-				err = fmt.Errorf("%w: it is of tenant %.128q and shard %d", fault.ErrBadRequest, block.TenantName(), block.GetShard())
+				err = fmt.Errorf("%w: the block belongs to tenant %.128q and shard %d", fault.ErrBadRequest, block.TenantName(), block.GetShard())
 			}
 			if err != nil {
 				return fmt.Errorf("block %.128q in transfer %d of stream %d to tenant %.128q: %w",

@@ -17,11 +17,11 @@ func newMetrics() *metrics {
 		}, []string{"outcome"}),
 		removedShards: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_retention_removed_index_shards_total",
-			Help: "Index shards removed because their data was past its period.",
+			Help: "Index shards removed because their data was older than its retention period.",
 		}),
 		removedBlocks: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_retention_removed_blocks_total",
-			Help: "Blocks that retention removed. It should match compaction's output of one retention period earlier.",
+			Help: "Blocks that retention removed. The rate should match the rate at which compaction produced blocks one retention period earlier.",
 		}),
 		removedObjects: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_retention_removed_object_bytes_total",

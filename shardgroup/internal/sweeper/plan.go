@@ -42,7 +42,7 @@ func (s *Sweeper) explain(ctx context.Context, v statemachine.View, groupID uint
 	}
 	response := &nodev1.PlanRetentionResponse{Now: int64(plan.Now), Stopped: plan.Stopped.String(), Questions: questionsOf(groupID, plan.Questions)}
 	if plan.Stopped.Code == planner.Unknown {
-		response.Stopped = "all index shards were looked at"
+		response.Stopped = "all index shards were checked"
 	}
 	for _, r := range plan.Remove[:min(limit, len(plan.Remove))] {
 		response.Remove = append(response.Remove, verdict(r.Row, r.Reason))

@@ -111,7 +111,7 @@ func checkAddBlock(request *nodev1.AddBlockRequest) (*metastorev1.BlockMeta, err
 		return nil, fmt.Errorf("%w: the request id has %d bytes, want %d", fault.ErrBadRequest, len(request.GetRequestId()), raft.RequestIDBytes)
 	}
 	if !request.GetRange().Valid() {
-		return nil, fmt.Errorf("%w: no valid range", fault.ErrBadRequest)
+		return nil, fmt.Errorf("%w: the request has no valid range", fault.ErrBadRequest)
 	}
 	block, err := metastorev1.DecodeBlock(request.GetBlock())
 	if err != nil {
