@@ -156,7 +156,7 @@ func (r Reason) compaction() string {
 	case SpanClosed:
 		return count(r.Have, "block") + ", the next block is outside the job's time span"
 	case ReturnedDue:
-		return fmt.Sprintf("%s of a failed job, try %d", count(r.Have, "block"), r.Want)
+		return fmt.Sprintf("%s of a failed job, attempt %d", count(r.Have, "block"), r.Want)
 	case CleanupDue:
 		return "no blocks, " + count(r.Have, "tombstone")
 	case NothingDue:
@@ -166,15 +166,15 @@ func (r Reason) compaction() string {
 	case WaitingForPoll:
 		return "due, waits for a worker to poll"
 	case BackingOff:
-		return fmt.Sprintf("its job failed: try %d at %v", r.Have, r.At)
+		return fmt.Sprintf("its job failed: attempt %d starts at %v", r.Have, r.At)
 	case Abandoned:
 		return count(r.Have, "failed job") + ": not tried again"
 	case OutboxFull:
 		return fmt.Sprintf("the outbox of stream %d is full", r.Have)
 	case CapacityUsed:
-		return fmt.Sprintf("the poll has room for %d", r.Want)
+		return fmt.Sprintf("the poll's free slots (%d) are all used", r.Want)
 	case JobQueueFull:
-		return fmt.Sprintf("%s of at most %d", count(r.Have, "job"), r.Want)
+		return fmt.Sprintf("the job queue is full: %s, and the limit is %d", count(r.Have, "job"), r.Want)
 	case SkipLimit:
 		return fmt.Sprintf("stopped searching after skipping %d rows", r.Have)
 	case Paused:
@@ -192,7 +192,7 @@ func (r Reason) schedule() string {
 	case LeaseHeld:
 		return fmt.Sprintf("leased until %v", r.At)
 	case FailuresExhausted:
-		return fmt.Sprintf("%s of at most %d, given up after %v", count(r.Have, "failure"), r.Want, r.At)
+		return fmt.Sprintf("%s, and the limit is %d: it will be given up after %v", count(r.Have, "failure"), r.Want, r.At)
 	case Renewed:
 		return fmt.Sprintf("renewed until %v", r.At)
 	case Completed:
@@ -224,9 +224,9 @@ func (r Reason) schedule() string {
 func (r Reason) retention() string {
 	switch r.Code {
 	case Expired:
-		return fmt.Sprintf("all data before %v, %v ago", r.At, r.For)
+		return fmt.Sprintf("all its data ends before %v, the cutoff for a retention period of %v", r.At, r.For)
 	case NothingLive:
-		return fmt.Sprintf("no live segments, closed since %v", r.At)
+		return fmt.Sprintf("no live segments, and its partition closed at %v", r.At)
 	case KeptForEver:
 		return fmt.Sprintf("tenant %q is kept for ever", r.Name)
 	case PeriodInDoubt:
@@ -249,7 +249,7 @@ func (r Reason) retention() string {
 		}
 		return fmt.Sprintf("needs approval: already past its period of %v when it was imported, rebuilt or added", r.For)
 	case PeriodShort:
-		return fmt.Sprintf("needs approval: its period of %v is shorter than a partition; m are minutes, not months", r.For)
+		return fmt.Sprintf("needs approval: its period of %v is shorter than a partition; note that the unit m means minutes, not months", r.For)
 	case ClockJumped:
 		return fmt.Sprintf("needs approval: past its period of %v, but the clock has jumped ahead by %v", r.For, time.Duration(r.Have).Round(time.Second))
 	case PeriodShortened:

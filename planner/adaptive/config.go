@@ -56,13 +56,13 @@ func Defaults() Config {
 func (c Config) Validate() error {
 	var faults []error
 	if c.Window < 0 || c.StatsRetention <= 0 || c.RulesRetention <= 0 {
-		faults = append(faults, errors.New("the window cannot be negative, retention periods must be positive"))
+		faults = append(faults, errors.New("the aggregation window cannot be negative, and the retention periods of statistics and rules must be positive"))
 	}
 	if c.Deviation != AsPyroscope && c.Deviation != Exact {
 		faults = append(faults, fmt.Errorf("the deviation mode is %.32q, must be %s or %s", c.Deviation, AsPyroscope, Exact))
 	}
 	if c.MaxRates < 1 || c.MaxRules < 1 {
-		faults = append(faults, errors.New("at least one rate and one rule must be allowed"))
+		faults = append(faults, errors.New("the limits on tracked rates and on placement rules must each be at least 1"))
 	}
 	return errors.Join(faults...)
 }
@@ -135,7 +135,7 @@ func (l Limits) Validate() error {
 		faults = append(faults, fmt.Errorf("the minimum number of dataset shards, %d, exceeds the maximum, %d", l.MinDatasetShards, l.MaxDatasetShards))
 	}
 	if l.BurstWindow < 0 || l.DecayWindow < 0 {
-		faults = append(faults, errors.New("windows cannot be negative"))
+		faults = append(faults, errors.New("the burst and decay windows cannot be negative"))
 	}
 	switch l.LoadBalancing {
 	case Dynamic, Fingerprint, RoundRobin:

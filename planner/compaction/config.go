@@ -83,14 +83,14 @@ func (c Config) Validate() error {
 	}
 	fault(len(c.Levels) == 0, "no levels")
 	for i, level := range c.Levels {
-		fault(level.BlocksMax < 1, "level %d: %d blocks in a job, must be at least 1", i, level.BlocksMax)
-		fault(level.AgeMax < 0, "level %d: negative age %v", i, level.AgeMax)
+		fault(level.BlocksMax < 1, "level %d: the maximum number of blocks per job is %d, must be at least 1", i, level.BlocksMax)
+		fault(level.AgeMax < 0, "level %d: the maximum waiting time of a block is %v, must not be negative", i, level.AgeMax)
 	}
-	fault(c.SpanMax < 0, "negative span %v", c.SpanMax)
+	fault(c.SpanMax < 0, "the maximum time span of a job is %v, must not be negative", c.SpanMax)
 	fault(c.TombstoneDelay < 0, "negative tombstone delay %v", c.TombstoneDelay)
-	fault(c.TombstoneRide < 0, "negative tombstone wait %v", c.TombstoneRide)
-	fault(c.TombstonesMax < 0, "negative number of tombstones %d", c.TombstonesMax)
-	fault(c.JobsMax < 0, "negative number of jobs %d", c.JobsMax)
+	fault(c.TombstoneRide < 0, "the time that a tombstone waits for a compaction job is %v, must not be negative", c.TombstoneRide)
+	fault(c.TombstonesMax < 0, "the maximum number of tombstones per job is %d, must not be negative", c.TombstonesMax)
+	fault(c.JobsMax < 0, "the maximum number of jobs is %d, must not be negative", c.JobsMax)
 	fault(c.SkipsMax < 1, "limit of %d skipped rows, must be at least 1", c.SkipsMax)
 	return errors.Join(faults...)
 }

@@ -44,9 +44,9 @@ func (d *review) examineCompaction() {
 	}
 	d.find(&nodev1.Finding{
 		Severity: warning, Code: "compaction-paused", Subject: nodev1.GroupNames(paused),
-		Cause:       "an operator, or an import that is not complete, paused compaction",
+		Cause:       "compaction was paused by an operator or by an unfinished import",
 		Consequence: "blocks pile up, and queries become slower",
-		Command:     "complete the import: skerry import; or, without one: skerry compaction resume",
+		Command:     "complete the import: skerry import; if there is no import: skerry compaction resume",
 	})
 }
 
@@ -69,7 +69,7 @@ func longestDue(status *nodev1.CompactionStatusResponse) (worst backlogged) {
 }
 
 func (b backlogged) String() string {
-	return fmt.Sprintf("blocks of level %d are due for compaction for %s, and no worker takes them: %s queued, %s without a worker",
+	return fmt.Sprintf("blocks of level %d have been due for compaction for %s, and no worker takes them: %s queued, %s without a worker",
 		b.level.GetLevel(), waited(b.waits), count(b.level.GetBlocksQueued(), "block"), count(b.level.GetJobsWaiting(), "job"))
 }
 
@@ -103,8 +103,8 @@ func (d *review) examineLetters() {
 	if rejected {
 		d.find(&nodev1.Finding{
 			Severity: warning, Code: "dead-letters-rejected", Subject: "objects",
-			Cause:       "metadata below dlq-rejected/ in " + where + " can never be indexed as it is",
-			Consequence: "queries do not find the blocks that it describes; this is harmless if their objects are deleted",
+			Cause:       "metadata below dlq-rejected/ in " + where + " was rejected, and cannot be indexed in its current form",
+			Consequence: "queries do not find the blocks that it describes; this is harmless if their objects have already been deleted",
 			Command:     "see what it is: skerry dlq list -rejected; skerry dlq show KEY; then skerry dlq retry KEY, or skerry dlq purge",
 		})
 	}
@@ -124,11 +124,11 @@ func (d *review) examineObjects(nodes []*adminv1.NodeDLQ) {
 	first := unset[0]
 	finding := &nodev1.Finding{
 		Severity: warning, Code: "objects-unset", Subject: "objects",
-		Cause: fmt.Sprintf("no object store is set on %s: dead letter recovery reads a folder that writers do not use, %s on node %s",
+		Cause: fmt.Sprintf("no object store is set on %s: dead letter recovery reads a folder that writers do not use (%s on node %s)",
 			count(len(unset), "node"), first.GetStatus().GetObjects(), first.GetNodeId()),
 		Consequence: "blocks that writers could not add are never found by queries",
 		Command: "set Pyroscope's bucket on each node: -storage.backend and the bucket's name, or -storage.filesystem.dir; " +
-			"without Pyroscope: -metastore.index.dlq-recovery-check-interval 0",
+			"if you do not use Pyroscope, turn recovery off: -metastore.index.dlq-recovery-check-interval 0",
 	}
 	if first.GetStatus().GetLeftAlone() { // no writer has connected yet
 		finding.Severity = info
@@ -156,8 +156,8 @@ func (d *review) examineRecovery(node string, status *nodev1.GetDLQStatusRespons
 	if why := status.GetListError(); why != "" && status.GetInterval() != 0 && d.BucketFaults[node] == (BucketFault{}) {
 		d.find(&nodev1.Finding{
 			Severity: warning, Code: "dead-letters-unseen", Subject: "node " + node, Cause: "it cannot list dead letters: " + why,
-			Consequence: "blocks that writers could not add to the groups that it leads stay unknown to queries",
-			Command:     "see whether the node reaches its object store, and may list it; see: skerry dlq list",
+			Consequence: "in the groups that this node leads, queries do not find the blocks that writers could not add",
+			Command:     "check that the node can reach its object store and has permission to list it; see: skerry dlq list",
 		})
 	}
 	for _, g := range status.GetGroups() {
@@ -214,7 +214,7 @@ func (d *review) examineOutboxes(group *adminv1.GroupTransfers, now int64) {
 	if len(streams) > 1 {
 		noun = "streams"
 	}
-	cause := fmt.Sprintf("compacted blocks of %s %s are not being transferred; waiting longest, for %s: stream %d, tenant %.128q, to %s",
+	cause := fmt.Sprintf("compacted blocks of %s %s are not being transferred; the oldest transfer has waited %s (stream %d, tenant %.128q, to %s)",
 		noun, strings.Join(streams, ", "), age(now, first.GetOldest()), first.GetStream(), first.GetTenant(), to)
 	if why := first.GetError(); why != "" {
 		cause += ": " + why

@@ -16,11 +16,11 @@ func (d *diagnosis) bucket() {
 		since := time.Unix(0, report.GetOwnerSince()).UTC().Format("2006-01-02 15:04 MST")
 		switch {
 		case report.GetSuperseded():
-			superseded.add(n.ID, fmt.Sprintf("cluster %s has superseded this cluster, and owns the bucket since %s", report.GetOwner(), since))
+			superseded.add(n.ID, fmt.Sprintf("cluster %s has superseded this cluster, and has owned the bucket since %s", report.GetOwner(), since))
 		case report.GetMirror():
 			mirrored.add(n.ID, "skerry mirror has reserved the bucket for Pyroscope's metastore since "+since)
 		case report.GetOwner() != "":
-			owned.add(n.ID, fmt.Sprintf("cluster %s owns the bucket since %s", report.GetOwner(), since))
+			owned.add(n.ID, fmt.Sprintf("cluster %s has owned the bucket since %s", report.GetOwner(), since))
 		default:
 			unreadable.add(n.ID, "the bucket's owner record, skerry-owner.json, cannot be read: "+report.GetError())
 		}

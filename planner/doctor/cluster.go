@@ -23,8 +23,8 @@ func (d *diagnosis) operations(all []*clusterv1.Operation) {
 		}
 		kind := strings.ToLower(strings.TrimPrefix(o.GetKind().String(), "KIND_"))
 		d.find(warning, "operation-stuck", fmt.Sprintf("operation %d", o.GetOperationId()),
-			fmt.Sprintf("a %s in group %d runs for %s%s", kind, o.GetGroupId(), span(lasting), because(o.GetError())),
-			"its ranges cannot be split or merged otherwise until it ends", "skerry ranges; skerry groups: the group must have a leader")
+			fmt.Sprintf("a %s in group %d has been running for %s%s", kind, o.GetGroupId(), span(lasting), because(o.GetError())),
+			"no other split or merge of its ranges can start until it ends", "skerry ranges; skerry groups: the group must have a leader")
 	}
 }
 
@@ -35,10 +35,10 @@ func (d *diagnosis) move(o *clusterv1.Operation, lasting time.Duration) {
 	switch waits := o.GetProgress().GetWaits(); {
 	case o.GetPaused():
 		d.find(info, "operation-paused", subject, fmt.Sprintf("%s, which started %s ago, is paused", what, span(lasting)),
-			"its range cannot be split, merged or moved otherwise", "skerry operations; resume or cancel it")
+			"no other split, merge or move of its range can start", "skerry operations; resume or cancel it")
 	case waits != "":
 		d.find(warning, "operation-stuck", subject, fmt.Sprintf("%s, which started %s ago, is not making progress: %s", what, span(lasting), waits),
-			"its range cannot be split, merged or moved otherwise until it ends", "skerry operations; skerry groups: both groups must have a leader")
+			"no other split, merge or move of its range can start until it ends", "skerry operations; skerry groups: both groups must have a leader")
 	}
 }
 
@@ -63,22 +63,23 @@ func (d *diagnosis) formats() {
 	}
 	callers := d.namelessCallers()
 	if clusterv1.FeatureNamedCalls.In(active) && len(callers) > 0 {
-		d.find(warning, "old-router", "cluster", "routers of an older version call from "+strings.Join(callers, ", ")+", and are refused",
-			"their clients can neither add nor query", "upgrade or stop them")
+		d.find(warning, "old-router", "cluster", "calls from routers of an older version are refused; they come from "+strings.Join(callers, ", "),
+			"their clients can neither add blocks nor run queries", "upgrade or stop them")
 	}
 	switch {
 	case len(versions) > 1:
 		var parts []string
 		for _, version := range slices.Sorted(maps.Keys(versions)) {
-			parts = append(parts, fmt.Sprintf("%s of %s", count(versions[version], "node"), text(version, "an unknown version")))
+			parts = append(parts, fmt.Sprintf("%s running %s", count(versions[version], "node"), text(version, "an unknown version")))
 		}
-		d.find(info, "mixed-versions", "cluster", strings.Join(parts, ", "), "new features wait until all nodes have them", "upgrade the rest, one by one")
+		d.find(info, "mixed-versions", "cluster", strings.Join(parts, ", "),
+			"new features stay off until all nodes support them", "upgrade the rest, one by one")
 	case len(versions) == 1 && lowest > active:
 		command := "skerry upgrade finalize"
 		if len(callers) > 0 {
 			command = "upgrade or stop the routers of the older version, which call from " + strings.Join(callers, ", ") + "; then " + command
 		}
-		d.find(info, "format-pending", "cluster", fmt.Sprintf("data format %d is in use, all nodes work with %d", active, lowest),
+		d.find(info, "format-pending", "cluster", fmt.Sprintf("data format %d is in use, but all nodes support format %d", active, lowest),
 			"new features are off, and a rollback to the older version is still possible", command)
 	}
 }
@@ -113,13 +114,14 @@ func (d *diagnosis) leaders() {
 		}
 	}
 	// Tolerate a difference of twice the weight of the heaviest leader. Add 1 for the directory's leader, which balancing never moves.
-	usual, counted := 5, "streams count twice"
+	usual, counted := 5, "a group with streams counts twice"
 	for _, weight := range d.picture.Weights {
-		usual, counted = max(usual, 5+2*weight.Leader), "weighed by their adds"
+		usual, counted = max(usual, 5+2*weight.Leader), "groups are weighted by their rate of added blocks"
 	}
 	if low == nil || high.Leaders-low.Leaders <= usual+high.Leaders/10*min(1, len(d.picture.Weights)) || low.Replicas == 0 {
 		return
 	}
-	d.find(info, "leaders-uneven", "cluster", fmt.Sprintf("node %s leads %d, node %s %d (%s)", high.ID, high.Leaders, low.ID, low.Leaders, counted),
+	d.find(info, "leaders-uneven", "cluster",
+		fmt.Sprintf("node %s has a leader weight of %d, but node %s only %d (%s)", high.ID, high.Leaders, low.ID, low.Leaders, counted),
 		"the node with more leaders does most of the work", "nothing, if it is temporary; skerry leaders lists the leaders")
 }

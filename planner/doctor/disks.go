@@ -63,14 +63,15 @@ func suspended(r placement.ReplicaHealth) bool {
 func (d *diagnosis) slowDisk(n placement.NodeHealth) {
 	cause := "a write to its disk takes seconds"
 	if sync := time.Duration(n.Report.GetDisk().GetSync()); sync > 0 {
-		cause = fmt.Sprintf("a sync of its disk takes %s, on the better half of the nodes at most %s", short(sync), short(d.UsualSync))
+		cause = fmt.Sprintf("a sync of its disk takes %s, while the median of the live nodes is %s", short(sync), short(d.UsualSync))
 	}
 	if !n.SlowDisk {
 		d.find(warning, "disk-slow", "node "+n.ID, cause,
 			"writes are slow; the node keeps its leaders, because most other disks are not much faster", "give the nodes faster or dedicated disks")
 		return
 	}
-	d.find(warning, "disk-slow", "node "+n.ID, cause, "it leads only groups that no other node can lead; groups that need it wait for its disk",
+	d.find(warning, "disk-slow", "node "+n.ID, cause,
+		"it leads only groups that no other node can lead; groups that need it for a quorum wait for its disk",
 		"look for a failing or overloaded disk, or "+decommission(n.ID))
 }
 

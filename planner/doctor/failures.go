@@ -42,14 +42,14 @@ func stoppedFinding(groupID uint64, voters int, failures []*nodev1.ReplicaFailur
 	finding := &nodev1.Finding{
 		Severity: critical, Code: "group-stopped", Subject: fmt.Sprintf("group %d", groupID),
 		Cause:       fmt.Sprintf("%d of %d voters have stopped: %s", len(failures), voters, failures[0].GetError()),
-		Consequence: "it takes no blocks and answers no queries; the other groups serve",
+		Consequence: "it accepts no blocks and answers no queries; the other groups are not affected",
 		Command:     cmp.Or(recovery, fmt.Sprintf("skerry recover %d", groupID)),
 	}
 	if groupID == placement.DirectoryGroup {
 		finding.Consequence = "reads and writes go on, but nothing is repaired or changed, and no node can join"
 		finding.Command = "skerry recover -from HOST:PORT, with the -node.address of a node"
 		if voters == 1 {
-			finding.Command = "stop the server, and restore a backup of its data: skerry backup -data-dir DIR -to PLACE"
+			finding.Command = "stop the server, save its data as a backup, and then restore that backup; to save it: skerry backup -data-dir DIR -to PLACE"
 		}
 	}
 	if failures[0].GetEntry() != 0 {
@@ -69,9 +69,9 @@ func (d *diagnosis) replicaFailure(g placement.GroupHealth, r placement.ReplicaH
 	case g.Voters == 1 && r.Voter:
 		remedy = "it is the only copy: restore a backup, or stop the server and save its other groups: skerry backup -data-dir DIR -to PLACE -force"
 	case whole < g.Quorum:
-		remedy = "it is replaced once a majority of the group is healthy: start the nodes that are missing; if none is, " + decommission(r.Node)
+		remedy = "it is replaced once a majority of the group is healthy: start the nodes that are down; if all are running, " + decommission(r.Node)
 	case failure.GetRepeated():
-		remedy = "it is not the first replica to fail on this node, so it is not replaced there: check the disk and the release; " +
+		remedy = "an earlier replica also failed on this node, so this one is not replaced there: check the disk and the Skerry version; " +
 			"or stop the node, and " + d.replacement(r.Node)
 	}
 	if stopped(r) != nil {

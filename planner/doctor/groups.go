@@ -27,11 +27,11 @@ func (d *diagnosis) groups() {
 		case g.Creating:
 		case g.Leader == 0: // without a leader the members are unknown too, so this case must come first
 			d.findTogether(g.ID, critical, "no-leader", fmt.Sprintf("%d of %d voters alive, but none leads", g.Alive, g.Voters),
-				"the group accepts no blocks and serves no up-to-date queries; if it lasts, voters cannot reach each other",
+				"the group accepts no blocks and serves no up-to-date queries; if this persists, the voters cannot reach each other",
 				"skerry nodes; look at the network between the nodes")
 		case g.MembersUnknown:
 			d.findTogether(g.ID, warning, "members-unknown", "no node reports the group's members",
-				"nothing about their replicas can be changed", "skerry groups; look at the logs of the nodes")
+				"replicas cannot be added, moved or removed", "skerry groups; look at the logs of the nodes")
 		}
 		if !g.Creating && !g.MembersUnknown && g.Alive >= g.Quorum {
 			d.redundancy(g)
@@ -58,7 +58,7 @@ func (d *diagnosis) noQuorum(g placement.GroupHealth) {
 		remedy += "; if they never come back, see the findings about these nodes"
 		if g.Voters-d.lost(g) < g.Quorum {
 			d.find(warning, "never-begins", subject, fmt.Sprintf("%d of %d initial members are lost, at least %d needed", d.lost(g), g.Voters, g.Quorum),
-				"the group stays empty, and blocks no other work", "nothing; for another one: skerry groups create")
+				"the group stays empty, but does not hold up other work", "nothing; to create a new group instead: skerry groups create")
 			return
 		}
 	} else {
@@ -111,11 +111,12 @@ func (d *diagnosis) redundancy(g placement.GroupHealth) {
 			fmt.Sprintf("%s instead of %d: there are not enough nodes", count(g.Voters, "voter"), g.Factor), fails(g.Alive-g.Quorum), "add nodes")
 	}
 	if g.Voters%2 == 0 && g.Alive == g.Voters && g.Voters >= g.Goal && !d.moving(g) {
-		d.findTogether(g.ID, info, "even-voters", fmt.Sprintf("%d voters", g.Voters), fails(g.Alive-g.Quorum)+", as with one voter less", "add a node")
+		d.findTogether(g.ID, info, "even-voters", fmt.Sprintf("%d voters", g.Voters),
+			fails(g.Alive-g.Quorum)+", which is no better than with one voter less", "add a node")
 	}
 	if g.Crowded && !d.moving(g) {
 		d.findTogether(g.ID, warning, "zone-spread", "two voters are in one zone, though another zone has none",
-			"the loss of one zone may cost the quorum", "nothing: they are moved once all nodes are UP and alive; skerry operations says more")
+			"the loss of one zone may cost the quorum", "nothing: one of them is moved once all nodes are UP and alive; skerry operations says more")
 	}
 }
 
@@ -126,9 +127,9 @@ func (d *diagnosis) moving(g placement.GroupHealth) bool {
 
 func fails(n int) string {
 	if n <= 0 {
-		return "no voter may fail"
+		return "no voter failure can be tolerated"
 	}
-	return count(n, "voter") + " may fail"
+	return count(n, "voter failure") + " can be tolerated"
 }
 
 func one(b bool) int {

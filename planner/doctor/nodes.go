@@ -35,7 +35,7 @@ func (d *diagnosis) reads(n placement.NodeHealth) {
 	if r.GetTenant() == "" {
 		who = "no tenant"
 	}
-	cause := fmt.Sprintf("reads use %.1f of %.1f CPU cores; the largest part, %.1f, is queries for %s of %s",
+	cause := fmt.Sprintf("reads use %.1f of %.1f CPU cores; the largest part, %.1f cores, goes to queries for %s of %s",
 		processors(r.GetMillicoresAll()), processors(r.GetMillicoresMost()), processors(r.GetMillicores()), r.GetKind(), who)
 	if r.GetRefused() == 0 {
 		d.find(info, "reads-heavy", "node "+n.ID, cause, "large queries are queued; small queries and adds are not delayed",
@@ -88,11 +88,11 @@ func (d *diagnosis) cutOff(n placement.NodeHealth) {
 			}
 		}
 	}
-	cause := fmt.Sprintf("it runs, but has not answered the leaders of %s by Raft for %s", nodev1.GroupNames(groups), span(longest))
+	cause := fmt.Sprintf("it is running, but has not responded to Raft messages from the leaders of %s for %s", nodev1.GroupNames(groups), span(longest))
 	if address := d.row(n.ID).GetRaftAddress(); address != "" {
 		cause += "; its Raft address is " + address
 	}
-	d.find(warning, "raft-unreachable", "node "+n.ID, cause, "its replicas count as missing, and are not replaced automatically; stop no other node",
+	d.find(warning, "raft-unreachable", "node "+n.ID, cause, "its replicas count as missing, and are not replaced automatically; do not stop any other node",
 		`look for "cannot be reached by Raft" in the logs of all nodes; check -raft.advertise-address, DNS, firewalls and certificates`)
 }
 
@@ -109,11 +109,12 @@ func (d *diagnosis) clocks() {
 		if clock.GetAhead() < 0 {
 			word = "behind"
 		}
-		d.find(warning, "clock-skew", "node "+n.ID, fmt.Sprintf("its clock is %s %s those of a majority", span(time.Duration(clock.GetAhead()).Abs()), word),
+		d.find(warning, "clock-skew", "node "+n.ID,
+			fmt.Sprintf("its clock is %s %s the clocks of most nodes", span(time.Duration(clock.GetAhead()).Abs()), word),
 			"it leads only groups that no other node can lead, and deletes no data in them", "correct its clock: the node then recovers automatically")
 	}
 	if split {
-		d.find(warning, "clock-skew", "cluster", "no majority of the nodes has clocks that agree",
+		d.find(warning, "clock-skew", "cluster", "the nodes' clocks disagree, and no majority agrees on the time",
 			"nothing expires, and no objects are deleted", "set the clocks of all nodes")
 	}
 }
@@ -127,12 +128,12 @@ func (d *diagnosis) forgotten(n placement.NodeHealth) {
 	}
 	switch n.State {
 	case clusterv1.NodeState_NODE_STATE_DRAINING:
-		d.find(warning, "drain-forgotten", "node "+n.ID, fmt.Sprintf("it is DRAINING for %s%s", span(lasting), why(row)),
+		d.find(warning, "drain-forgotten", "node "+n.ID, fmt.Sprintf("it has been DRAINING for %s%s", span(lasting), why(row)),
 			"it leads no groups and gets no new replicas: the others carry its load, and replicas are not balanced", "skerry drain "+n.ID+" -off")
 	case clusterv1.NodeState_NODE_STATE_DECOMMISSIONING, clusterv1.NodeState_NODE_STATE_LOST:
 		state := strings.TrimPrefix(n.State.String(), "NODE_STATE_")
 		d.find(warning, "node-leaving", "node "+n.ID,
-			fmt.Sprintf("it is %s for %s%s, with %s left", state, span(lasting), why(row), count(d.replicasOn(n.ID), "replica")),
+			fmt.Sprintf("it has been %s for %s%s, with %s left", state, span(lasting), why(row), count(d.replicasOn(n.ID), "replica")),
 			"it becomes REMOVED only after its last replica has moved", "skerry operations says what each group waits for")
 	}
 }

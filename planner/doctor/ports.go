@@ -10,7 +10,7 @@ import (
 const portsRemedy = "turn on TLS and set -auth.file without anonymous roles, or make sure that the network blocks untrusted clients"
 
 func portsCause(settings []string) string {
-	return "other machines need no credentials for -" + strings.Join(settings, ", -")
+	return "other machines can connect without credentials to the ports set by -" + strings.Join(settings, ", -")
 }
 
 // openPorts reports the ports that other machines can use without authentication. The finding is only advice, because the network
@@ -30,11 +30,11 @@ func (d *diagnosis) openPorts() {
 	}
 	for _, same := range open.all {
 		d.find(info, "ports-open", same.subject(), same.text,
-			"anybody who reaches these ports can read, change and delete data, or has the anonymous roles of -auth.file", portsRemedy)
+			"anybody who reaches these ports can read, change and delete data, or do whatever -auth.file allows anonymous callers", portsRemedy)
 	}
 	for _, same := range onlyHTTP.all {
 		d.find(info, "ports-open", same.subject(), same.text,
-			"anybody who reaches this port can read metrics, with names of tenants, and profile the process", portsRemedy)
+			"anybody who reaches this port can read metrics, which include tenant names, and can profile the process", portsRemedy)
 	}
 }
 
@@ -45,6 +45,6 @@ func (d *review) examineRouterPorts() {
 	}
 	d.find(&nodev1.Finding{
 		Severity: info, Code: "ports-open", Subject: "router " + d.Router, Cause: portsCause(d.OpenPorts),
-		Consequence: "anybody who reaches these ports can use all that they serve", Command: portsRemedy,
+		Consequence: "anybody who reaches these ports can use every API that they serve", Command: portsRemedy,
 	})
 }

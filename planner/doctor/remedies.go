@@ -20,7 +20,7 @@ func (d *diagnosis) recovery() string {
 		switch {
 		case g.Creating || !beyondQuorum(g):
 		case g.ID == clusterv1.DirectoryGroup:
-			return "skerry recover -from HOST:PORT, with the -node.address of a node that is left"
+			return "skerry recover -from HOST:PORT, with the -node.address of a surviving node"
 		default:
 			lost = append(lost, fmt.Sprint(g.ID))
 		}
@@ -54,7 +54,7 @@ func (d *diagnosis) replacement(node string) string {
 	case !begun: // these groups hold no data
 		return start + node + " -force"
 	}
-	return "first give its groups a majority without it: start their other nodes, or follow the finding no-quorum"
+	return "first restore the quorum of its groups: start their other nodes, or follow the advice of the finding no-quorum"
 }
 
 // decommission returns advice for removing a node. It starts with adding a node, because the command is rejected if no other node

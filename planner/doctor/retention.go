@@ -41,7 +41,7 @@ func (d *diagnosis) retention() {
 	}
 	for _, same := range stopped.all {
 		d.find(warning, "overrides-unusable", same.subject(), same.text,
-			"no data expires in the groups that these nodes lead", "correct the file: it is read again by itself")
+			"no data expires in the groups that these nodes lead", "correct the file: it is reloaded automatically")
 	}
 	for _, same := range faulty.all {
 		consequence := "these limits are not in force"
@@ -49,7 +49,7 @@ func (d *diagnosis) retention() {
 			consequence = fmt.Sprintf("no data expires for %s", count(int(n), "tenant"))
 		}
 		d.find(warning, "overrides-wrong", same.subject(), same.text, consequence+" in the groups that these nodes lead",
-			"correct the file: it is read again by itself")
+			"correct the file: it is reloaded automatically")
 	}
 	if len(following.all) > 1 && !spreading {
 		var parts []string
@@ -70,7 +70,7 @@ func (d *diagnosis) retention() {
 func (d *diagnosis) unanswered(questions []*nodev1.RetentionQuestion) {
 	for _, q := range questions {
 		d.findTogether(q.GetGroupId(), warning, "retention-asks",
-			fmt.Sprintf("unexpectedly much data is past its retention period of %s: old data was imported or rebuilt, a clock has jumped, "+
+			fmt.Sprintf("an unexpectedly large amount of data is past its retention period of %s: old data was imported or rebuilt, a clock has jumped, "+
 				"retention has not run for a long time, or the period has become shorter or is less than 6h", days(q.GetPeriod())),
 			"the data is kept until its removal is approved", "see what it is, and how to approve it: skerry retention plan")
 	}
@@ -81,10 +81,10 @@ func (d *diagnosis) undeleted(groups []*nodev1.UndeletedObjects) {
 	const consequence = "data of a deleted tenant may remain in the bucket; the tombstones stay, and workers get them again"
 	for _, u := range groups {
 		cause := fmt.Sprintf("a worker reported objects as deleted, but %s still exists", u.GetObject())
-		remedy := `look for "failed to delete block" in the compaction-workers' logs, and let them delete in the bucket`
+		remedy := `look for "failed to delete block" in the compaction-workers' logs, and grant the workers permission to delete objects`
 		if u.GetError() != "" {
 			cause = "a worker reported objects as deleted, but the bucket cannot be checked: " + u.GetError()
-			remedy = "let the nodes read and list blocks/ and segments/ in the bucket; see: skerry check bucket"
+			remedy = "grant the nodes permission to read and list blocks/ and segments/ in the bucket; see: skerry check bucket"
 		}
 		d.findTogether(u.GetGroupId(), warning, "objects-not-deleted", cause, consequence, remedy)
 	}

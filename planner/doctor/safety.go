@@ -17,9 +17,9 @@ func (d *diagnosis) backups() {
 	if place == "" {
 		return
 	}
-	const consequence = "after a loss of disks a rebuild has more objects to read, and deletions of tenants since the last backup are forgotten"
+	const consequence = "if disks are lost, a rebuild must read more objects, and tenant deletions made since the last backup are lost"
 	if cluster.MayBeCopy() {
-		d.find(info, "backup-waits", "cluster", "the cluster is restored, and may be a test copy of one that still uses "+place,
+		d.find(info, "backup-waits", "cluster", "this cluster was restored from a backup, and may be a test copy of a cluster that still uses "+place,
 			"no scheduled backups are made", "nothing: they start once the index has caught up with the bucket")
 		return
 	}
@@ -31,7 +31,7 @@ func (d *diagnosis) backups() {
 		}
 		d.find(warning, "backup-failed", "cluster", "the last backup failed: "+last.GetError(), consequence, remedy)
 	}
-	const look = "see the log of the directory's leader, which skerry leaders names"
+	const look = "check the log of the directory's leader; skerry leaders shows which node that is"
 	age := d.since(last.GetTakenAt())
 	switch {
 	case age > 2*every+time.Minute:
@@ -51,7 +51,7 @@ func (d *diagnosis) backupFolders() {
 	}
 	for _, same := range failing.all {
 		d.find(warning, "backup-folder", same.subject(), same.text,
-			"backups fail while such a node leads the directory, and those that exist may be on the disk of a single node",
+			"backups fail while such a node leads the directory, and existing backups may be on the local disk of a single node",
 			"mount one volume at that path on all nodes, and if it is a new one, make a first backup there: skerry backup -to FOLDER; "+
 				"or use a bucket: skerry settings set backup-to=s3://BUCKET/PREFIX")
 	}
@@ -62,14 +62,14 @@ func (d *diagnosis) restoration() {
 	case r.Loading():
 		d.find(critical, "restore-unfinished", nodev1.GroupNames(r.GetGroupIds()),
 			fmt.Sprintf("backup %s of %s is not loaded completely", r.GetBackupId(), r.GetPlace()),
-			"writes to these ranges and reads of them fail", "wait for the command that restores, or repeat it: it resumes where it stopped")
+			"writes to these ranges and reads of them fail", "wait for the restore command to finish, or run it again: it resumes where it stopped")
 	case r.Open():
 		remedy := "skerry rebuild, with the nodes' -storage settings"
 		if d.picture.Map.GetCluster().MayBeCopy() {
-			remedy = "nothing for a test copy beside the live cluster; otherwise: " + remedy
+			remedy = "nothing if this is a test copy and the original cluster still runs; otherwise: " + remedy
 		}
 		d.find(critical, "rebuild-needed", "cluster", "the index was restored to its state of "+time.Unix(0, r.GetTakenAt()).UTC().Format(time.RFC3339),
-			"results are incomplete: younger blocks are missing, queries may name objects that are gone, and compaction is paused", remedy)
+			"results are incomplete: newer blocks are missing, queries may refer to deleted objects, and compaction is paused", remedy)
 	}
 }
 
@@ -81,12 +81,13 @@ func (d *diagnosis) comparisons() {
 		switch {
 		case len(c.GetDifferences()) == 0 && len(c.GetReplaced()) > 0:
 			d.find(warning, "replica-replaced", subject, "a replica differed and was replaced: "+clusterv1.DescribeDifferences(c.GetReplaced()),
-				"all agree again, but the cause may still be there", "check that node's disk and memory; skerry check replicas clears this finding")
+				"all replicas agree again, but the cause may still be there", "check that node's disk and memory; skerry check replicas clears this finding")
 		case len(c.GetDifferences()) == 0:
 		case c.Repairs():
-			d.find(warning, "replicas-differ", subject, "a minority differs "+where, wrong, "it is replaced automatically, once all groups have all their replicas")
+			d.find(warning, "replicas-differ", subject, "a minority of the replicas differs "+where, wrong,
+				"it is replaced automatically, once all groups have all their replicas")
 		case c.GetMajority():
-			d.find(critical, "replicas-differ", subject, "a minority differs again, right after a replica was replaced, "+where, wrong,
+			d.find(critical, "replicas-differ", subject, "a minority of the replicas differs again, right after a replica was replaced, "+where, wrong,
 				decommission(c.GetDifferences()[0].GetNodeId()))
 		default:
 			d.find(critical, "replicas-differ", subject, "no majority agrees "+where, wrong+"; nothing is replaced",

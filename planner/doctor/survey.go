@@ -94,14 +94,15 @@ func (d *review) routerFailed(failed *Failure) {
 		d.find(&nodev1.Finding{
 			Severity: critical, Code: "no-cluster", Subject: "router " + d.Router, Cause: failed.NoCluster,
 			Consequence: "nothing can be written or queried",
-			Command:     "if there is a cluster, start its nodes; if not, create one, once, with the -node.address of its first nodes: skerry init -nodes HOST:PORT,...",
+			Command: "if there is a cluster, start its nodes; if not, create it once, with the -node.address of each initial node: " +
+				"skerry init -nodes HOST:PORT,...",
 		})
 		return
 	}
 	finding := &nodev1.Finding{
 		Severity: critical, Code: "router-unreachable", Subject: "router " + d.Router, Cause: failed.Cause,
 		Consequence: "clients of this router can neither write nor query; other routers may work",
-		Command:     "see whether it runs and what it logs; ask another one with -addr, or a node",
+		Command:     "check that the router is running, and read its log; or use -addr to ask another router or a node",
 	}
 	if failed.ClientRemedy != "" {
 		finding.Consequence, finding.Command = "the cluster's state is unknown: the problem is in doctor's own connection settings", failed.ClientRemedy
@@ -167,12 +168,12 @@ func (d *review) examineNodes() {
 		}
 		finding := &nodev1.Finding{
 			Severity: warning, Code: "node-unreachable", Subject: "node " + node.GetNodeId(), Cause: node.GetError(),
-			Consequence: "its groups have one replica less, and are unavailable if that costs them the quorum",
+			Consequence: "each of its groups is missing a replica, and becomes unavailable if it loses its quorum",
 			Command:     "see whether it runs, and whether the router can reach its address; see: skerry nodes",
 		}
 		if live.GetAlive() {
 			// The directory considers the node alive, but it takes a few seconds to notice a failure, so the node may have just died.
-			finding.Consequence = fmt.Sprintf("it was alive %s ago: if it still is, this router does not reach it, and calls that need it fail here",
+			finding.Consequence = fmt.Sprintf("it was alive %s ago: if it is still running, this router cannot reach it, and fails the calls that need it",
 				time.Duration(live.GetSilentFor()).Round(100*time.Millisecond))
 		}
 		d.find(finding)
@@ -208,7 +209,7 @@ func (d *review) examineVersions() {
 	}
 	d.find(&nodev1.Finding{
 		Severity: info, Code: "mixed-versions", Subject: "router " + d.Router,
-		Cause:       fmt.Sprintf("it runs %s, the nodes %s", router, strings.Join(slices.Sorted(maps.Keys(versions)), ", ")),
+		Cause:       fmt.Sprintf("the router runs %s, but the nodes run %s", router, strings.Join(slices.Sorted(maps.Keys(versions)), ", ")),
 		Consequence: "new features are off until all processes run the same release", Command: "finish the upgrade; see: skerry upgrade status",
 	})
 }
@@ -223,9 +224,9 @@ func (d *review) examineMaps() {
 	for _, who := range d.behind() {
 		d.find(&nodev1.Finding{
 			Severity: warning, Code: "map-behind", Subject: who.subject,
-			Cause:       fmt.Sprintf("its copy of the map has version %d, %d was current %s ago", who.version, want, d.Later.After),
+			Cause:       fmt.Sprintf("its copy of the map has version %d, but version %d was already current %s ago", who.version, want, d.Later.After),
 			Consequence: "calls take longer: groups must redirect callers that have an outdated map",
-			Command:     "see whether it reaches the nodes that hold the directory, and what it logs",
+			Command:     "check that it can reach the nodes that hold the directory, and read its log",
 		})
 	}
 }

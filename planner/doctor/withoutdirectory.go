@@ -50,7 +50,7 @@ func WithoutDirectory(m *clusterv1.Map, statuses []*adminv1.NodeStatus, reason s
 			findings = append(findings, directoryFinding(m, alive, full, reason))
 		case !led[id]:
 			up, remedy := members(m, group, alive, full)
-			cause := fmt.Sprintf("no replica that answers knows a leader; %d of %d nodes answer", up, len(group.GetReplicas()))
+			cause := fmt.Sprintf("none of the reachable replicas knows a leader; %d of %d nodes answer", up, len(group.GetReplicas()))
 			key := cause + remedy
 			if leaderless[key] == nil {
 				leaderless[key] = &nodev1.Finding{
@@ -99,7 +99,7 @@ func directoryFinding(m *clusterv1.Map, alive, full map[string]bool, reason stri
 	remedy += directoryRecovery(m, alive)
 	return &nodev1.Finding{
 		Severity: critical, Code: "directory-unavailable", Subject: fmt.Sprintf("group %d", clusterv1.DirectoryGroup),
-		Cause: fmt.Sprintf("the directory's leader does not answer (%s); %d of its %d nodes do", reason, up, len(group.GetReplicas())),
+		Cause: fmt.Sprintf("the directory's leader does not answer (%s); %d of the directory's %d nodes answer", reason, up, len(group.GetReplicas())),
 		Consequence: fmt.Sprintf("groups that have a majority keep serving with the current map, version %d; "+
 			"nodes, groups and ranges cannot change, and lost replicas are not rebuilt", m.Version()),
 		Command: remedy,

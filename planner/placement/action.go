@@ -147,11 +147,11 @@ func named(groups []uint64) string {
 func survive(failures int) string {
 	switch failures {
 	case 0:
-		return "none may fail"
+		return "no failure can be tolerated"
 	case 1:
-		return "1 may fail"
+		return "1 failure can be tolerated"
 	}
-	return fmt.Sprintf("%d may fail", failures)
+	return fmt.Sprintf("%d failures can be tolerated", failures)
 }
 
 func sortedChanges(in map[[2]int][]uint64) [][2]int {

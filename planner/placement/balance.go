@@ -234,9 +234,9 @@ func (w balancer) evacuate() {
 		to := w.successor(g, from)
 		switch {
 		case to == nil:
-			w.note("group %d is led by replica %d though %s: no other replica is caught up and allowed to lead", g.id, from.id, from.noLeader())
+			w.note("group %d is still led by replica %d, although %s: no other replica is caught up and allowed to lead", g.id, from.id, from.noLeader())
 		case moved == w.c.EvacuationsMax:
-			w.note("group %d is led by replica %d though %s: waiting, because %d leaders are already moving", g.id, from.id, from.noLeader(), moved)
+			w.note("group %d is still led by replica %d, although %s: waiting, because %d leaders are already moving", g.id, from.id, from.noLeader(), moved)
 		default:
 			w.transfer(g, to, "%s", from.noLeader())
 			moved++

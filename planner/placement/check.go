@@ -38,7 +38,7 @@ func Check(p Picture, c Config, id string, to clusterv1.NodeState) Verdict {
 	}
 	switch to {
 	case clusterv1.NodeState_NODE_STATE_UP:
-		v.step("it is given leaders and replicas again; those that have left do not come back at once")
+		v.step("it can receive leaders and replicas again; those that were moved away do not return immediately")
 	case clusterv1.NodeState_NODE_STATE_DRAINING:
 		v.drain(w, n)
 	default:
@@ -73,13 +73,13 @@ func (v *verdict) transition(n *node) {
 	case n.state == v.to:
 		v.step("node %s is %s already", n.id, stateName(n.state))
 	case n.state == clusterv1.NodeState_NODE_STATE_REMOVED:
-		v.impossible("node %s is REMOVED and stays so: start a new node with an empty data directory", n.id)
+		v.impossible("node %s is REMOVED, which is permanent: start a new node with an empty data directory", n.id)
 	case v.to == clusterv1.NodeState_NODE_STATE_REMOVED:
-		v.impossible("a node is REMOVED once it has no replicas: decommission it, or replace it if it is lost")
+		v.impossible("REMOVED is set automatically once a node has no replicas: decommission the node, or replace it if it is lost")
 	case n.state == clusterv1.NodeState_NODE_STATE_LOST:
 		v.impossible("node %s was given up as LOST: others may have taken its place", n.id)
 	case v.to == clusterv1.NodeState_NODE_STATE_UNSPECIFIED:
-		v.impossible("no state is given")
+		v.impossible("no target state was specified")
 	}
 }
 
@@ -130,7 +130,7 @@ func (v *verdict) drain(w *world, n *node) {
 	}
 	v.step("it keeps its replicas, is given no new ones, and may be stopped")
 	if len(single) > 0 {
-		v.step("%s no other voter: not available while the node is stopped", have(single))
+		v.step("%s no other voter, and will be unavailable while the node is stopped", have(single))
 	}
 	if len(stuck) > 0 {
 		v.obstacle("%s no other voter that has caught up and may lead", have(stuck))
@@ -139,7 +139,7 @@ func (v *verdict) drain(w *world, n *node) {
 		v.obstacle("%s: no node has reported the members, so it is unknown whether a quorum remains", named(unknown))
 	}
 	for _, reason := range reasons {
-		v.obstacle("%s would have no quorum of %s", named(without[reason]), reason)
+		v.obstacle("%s would lose the quorum of %s", named(without[reason]), reason)
 	}
 }
 
@@ -169,7 +169,7 @@ func missed(g *group, r *replica) string {
 		return ""
 	}
 	if len(without) == 0 {
-		without = []string{"every one of them is needed"}
+		without = []string{"the quorum needs every voter"}
 	}
 	return fmt.Sprintf("%d voters while the node is stopped: %s", voters, strings.Join(without, ", "))
 }
@@ -178,10 +178,10 @@ func missed(g *group, r *replica) string {
 func (v *verdict) retire(w, after *world, n *node) {
 	lost := v.to == clusterv1.NodeState_NODE_STATE_LOST
 	if lost && n.alive {
-		v.obstacle("it is alive, and reported %v ago: decommission it, so that it hands over what it has", rounded(w.Now.Sub(w.Nodes[n.id].LastHeard)))
+		v.obstacle("it is alive, and reported %v ago: decommission it, so that it hands over its replicas", rounded(w.Now.Sub(w.Nodes[n.id].LastHeard)))
 	}
 	if !lost && !n.alive {
-		v.obstacle("it is silent for %v: if it does not come back, replace it", rounded(n.silent))
+		v.obstacle("it has been silent for %v: if it does not come back, replace it", rounded(n.silent))
 	}
 	moves := 0
 	fewer := map[[2]int][]uint64{}
@@ -205,10 +205,10 @@ func (v *verdict) retire(w, after *world, n *node) {
 		}
 	}
 	for _, why := range slices.Sorted(maps.Keys(nowhere)) {
-		v.impossible("%s no other node to go to%s", have(nowhere[why]), why)
+		v.impossible("%s no other node to move the replica to%s", have(nowhere[why]), why)
 	}
 	for _, change := range sortedChanges(fewer) {
-		v.obstacle("%s fewer nodes to be on: %s instead of %d, so %s", have(fewer[change]), count(change[1], "voter"), change[0],
+		v.obstacle("%s too few other nodes available: %s instead of %d would remain, so %s", have(fewer[change]), count(change[1], "voter"), change[0],
 			survive((change[1]-1)/2)+intended(fewer[change], change[1]))
 	}
 	switch {
@@ -240,7 +240,7 @@ func intended(groups []uint64, voters int) string {
 			settings = append(settings, setting)
 		}
 	}
-	return add + ", or, if fewer are intended: skerry settings set " + strings.Join(settings, " ")
+	return add + ", or, if you want fewer replicas: skerry settings set " + strings.Join(settings, " ")
 }
 
 // changeable reports whether a group has the quorum to change its membership. If not, it records an obstacle.
@@ -255,7 +255,7 @@ func (v *verdict) changeable(g *group, r *replica, lost bool) bool {
 	}
 	switch {
 	case lost && r.voter && voters == 1:
-		v.obstacle("group %d has its only voter there: its data would be lost", g.id)
+		v.obstacle("group %d has its only voter on this node: its data would be lost", g.id)
 	case alive < quorum(voters):
 		v.obstacle("group %d has no quorum without the node, so its replicas cannot be rebuilt: %d of %d voters alive", g.id, alive, voters)
 	default:

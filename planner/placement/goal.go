@@ -57,7 +57,7 @@ const (
 // limits on concurrent copies. It reports whether all groups have enough replicas.
 func (w stepper) resize() (enough bool) {
 	if !w.settled {
-		w.note("the controller collects reports for another %v before it starts any change", rounded(w.c.Settle-w.Now.Sub(w.Since)))
+		w.note("the controller is new, and will collect node reports for another %v before it changes anything", rounded(w.c.Settle-w.Now.Sub(w.Since)))
 		return false
 	}
 	var needs []need

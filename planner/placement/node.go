@@ -99,7 +99,7 @@ func (n *node) unfit() string {
 	case n.diskStalled():
 		return "its disk stalls"
 	case n.cutOff:
-		return "it does not answer by Raft"
+		return "it does not respond to Raft messages"
 	}
 	return ""
 }

@@ -281,12 +281,12 @@ func (c Config) Validate() error {
 			faults = append(faults, fmt.Errorf(format, args...))
 		}
 	}
-	fault(c.AliveWithin <= 0, "nodes must be allowed to be silent between two reports, not %v", c.AliveWithin)
+	fault(c.AliveWithin <= 0, "the time for which a node counts as alive after a report is %v, must be positive", c.AliveWithin)
 	fault(c.LearnerSilence < 0 || c.Settle < 0 || c.Seasoned < 0, "negative waiting time")
 	fault(c.AddsMax < 1, "at least 1 replica must be allowed to catch up, not %d", c.AddsMax)
-	fault(c.SmallAddsMax < 0, "negative number of small replicas that catch up, %d", c.SmallAddsMax)
+	fault(c.SmallAddsMax < 0, "the limit on learners of small groups that catch up at once is %d, must not be negative", c.SmallAddsMax)
 	fault(c.EvacuationsMax < 1, "at least 1 leader must be allowed to move in one plan, not %d", c.EvacuationsMax)
-	fault(c.BalanceMax < 0, "negative number of leaders to balance, %d", c.BalanceMax)
+	fault(c.BalanceMax < 0, "the limit on leaders moved for balance in one plan is %d, must not be negative", c.BalanceMax)
 	return errors.Join(faults...)
 }
 

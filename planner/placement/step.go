@@ -131,17 +131,17 @@ func (w stepper) expel(g *group, r *replica, why string) bool {
 	voters, _ := g.count()
 	switch {
 	case voters == 1:
-		w.note("group %d: replica %d on node %s must go, but is the only voter", g.id, r.id, r.nodeID)
+		w.note("group %d: replica %d on node %s must be removed, but is the only voter", g.id, r.id, r.nodeID)
 		return false
 	case !g.quorumWithout(r):
-		w.note("group %d: replica %d on node %s must go, but %d of %d voters are alive and the rest would have no quorum; %s",
+		w.note("group %d: replica %d on node %s must be removed, but %d of %d voters are alive and the rest would have no quorum; %s",
 			g.id, r.id, r.nodeID, answering(g.voters(), nil), voters, g.missing())
 		return false
 	}
 	if g.leader == r.id && r.alive() {
 		to := w.successor(g, r)
 		if to == nil {
-			w.note("group %d: replica %d on node %s must go, but it is the leader and no other replica has caught up", g.id, r.id, r.nodeID)
+			w.note("group %d: replica %d on node %s must be removed, but it is the leader and no other replica has caught up", g.id, r.id, r.nodeID)
 			return false
 		}
 		w.transfer(g, to, "replica %d on node %s leads and is to go", r.id, r.nodeID)
@@ -165,14 +165,14 @@ func (w stepper) advanceLearners(g *group) bool {
 		}
 		switch {
 		case !r.node.alive:
-			w.note("group %d: replica %d waits for node %s, which is silent for %v", g.id, r.id, r.nodeID, rounded(r.node.silent))
+			w.note("group %d: replica %d waits for node %s, which has been silent for %v", g.id, r.id, r.nodeID, rounded(r.node.silent))
 		case !r.learner:
 			w.raft(RaftAddLearner, g, r, "it needs to receive the log")
 			return true
 		case !g.caughtUp(r, w.c.GapMax):
-			w.note("group %d: replica %d on node %s catches up: %s", g.id, r.id, r.nodeID, g.behind(r))
+			w.note("group %d: replica %d on node %s is catching up: %s", g.id, r.id, r.nodeID, g.behind(r))
 		case r.role == learnerRole && ready == 1 && w.awaitsPair(g):
-			w.note("group %d: replica %d on node %s has caught up and waits for another one: an even number of voters survives no more failures",
+			w.note("group %d: replica %d on node %s has caught up and waits for a second learner: an even number of voters adds no fault tolerance",
 				g.id, r.id, r.nodeID)
 		default:
 			w.raft(RaftPromote, g, r, "it has caught up")
@@ -232,7 +232,7 @@ func (w stepper) dismiss(g *group) bool {
 			return w.retire(g, r, after)
 		case r.gone():
 			if goal > w.goal(g, false) {
-				w.note("group %d: replica %d is to go since %s; %s", g.id, r.id, r.trouble(), w.noTarget(g))
+				w.note("group %d: replica %d must be removed because %s; %s", g.id, r.id, r.trouble(), w.noTarget(g))
 			}
 		// Remove the voter only if the group then survives more failures. A voter on a silent node may come back, so it stays
 		// until its replacement has become a voter.
@@ -300,11 +300,11 @@ func votersOf(rows []*replica) int {
 // retire starts to remove a voter whose node is leaving the cluster.
 func (w stepper) retire(g *group, r *replica, after int) bool {
 	if after < 0 {
-		w.note("group %d: replica %d is to go since %s, but the rest would have no quorum; %s", g.id, r.id, r.trouble(), g.missing())
+		w.note("group %d: replica %d must be removed because %s, but the rest would have no quorum; %s", g.id, r.id, r.trouble(), g.missing())
 		return false
 	}
 	if rest := len(g.voters()) - 1; rest < g.factor {
-		w.note("group %d: %d of %d voters remain: there are no nodes for more", g.id, rest, g.factor)
+		w.note("group %d: %d of %d voters remain: there are not enough nodes for more", g.id, rest, g.factor)
 	}
 	w.setRole(g, r, leavingRole, "%s", r.trouble())
 	return true

@@ -56,8 +56,8 @@ func (c Config) Validate() error {
 	}
 	fault(c.Grace < 0, "negative grace period %v", c.Grace)
 	fault(c.Leap < 0, "negative leap %v", c.Leap)
-	fault(c.EmptyAfter < 0, "negative period of empty index shards %v", c.EmptyAfter)
-	fault(c.RemovalsMax < 1 || c.BlocksMax < 1 || c.RowsMax < 1, "a sweep must be allowed to remove and read at least 1")
+	fault(c.EmptyAfter < 0, "the time for which empty index shards are kept is %v, must not be negative", c.EmptyAfter)
+	fault(c.RemovalsMax < 1 || c.BlocksMax < 1 || c.RowsMax < 1, "a sweep's limits on removals, blocks and rows must each be at least 1")
 	return errors.Join(faults...)
 }
 
@@ -130,7 +130,7 @@ func (s *sweep) run(after Place) error {
 		}
 		s.RowsRead++
 		if err := s.judge(row); err != nil {
-			return fmt.Errorf("judge tenant %q, shard %d, partition %v: %w", row.Tenant, row.Shard, row.Partition, err)
+			return fmt.Errorf("evaluate retention for tenant %q, shard %d, partition %v: %w", row.Tenant, row.Shard, row.Partition, err)
 		}
 		after = row.Place
 	}

@@ -74,12 +74,12 @@ func (c Config) Validate() error {
 		}
 	}
 	fault(c.Lease <= 0, "lease of %v, must be positive", c.Lease)
-	fault(c.FailuresMax > FailuresCap, "%d failures, must be at most %d", c.FailuresMax, FailuresCap)
-	fault(c.GiveUpAfter < 0, "negative time before giving up %v", c.GiveUpAfter)
-	fault(c.GiveUpsMax < 1, "%d jobs given up in a poll, must be at least 1", c.GiveUpsMax)
+	fault(c.FailuresMax > FailuresCap, "the limit on a job's failures is %d, must be at most %d", c.FailuresMax, FailuresCap)
+	fault(c.GiveUpAfter < 0, "the time before a failed job is given up is %v, must not be negative", c.GiveUpAfter)
+	fault(c.GiveUpsMax < 1, "the limit on jobs given up per poll is %d, must be at least 1", c.GiveUpsMax)
 	fault(c.BackoffMin <= 0, "back-off of %v, must be positive", c.BackoffMin)
 	fault(c.BackoffMax < c.BackoffMin, "longest back-off %v is below the shortest, %v", c.BackoffMax, c.BackoffMin)
-	fault(c.PollJobsMax < 1, "%d jobs in a poll, must be at least 1", c.PollJobsMax)
+	fault(c.PollJobsMax < 1, "the limit on jobs per poll is %d, must be at least 1", c.PollJobsMax)
 	return errors.Join(faults...)
 }
 

@@ -141,10 +141,10 @@ func checkResult(plan compaction.Job, result *metastorev1.CompactedBlocks) error
 	}
 	sources := result.GetSourceBlocks()
 	if len(sources.GetBlocks()) == 0 {
-		return errors.New("new blocks without sources")
+		return errors.New("the result has new blocks, but no source blocks")
 	}
 	if sources.GetTenant() != plan.Tenant || sources.GetShard() != plan.Shard {
-		return fmt.Errorf("sources of tenant %.64q, shard %d", sources.GetTenant(), sources.GetShard())
+		return fmt.Errorf("the source blocks have tenant %.64q and shard %d, which do not match the job", sources.GetTenant(), sources.GetShard())
 	}
 	if foreign := without(sources.GetBlocks(), plan.Sources); len(foreign) > 0 {
 		return fmt.Errorf("source %.64q is not one of the job's", foreign[0])
@@ -175,11 +175,11 @@ func checkBlock(plan compaction.Job, block *metastorev1.BlockMeta) error {
 	}
 	switch {
 	case block.GetShard() != plan.Shard:
-		return fmt.Errorf("new block %s has shard %d", block.GetId(), block.GetShard())
+		return fmt.Errorf("new block %s has shard %d, which does not match the job", block.GetId(), block.GetShard())
 	case block.GetCompactionLevel() != plan.Level+1:
-		return fmt.Errorf("new block %s has level %d", block.GetId(), block.GetCompactionLevel())
+		return fmt.Errorf("new block %s has level %d, which does not match the job", block.GetId(), block.GetCompactionLevel())
 	case plan.Tenant != "" && block.TenantName() != plan.Tenant:
-		return fmt.Errorf("new block %s has tenant %.64q", block.GetId(), block.TenantName())
+		return fmt.Errorf("new block %s has tenant %.64q, which does not match the job", block.GetId(), block.TenantName())
 	case block.TenantName() == plan.Tenant && slices.Contains(plan.Sources, block.GetId()):
 		return fmt.Errorf("new block %s has the id of a source", block.GetId())
 	}

@@ -54,11 +54,11 @@ func (t *Tables) check(d schedule.Decision) error {
 			return fmt.Errorf("job %s exists", job.Name)
 		}
 		if !t.holds(job) {
-			return fmt.Errorf("sources of job %s are not there", job.Name)
+			return fmt.Errorf("the source blocks of job %s are no longer queued", job.Name)
 		}
 		for _, name := range job.Tombstones {
 			if !slices.ContainsFunc(t.free.rows, func(free compaction.Tombstone) bool { return free.Name == name }) {
-				return fmt.Errorf("tombstone %s is not free", name)
+				return fmt.Errorf("tombstone %s is missing or already attached to a job", name)
 			}
 		}
 	}

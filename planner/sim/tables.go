@@ -109,7 +109,7 @@ func (t *Tables) OldestKeys(level uint32) iter.Seq2[compaction.Key, error] {
 func (t *Tables) FullKeys(level uint32, blocksMin int, from planner.Time) iter.Seq2[compaction.Key, error] {
 	if blocksMin != t.levels[level].BlocksMax {
 		return func(yield func(compaction.Key, error) bool) {
-			yield(compaction.Key{}, fmt.Errorf("full keys are kept for %d blocks, not %d", t.levels[level].BlocksMax, blocksMin))
+			yield(compaction.Key{}, fmt.Errorf("full queues are indexed for a threshold of %d blocks, not %d", t.levels[level].BlocksMax, blocksMin))
 		}
 	}
 	at, _ := t.full[level].find(compaction.Key{Oldest: from})

@@ -48,7 +48,7 @@ func (w *witness) added(id string, level uint32) {
 func (w *witness) applied(d schedule.Decision, jobs int) error {
 	for _, grant := range d.Renew {
 		if held := w.grants[grant.Was.Name]; held.token != grant.Token {
-			return fmt.Errorf("two holders: job %s is renewed for token %d, held by %d", grant.Was.Name, grant.Token, held.token)
+			return fmt.Errorf("two holders: job %s is renewed for token %d, but its owner has token %d", grant.Was.Name, grant.Token, held.token)
 		}
 		w.grants[grant.Was.Name] = holder{grant.Token, grant.ExpiresAt}
 	}
@@ -72,7 +72,7 @@ func (w *witness) applied(d schedule.Decision, jobs int) error {
 	}
 	for _, up := range d.GiveUp {
 		if held, found := w.grants[up.Was.Name]; found && held.expiresAt >= d.Now && up.Reason.Code != planner.BadResult {
-			return fmt.Errorf("two holders: job %s is taken apart, leased until %v", up.Was.Name, held.expiresAt)
+			return fmt.Errorf("two holders: job %s is given up, although it is leased until %v", up.Was.Name, held.expiresAt)
 		}
 		delete(w.grants, up.Was.Name)
 	}
@@ -97,10 +97,11 @@ func (w *witness) applied(d schedule.Decision, jobs int) error {
 func (w *witness) assigned(now planner.Time, grant schedule.Grant) error {
 	name := grant.Was.Name
 	if held, found := w.grants[name]; found && held.expiresAt >= now {
-		return fmt.Errorf("two holders: job %s is assigned at %v, leased until %v", name, now, held.expiresAt)
+		return fmt.Errorf("two holders: job %s is assigned at %v, although it is leased until %v", name, now, held.expiresAt)
 	}
 	if grant.Token <= w.tokens[name] || grant.Token <= w.token {
-		return fmt.Errorf("token repeated: job %s gets %d, had %d; the last was %d", name, grant.Token, w.tokens[name], w.token)
+		return fmt.Errorf("token repeated: job %s gets token %d; its previous token was %d, and the last token issued was %d",
+			name, grant.Token, w.tokens[name], w.token)
 	}
 	w.tokens[name], w.token = grant.Token, grant.Token
 	w.grants[name] = holder{grant.Token, grant.ExpiresAt}
@@ -139,17 +140,17 @@ func (w *witness) state() error {
 			return fmt.Errorf("two jobs: block %s is in %d jobs", id, inJobs[id])
 		}
 		if elsewhere[id] > 0 {
-			return fmt.Errorf("two jobs: block %s is in a job and waits for another", id)
+			return fmt.Errorf("two jobs: block %s is in a job, and is also waiting for another job", id)
 		}
 	}
 	for id := range w.waiting {
 		if inJobs[id]+elsewhere[id] != 1 {
-			return fmt.Errorf("forgotten: block %s is in %d jobs and waits %d times", id, inJobs[id], elsewhere[id])
+			return fmt.Errorf("forgotten: block %s is in %d jobs and in %d queues or batches, but should be in exactly one", id, inJobs[id], elsewhere[id])
 		}
 	}
 	for name := range w.made {
 		if tombstones[name] != 1 {
-			return fmt.Errorf("tombstone lost: %s is held %d times", name, tombstones[name])
+			return fmt.Errorf("tombstone lost: %s exists %d times, but should exist once", name, tombstones[name])
 		}
 	}
 	return nil
@@ -189,7 +190,7 @@ func (w *witness) fenced(d schedule.Decision, request schedule.Request) error {
 			return update.Name == ref.Name && update.Token == state.Token
 		})
 		if !owned || state.Status != schedule.InProgress {
-			return fmt.Errorf("two holders: a report about job %s counts, but not from its owner", ref.Name)
+			return fmt.Errorf("two holders: a report about job %s was accepted from a worker that does not own it", ref.Name)
 		}
 	}
 	return nil
@@ -207,13 +208,13 @@ func (w *witness) priorities(d schedule.Decision, changed map[string]bool) error
 	}
 	for _, grant := range d.Assign {
 		if !slices.ContainsFunc(could, func(job schedule.Job) bool { return job.Name == grant.Was.Name }) {
-			return fmt.Errorf("two holders: job %s is assigned, but not free", grant.Was.Name)
+			return fmt.Errorf("two holders: job %s was assigned, although it was not available for assignment", grant.Was.Name)
 		}
 	}
 	slices.SortFunc(could, compareJobs)
 	could = could[:min(len(could), d.Slots)]
 	if len(could) != len(d.Assign) {
-		return fmt.Errorf("no progress: %d jobs assigned of %d that could be", len(d.Assign), len(could))
+		return fmt.Errorf("no progress: only %d jobs were assigned, although %d could have been", len(d.Assign), len(could))
 	}
 	for i, job := range could {
 		if got := d.Assign[i].Was.Name; got != job.Name {

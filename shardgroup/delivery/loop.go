@@ -260,11 +260,11 @@ var (
 	// ErrInvalid means that the destination will never accept the batch.
 	ErrInvalid = errors.New("the destination rejected the transfers as invalid")
 	// ErrGap means that the destination lacks an earlier transfer of the chain, which the outbox no longer holds.
-	ErrGap = errors.New("the destination lacks transfers that it had accepted: was it rewound?")
+	ErrGap = errors.New("the destination lacks transfers that it had accepted: was it reset to an older state?")
 	// ErrIncarnation means that the destination has accepted transfers from a newer incarnation of the stream.
 	ErrIncarnation = errors.New("the destination knows a newer incarnation of the stream")
 	// ErrBroken means that the blocks of a transfer cannot be read from the outbox.
-	ErrBroken = errors.New("the outbox is broken")
+	ErrBroken = errors.New("a transfer cannot be read from the outbox")
 	// ErrUnrouted means that the range of the chain's tenant is unknown.
 	ErrUnrouted = errors.New("no range is known for the tenant")
 )

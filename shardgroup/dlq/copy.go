@@ -42,7 +42,7 @@ type smallFooters struct{ objects.Bucket }
 
 func (s smallFooters) GetRange(ctx context.Context, name string, offset, length int64) ([]byte, int64, error) {
 	if length > metastorev1.MaxBlockBytes {
-		return nil, 0, fmt.Errorf("%s: %w: it would be %d bytes long", name, blockobject.ErrFooter, length)
+		return nil, 0, fmt.Errorf("%s: %w: its stated length of %d bytes is too large", name, blockobject.ErrFooter, length)
 	}
 	return s.Bucket.GetRange(ctx, name, offset, length)
 }

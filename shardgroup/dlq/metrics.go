@@ -43,7 +43,7 @@ func newMetrics(r *Recovery) *metrics {
 			Name: "skerry_dlq_entries_in_progress", Help: "Dead letters that are being recovered.",
 		}),
 		footers: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_dlq_footers_used_total", Help: "Unreadable dead letters that were recovered from the metadata in the object's footer.",
+			Name: "skerry_dlq_footers_used_total", Help: "Unreadable dead letters that were recovered using the copy of the metadata in the block's object.",
 		}),
 		deletesFailed: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_dlq_failed_deletes_total", Help: "Dead letters that were recovered, but not deleted. If it grows, check the node's delete permission.",

@@ -143,7 +143,7 @@ func (f Folders) Retry(ctx context.Context, keys []string, after string, dryRun 
 func (f Folders) Purge(ctx context.Context, keys []string, after string, dryRun bool) (Done, error) {
 	return f.change(ctx, keys, after, func(name string) (int64, error) {
 		if strings.HasPrefix(name, Prefix) {
-			return 0, fmt.Errorf("only rejected entries, below %s, are purged", RejectedPrefix)
+			return 0, fmt.Errorf("only rejected entries, whose keys start with %s, can be purged", RejectedPrefix)
 		}
 		size, err := f.size(ctx, name)
 		if err != nil || dryRun {

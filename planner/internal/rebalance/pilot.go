@@ -113,7 +113,7 @@ func (p *Pilot) holdsBack(c Cluster) string {
 	lately := func(at int64) bool { return c.Now.Sub(planner.Time(at)).Abs() < rest }
 	switch {
 	case c.Map.GetCluster().GetRestoration().Open():
-		return "the cluster was restored: skerry rebuild comes first"
+		return "the cluster was restored: run skerry rebuild first"
 	case c.Busy:
 		return "waiting for replicas to catch up, or for a group to be removed"
 	case p.plan.spreads: // urgent: the stream groups are near their limit of AddBlock calls per second
@@ -121,7 +121,7 @@ func (p *Pilot) holdsBack(c Cluster) string {
 	case p.plan.GetResizes() && c.mixedReleases():
 		// If a node of an earlier release became the directory's leader, it would create no groups, and would move the streams
 		// back into fewer groups.
-		return "nodes run different releases: the number of groups changes once all run the same"
+		return "nodes run different releases: the number of groups will not change until all run the same release"
 	case c.Rebalance.GetState() == clusterv1.Rebalance_STATE_STOPPED && lately(c.Rebalance.GetEndedAt()):
 		return fmt.Sprintf("the last rebalance was stopped less than %s ago", rest)
 	case len(p.plan.GetCreatedGroups())+len(p.plan.GetRemovedGroups()) > 0: // nodes joined or left, so this is not a load fluctuation
@@ -224,7 +224,7 @@ func (p *Pilot) Status(c Cluster) (*nodev1.RebalanceStatus, []*nodev1.Finding) {
 		status.Stages, status.Waits = progress.stages, progress.waits
 	}
 	if c.unplanned() {
-		status.Waits = "its plan is made once all groups are ready and their load is measured"
+		status.Waits = "it will be planned once all groups are ready and their load is measured"
 	}
 	if p.advises(c) {
 		status.AdvisedMoves = uint32(len(p.plan.GetMoves()))
@@ -264,7 +264,7 @@ func (p *Pilot) findings(c Cluster, waits string) (all []*nodev1.Finding) {
 			"too few groups leave nodes without their share of the work, and too many make each query cost more", command("skerry rebalance start -wait"))
 	case p.advises(c):
 		find(info, "groups-uneven", "cluster", p.plan.reason(),
-			fmt.Sprintf("a rebalance would take the skew of load from %.2f to %.2f, and that of size from %.2f to %.2f",
+			fmt.Sprintf("a rebalance would change the load skew from %.2f to %.2f, and the size skew from %.2f to %.2f",
 				p.plan.Before.Load, p.plan.After.Load, p.plan.Before.Size, p.plan.After.Size), command("skerry rebalance plan, then skerry rebalance start"))
 	}
 	return all

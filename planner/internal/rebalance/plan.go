@@ -289,7 +289,7 @@ func (c Cluster) Outdated(plan *nodev1.RebalancePlan, older *clusterv1.RangeMap,
 	today := &nodev1.RebalancePlan{RemovedGroups: plan.GetRemovedGroups()}
 	c.predict(today, slices.Concat(atoms[streams], atoms[tenants]))
 	if worse := today.After.Load; worse > today.Before.Load && worse > (1+tolerance)*plan.GetAfter().GetLoad() {
-		return fmt.Errorf("the load has changed: its skew would go from %.2f to %.2f", today.Before.Load, worse)
+		return fmt.Errorf("the load has changed: the plan would now change the load skew from %.2f to %.2f", today.Before.Load, worse)
 	}
 	return nil
 }
