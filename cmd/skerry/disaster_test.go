@@ -49,7 +49,7 @@ func disasterOfAllDisks(t *testing.T) {
 	s.push(22)
 	s.says(0, "saved and read back", "backup", "-to", s.path("backups"))
 	old := s.layout().GetCluster().GetClusterId()
-	wantExit(t, 1, "only into a new one", "init", "-nodes", s.addresses(), "-restore", s.path("backups"))
+	wantExit(t, 1, "only into a new cluster", "init", "-nodes", s.addresses(), "-restore", s.path("backups"))
 	late := s.moveOn()
 	s.lose(0, 1, 2)
 	for _, n := range s.nodes {
@@ -123,7 +123,7 @@ func disasterOfTwoNodes(t *testing.T) {
 	s.lose(1)
 	left.start()
 	s.nodes[1].start()
-	s.says(2, `(?s)does not answer.*May be missing.*add -confirm `+old, recovery...)
+	s.says(2, `(?s)does not answer.*LOG ENTRY may be missing.*add -confirm `+old, recovery...)
 	wantExit(t, 2, "and this cluster is "+old, append(recovery, "-from", router.grpc, "-confirm", "another")...)
 	router.kill()
 	wantExit(t, 0, "skerry rebuild -since", append(recovery, "-confirm", old)...)
@@ -186,7 +186,7 @@ func disasterOfAGroup(t *testing.T, tenant string, takeOver bool) {
 	s.awaitTransfers()
 	s.lose(lost...)
 	left.start()
-	s.says(2, `(?s)May be missing.*(is LOST.*){2}add -confirm`, recovery...)
+	s.says(2, `(?s)LOG ENTRY may be missing.*(is LOST.*){2}add -confirm`, recovery...)
 	recovery = append(recovery, "-confirm", m.Proto().GetCluster().GetClusterId())
 	if !takeOver {
 		s.says(0, "new: group 4", recovery...)

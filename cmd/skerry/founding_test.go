@@ -164,7 +164,7 @@ func TestInitRefusals(t *testing.T) {
 		"same node address": {func(n []*routertest.WaitingNode) { n[1].Says.Node.ApiAddress = n[0].Says.Node.ApiAddress },
 			"both advertise the address"},
 		"copied folder": {func(n []*routertest.WaitingNode) { n[1].Says.Node.NodeId = n[0].Says.Node.NodeId },
-			"none copied from another"},
+			"not a copy of another node's"},
 		"no identity":     {func(n []*routertest.WaitingNode) { n[1].Says.Node = nil }, "did not report its id and addresses"},
 		"a newer release": {func(n []*routertest.WaitingNode) { n[1].Says.Node.MinFormat = 9 }, "install the same release everywhere"},
 	} {

@@ -281,7 +281,7 @@ func TestMirrorBack(t *testing.T) {
 	s.wantNoJobs()
 	mirror.passes()
 	mirror.interrupt()
-	mirror.exits(0, "the mirror stays in force")
+	mirror.exits(0, "the switch is not finished")
 	s.wantSameIndex()
 
 	s.add(s.skerry, s.segment(72*time.Hour, "new"))
@@ -306,7 +306,7 @@ func TestMirrorBackNoticesWorkersOnTheTarget(t *testing.T) {
 	mirror := s.start("mirror")
 	mirror.passes()
 	s.worker(s.stock.store).work(waiting)
-	mirror.exits(1, "compaction-workers are connected to it")
+	mirror.exits(1, "compaction-workers are connected to that metastore")
 }
 
 // TestMirrorDistrustsAnEmptiedSource tests the invariant source-never-shrinks.
@@ -319,7 +319,7 @@ func TestMirrorDistrustsAnEmptiedSource(t *testing.T) {
 	mirror.exits(0, "2 blocks added")
 	empty := startStock(t)
 	empty.commitIndex.Store(0)
-	s.start("mirror", "-from", empty.addresses).exits(1, "has lost its data or is another one")
+	s.start("mirror", "-from", empty.addresses).exits(1, "has lost its data or is a different metastore")
 	s.wantSameIndex()
 }
 
@@ -366,7 +366,7 @@ func TestMirrorRefusals(t *testing.T) {
 	s.start("mirror", "-from", down.addresses, "-timeout", "2s").exits(1, "is Pyroscope's metastore running")
 	s.start("mirror", "-storage.filesystem.dir", filepath.Join(s.folder, "blocks")).exits(1, "has no blocks")
 	s.start("mirror", "-storage.filesystem.dir", elsewhere, "-timeout", "5s").exits(1, "give them the same -storage settings")
-	s.start("mirror finish").exits(1, "no mirror is in force")
+	s.start("mirror finish").exits(1, "no mirror is active")
 	for _, folder := range []string{s.folder, elsewhere} {
 		records, err := filepath.Glob(filepath.Join(folder, "skerry-*"))
 		if err != nil || len(records) > 0 || s.skerry.blocksHeld() > 0 || len(s.skerry.paused()) > 0 {

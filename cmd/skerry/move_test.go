@@ -31,7 +31,7 @@ func TestMoveRange(t *testing.T) {
 	r.want(t, "ranges move 1 -to 3 -wait -actor me -reason hot", exitOK, "range 1 goes from group 2 to group 3\ndone\n")
 	for _, want := range []string{
 		"operation 8: copying, 25% of 4.0 MiB, 1.0 MiB/s, 3s left", "operation 8: copying, 25% of 4.0 MiB; waiting: group 3 has no leader?",
-		"operation 8: the range is in its new group; the old one removes its data",
+		"operation 8: the range is in its new group; the old group is removing its copy of the data",
 	} {
 		if !strings.Contains(r.screen.String(), output.ClearLine+want+output.ClearLine) {
 			t.Errorf("no %q in %q", want, r.screen.String())

@@ -114,7 +114,7 @@ func TestCheckBucket(t *testing.T) {
 	faults.Inject(s3Says("GET PUT DELETE", 403, "AccessDenied"))
 	check(t.Context(), 1, 0, "s3:ListBucket", "s3:GetObject", "s3:PutObject", "s3:DeleteObject")
 	faults.Inject(s3Says("GET", 404, "NoSuchBucket"))
-	check(t.Context(), 1, 0, "bucket-missing", "fails at: list\n")
+	check(t.Context(), 1, 0, "bucket-missing", "operations failed: list\n")
 	interrupted, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
 	faults.Inject(func(r *http.Request) objectstest.Fault {

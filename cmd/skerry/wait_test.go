@@ -158,7 +158,7 @@ func TestFinalizeWithAnOldNode(t *testing.T) {
 	r := newFakeRun(t)
 	old := r.cluster.State.Map.Nodes[1]
 	old.MaxFormat = 1
-	for alive, want := range map[bool]string{true: "restart it with the new one", false: "skerry replace " + old.GetNodeId()} {
+	for alive, want := range map[bool]string{true: "restart it with the new release", false: "skerry replace " + old.GetNodeId()} {
 		cluster.State{ClusterStateResponse: r.cluster.State}.Live(old.GetNodeId()).Alive = alive
 		for _, line := range []string{"upgrade finalize", "upgrade finalize -force"} {
 			if code := r.run(t.Context(), line); code != exitFailure || !strings.Contains(r.screen.String(), want) {

@@ -48,7 +48,7 @@ var Families = map[string]string{
 	"upgrade":    "complete an upgrade",
 	"dlq":        "dead letters",
 	"bench":      "run benchmarks",
-	"inspect":    "a stopped node's store",
+	"inspect":    "examine a stopped node's store",
 }
 
 // Overview writes the list of all commands.

@@ -134,7 +134,7 @@ func ipAddress(v *string) func() error {
 // dialled checks an address that this process dials.
 func dialled(address string) error {
 	if err := dialAddress(&address)(); err != nil {
-		return fmt.Errorf("%q: want HOST:PORT of a node, as it is given to -node.address there", address)
+		return fmt.Errorf("%q: want HOST:PORT of a node, the value of its -node.address", address)
 	}
 	return nil
 }
@@ -152,7 +152,7 @@ func eachDialled(v *[]string) func() error {
 				return err
 			}
 			if slices.Contains((*v)[:i], address) {
-				return fmt.Errorf("%q is there twice", address)
+				return fmt.Errorf("%q is listed twice", address)
 			}
 		}
 		return nil

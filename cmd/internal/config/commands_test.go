@@ -82,7 +82,7 @@ func TestClusterAddresses(t *testing.T) {
 		"-raft.address h:0":            "want a host and a port",
 		"-node.advertise-address :1":   `node.advertise-address is ":1": want a host and a port`,
 		"-join a:1,,b:2":               "empty part between the commas",
-		"-join a:1,b:2,a:1":            `"a:1" is there twice`,
+		"-join a:1,b:2,a:1":            `"a:1" is listed twice`,
 		"-join a":                      `"a": want HOST:PORT of a node`,
 		"-node.address 127.0.0.1:9099": "node.address and raft.address are all",
 		"-raft.address :9099 -raft.advertise-address n1:9099":         "",

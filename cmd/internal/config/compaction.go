@@ -78,8 +78,8 @@ func (r Retention) Doubt() string {
 	if r.Period <= 0 || r.Period >= retention.PartitionDuration || r.Interval == 0 {
 		return ""
 	}
-	return fmt.Sprintf("retention-period is %s, shorter than a partition of 6h, so it waits for skerry retention approve: "+
-		"m are minutes; write days, as in 90d, or 0 for ever", r.Period)
+	return fmt.Sprintf("retention-period is %s, shorter than a partition of 6h, so nothing is removed until you run skerry retention approve: "+
+		"the unit m means minutes, not months; write days, as in 90d, or 0 to keep data forever", r.Period)
 }
 
 func (r *Retention) settings() settings {
@@ -92,8 +92,8 @@ func (r *Retention) settings() settings {
 		{"metastore.index.cleanup-grace-period", "DURATION",
 			"how long a partition is kept after all its data is past its retention period, for profiles that arrive late",
 			(*duration)(&r.Grace), between(&r.Grace, 0, century)},
-		{"runtime-config.file", "FILE", "YAML file with limits of single tenants (overrides: {TENANT: {retention_period: 31d}}), " +
-			"read again when it changes; of several, with commas between them, later ones win; empty for none",
+		{"runtime-config.file", "FILE", "YAML file with per-tenant limits (overrides: {TENANT: {retention_period: 31d}}), " +
+			"read again when it changes; several files may be comma separated, and later ones override earlier ones; empty for none",
 			(*fileList)(&r.OverridesFile), optional(&r.OverridesFile, localFiles)},
 		{"runtime-config.reload-period", "DURATION", "how often to check the file of -runtime-config.file for changes, 1s to 10m",
 			(*duration)(&r.OverridesReload), between(&r.OverridesReload, time.Second, 10*time.Minute)},
@@ -109,7 +109,7 @@ func localFiles(v *string) func() error {
 			case path == "":
 				return errors.New("there is an empty part between the commas")
 			case strings.HasPrefix(path, "http://"), strings.HasPrefix(path, "https://"):
-				return errors.New("overrides cannot be fetched from an address: keep a copy in a file, and name that")
+				return errors.New("overrides cannot be fetched from a URL: save a copy in a local file, and give its path")
 			case i == overridesFilesMax:
 				return fmt.Errorf("want at most %d files", overridesFilesMax)
 			}

@@ -27,7 +27,7 @@ func expand(text string, env func(string) (string, bool)) (string, error) {
 		case strings.HasPrefix(text, "${"):
 			reference, rest, closed := cutReference(text[2:])
 			if !closed {
-				return "", errors.New("${ has no }; write $${ for a literal one")
+				return "", errors.New("${ has no closing }; write $${ for a literal ${")
 			}
 			inserted, err := lookUp(reference, env)
 			if err != nil {

@@ -115,11 +115,11 @@ func (n *Node) cluster() settings {
 	return settings{
 		{"node.address", "HOST:PORT", "where to serve the APIs for routers, other nodes and operators; port 0 picks a free one",
 			(*text)(&n.NodeAddress), both(listenAddress(&n.NodeAddress), reachable(&n.NodeAddress, &n.NodeAdvertiseAddress, "node.advertise-address"))},
-		{"node.advertise-address", "HOST:PORT", "how others reach -node.address, if under another address",
+		{"node.advertise-address", "HOST:PORT", "address at which other processes reach -node.address, if it is different",
 			(*text)(&n.NodeAdvertiseAddress), optional(&n.NodeAdvertiseAddress, dialAddress)},
 		{"raft.address", "HOST:PORT", "where to serve Raft",
 			(*text)(&n.RaftAddress), raftAddress(n)},
-		{"raft.advertise-address", "HOST:PORT", "how other nodes reach -raft.address, if under another address",
+		{"raft.advertise-address", "HOST:PORT", "address at which other nodes reach -raft.address, if it is different",
 			(*text)(&n.RaftAdvertiseAddress), optional(&n.RaftAdvertiseAddress, dialAddress)},
 		{"node.advertise-ip", "IP", "IP address that the advertised host names resolve to; other nodes use it until their DNS is up to date",
 			(*text)(&n.AdvertiseIP), optional(&n.AdvertiseIP, ipAddress)},
@@ -129,7 +129,8 @@ func (n *Node) cluster() settings {
 // leaving returns the settings for stopping, and for rejoining after a removal.
 func (n *Node) leaving() settings {
 	return settings{
-		{"rejoin-after", "DURATION", "if the cluster removed this node at least this long ago, set its old data aside and join as a new node; 0: end the process",
+		{"rejoin-after", "DURATION", "if the cluster removed this node at least this long ago, set its old data aside and join as a new node; " +
+			"0 turns this off, so the process exits instead",
 			(*duration)(&n.RejoinAfter), between(&n.RejoinAfter, 0, 30*24*time.Hour)},
 		{"rejoin-unless", "FILE",
 			"if the cluster removed this node and this file does not exist, join as a new node at once; the process creates the file when it is ready",
@@ -141,7 +142,8 @@ func (n *Node) leaving() settings {
 
 func (n *Node) zone() settings {
 	return settings{
-		{"zone", "ZONE", "failure domain of the process, such as a data centre or a rack: replicas are spread over zones, and a router reads in its own",
+		{"zone", "ZONE", "failure domain of the process, such as a data centre or a rack: replicas are spread over zones, " +
+			"and a router prefers to read from replicas in its own zone",
 			(*text)(&n.Zone), zoneName(&n.Zone)},
 	}
 }
@@ -175,11 +177,11 @@ func lessThanLow(d *Disk) func() error {
 
 func (n *Node) node() settings {
 	return settings{
-		{"disk.low-bytes", "BYTES", "free bytes of the disk below which the node refuses new blocks and transfers its leaderships; " +
+		{"disk.low-bytes", "BYTES", "with less free disk space than this, the node refuses new blocks and hands over leadership of its groups; " +
 			"0 is automatic: 2% of the disk, from 256MiB to 5GiB",
 			(*byteCount)(&n.Disk.LowBytes), between(&n.Disk.LowBytes, 0, 1<<50)},
-		{"disk.full-bytes", "BYTES", "free bytes of the disk below which the node suspends its replicas, less than disk.low-bytes; " +
-			"0 is automatic: a quarter of that, at least 64MiB",
+		{"disk.full-bytes", "BYTES", "with less free disk space than this, the node suspends its replicas; must be less than disk.low-bytes; " +
+			"0 is automatic: a quarter of disk.low-bytes, at least 64MiB",
 			(*byteCount)(&n.Disk.FullBytes), lessThanLow(&n.Disk)},
 		{"disk.stall-timeout", "DURATION", "how long a write to the disk may take before the process gives up and exits, 1s to 1h",
 			(*duration)(&n.Disk.StallTimeout), between(&n.Disk.StallTimeout, time.Second, time.Hour)},
@@ -190,7 +192,7 @@ func (n *Node) node() settings {
 		{"store.index-cache-bytes", "BYTES", "memory for cached strings and label sets of the index, shared by all groups; 1MiB or more; " +
 			"0 is automatic: 64MiB, less in a small container",
 			(*byteCount)(&n.IndexCacheBytes), automaticOrBetween(&n.IndexCacheBytes, 1<<20, 1<<50)},
-		{"raft.rtt", "DURATION", "round trip between nodes, in whole milliseconds; elections and heartbeats are multiples of it",
+		{"raft.rtt", "DURATION", "round-trip time between nodes, in whole milliseconds; the election timeout and heartbeat interval are multiples of it",
 			(*duration)(&n.RaftRTT), wholeMilliseconds(&n.RaftRTT, 10*time.Second)},
 		{"limits.max-reads", "N", "concurrent reads in the node's store, 1 to 65536; up to 16 times as many wait, and more are refused",
 			(*number)(&n.ReadsMax), between(&n.ReadsMax, 1, 1<<16)},

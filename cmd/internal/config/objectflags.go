@@ -18,7 +18,7 @@ func ObjectFlags(set *flag.FlagSet) func() (objects.Options, error) {
 	all := o.settings()
 	all.find("storage.filesystem.dir").doc = "folder used as object store; needed with -storage.backend filesystem"
 	all.register(set)
-	file := set.String("config.file", "", "`FILE` YAML file of a node or of Pyroscope, for its storage settings; flags win")
+	file := set.String("config.file", "", "`FILE` read the storage settings from this YAML file of a node or of Pyroscope; flags override it")
 	return func() (objects.Options, error) {
 		var given []string
 		set.Visit(func(f *flag.Flag) { given = append(given, f.Name) })

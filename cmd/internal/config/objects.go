@@ -124,15 +124,16 @@ func (o Objects) whyIdle(name string) string {
 
 func (o *Objects) settings() settings {
 	return slices.Concat(settings{
-		{"storage.backend", "NAME", "object store: filesystem, s3, gcs, azure, swift or cos; a folder is seen by this node alone, unless all nodes mount it",
+		{"storage.backend", "NAME", "object store: filesystem, s3, gcs, azure, swift or cos; with filesystem, only this node sees the folder, " +
+			"unless all nodes mount it",
 			oneOf(&o.Backend, backends...), nil},
 		{"storage.prefix", "PATH", "prefix of all object names, as in Pyroscope's settings; empty for none",
 			(*text)(&o.Prefix), optional(&o.Prefix, cleanPath)},
-		{"storage.filesystem.dir", "DIR", "folder used as object store; empty is the folder objects inside -data-dir",
+		{"storage.filesystem.dir", "DIR", "folder used as object store; empty means the subfolder objects/ of -data-dir",
 			(*text)(&o.ObjectsDir), nil},
 		{"objects.timeout", "DURATION", "how long one attempt at an operation on the bucket may take, 100ms to 10m",
 			(*duration)(&o.ObjectsTimeout), between(&o.ObjectsTimeout, 100*time.Millisecond, 10*time.Minute)},
-		{"objects.max-attempts", "N", "attempts at an operation on the bucket that fails for a temporary reason, 1 to 20",
+		{"objects.max-attempts", "N", "maximum attempts for a bucket operation that fails with a temporary error, 1 to 20",
 			(*number)(&o.ObjectsAttempts), between(&o.ObjectsAttempts, 1, 20)},
 	}, o.s3Settings(), o.gcsSettings(), o.azureSettings(), o.swiftSettings(), o.cosSettings())
 }
@@ -165,7 +166,7 @@ func (o *Objects) neededBy(backend string, v *string, check func(*string) func()
 func hostOnly(v *string) func() error {
 	return func() error {
 		if strings.Contains(*v, "/") {
-			return errors.New("want HOST or HOST:PORT without https:// (HTTP is -storage.s3.insecure)")
+			return errors.New("want HOST or HOST:PORT without https:// (for plain HTTP, set -storage.s3.insecure)")
 		}
 		return nil
 	}
@@ -210,7 +211,7 @@ func (v *secret) String() string {
 func notHidden(v *string) func() error {
 	return func() error {
 		if *v == hidden {
-			return errors.New("want the secret itself: -print-config does not show it")
+			return errors.New("want the secret itself, not the placeholder that -print-config shows instead of it")
 		}
 		return nil
 	}

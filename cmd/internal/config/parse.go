@@ -17,7 +17,7 @@ var ErrPrinted = errors.New("printed what was asked for")
 var help = map[Command]string{
 	CommandServe: `Run everything in one process: a node with all groups, and a router. An empty
 data folder becomes a new cluster of one node, which others can join later:
-skerry node -join with the address of -node.address here.
+start them with skerry node -join, and give this process's -node.address.
 `,
 	CommandNode: `Run a node of a cluster. With -grpc.address it serves the public API, too. It
 never creates a cluster: a new node joins the one found by -join, or waits for:
@@ -33,7 +33,7 @@ Settings come from flags, then from the file of -config.file, then from the
 defaults below. The file is YAML; the keys are the flags' names, nested or
 dotted (log: {level: ...} or log.level: ...). Its values may hold
 ${NAME} and ${NAME:-default}, replaced from the environment; $${ is a literal ${.
-Pyroscope's own file is taken, too; see: skerry config check -help
+Pyroscope's own config file is accepted, too; see: skerry config check -help
 
 `
 

@@ -59,7 +59,7 @@ func (t TLS) validate() []error {
 		faults = append(faults, errors.New("TLS needs tls.cert-file and tls.key-file: set them, or leave out tls.ca-file and tls.require-client-cert"))
 	}
 	if t.RequireClientCert && t.CAFile == "" {
-		faults = append(faults, errors.New("tls.require-client-cert needs tls.ca-file: who may sign the certificates of callers"))
+		faults = append(faults, errors.New("tls.require-client-cert needs tls.ca-file, which lists the CAs that may sign client certificates"))
 	}
 	return faults
 }
@@ -81,7 +81,8 @@ func (p *Process) process() settings {
 		{"http.page-details", "WHO", "who sees tenant names, queries and settings on the status page without -auth.file: localhost or everybody",
 			oneOf(&p.PageDetails, PageDetailsLocal, PageDetailsEverybody), nil},
 		{"admin.address", "HOST:PORT",
-			"a port of its own for the admin API; empty serves it on -node.address, and on -grpc.address if that is on loopback or -auth.file is set",
+			"separate address for the admin API; if empty, that API is served on -node.address, " +
+				"and also on -grpc.address if that is on loopback or -auth.file is set",
 			(*text)(&p.AdminAddress), optional(&p.AdminAddress, listenAddress)},
 		{"dial.local-ip", "IP", "local address for connections to other processes; empty lets the system choose",
 			(*text)(&p.LocalIP), optional(&p.LocalIP, ipAddress)},
@@ -89,9 +90,9 @@ func (p *Process) process() settings {
 			(*text)(&p.TLS.CertFile), nil},
 		{"tls.key-file", "FILE", "PEM private key for -tls.cert-file",
 			(*text)(&p.TLS.KeyFile), nil},
-		{"tls.ca-file", "FILE", "PEM certificates of the authorities that sign others' certificates; empty for the system's; with TLS, nodes need it",
+		{"tls.ca-file", "FILE", "PEM file with the CAs that sign peers' certificates; empty uses the system's CAs; required on nodes that use TLS",
 			(*text)(&p.TLS.CAFile), nil},
-		{"tls.require-client-cert", "BOOL", "reject callers without a certificate signed by -tls.ca-file; not on -http.address",
+		{"tls.require-client-cert", "BOOL", "reject callers without a certificate signed by -tls.ca-file; does not apply to -http.address",
 			(*toggle)(&p.TLS.RequireClientCert), nil},
 		{"auth.file", "FILE", "YAML file that says who may do what, by tokens and certificates; read again when it changes; empty lets everybody do everything",
 			(*text)(&p.AccessFile), nil},
@@ -104,7 +105,7 @@ func (p *Process) process() settings {
 		{"log.format", "FORMAT", "format of the log: console or json",
 			oneOf(&p.LogFormat, "console", "json"), nil},
 		{"shutdown.delay", "DURATION", "after SIGTERM, keep serving for this long, so that load balancers can remove the process first; " +
-			"a removed node is unready for three times as long before it exits",
+			"a node that was removed from the cluster reports not ready for three times this delay, and then exits",
 			(*duration)(&p.ShutdownDelay), between(&p.ShutdownDelay, 0, time.Hour)},
 		{"shutdown.timeout", "DURATION", "how long a stop may take before it is forced",
 			(*duration)(&p.ShutdownTimeout), between(&p.ShutdownTimeout, time.Millisecond, time.Hour)},

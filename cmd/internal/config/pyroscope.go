@@ -68,9 +68,10 @@ var meaningless = []struct {
 	{"caches are set in bytes, by -store.*", keys("metastore.index", "shard-cache-size block-write-cache-size block-read-cache-size")},
 	{"Skerry sizes the steps of deletion itself", keys("metastore", "index.cleanup-max-partitions cleanupbatchsize cleanupjobminlevel cleanupjobmaxlevel")},
 	{"Skerry always compacts with these values", keys("metastore", "levels cleanupdelay")},
-	{"for Pyroscope's older storage; what counts here is retention_period", []string{"limits.compactor-blocks-retention-period"}},
+	{"for Pyroscope's older storage; Skerry uses retention_period instead", []string{"limits.compactor-blocks-retention-period"}},
 	{"overrides are read from files only", keys("runtime-config", "http-client-timeout http-client-cluster-validation http-client-disable-keep-alives")},
-	{"the environment, ~/.aws/credentials and roles are tried anyway, ~/.aws/config is not", []string{"storage.s3.native-aws-auth-enabled"}},
+	{"the environment, ~/.aws/credentials and roles are always tried for credentials; ~/.aws/config is never read",
+		[]string{"storage.s3.native-aws-auth-enabled"}},
 	{"requests to the bucket are controlled by -objects.timeout and -objects.max-attempts", slices.Concat(
 		keys("storage.s3.http storage.gcs.http storage.cos.http", `idle-conn-timeout response-header-timeout tls-handshake-timeout expect-continue-timeout
 			max-idle-connections max-idle-connections-per-host max-connections-per-host max-idle-conns max-idle-conns-per-host max-conns-per-host`),
@@ -102,7 +103,7 @@ func whyRefused(name string, value *yaml.Node) string {
 			Import string `yaml:"snapshots_import_dir"`
 		}
 		if value.Decode(&raft) == nil && raft.Import != "" {
-			return "with snapshots_import_dir it would start without that data: remove this key, and run skerry import"
+			return "Skerry does not read snapshots_import_dir, and would start without that data: remove this key, and run skerry import"
 		}
 	case "metastore.cleanupdelay":
 		if delay, err := time.ParseDuration(value.Value); err != nil || delay != plan.TombstoneDelay {

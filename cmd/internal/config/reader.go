@@ -87,11 +87,11 @@ func (r *yamlReader) document(source []byte) error {
 		return err
 	}
 	if err := decoder.Decode(&second); !errors.Is(err, io.EOF) {
-		return fmt.Errorf("line %d: a second document; want one", second.Line)
+		return fmt.Errorf("line %d: the file has a second YAML document; want only one", second.Line)
 	}
 	r.section("", document.Content[0], map[string]bool{})
 	if r.keys > keysMax {
-		return fmt.Errorf("with its aliases (*NAME) the file has more than %d keys: write fewer", keysMax)
+		return fmt.Errorf("the file has more than %d keys after its aliases (*NAME) are expanded: use fewer keys or aliases", keysMax)
 	}
 	return nil
 }
@@ -200,14 +200,14 @@ func (r *yamlReader) set(s *setting, written string, key, node *yaml.Node) {
 		return value, set
 	})
 	if _, conceal := s.value.(*secret); conceal && errors.Is(err, errReference) {
-		err = errors.New("${ is not followed by NAME} or NAME:default}; write $${ for a literal one")
+		err = errors.New("${ is not followed by NAME} or NAME:default}; write $${ for a literal ${")
 	}
 	switch before, twice := r.given[s.name]; {
 	case err != nil:
 		r.fault(node, "%s: %w", written, err)
 	case expanded == "" && slices.Contains(emptyIsUnset, s.name):
 	case twice:
-		r.fault(key, "%s was given on line %d before", s.name, before.line)
+		r.fault(key, "%s was already given on line %d", s.name, before.line)
 	default:
 		r.given[s.name] = from
 		if err := s.value.Set(expanded); err != nil {
@@ -241,7 +241,7 @@ func scalarText(node *yaml.Node) (string, error) {
 		return node.Value, nil
 	}
 	if odd := textfile.OddSpace(node.Value); odd != "" {
-		return "", fmt.Errorf("the value has %s: delete it, or put the value in quotes if it is meant", odd)
+		return "", fmt.Errorf("the value has %s: delete it, or put the value in quotes if the character is intended", odd)
 	}
 	if strings.IndexAny(node.Value, "“”„‘’‚«") == 0 {
 		return "", errors.New(`the value starts with a curly quote, which YAML takes for a letter: write straight quotes (")`)

@@ -53,18 +53,19 @@ func (s *Server) joining() settings {
 
 func (r *Router) router() settings {
 	return settings{
-		{"tenants.allow-delete", "BOOL", "let clients delete tenants through the public API; without -auth.file anyone who reaches it can",
+		{"tenants.allow-delete", "BOOL", "let clients delete tenants through the public API; without -auth.file, anyone who can reach the API can do so",
 			(*toggle)(&r.AllowTenantDeletion), nil},
 		{"limits.max-inflight-requests", "N", "public calls served at a time, 1 to 1048576; four times as many wait, and more are refused",
 			(*number)(&r.InflightRequestsMax), between(&r.InflightRequestsMax, 1, 1<<20)},
-		{"limits.max-connections", "N", "connections to -grpc.address at a time, up to 1048576 and half the limit of open files; " +
-			"when all are in use, idle ones are closed to make room, else new ones are refused; 0 for a quarter of that limit, at most 4096",
+		{"limits.max-connections", "N", "maximum connections to -grpc.address, at most 1048576 and at most half the open-file limit; " +
+			"at the maximum, an idle connection is closed to make room, and if none is idle the new one is refused; " +
+			"0 means a quarter of the open-file limit, at most 4096",
 			(*number)(&r.ConnectionsMax), between(&r.ConnectionsMax, 0, 1<<20)},
 		{"limits.max-answers-bytes", "BYTES", "memory for all responses until clients have received them, 100MiB or more; " +
-			"large responses wait up to a second for it, then are refused; 0 is automatic: 512MiB, less in a small container",
+			"large responses wait up to a second for free memory, then are refused; 0 is automatic: 512MiB, less in a small container",
 			(*byteCount)(&r.AnswersBytesMax), automaticOrBetween(&r.AnswersBytesMax, 100<<20, 1<<50)},
 		{"limits.max-requests-bytes", "BYTES", "memory for all requests on all gRPC ports, 128MiB or more; large requests may fill three quarters of it, " +
-			"and more are refused at once; 0 is automatic: 512MiB, less in a small container",
+			"and further large requests are refused at once; 0 is automatic: 512MiB, less in a small container",
 			(*byteCount)(&r.RequestsBytesMax), automaticOrBetween(&r.RequestsBytesMax, 128<<20, 1<<50)},
 		{"log.slow-query", "DURATION", "log queries that take this long or longer, with their cost; 0 for never",
 			(*duration)(&r.SlowQuery), between(&r.SlowQuery, 0, 24*time.Hour)},

@@ -105,7 +105,7 @@ func (s Server) Validate() error {
 	}
 	faults = append(faults, s.plaintextTokens()...)
 	if s.HasNode() && s.AuditFile != "" && filepath.Clean(s.AuditFile) == filepath.Clean(s.DataDir) {
-		faults = append(faults, fmt.Errorf("audit.file and data-dir are both %q: want a file for the one, and a folder for the other", s.AuditFile))
+		faults = append(faults, fmt.Errorf("audit.file and data-dir are both %q: audit.file must be a file, and data-dir a folder", s.AuditFile))
 	}
 	listeners := map[string]string{}
 	for name, address := range map[string]string{

@@ -64,7 +64,7 @@ func (s *Spread) settings() settings {
 	const prefix = "adaptive-placement."
 	return settings{
 		{prefix + "enabled", "WORD", "write rules for Pyroscope's distributors into the object store: " +
-			"over how many shards to spread each dataset; auto does if a bucket or -storage.filesystem.dir is set; " +
+			"they say over how many shards to spread each dataset; auto means true if a bucket or -storage.filesystem.dir is set; " +
 			"set false while Pyroscope's own metastore writes them",
 			oneOf(&s.Enabled, auto, "true", "false"), nil},
 		{prefix + "placement-rules-update-interval", "DURATION", "time between two updates of the rules, 1s to 10m",
@@ -73,29 +73,30 @@ func (s *Spread) settings() settings {
 			(*duration)(&s.Rules.RulesRetention), between(&s.Rules.RulesRetention, time.Second, day)},
 		{prefix + "stats-confidence-period", "DURATION", "how long a new leader collects usage before it writes rules",
 			(*duration)(&s.Confidence), between(&s.Confidence, 0, day)},
-		{prefix + "stats-aggregation-window", "DURATION", "half-life of the rates that rules follow",
+		{prefix + "stats-aggregation-window", "DURATION", "half-life of the moving averages of data rates, from which the rules are computed",
 			(*duration)(&s.Rules.Window), between(&s.Rules.Window, 0, day)},
 		{prefix + "stats-retention-period", "DURATION", "how long to keep the rate of a shard that no longer receives anything",
 			(*duration)(&s.Rules.StatsRetention), between(&s.Rules.StatsRetention, time.Second, day)},
 		{prefix + "std-dev", "WORD", "how dynamic load balancing measures the deviation between shards; " +
-			"pyroscope divides it by the update interval in seconds, as Pyroscope does, so hardly any dataset becomes round-robin; " +
-			"exact makes skewed datasets round-robin for ever",
+			"the value pyroscope divides it by the update interval in seconds, as Pyroscope does, so hardly any dataset becomes round-robin; " +
+			"the value exact makes skewed datasets round-robin permanently",
 			oneOf(&s.StdDev, string(adaptive.AsPyroscope), string(adaptive.Exact)), nil},
 		{prefix + "tenant-shards", "N", "shards that a tenant may be spread over; 0 for no limit",
 			(*number)(&s.TenantShards), between(&s.TenantShards, 0, adaptive.MaxShards)},
-		{"distributor.ingestion-tenant-shard-size", "N", "value of this setting in Pyroscope's distributors: a tenant may use at least as many shards; 0 for none",
+		{"distributor.ingestion-tenant-shard-size", "N", "set this to the same value as in Pyroscope's distributors; " +
+			"each tenant is allowed at least this many shards; 0 for none",
 			(*number)(&s.IngestionTenantShards), between(&s.IngestionTenantShards, 0, adaptive.MaxShards)},
 		{prefix + "load-balancing", "WORD", "how to spread a dataset's series over its shards: dynamic, fingerprint or round-robin",
 			oneOf(&s.Balancing, string(adaptive.Dynamic), string(adaptive.Fingerprint), string(adaptive.RoundRobin)), nil},
-		{prefix + "min-dataset-shards", "N", "fewest shards of a dataset",
+		{prefix + "min-dataset-shards", "N", "minimum number of shards for a dataset",
 			(*number)(&s.MinShards), both(between(&s.MinShards, 0, adaptive.MaxShards), notAbove(&s.MinShards, &s.MaxShards, prefix+"max-dataset-shards"))},
-		{prefix + "max-dataset-shards", "N", "most shards of a dataset",
+		{prefix + "max-dataset-shards", "N", "maximum number of shards for a dataset",
 			(*number)(&s.MaxShards), between(&s.MaxShards, 1, adaptive.MaxShards)},
-		{prefix + "unit-size-bytes", "BYTES", "bytes a second of a dataset that one shard should take; 0 ignores usage",
+		{prefix + "unit-size-bytes", "BYTES", "data rate of a dataset, in bytes per second, that one shard should handle; 0 ignores usage",
 			(*byteCount)(&s.UnitBytes), between(&s.UnitBytes, 0, 1<<50)},
 		{prefix + "burst-window", "DURATION", "a dataset that grows again within this time gets more shards than it needs",
 			(*duration)(&s.Limits.BurstWindow), between(&s.Limits.BurstWindow, 0, 30*day)},
-		{prefix + "decay-window", "DURATION", "a dataset loses shards only after needing fewer for one to two of these windows",
+		{prefix + "decay-window", "DURATION", "a dataset loses shards only after it has needed fewer for between one and two times this duration",
 			(*duration)(&s.Limits.DecayWindow), between(&s.Limits.DecayWindow, 0, 30*day)},
 		{prefix + "export-shard-limit-metrics", "BOOL", "export a metric with the number of shards of each dataset",
 			(*toggle)(&s.ExportLimits), nil},

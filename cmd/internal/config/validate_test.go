@@ -184,7 +184,7 @@ func TestPeriods(t *testing.T) {
 func TestShortRetentionIsDoubted(t *testing.T) {
 	for period, want := range map[time.Duration]bool{0: false, 3 * time.Minute: true, time.Hour: true, 6 * time.Hour: false, 90 * 24 * time.Hour: false} {
 		doubt := Retention{Period: period, Interval: time.Minute}.Doubt()
-		if got := strings.Contains(doubt, "m are minutes"); got != want {
+		if got := strings.Contains(doubt, "m means minutes"); got != want {
 			t.Errorf("%v: %q", period, doubt)
 		}
 		if doubt := (Retention{Period: period}).Doubt(); doubt != "" {

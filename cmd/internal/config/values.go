@@ -160,7 +160,7 @@ func (v *period) Set(s string) error {
 			return fault
 		}
 		if n > uint64((math.MaxInt64-total)/unit.size) {
-			return errors.New("more than 290 years")
+			return errors.New("the period is more than 290 years")
 		}
 		total, rest = total+time.Duration(n)*unit.size, rest[at+1:]
 	}

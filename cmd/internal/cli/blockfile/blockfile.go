@@ -160,7 +160,7 @@ func (b *bare) next() (*metastorev1.BlockMeta, error) {
 		return nil, err
 	}
 	if int64(len(encoded)) > b.limit {
-		return nil, fmt.Errorf("neither framed nor JSON, and over the limit of %d bytes for one block", b.limit)
+		return nil, fmt.Errorf("the file is neither framed nor JSON, and is over the limit of %d bytes for one block", b.limit)
 	}
 	block, err := decode(encoded)
 	if err != nil {

@@ -39,7 +39,7 @@ func ParseBytes(text string) (int64, error) {
 	n.Mul(n, big.NewRat(size, 1))
 	whole := new(big.Int).Quo(n.Num(), n.Denom())
 	if !whole.IsInt64() {
-		return 0, errors.New("more than 2^63 bytes")
+		return 0, errors.New("too large: more than 2^63 bytes")
 	}
 	return whole.Int64(), nil
 }

@@ -100,7 +100,7 @@ func parseOffset(text string) (time.Duration, error) {
 		}
 		rest = rest[len(unit):]
 		if number > int64((math.MaxInt64-total)/size) {
-			return 0, fmt.Errorf("more than %d years", math.MaxInt64/(365*24*time.Hour))
+			return 0, fmt.Errorf("the offset is more than %d years", math.MaxInt64/(365*24*time.Hour))
 		}
 		total += time.Duration(number) * size
 	}

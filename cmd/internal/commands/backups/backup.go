@@ -29,8 +29,8 @@ selects the newest backup there.
 func Commands() []cli.Command {
 	return []cli.Command{
 		{Name: "backup", Summary: "save the index of a running cluster, or the data of a stopped node", Setup: setUpBackup,
-			Detail: `The data passes through this command, so a folder is a local one. The command writes only the
-tables that the place does not have yet, and verifies all tables by reading them back. It
+			Detail: `The data passes through this command, so a folder means one on this machine. The command writes
+only the tables that PLACE does not have yet, and verifies all tables by reading them back. It
 requires the role operate. To schedule backups: skerry settings set backup-to=PLACE
 
 With -data-dir the command saves the store of a stopped node, even one that cannot start. It
@@ -59,7 +59,7 @@ func setUpBackup(set *flag.FlagSet) cli.Action {
 			return flags.Usagef("want -to PLACE, and no argument")
 		}
 		if *force && *dataDir == "" {
-			return flags.Usagef("-force is only for -data-dir")
+			return flags.Usagef("-force can be used only with -data-dir")
 		}
 		began := time.Now()
 		if *dataDir != "" {

@@ -54,7 +54,7 @@ func setUpRecover(set *flag.FlagSet) cli.Action {
 	from := set.String("from", "", "`HOST:PORT,...` any gRPC address of a surviving node, or of a router; the other nodes are found through it; "+
 		"a HOST alone has port 9097")
 	set.StringVar(&r.to, "to", "./recovered", "`PLACE` where the surviving data is saved first, as with skerry backup")
-	set.StringVar(&r.confirm, "confirm", "", "`ID` id of the cluster, as a confirmation")
+	set.StringVar(&r.confirm, "confirm", "", "`ID` confirm the recovery by giving the id of the cluster")
 	set.StringVar(&r.reason, "reason", "", "`TEXT` reason for the change, recorded in the audit log")
 	set.BoolVar(&r.dryRun, "dry-run", false, "only show what would happen")
 	set.BoolVar(&r.force, "force", false, "skip replicas that cannot be read, and abandon an earlier restore of these groups that cannot be completed")
@@ -62,7 +62,7 @@ func setUpRecover(set *flag.FlagSet) cli.Action {
 		r.std = std
 		switch {
 		case (*from == "") == (len(args) == 0):
-			return flags.Usagef("want either -from NODE, for the whole cluster, or groups")
+			return flags.Usagef("want either -from NODE to recover the whole cluster, or the numbers of the groups to recover")
 		case r.client.Format.Value != client.FormatTable:
 			return flags.Usagef("-o: this command writes only text")
 		}
@@ -178,7 +178,7 @@ func checkSaved(shown *backup.Cut, saved *nodev1.Manifest, exempt map[uint64]boo
 	return nil
 }
 
-var errLess = errors.New("less was saved than is shown above: a node stopped answering; nothing was changed, repeat the command")
+var errLess = errors.New("less was saved than is shown above, because a node stopped answering; nothing was changed, repeat the command")
 
 func (r *recovery) describe(cut *backup.Cut) error {
 	rows := output.NewGrid("GROUP", "FURTHEST ON NODE", "LOG ENTRY", "WRITTEN", "AGE", "NOT APPLIED", "BLOCKS")
@@ -200,7 +200,7 @@ func (r *recovery) describe(cut *backup.Cut) error {
 	}
 	err := rows.Write(r.std.Out)
 	r.say("")
-	r.say("May be missing: the writes to each group after that entry. skerry rebuild restores the blocks; deletions of tenants must be repeated.")
+	r.say("Writes after each group's LOG ENTRY may be missing. skerry rebuild restores the blocks; deletions of tenants must be repeated.")
 	if len(cut.Missing) > 0 {
 		r.say("Nothing is left of %s: all their blocks have to come from the bucket.", output.Plural(uint64(len(cut.Missing)), "range"))
 	}
@@ -228,7 +228,8 @@ func (r *recovery) groups(ctx context.Context, o bucket.Operator, m *clusterv1.R
 	if begun.Loading() && !givesUp && !r.dryRun {
 		b, err := r.places.Backup(ctx, r.to+"/"+begun.GetBackupId())
 		if err != nil {
-			return fmt.Errorf("%s: not restored completely from %s: %w; give that place as -to, or abandon the restore by naming these groups with -force",
+			return fmt.Errorf("%s: not restored completely from %s: %w; give that location with -to, "+
+				"or abandon the restore by recovering these groups with -force",
 				nodev1.GroupNames(begun.GetGroupIds()), begun.GetPlace(), err)
 		}
 		if err := r.takeOver.CheckBackup(ctx, b); err != nil {

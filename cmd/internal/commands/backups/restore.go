@@ -58,8 +58,8 @@ func setUpRestore(set *flag.FlagSet) cli.Action {
 		r := &soleRestore{std: std, backup: b, groups: *groups, takeOver: takeOver}
 		if err := staged(*dir, func(stage string) error { return r.run(ctx, stage) }); err != nil {
 			if r.tookOver {
-				return fmt.Errorf("nothing was restored: %w; the discarded cluster may own the bucket: if the old cluster should keep running, "+
-					"run there: skerry dlq take-over",
+				return fmt.Errorf("nothing was restored: %w; the failed attempt may have taken over the bucket: if the old cluster should keep running, "+
+					"run this against the old cluster: skerry dlq take-over",
 					interrupted(ctx, err))
 			}
 			return fmt.Errorf("nothing was restored: %w", interrupted(ctx, err))
@@ -106,7 +106,8 @@ func (r *soleRestore) run(ctx context.Context, dir string) error {
 		return err
 	}
 	if r.takeOver.Wanted() && !first.GetCluster().Supersede(b.GetMap().GetCluster()) {
-		fmt.Fprintln(r.std.Err, "warning: the data format cannot record that the old cluster is superseded: make sure that its nodes and routers do not run")
+		fmt.Fprintln(r.std.Err, "warning: the data format cannot record that the old cluster is superseded: "+
+			"make sure that the old nodes and routers do not run")
 	}
 	node, err := shardgroup.Open(ctx, shardgroup.Options{
 		DataDir: dir, RaftAddress: self.GetRaftAddress(), Founding: first, NodeID: self.GetNodeId(),

@@ -92,7 +92,7 @@ func lacks(b backup.Backup, nodeID, dataDir string, damaged map[uint64]bool) (no
 		groups[g.GetGroupId()] = g
 	}
 	for _, id := range slices.Sorted(maps.Keys(absent)) {
-		why := "the node had flushed nothing of it"
+		why := "the node had not flushed any of its data to disk"
 		if damaged[id] {
 			why = "its data is damaged"
 		} else if groups[id].ReplicaOn(nodeID) == nil {

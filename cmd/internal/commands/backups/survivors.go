@@ -77,7 +77,8 @@ func (r *recovery) greetAny(ctx context.Context, address string) (*peer, error) 
 			return r.greet(ctx, p.hello.GetNode().GetApiAddress()) // connect again, because a -join name may resolve to several nodes
 		}
 	}
-	return nil, fmt.Errorf("%s is a router, and none of its nodes answers (%s): start a surviving node; to resume a recovery, give its -to and -confirm",
+	return nil, fmt.Errorf("%s is a router, and none of its nodes answers (%s): start a surviving node; "+
+		"to resume a recovery, repeat it with the same -to and -confirm",
 		address, strings.Join(referral.Addresses, ", "))
 }
 
@@ -156,9 +157,10 @@ func (r *recovery) saveRemains(ctx context.Context, from []string) (backup.Backu
 		case p == nil:
 			r.say("node %s at %s does not answer", node.GetNodeId(), node.GetApiAddress())
 		case !p.hello.GetNode().WorksWith(clusterv1.FeatureBackups.Format()):
-			return backup.Backup{}, fmt.Errorf("the node at %s runs release %s: start it with this one; nothing was changed", p.address, p.hello.GetNode().GetVersion())
+			return backup.Backup{}, fmt.Errorf("the node at %s runs release %s: restart it with the same release as this command; nothing was changed",
+				p.address, p.hello.GetNode().GetVersion())
 		default:
-			r.say("node %s at %s is left", node.GetNodeId(), p.address)
+			r.say("node %s at %s has survived", node.GetNodeId(), p.address)
 			c := *r.client
 			c.Addr = p.address
 			if err := r.takeOver.CheckAccess(ctx, &c); err != nil {
@@ -186,7 +188,8 @@ func (r *recovery) survivors(ctx context.Context, from []string) (map[string]*pe
 		case err != nil:
 			return nil, err
 		case p.cluster == "":
-			return nil, fmt.Errorf("the node at %s has no cluster: name one that has data; to resume a recovery, give its -to and -confirm", address)
+			return nil, fmt.Errorf("the node at %s has no cluster: name a node that has data; "+
+				"to resume a recovery, repeat it with the same -to and -confirm", address)
 		case cluster != "" && p.cluster != cluster:
 			return nil, fmt.Errorf("the nodes of -from belong to clusters %s and %s: give the nodes of only one cluster", cluster, p.cluster)
 		}
@@ -233,7 +236,7 @@ func (r *recovery) lastMap(ctx context.Context, left map[string]*peer) (*cluster
 		return left[v.GetNodeId()] == nil || directoryStopped(ctx, left[v.GetNodeId()])
 	})
 	if 2*len(there) > len(voters) {
-		return nil, fmt.Errorf("the directory has a majority, %d of %d voters answer: see skerry doctor; for a data group without one: "+
+		return nil, fmt.Errorf("the directory has a majority, %d of %d voters answer: see skerry doctor; to recover a data group that has no majority: "+
 			"skerry recover GROUP", len(there), len(voters))
 	}
 	return m.Proto(), nil

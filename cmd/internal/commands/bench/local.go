@@ -44,7 +44,7 @@ func (f *benchLocal) declareProcesses(set *flag.FlagSet, groups string) {
 	f.declare(set)
 	set.StringVar(&f.groups, "groups", groups, "`N[,N...]` data groups; with several numbers, each is measured as a separate target")
 	set.IntVar(&f.streams, "streams.groups", f.streams, "`N` groups that receive segments; 0 for skerry's default, -1 for all")
-	set.DurationVar(&f.rtt, "rtt", 0, "`DURATION` -raft.rtt of the processes; 0 for their default")
+	set.DurationVar(&f.rtt, "rtt", 0, "`DURATION` value of -raft.rtt for the started processes; 0 keeps their default")
 	set.StringVar(&f.workDir, "work-dir", "", "`DIR` directory for the processes' data; default is the system's temporary directory")
 }
 
@@ -92,7 +92,7 @@ func (f *benchLocal) checkLocal() error {
 		return err
 	}
 	if f.streams < -1 || f.streams > slices.Min(counts) {
-		return flags.Usagef("-streams.groups is %d: want no more than -groups, 0 or -1", f.streams)
+		return flags.Usagef("-streams.groups is %d: want no more than -groups, or 0 for the default, or -1 for all groups", f.streams)
 	}
 	if f.rtt < 0 || f.rtt%time.Millisecond != 0 {
 		return flags.Usagef("-rtt is %s: want whole milliseconds", f.rtt)

@@ -71,7 +71,7 @@ func (f *benchMixed) declareMixed(set *flag.FlagSet) {
 	set.IntVar(&f.small, "small", 0, "`N` callers that send small queries: "+benchSmallKind)
 	set.Float64Var(&f.smallRate, "small-rate", 0, "`N` small queries a second (open loop); 0 for as fast as possible")
 	set.IntVar(&f.slow, "slow", 0, "`N` extra readers that receive responses at -slow-rate, so that the server must buffer them")
-	set.IntVar(&f.slowRate, "slow-rate", 1<<20, "`BYTES` per second that each -slow caller receives; -timeout must allow for a whole response")
+	set.IntVar(&f.slowRate, "slow-rate", 1<<20, "`BYTES` read rate of each -slow caller, per second; -timeout must be long enough for a whole response")
 	set.Var(&f.alone, "alone", "`DURATION` length of the baseline phase without readers; 0 to skip it; default is -duration")
 }
 

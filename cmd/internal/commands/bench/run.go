@@ -49,7 +49,7 @@ func (r *benchRun) declareAll(set *flag.FlagSet) {
 	set.StringVar(&r.addr, "addr", "127.0.0.1:9095", "`HOST:PORT` gRPC address of the metastore, if there is no -target. Or set SKERRY_ADDR")
 	set.Uint64Var(&r.blocks, "blocks", 100_000, "`N` initial blocks in the workload, not counting fresh writes")
 	set.StringVar(&r.data, "data", "", "`FILE` an earlier result file for the same targets, which records their workload and blocks")
-	set.IntVar(&r.callers, "callers", 16, "`N` concurrent calls; with -rate, their upper limit")
+	set.IntVar(&r.callers, "callers", 16, "`N` number of concurrent calls; with -rate, the maximum number")
 	r.pids = benchPids{}
 	set.Var(r.pids, "pid", "`[NAME=]PID[,PID...]` local processes of the named target, whose memory and CPU time are reported")
 	if r.name != "load" {
@@ -333,7 +333,7 @@ func benchPollCommand() cli.Command {
 		set.DurationVar(&r.quiet, "quiet", 10*time.Second, "`DURATION` stop once no worker has had a job for this long")
 		slotsVar(set, &r.slots)
 	}
-	return r.command("compact everything, without objects, and measure polls",
+	return r.command("compact all metadata without writing objects, and measure the workers' polls",
 		`The workers report results whose objects do not exist, so use this only on a disposable
 metastore. At the end the command checks the stored data.
 `, more, func(ctx context.Context, m *benchMeasured) error {

@@ -36,17 +36,17 @@ measures each kind of query and then writes. It shows the ratios to the first co
 sizes span more days, so responses keep their size. With -dense all sizes span the same days, and
 responses grow.
 
-With -add-groups or -add-nodes, each cluster instead grows while callers add and query. They are
-measured for -duration before the growth, until the cluster is balanced, and for -duration
-afterwards. In this mode -nodes may also be 4. At the end the command checks that no acknowledged
-block was lost.
+With -add-groups or -add-nodes, each cluster instead grows while callers add and query. The
+calls are measured in three phases: for -duration before the growth, then until the cluster is
+balanced, and for -duration afterwards. In this mode -nodes may also be 4. At the end the command
+checks that no acknowledged block was lost.
 
 ` + scaleOutHelp,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			f := &benchScale{benchLocal: benchLocal{name: "scale"}, nodeCounts: nodeCounts{1}, pids: benchPids{}}
 			f.declareProcesses(set, "4")
 			set.Var(&f.nodeCounts, "nodes", "`N[,N...]` processes to start on this machine: 1 is a server, 3 or 5 a cluster; several numbers compare clusters")
-			set.Float64Var(&f.cpuPerNode, "cpu-per-node", 0, "`CPUS` that each node may use, such as 0.15; needs the right to create control groups")
+			set.Float64Var(&f.cpuPerNode, "cpu-per-node", 0, "`CPUS` CPU quota of each node, such as 0.15; needs permission to create cgroups")
 			set.Var(f.pids, "pid", "`PID[,PID...]` processes of the -target on this machine, one for each node")
 			set.StringVar(&f.blocks, "blocks", "10000,100000,1000000", "`N[,N...]` numbers of blocks to measure")
 			set.BoolVar(&f.dense, "dense", false, "spread all sizes over the same number of days")
@@ -86,7 +86,7 @@ func (f *benchScale) sizes() ([]uint64, error) {
 
 func (f *benchScale) parts() ([]benchPart, error) {
 	if len(f.targets) > 0 {
-		return nil, flags.Usagef("each size needs an empty server: leave out -target")
+		return nil, flags.Usagef("each number in -blocks needs a new, empty server: leave out -target")
 	}
 	if f.repeat < 1 || f.duration <= 0 || f.callers < 1 {
 		return nil, flags.Usagef("-repeat is %d, -duration %s, -callers %d: want more than 0", f.repeat, f.duration, f.callers)
@@ -144,7 +144,7 @@ func (f *benchScale) checkGrowth() error {
 	case !f.grows() && f.addRate != 0:
 		return flags.Usagef("-write-rate needs -add-groups or -add-nodes")
 	case min(g.Nodes, g.Groups) < 0 || g.Nodes > 16 || g.Groups > 256:
-		return flags.Usagef("-add-nodes is %d, -add-groups %d: want 0 to 16, and 0 to 256", g.Nodes, g.Groups)
+		return flags.Usagef("-add-nodes is %d, -add-groups %d: want 0 to 16 nodes, and 0 to 256 groups", g.Nodes, g.Groups)
 	case g.Nodes > 0 && f.nodes == 1:
 		return flags.Usagef("-add-nodes needs a cluster: give -nodes 3")
 	case !(f.addRate >= 0 && f.askRate > 0 && max(f.addRate, f.askRate) <= moveRateMax):

@@ -19,7 +19,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 )
 
-const scaleOutHelp = `With -cpu-per-node, or several numbers of -nodes, it measures what more nodes gain:
+const scaleOutHelp = `With -cpu-per-node, or several numbers of -nodes, the command measures the gain from more nodes:
 
   skerry bench scale -nodes 3,6,9 -cpu-per-node 0.15
 

@@ -121,7 +121,7 @@ func (f *benchSuite) runEngines(ctx context.Context, std cli.Streams) error {
 		return flags.Usagef("-engine: %v", err)
 	}
 	if len(f.targets) > 0 || f.nodes > 1 {
-		return flags.Usagef("-engine measures in this process: leave out -target and -nodes")
+		return flags.Usagef("-engine measures only the state machine, without a server: leave out -target and -nodes")
 	}
 	size, err := f.chosenSize()
 	if err != nil {

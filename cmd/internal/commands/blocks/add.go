@@ -34,8 +34,8 @@ func blockAddCommand() cli.Command {
 		Name: "block add", Args: "FILE...", Summary: "add the blocks of files to the index",
 		Detail: `A FILE holds BlockMeta messages in one of these formats: protobuf messages, each after a 4-byte
 big-endian length; a single protobuf message; JSON objects, concatenated or in an array; or the
-output of block get. For an example, run block get with -o json. The FILE - is the standard
-input. Adding a block twice has no effect, so the command can be repeated after a failure.
+output of block get. For an example, run block get with -o json. Give - as FILE to read the
+standard input. Adding a block twice has no effect, so the command can be repeated after a failure.
 
 -end shifts the times of the blocks and gives them matching IDs, which is useful for sample
 data. Their objects are not moved. Each run with -end adds new blocks.

@@ -20,8 +20,8 @@ import (
 func blockGetCommand() cli.Command {
 	return cli.Command{
 		Name: "block get", Args: "ID...", Summary: "read blocks by id",
-		Detail: "Blocks of a segment-writer belong to no tenant: leave -tenant out. block add\n" +
-			"reads the formats json and proto: a length and a protobuf message for each block.\n",
+		Detail: "Blocks of a segment-writer belong to no tenant, so leave -tenant out for them. The output of\n" +
+			"-o json and -o proto can be passed to block add. The format proto has a length and a protobuf\nmessage for each block.\n",
 		Setup: setUpBlockGet,
 	}
 }

@@ -78,7 +78,7 @@ func (f *importFlags) check(args []string) error {
 	case (f.file == "") == (f.snapshot == ""):
 		return flags.Usagef("give the source: either -boltdb FILE or -snapshot DIR")
 	case f.dryRun && f.verifyOnly:
-		return flags.Usagef("-dry-run contacts no cluster, and -verify-only compares with one: give only one of them")
+		return flags.Usagef("-dry-run contacts no cluster, but -verify-only needs the cluster: give only one of them")
 	case f.batches < 1 || f.batches > 4:
 		return flags.Usagef("-concurrency is %d: want 1 to 4", f.batches)
 	case f.blocks < 1 || f.blocks > 1000:

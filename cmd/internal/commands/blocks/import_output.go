@@ -123,11 +123,11 @@ func writeImport(std cli.Streams, f *importFlags, report *importer.Report, err e
 		writeVerified(&text, v)
 	}
 	if e := report.Expiring; e.Blocks > 0 {
-		fmt.Fprintf(&text, "retention   %s of %s are past their period, and will be removed by the next sweeps: see skerry retention plan\n",
+		fmt.Fprintf(&text, "retention   %s of %s are past their retention period, and will be removed by the next sweeps: see skerry retention plan\n",
 			output.Plural(e.Blocks, "block"), output.Plural(e.Shards, "shard"))
 	}
 	if e := report.AwaitingApproval; e.Blocks > 0 {
-		fmt.Fprintf(&text, "retention   %s of %s are past their period, and stay until you approve: see skerry retention plan\n",
+		fmt.Fprintf(&text, "retention   %s of %s are past their retention period, and stay until you approve their removal: see skerry retention plan\n",
 			output.Plural(e.Blocks, "block"), output.Plural(e.Shards, "shard"))
 	}
 	if n := len(report.PausedBefore); n > 0 {

@@ -185,15 +185,15 @@ func tenantsDeleteCommand() cli.Command {
 	return cli.Command{
 		Name: "tenants delete", Args: "TENANT", Summary: "delete what a tenant has stored so far",
 		Detail: "The tenant's blocks and its part of segments disappear from all query results; compaction-workers delete\n" +
-			"the objects later. Data added afterwards is kept. This cannot be undone. Only a router\n" +
-			"that runs with -tenants.allow-delete does this.\n",
+			"the objects later. Data added afterwards is kept. This cannot be undone. The router\n" +
+			"must run with -tenants.allow-delete.\n",
 		Setup: setUpTenantsDelete,
 	}
 }
 
 func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set)
-	sure := set.String("confirm", "", "`TENANT` the tenant's name again, as a confirmation")
+	sure := set.String("confirm", "", "`TENANT` confirm the deletion by repeating the tenant's name")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) != 1 || args[0] == "" {
 			return flags.Usagef("give one tenant")
@@ -216,7 +216,7 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 			return err
 		}
 		if listErr == nil && !slices.Contains(listed.GetTenantIds(), args[0]) {
-			fmt.Fprintf(std.Err, "%s was not among the tenants that have data: if another one was meant, see: skerry tenants\n", output.OneLine(args[0]))
+			fmt.Fprintf(std.Err, "%s was not among the tenants that have data: if you meant another tenant, see: skerry tenants\n", output.OneLine(args[0]))
 		}
 		until := "" // the first release does not send this trailer
 		if told := trailer.Get(router.DeletedUntilTrailer); len(told) > 0 {

@@ -97,7 +97,7 @@ func (t *trial) verdict() error {
 			failed = append(failed, step.Operation)
 		}
 	}
-	return errorUnless(nil, len(failed) == 0, "the bucket fails at: "+strings.Join(failed, ", "))
+	return errorUnless(nil, len(failed) == 0, "these bucket operations failed: "+strings.Join(failed, ", "))
 }
 
 func (t *trial) cleanupError() error {

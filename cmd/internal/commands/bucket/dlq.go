@@ -28,8 +28,8 @@ store, because the nodes read it.
 `
 
 // lettersLeft explains why a cluster does not recover dead letters.
-const lettersLeft = "they are left to another metastore until a client adds a block here, and while another cluster owns the bucket; " +
-	"to take over now: skerry dlq take-over"
+const lettersLeft = "they are left to another metastore as long as no client has added a block to this cluster, " +
+	"or another cluster owns the bucket; to take over now: skerry dlq take-over"
 
 func dlqCommands() []cli.Command {
 	return []cli.Command{
@@ -270,7 +270,7 @@ func setUpDLQShow(set *flag.FlagSet) cli.Action {
 		view, block := newLetterView(answer.GetEntry())
 		if c.Format.Value == client.FormatProto {
 			if block == nil {
-				return errors.New("the dead letter is not valid block metadata, and its object has no copy: see -o json")
+				return errors.New("the dead letter is not valid block metadata, and its object has no copy of the metadata: see -o json")
 			}
 			return blockfile.WriteFrame(std.Out, block)
 		}
@@ -316,7 +316,7 @@ func writeLetter(w io.Writer, view letterView, block *metastorev1.BlockMeta) err
 	table.Row("size", output.Size(uint64(max(0, view.Bytes))))
 	table.Row("written", view.Modified)
 	table.Row("object", view.Object)
-	object := "does not exist: data of an old dead letter without its object is gone"
+	object := "does not exist: if the dead letter is old, its data is lost"
 	if view.ObjectBytes >= 0 {
 		object = output.Size(uint64(view.ObjectBytes))
 	}
@@ -324,7 +324,7 @@ func writeLetter(w io.Writer, view letterView, block *metastorev1.BlockMeta) err
 	verdict := "can be recovered"
 	switch {
 	case view.Fault != "" && view.Footer:
-		verdict = "unusable, but the object has a copy: " + output.OneLine(view.Fault)
+		verdict = "unusable, but the object has a copy of the metadata: " + output.OneLine(view.Fault)
 	case view.Fault != "":
 		verdict = "cannot be recovered: " + output.OneLine(view.Fault)
 	}

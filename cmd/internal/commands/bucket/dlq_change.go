@@ -28,7 +28,7 @@ func chosen(keys []string, all bool) error {
 	case len(keys) > 0 && all:
 		return flags.Usagef("name keys, or use -all, not both")
 	case len(keys) > dlqKeysMax:
-		return flags.Usagef("%d keys, at most %d at a time", len(keys), dlqKeysMax)
+		return flags.Usagef("%d keys were given: want at most %d at a time", len(keys), dlqKeysMax)
 	}
 	for _, key := range keys {
 		if !strings.HasPrefix(key, "dlq/") && !strings.HasPrefix(key, "dlq-rejected/") {
@@ -161,7 +161,7 @@ func setUpDLQPurge(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set)
 	all := set.Bool("all", false, "delete all rejected dead letters")
 	dry := set.Bool("dry-run", false, "show what would be deleted, but change nothing")
-	sure := set.String("confirm", "", "`WORD` the word purge, as a confirmation")
+	sure := set.String("confirm", "", "`WORD` confirm the deletion by passing -confirm purge")
 	return func(ctx context.Context, std cli.Streams, keys []string) error {
 		if err := chosen(keys, *all); err != nil {
 			return err

@@ -195,11 +195,12 @@ func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []st
 	}
 	answer, err := ask(ctx, i.operator, i.admin.ListTombstones, &adminv1.ListTombstonesRequest{Limit: tombstonesMax})
 	if noOperatorAccess(err) {
-		warn("%s does not list them (%v)", i.operator.Addr, err)
+		warn("%s does not list tombstones (%v)", i.operator.Addr, err)
 		var failed *client.Error
 		errors.As(err, &failed)
 		if _, referred := signpost.In(failed.Status); !referred && failed.Status.Code() == codes.Unimplemented {
-			warnings = append(warnings, "if this is a Skerry of an older release that was just restored, the restore stays unfinished: give -admin-addr")
+			warnings = append(warnings, "if this cluster runs an older Skerry release and was just restored, "+
+				"the restore stays unfinished: give -admin-addr to complete it")
 		}
 		return all, warnings, nil
 	}

@@ -70,7 +70,7 @@ func (r *LeftoverReport) addTombstones(ctx context.Context, index *clusterIndex)
 		}
 	}
 	if r.Tombstoned < r.Objects {
-		return fmt.Errorf("%d leftovers got no tombstone, because the index has gained some of them meanwhile: repeat the command", r.Objects-r.Tombstoned)
+		return fmt.Errorf("%d leftovers got no tombstone, because some of them were added to the index meanwhile: repeat the command", r.Objects-r.Tombstoned)
 	}
 	return nil
 }

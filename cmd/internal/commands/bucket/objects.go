@@ -28,22 +28,22 @@ the bucket shard by shard, and gives each block object a verdict:
   indexed     the index has it, and nothing is wrong
   missing     the index lacks it
   added       it was missing, and has been added
-  compacted   the index lacks it, but blocks of higher levels cover the times of all its
-              datasets before and after: it was compacted, and is not needed
+  compacted   the index lacks it, but for each of its datasets, blocks of higher levels
+              cover the times before and after: it was compacted, and is not needed
   unfinished  the index lacks it, but has the blocks that it was made of
   repeated    the index lacks it, but all of its profiles are in other blocks
-  overlapping some of its profiles are in other blocks, and some in none; if the index
-              lacks it, most are
+  overlapping some of its profiles are also in other blocks, but not all; for a block that
+              the index lacks, most of them must be in other blocks
   young       the index lacks it, but its writer may be about to add it (-min-age)
   tombstoned  it awaits deletion
   gone        it was deleted meanwhile
-  damaged     it has no footer, or another block's
+  damaged     it has no footer, or the footer of another block
   resized     the index records a different size
   refused     the index rejects it permanently
   quarantined the index lacks it, since adding it has stopped a replica
   absent      the index has it, the bucket does not (check, and after a restore)
-  doubled     the index has it, and all of its profiles in other blocks: they count twice
-              (check only)
+  doubled     the index has it, but all of its profiles are also in other blocks, so they
+              count twice (check only)
   leftover    the index lacks it, and each of its profiles is in an indexed block
               (check with -delete-leftovers only)
 
@@ -142,7 +142,7 @@ func ScanFlags(set *flag.FlagSet) *Scan {
 	set.DurationVar(&s.minAge, "min-age", time.Minute, "`DURATION` skip objects that are newer than this")
 	set.IntVar(&s.concurrency, "concurrency", defaultConcurrency, "`N` number of concurrent footer reads and block adds, 1 to 1024")
 	set.Float64Var(&s.rate, "rate", 0, "`N` maximum reads of footers and datasets per second; 0 is no limit")
-	set.UintVar(&s.limit, "limit", defaultListed, "`N` objects of each verdict to list; all are counted")
+	set.UintVar(&s.limit, "limit", defaultListed, "`N` maximum number of objects to list for each verdict; the totals still include all objects")
 	return s
 }
 
@@ -269,7 +269,8 @@ func setUpRebuild(set *flag.FlagSet) cli.Action {
 			}
 			if restored != nil && !*dryRun {
 				if report.Counts.Objects == 0 && report.Resumed == 0 && report.Verdicts[rebuild.Absent] == 0 {
-					return errors.New("the bucket has no blocks of that time; compaction stays paused: check the -storage settings, or run: skerry restore finish")
+					return errors.New("the bucket has no blocks in the scanned time range; compaction stays paused: " +
+						"check the -storage settings, or run: skerry restore finish")
 				}
 				if err := index.endRestore(ctx, restored, report); err != nil {
 					return err
@@ -285,7 +286,7 @@ func setUpCheckObjects(set *flag.FlagSet) cli.Action {
 	repair := set.Bool("repair", false, "remove doubled blocks from the index")
 	leftovers := set.Bool("delete-leftovers", false, "delete objects that are not in the index, if all their profiles are in indexed blocks")
 	dryRun := set.Bool("dry-run", false, "with -repair or -delete-leftovers: only show what would be removed")
-	sure := set.String("confirm", "", "`WORD` with -repair or -delete-leftovers: the word remove, as a confirmation")
+	sure := set.String("confirm", "", "`WORD` confirm -repair or -delete-leftovers by passing -confirm remove")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if (*repair || *leftovers) && *sure != "remove" && !*dryRun {
 			return flags.Usagef("this cannot be undone: check with -dry-run first, then add -confirm remove")

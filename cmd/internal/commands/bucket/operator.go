@@ -115,7 +115,7 @@ func (o Operator) Finish(ctx context.Context, r *clusterv1.Restoration) (string,
 		return "", err
 	}
 	if r.GetPaused() {
-		return "the restore is complete; compaction stays paused, as it was: skerry compaction resume", nil
+		return "the restore is complete; compaction stays paused, as it was before; to resume it: skerry compaction resume", nil
 	}
 	if err := o.Compaction(ctx, nodev1.ControlCompactionRequest_ACTION_RESUME); err != nil {
 		return "", fmt.Errorf("%w; the restore is otherwise complete; run: skerry compaction resume", err)
@@ -131,7 +131,7 @@ func (o Operator) Finished(ctx context.Context) (string, error) {
 		return "", err
 	}
 	if slices.ContainsFunc(answer.GetGroups(), func(g *adminv1.GroupCompaction) bool { return g.GetStatus().GetPaused() }) {
-		return "the restore is complete; compaction stays paused, as it was: skerry compaction resume", nil
+		return "the restore is complete; compaction stays paused, as it was before; to resume it: skerry compaction resume", nil
 	}
 	return "the restore is complete; compaction is running", nil
 }

@@ -136,7 +136,7 @@ func (t *TakeOver) checkSamples(ctx context.Context, samples []blockobject.Locat
 		return fmt.Errorf("the bucket cannot be listed: %w; nothing was changed; see: skerry check bucket", err)
 	}
 	if !known {
-		return t.wrongBucket("does not seem to be the bucket of " + of + ": it has neither its blocks nor blocks that were made of them")
+		return t.wrongBucket("does not seem to be the bucket of " + of + ": it has neither the expected blocks nor blocks that were compacted from them")
 	}
 	t.recognised = true
 	return nil

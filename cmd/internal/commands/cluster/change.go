@@ -52,7 +52,7 @@ func ChangeFlags(set *flag.FlagSet) *change {
 	set.DurationVar(&ch.waitTimeout, "wait-timeout", 10*time.Minute, "`DURATION` how long to wait")
 	set.BoolVar(&ch.force, "force", false, "proceed even if safety checks fail")
 	set.StringVar(&ch.reason, "reason", "", "`TEXT` reason for the change, recorded in the audit log")
-	set.StringVar(&ch.actor, "actor", "", "`NAME` name of the requester, used unless the cluster authenticates the caller (default USER@HOST)")
+	set.StringVar(&ch.actor, "actor", "", "`NAME` who requests the change; ignored if the cluster authenticates the caller (default USER@HOST)")
 	return ch
 }
 

@@ -109,7 +109,7 @@ func checkControllable(o *clusterv1.Operation) error {
 	case targetOf(o) == 0 || len(o.Placed()) == 0 || o.Placed()[0].GetGroupId() != targetOf(o):
 		return fmt.Errorf("operation %d was given up, and %s", id, whereIs(o))
 	}
-	stage, when := "is decided", ", once the operation has ended"
+	stage, when := "is already committed", ", once the operation has ended"
 	if o.Ended() {
 		stage, when = "has ended", ""
 	}

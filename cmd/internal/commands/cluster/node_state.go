@@ -60,7 +60,7 @@ func stillNeeded(state State, node string) string {
 			}
 		}
 		if cutOff != "" && group.ReplicaOn(node) != nil && 2*answering <= len(group.Voters()) {
-			return fmt.Sprintf("do not stop it yet: node %s does not answer the leader of group %d by Raft", cutOff, group.GetGroupId())
+			return fmt.Sprintf("do not stop it yet: node %s does not answer the leader of group %d over the Raft connection", cutOff, group.GetGroupId())
 		}
 	}
 	return ""
@@ -145,7 +145,7 @@ func (n nodeChange) setUp(set *flag.FlagSet) cli.Action {
 				}, nil
 			}
 			if now := node.GetState(); now != n.state && now != clusterv1.NodeState_NODE_STATE_UP {
-				return nil, fmt.Errorf("node %s is %s, not %s: there is nothing to end", id, nodeState(now), nodeState(n.state))
+				return nil, fmt.Errorf("node %s is %s, not %s: there is nothing for -off to cancel", id, nodeState(now), nodeState(n.state))
 			}
 			return &ChangePlan{Action: setNodeState(id, clusterv1.NodeState_NODE_STATE_UP)}, nil
 		})

@@ -88,7 +88,7 @@ func moveText(o *clusterv1.Operation) string {
 	text := ""
 	switch {
 	case o.GetState() == clusterv1.Operation_STATE_MOVED:
-		text = "the range is in its new group; the old one removes its data"
+		text = "the range is in its new group; the old group is removing its copy of the data"
 	case o.GetState() == clusterv1.Operation_STATE_GIVEN_UP:
 		text = fmt.Sprintf("given up (%s); group %d is removing its partial copy", o.GetError(), targetOf(o))
 	case p == nil:

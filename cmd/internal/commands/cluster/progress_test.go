@@ -48,10 +48,11 @@ func TestMovesAreTold(t *testing.T) {
 			moveIn(running, true, "", copying(1, 4, 9, "paused")),
 			"  operation 9: paused; copying, 25% of 4 B\n    do: skerry operations resume 9; or, to leave the range where it is: skerry operations cancel 9\n",
 		},
-		"moved": {moveIn(moved, false, "", nil), "  operation 9: the range is in its new group; the old one removes its data\n"},
+		"moved": {moveIn(moved, false, "", nil), "  operation 9: the range is in its new group; the old group is removing its copy of the data\n"},
 		"moved, waits": {
 			moveIn(moved, true, "", copying(1, 4, 9, "no leader")),
-			"  operation 9: the range is in its new group; the old one removes its data; waiting: no leader\n    do: nothing, if this is temporary; " +
+			"  operation 9: the range is in its new group; the old group is removing its copy of the data; waiting: no leader\n" +
+				"    do: nothing, if this is temporary; " +
 				"see: skerry doctor\n",
 		},
 		"given up": {moveIn(givenUp, false, "too large", nil), "  operation 9: given up (too large); group 3 is removing its partial copy\n"},
@@ -105,7 +106,8 @@ func TestWaitForMoves(t *testing.T) {
 		"running": {moveIn(running, false, "", nil), outcome{left: "operation 9: no progress reported"}, outcome{left: "operation 9: no progress reported"}},
 		"moved": {
 			moveIn(moved, false, "", nil), outcome{left: "the range is in its new group"},
-			outcome{fault: "is decided, and the range is in group 3, as range 11: to bring it back, once the operation has ended: skerry ranges move 11 -to 2"},
+			outcome{fault: "is already committed, and the range is in group 3, as range 11: " +
+				"to bring it back, once the operation has ended: skerry ranges move 11 -to 2"},
 		},
 		"given up": {moveIn(givenUp, false, "too large", nil), outcome{left: "given up (too large)"}, outcome{left: "given up (too large)"}},
 		"done": {moveIn(clusterv1.Operation_STATE_DONE, false, "", nil), outcome{},

@@ -164,7 +164,7 @@ func parseTenantPoint(text string) (clusterv1.Keyspace, uint64, error) {
 	}
 	shard, err := strconv.ParseUint(text[colon+1:], 10, 32)
 	if err != nil {
-		return 0, 0, flags.Usagef("-tenant is %q: want NAME or NAME:SHARD, the shard a number of 32 bits", text)
+		return 0, 0, flags.Usagef("-tenant is %q: want NAME or NAME:SHARD, where SHARD is a 32-bit number", text)
 	}
 	keyspace, point := clusterv1.BlockPoint(text[:colon], uint32(shard))
 	return keyspace, point, nil
@@ -193,7 +193,7 @@ func holdsPoint(state State, id uint64, keyspace clusterv1.Keyspace, point uint6
 func rangesMergeCommand() cli.Command {
 	return cli.Command{
 		Name: "ranges merge", Args: "RANGE", Summary: "merge a range with the next one",
-		Detail: "Both must be owned by one group.\n\n" + ChangeHelp,
+		Detail: "Both ranges must be owned by the same group.\n\n" + ChangeHelp,
 		Setup:  setUpRangesMerge,
 	}
 }

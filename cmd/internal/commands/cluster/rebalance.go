@@ -77,7 +77,8 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 			return flags.Usagef("unexpected argument %q", args[0])
 		}
 		if action.GetPlanId() != "" && goal.GetStreamGroups() > 0 {
-			return flags.Usagef("a plan is carried out as it was shown: give -streams.groups to skerry rebalance plan")
+			return flags.Usagef("-streams.groups cannot be combined with -plan, because a plan is carried out as it was shown: " +
+				"give -streams.groups to skerry rebalance plan")
 		}
 		return ch.Run(ctx, std, func(ask *Asker) (*ChangePlan, error) {
 			last, err := rebalancing(ask)
@@ -169,7 +170,7 @@ func untilResized(
 		}
 		unfinished, err := resizes()
 		if err == nil && unfinished {
-			err = fmt.Errorf("the rebalance has ended, but groups and streams do not match the nodes yet: %s", advice)
+			err = fmt.Errorf("the rebalance has ended, but the numbers of groups and stream groups do not match the nodes yet: %s", advice)
 		}
 		return "", err
 	}

@@ -19,7 +19,7 @@ import (
 const (
 	// measureTimeout is how long the command waits for the nodes to measure their load.
 	measureTimeout = 5 * time.Minute
-	hindered       = "nothing can move now, as groups cannot take part: see the plan's notes, and skerry doctor"
+	hindered       = "nothing can move now, because some groups cannot take part in moves: see the plan's notes, and skerry doctor"
 	noMoves        = "no move would make the groups much more even"
 )
 

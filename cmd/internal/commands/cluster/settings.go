@@ -62,7 +62,7 @@ func ClusterSettings() []setting {
 			func(s *clusterv1.Settings) { s.RepairAfter = 0 },
 		},
 		{
-			"leader-balance", "on: leaders are spread over the nodes; off: they stay, except for drains", "on",
+			"leader-balance", "on: leaders are spread over the nodes; off: they are moved only to drain a node", "on",
 			func(s *clusterv1.Settings) string {
 				if s.GetLeaderBalanceOff() {
 					return "off"
@@ -92,7 +92,8 @@ func ClusterSettings() []setting {
 			func(s *clusterv1.Settings) { s.Rebalance = 0 },
 		},
 		{
-			"rebalance-after", "how long groups must be uneven before that; load is averaged over a fifth of this time", unset.RebalanceAfterOrDefault().String(),
+			"rebalance-after", "how long groups must be uneven before auto or advise acts; load is averaged over a fifth of this time",
+			unset.RebalanceAfterOrDefault().String(),
 			func(s *clusterv1.Settings) string {
 				return ifSet(s.GetRebalanceAfter(), s.RebalanceAfterOrDefault().String())
 			},
@@ -123,7 +124,8 @@ func ClusterSettings() []setting {
 			func(s *clusterv1.Settings) { s.RebalanceMoves = 0 },
 		},
 		{
-			"group-adds", "segments per second that one group can accept; near this rate streams get more groups", unlessZero(unset.GroupAddsOrDefault()),
+			"group-adds", "segments per second that one group can accept; near this rate, streams are spread over more groups",
+			unlessZero(unset.GroupAddsOrDefault()),
 			func(s *clusterv1.Settings) string { return unlessZero(s.GetGroupAdds()) },
 			func(s *clusterv1.Settings, value string) error { return setNumber(&s.GroupAdds, 1_000_000)(value) },
 			func(s *clusterv1.Settings) { s.GroupAdds = 0 },

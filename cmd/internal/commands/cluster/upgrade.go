@@ -82,9 +82,9 @@ func heldBack(state State) error {
 		switch {
 		case node.GetMaxFormat() == newest:
 		case state.Live(id).GetAlive():
-			steps = append(steps, fmt.Sprintf("node %s runs release %q: restart it with the new one", id, node.GetVersion()))
+			steps = append(steps, fmt.Sprintf("node %s runs release %q: restart it with the new release", id, node.GetVersion()))
 		default:
-			steps = append(steps, fmt.Sprintf("node %[1]s is silent, and last ran release %[2]q: start it with the new one; "+
+			steps = append(steps, fmt.Sprintf("node %[1]s is silent, and last ran release %[2]q: start it with the new release; "+
 				"if it will never come back, start a new node in its place, then: skerry replace %[1]s", id, node.GetVersion()))
 		}
 	}

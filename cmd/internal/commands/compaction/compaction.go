@@ -199,7 +199,7 @@ func writeCompactionStatus(w io.Writer, view compactionView, answer *adminv1.Com
 	case len(paused) > 0:
 		state = fmt.Sprintf("paused in groups %v; resume with: skerry compaction resume", paused)
 	}
-	_, err := fmt.Fprintf(w, "compaction  %s\ntombstones  %s held, %s on no job\n", state, output.Thousands(tombstones), output.Thousands(waiting))
+	_, err := fmt.Fprintf(w, "compaction  %s\ntombstones  %s held, %s not assigned to a job\n", state, output.Thousands(tombstones), output.Thousands(waiting))
 	if err != nil {
 		return err
 	}
@@ -256,7 +256,7 @@ func leaseText(now, ends int64) string {
 
 // outcome describes the result of an action in one group, depending on whether it changed anything.
 func outcome(act nodev1.ControlCompactionRequest_Action, changed bool) string {
-	texts := [2]string{"was so already", "changed"}
+	texts := [2]string{"already in that state", "changed"}
 	switch act {
 	case nodev1.ControlCompactionRequest_ACTION_RETRY_JOB:
 		texts = [2]string{"no such job, or it is not blocked", "will be assigned again"}

@@ -45,7 +45,7 @@ type view struct {
 
 func setUp(set *flag.FlagSet) cli.Action {
 	as := flags.NewChoice("auto", string(config.CommandServe), string(config.CommandNode), string(config.CommandRouter))
-	set.Var(as, "as", "`COMMAND` read it as serve, node or router; auto is node if the file sets join, else serve")
+	set.Var(as, "as", "`COMMAND` read the file as this command would: serve, node or router; auto means node if the file sets join, and serve otherwise")
 	format := flags.NewChoice("table", "json")
 	set.Var(format, "o", "`FORMAT` output: table, json")
 	return func(_ context.Context, std cli.Streams, args []string) error {

@@ -138,7 +138,8 @@ func (d *demo) addNodes(ctx context.Context) (string, error) {
 
 func (d *demo) killNode() (string, error) {
 	if d.restart != nil {
-		return "", fmt.Errorf("node %d is down already, and starts again within %s; groups could lose their quorum without a second node", victim+1, downtime)
+		return "", fmt.Errorf("node %d is down already, and starts again within %s; killing a second node could cost groups their quorum",
+			victim+1, downtime)
 	}
 	address := d.cluster.Addresses()[victim]
 	if err := d.cluster.KillNode(victim); err != nil {

@@ -30,9 +30,9 @@ import (
 
 const initDetail = `Start the first 1, 3 or 5 nodes with skerry node. They wait until this command creates a cluster
 from them. If the command is interrupted, run it again to resume. It never creates a second
-cluster: a node refuses if its -join leads to an existing one. Give each node's own address in
--nodes. A name that resolves to several nodes is rejected, and the error lists the addresses to
-use instead.
+cluster: a node refuses the command if its -join addresses lead to an existing cluster. Give each
+node's own address in -nodes. A name that resolves to several nodes is rejected, and the error
+lists the addresses to use instead.
 
 If access control is enabled, the command requires the role node.
 
@@ -198,7 +198,8 @@ func (i *initialization) check(args []string) ([]string, error) {
 		return nil, flags.Usagef("-streams.groups is %d: want 0 to %d", i.streamGroups, most)
 	}
 	if i.replicationFactor < 1 || i.replicationFactor > foundersMax || i.replicationFactor%2 == 0 {
-		return nil, flags.Usagef("-replication-factor is %d: want 1, 3 or 5: an even number tolerates no more failures than one less", i.replicationFactor)
+		return nil, flags.Usagef("-replication-factor is %d: want 1, 3 or 5: an even number tolerates no more failures than the odd number below it",
+			i.replicationFactor)
 	}
 	if i.client.Timeout <= 0 || i.waitTimeout <= 0 {
 		return nil, flags.Usagef("-timeout and -wait-timeout: want more than 0")

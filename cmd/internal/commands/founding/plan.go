@@ -99,7 +99,7 @@ func checkBegun(cluster string, layout *clusterv1.RangeMap, nodes, rest []greete
 		for _, n := range known {
 			if n.GetApiAddress() == node.hello.GetNode().GetApiAddress() && node.hello.GetClusterId() == "" {
 				return fmt.Errorf("%s is node %s now, but cluster %s %s node %s there: its data folder was lost or replaced; "+
-					"start it on the right one, or let it join as a new node with -join",
+					"start it with the original folder, or let it join as a new node with -join",
 					node.address, node.id(), cluster, what, n.GetNodeId())
 			}
 		}
@@ -158,11 +158,11 @@ func checkNodes(nodes []greeted) error {
 			return fmt.Errorf("%s did not report its id and addresses: it cannot be a node of this release", node.address)
 		}
 		if !record.WorksWith(clusterv1.FirstFormat) {
-			return fmt.Errorf("%s runs release %s, which does not work with a new cluster of this one: install the same release everywhere",
+			return fmt.Errorf("%s runs release %s, which cannot be part of a cluster that this release creates: install the same release everywhere",
 				node.address, record.GetVersion())
 		}
 		if before, twice := ids[record.GetNodeId()]; twice {
-			return fmt.Errorf("%s and %s are the same node %s: each node needs a data folder of its own, none copied from another", before,
+			return fmt.Errorf("%s and %s are the same node %s: each node needs a data folder of its own, not a copy of another node's", before,
 				node.address, record.GetNodeId())
 		}
 		if before, twice := rafts[record.GetRaftAddress()]; twice {
@@ -191,7 +191,7 @@ func checkAddresses(addresses []string) error {
 	}
 	for i, address := range addresses {
 		if host, port, err := net.SplitHostPort(address); err != nil || host == "" || port == "" {
-			return fmt.Errorf("%q: want HOST:PORT, as others reach -node.address of a node", address)
+			return fmt.Errorf("%q: want HOST:PORT, the address at which other nodes reach this node's -node.address", address)
 		}
 		if slices.Contains(addresses[:i], address) {
 			return fmt.Errorf("%s was given twice", address)

@@ -60,7 +60,8 @@ func (i *initialization) checkRestore(plan founding) error {
 	case i.backup == nil && (r == nil || len(plan.rest) == 0), i.backup != nil && r.GetBackupId() == i.backup.GetId():
 		return nil
 	case r == nil:
-		return fmt.Errorf("these nodes are cluster %s, and a backup is restored only into a new one: start nodes with empty data directories", plan.clusterID)
+		return fmt.Errorf("these nodes already belong to cluster %s, but a backup is restored only into a new cluster: "+
+			"start nodes with empty data directories", plan.clusterID)
 	default:
 		return fmt.Errorf("cluster %s was created for another backup: resume with -restore %s/%s, or start nodes with empty data directories",
 			plan.clusterID, r.GetPlace(), r.GetBackupId())

@@ -124,7 +124,7 @@ func (c *checker) log(dataDir string) {
 		// without an error.
 		for _, group := range slices.Sorted(maps.Keys(c.applied)) {
 			if c.applied[group] > last[group] {
-				report(fmt.Errorf("group %d: it ends at entry %d, but the store holds data up to entry %d", group, last[group], c.applied[group]))
+				report(fmt.Errorf("group %d: the log ends at entry %d, but the store holds data up to entry %d", group, last[group], c.applied[group]))
 			}
 		}
 		return nil

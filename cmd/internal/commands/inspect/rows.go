@@ -37,7 +37,7 @@ func parseBytes(text string) ([]byte, error) {
 	}
 	name, err := hex.DecodeString(digits)
 	if err != nil {
-		return nil, flags.Usagef("%q is not 0x and an even number of hexadecimal digits", text)
+		return nil, flags.Usagef("%q is not 0x followed by an even number of hexadecimal digits", text)
 	}
 	return name, nil
 }

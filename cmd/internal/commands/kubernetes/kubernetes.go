@@ -43,7 +43,7 @@ type release struct {
 
 func (r *release) declare(set *flag.FlagSet) {
 	set.StringVar(&r.name, "statefulset", "", "`NAME` of the nodes' stateful set")
-	set.StringVar(&r.hosts, "hosts", "", "`HOST` that the node of each pod advertises, with # for the pod's number")
+	set.StringVar(&r.hosts, "hosts", "", "`HOST` host name that each pod's node advertises, with # in place of the pod's number")
 	set.IntVar(&r.replicas, "replicas", 0, "`N` desired number of pods")
 	set.DurationVar(&r.timeout, "wait-timeout", time.Hour, "`DURATION` how long each step may take")
 }

@@ -122,10 +122,10 @@ func (s *setup) replace(ctx context.Context, p pod, updated bool) error {
 	name := p.Metadata.Name
 	switch {
 	case !updated:
-		s.say("deleting pod %s: it is not ready, and of an earlier revision", name)
+		s.say("deleting pod %s: it is not ready, and runs an earlier revision", name)
 	case p.removed() && !s.revived[name]:
 		s.revived[name] = true
-		s.say("deleting pod %s: its node was removed, and joins again only in a new pod", name)
+		s.say("deleting pod %s: its node was removed from the cluster, and can rejoin only from a new pod", name)
 	default:
 		return nil
 	}

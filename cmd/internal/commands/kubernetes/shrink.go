@@ -14,10 +14,11 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-const shrinkDetail = `The Helm chart runs this before each upgrade and rollback. It removes the nodes of the pods
-that -replicas leaves out. It checks the whole change first, and changes nothing if the
-remaining nodes cannot take all replicas. If the cluster does not answer, it fails only if
-the first of those pods exists, so that an upgrade can repair a cluster that is down.
+const shrinkDetail = `The Helm chart runs this before each upgrade and rollback. It removes from the cluster the
+nodes of all pods beyond the first -replicas. It checks the whole change first, and changes
+nothing if the remaining nodes cannot take all replicas of the groups. If the cluster does not
+answer, the command fails only if the first surplus pod exists. This lets an upgrade that
+removes no pod repair a cluster that is down.
 
 ` + connectionHelp
 
@@ -91,7 +92,7 @@ func (s *shrink) leaving(state cluster.State) (nodes []*clusterv1.Node) {
 func (s *shrink) check(ctx context.Context) ([]*clusterv1.Node, error) {
 	state, err := s.state(ctx)
 	if err == nil && len(state.GetMap().GetNodes()) == 0 {
-		err = errors.New("the node that answered knows no cluster")
+		err = errors.New("the node that answered does not belong to a cluster")
 	}
 	if err != nil {
 		return nil, err
@@ -115,7 +116,7 @@ func checkRemaining(state cluster.State, leaving []*clusterv1.Node) error {
 		case state.Live(id).GetAlive():
 			remaining++
 		case slices.ContainsFunc(groups, func(g *clusterv1.Group) bool { return g.ReplicaOn(id) != nil }):
-			return fmt.Errorf("node %s at %q must remain, but is down: repair it first, with the old number of replicas", id, node.GetApiAddress())
+			return fmt.Errorf("node %s at %q must remain, but is down: repair it first, before you reduce the number of pods", id, node.GetApiAddress())
 		}
 	}
 	settings := state.GetMap().GetCluster().GetSettings()
@@ -129,7 +130,8 @@ func checkRemaining(state cluster.State, leaving []*clusterv1.Node) error {
 		}
 		needed := min(wanted, len(g.Voters()))
 		if needed > remaining {
-			return fmt.Errorf("group %d needs %d nodes, and %d that are UP would remain: keep more replicas, or first lower the setting %s with skerry settings set",
+			return fmt.Errorf("group %d needs %d nodes, but only %d that are UP would remain: keep more pods, "+
+				"or first lower the setting %s with skerry settings set",
 				g.GetGroupId(), needed, remaining, setting)
 		}
 	}
@@ -173,7 +175,7 @@ func (s *shrink) left(ctx context.Context) error {
 		// Remove the node again if needed: a pod that was recreated meanwhile has joined as a new node.
 		err = errors.Join(err, s.remove(ctx, node.GetNodeId()))
 	}
-	progress := fmt.Errorf("nodes to be removed: %d, with replicas left: %d", len(leaving), replicas)
+	progress := fmt.Errorf("nodes to be removed: %d, replicas still on them: %d", len(leaving), replicas)
 	s.say("%v", progress)
 	return errors.Join(progress, err)
 }

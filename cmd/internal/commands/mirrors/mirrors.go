@@ -52,8 +52,8 @@ mirror, and follows the source until no compaction-worker or segment-writer uses
 checks the target against the source and the bucket.
 
 If the target is Skerry, the command then tells you to stop the old metastore, and waits for
-that. It adds the dead letters that the old metastore took last, takes over the bucket and
-resumes compaction. The command can be repeated after an interruption.
+that. It then adds the last dead letters that the old metastore recovered, takes over the
+bucket and resumes compaction. The command can be repeated after an interruption.
 `,
 			Setup: setUpFinish,
 		},
@@ -76,12 +76,12 @@ func declare(set *flag.FlagSet) *settings {
 	set.StringVar(&s.from, "from", "", "`HOST:PORT,...` gRPC addresses of the source; for Pyroscope's metastore, list all replicas")
 	set.StringVar(&s.to, "to", "", "`HOST:PORT,...` gRPC addresses of the target")
 	s.security.Declare(set)
-	set.Var(s.plaintext, "plaintext", "`SIDE` use no TLS and send no token to this side: neither, from, to")
+	set.Var(s.plaintext, "plaintext", "`SIDE` the metastore to call without TLS and without a token: neither, from, to")
 	set.DurationVar(&s.timeout, "timeout", 10*time.Second, "`DURATION` timeout of each call")
 	set.StringVar(&s.httpAddress, "http.address", "", "`HOST:PORT` serve the mirror's metrics at /metrics")
 	set.DurationVar(&s.options.Interval, "interval", 2*time.Second, "`DURATION` time between two passes over the newest blocks")
 	set.DurationVar(&s.options.FullInterval, "full-interval", time.Minute, "`DURATION` pause between two passes over all blocks")
-	set.Float64Var(&s.options.Rate, "rate", 5000, "`N` blocks that a pass over all blocks reads from the source in a second; 0 is no limit")
+	set.Float64Var(&s.options.Rate, "rate", 5000, "`N` maximum blocks per second to read from the source during a full pass; 0 is no limit")
 	set.DurationVar(&s.options.Quiet, "quiet-for", time.Minute, "`DURATION` how long a metastore must be idle or unreachable to count as unused or stopped")
 	return s
 }
@@ -194,7 +194,7 @@ func (s *settings) run(std cli.Streams, args []string, work func(*mirror.Mirror)
 func setUpMirror(set *flag.FlagSet) cli.Action {
 	s := declare(set)
 	compare := set.Bool("compare", false, "also send random queries to both sides, and report how their responses and latencies differ")
-	interval := set.Duration("compare-interval", time.Second, "`DURATION` time between two such queries")
+	interval := set.Duration("compare-interval", time.Second, "`DURATION` time between two queries of -compare")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if *interval <= 0 {
 			return flags.Usagef("-compare-interval is %s: want more than 0", *interval)
@@ -212,7 +212,7 @@ func setUpMirror(set *flag.FlagSet) cli.Action {
 			case err != nil:
 				return err
 			default:
-				fmt.Fprintf(std.Out, "%s; the mirror stays in force: start it again, or run skerry mirror finish\n", totals(m))
+				fmt.Fprintf(std.Out, "%s; the switch is not finished: start the mirror again, or run skerry mirror finish\n", totals(m))
 			}
 			if !*compare {
 				return nil

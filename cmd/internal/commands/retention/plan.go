@@ -23,9 +23,9 @@ import (
 func planCommand() cli.Command {
 	return cli.Command{
 		Name: "retention plan", Summary: "show what retention would remove now, and why the rest stays",
-		Detail: `Nothing is changed. Retention removes either all or none of the blocks that one shard of a
-tenant has in one partition. Rows without a tenant are segments. Data that is long overdue stays
-until its removal is approved, and the output shows the command for that.
+		Detail: `Nothing is changed. Retention removes the blocks of one tenant, shard and partition together,
+or not at all. Rows without a tenant are segments. Data that expired long ago stays until its
+removal is approved, and the output shows the command for that.
 
 ` + client.GroupsHelp,
 		Setup: setUpRetention,
