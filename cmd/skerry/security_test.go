@@ -61,7 +61,7 @@ func TestClientSecurity(t *testing.T) {
 		"no token":          {"settings -token-file=", environment, exitFailure, "authenticate with -token-file"},
 		"no TLS":            {"settings -tls-ca=", environment, exitFailure, "UNAVAILABLE"},
 		"another name":      {"settings -tls-server-name elsewhere", environment, exitFailure, "elsewhere"},
-		"half a pair":       {"settings -tls-cert " + files.Cert, environment, exitFailure, "has no key: name the key's file too"},
+		"half a pair":       {"settings -tls-cert " + files.Cert, environment, exitFailure, "has no key: specify the key file too"},
 		"no such token":     {"settings -token-file " + filepath.Join(dir, "none"), environment, exitFailure, "-token-file: "},
 		"other environment": {"audit " + write("audit.log", ""), map[string]string{"SKERRY_TLS_CA": "/none"}, exitOK, ""},
 	} {

@@ -205,7 +205,7 @@ func TestServeRefusals(t *testing.T) {
 		want string
 	}{
 		"gRPC port in use": {t.TempDir(), []string{"-grpc.address", port},
-			"address " + port + " is in use: stop what listens there, or choose another with -grpc.address"},
+			"address " + port + " is in use: stop the process that listens there, or choose another address with -grpc.address"},
 		"HTTP port in use":         {t.TempDir(), []string{"-http.address", port}, "choose another with -http.address"},
 		"Raft port in use":         {t.TempDir(), []string{"-raft.address", port}, "choose another with -raft.address"},
 		"data directory in use":    {running, nil, "in use by another process"},

@@ -54,7 +54,7 @@ func TestServeFindsItsLimit(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	must(t, p.Start(), p.AwaitReady(ctx))
-	soon(t, "the log names the limit", func() bool { return strings.Contains(p.Tail(100), "memory is limited, and divided") })
+	soon(t, "the log names the limit", func() bool { return strings.Contains(p.Tail(100), "memory is limited: dividing the limit") })
 	response, err := http.Get("http://" + addresses[1] + "/metrics")
 	must(t, err)
 	defer response.Body.Close()

@@ -29,7 +29,7 @@ func (s *server) markIncomplete(ctx context.Context, request any, _ *grpc.UnaryS
 func (s *server) describeIndex() {
 	s.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "skerry_index_incomplete",
-		Help: "1 from a restore or recovery until the index has caught up with the bucket. Results of queries are incomplete meanwhile.",
+		Help: "1 after a restore or recovery, until the index has caught up with the bucket. Query results are incomplete meanwhile.",
 	}, func() float64 {
 		if s.incomplete() {
 			return 1

@@ -66,7 +66,7 @@ func (s *server) boundMemory(limit cgroup.Limit, plan memory.Plan) {
 			"or lower store.cache-bytes and store.memtable-bytes, or set them to 0",
 			append(fields, zap.Int64("lacking", plan.Excess))...)
 	} else {
-		s.log.Info("memory is limited, and divided", fields...)
+		s.log.Info("memory is limited: dividing the limit among the components", fields...)
 	}
 	s.metrics.MustRegister(
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{

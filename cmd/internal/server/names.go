@@ -43,7 +43,7 @@ func (s *server) watchNames(ctx context.Context, gauge prometheus.Gauge) {
 		gauge.Set(float64(len(problems)))
 		for name, problem := range problems {
 			if reported[name] == "" {
-				s.log.Warn("lookups of a name fail or are slow, so its last good addresses are used, if it had any: check the name and the nameservers",
+				s.log.Warn("DNS lookups of a name fail or are slow, so its last good addresses, if any, are used: check the name and the nameservers",
 					zap.String("name", name), zap.String("problem", problem))
 			}
 		}

@@ -65,10 +65,10 @@ func (s *server) warnOfOpenPorts() {
 		switch port.setting {
 		case "http.address":
 		case "raft.address":
-			log.Warn("whoever reaches this port may take part in Raft, and so change everything: secure it with TLS, or by the network")
+			log.Warn("whoever reaches this port may take part in Raft, and so change everything: secure it with TLS, or restrict network access")
 		default:
 			log.Warn("whoever reaches this port may read, change and delete everything: " +
-				"secure it with TLS and -auth.file or -tls.require-client-cert, or by the network")
+				"secure it with TLS and -auth.file or -tls.require-client-cert, or restrict network access")
 		}
 	}
 }

@@ -92,7 +92,7 @@ func probe(setting, address string) error {
 
 func explainListen(setting, address string, err error) error {
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return fmt.Errorf("address %s is in use: stop what listens there, or choose another with -%s", address, setting)
+		return fmt.Errorf("address %s is in use: stop the process that listens there, or choose another address with -%s", address, setting)
 	}
 	if err != nil {
 		return fmt.Errorf("cannot listen on %s (-%s): %w", address, setting, err)

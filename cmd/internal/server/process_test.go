@@ -102,7 +102,7 @@ func TestRouterOfAnotherProcess(t *testing.T) {
 	router := startProcess(t, settings)
 	url := "http://" + router.ports.http.Addr().String() + "/readyz"
 	if code, body := getTest(t, http.DefaultClient, url); code != http.StatusServiceUnavailable ||
-		!strings.Contains(body, "no node of -join answered with one ("+nodeAddress+")") {
+		!strings.Contains(body, "none of the nodes in -join returned one ("+nodeAddress+")") {
 		t.Errorf("%d %s", code, body)
 	}
 	conn := dialTest(t, router.ports.public.Addr().String(), insecure.NewCredentials())
@@ -327,7 +327,7 @@ func TestFaultEndsTheProcess(t *testing.T) {
 	node.failed <- cause
 	err := s.serve(t.Context(), io.Discard, nil)
 	var fault *FaultError
-	if !errors.As(err, &fault) || !errors.Is(err, cause) || !strings.Contains(err.Error(), "the node gave up: the disk does not answer") {
+	if !errors.As(err, &fault) || !errors.Is(err, cause) || !strings.Contains(err.Error(), "the node stopped after a fatal error: the disk does not answer") {
 		t.Errorf("got %v", err)
 	}
 	if s.ready() == nil || node.closed || node.drains > 0 {

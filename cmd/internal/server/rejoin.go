@@ -29,7 +29,7 @@ func rejoins(settings config.Server, refusal error, now time.Time, log *zap.Logg
 		log.Warn("the time of this node's removal is unknown, so it does not rejoin")
 		return false, nil
 	case now.Sub(at) < settings.RejoinAfter:
-		log.Info("this node was removed a short while ago: if it is restarted later, it joins as a new node",
+		log.Info("this node was removed too recently to rejoin: if it is restarted later, it joins as a new node",
 			zap.Time("removed", at), zap.Time("joins_from", at.Add(settings.RejoinAfter)))
 		return false, nil
 	}

@@ -97,8 +97,8 @@ func Run(ctx context.Context, settings config.Server, stdout io.Writer, log *zap
 		if fault != nil {
 			return fault
 		}
-		log.Warn("this node's data is set aside, and it waits for a new cluster. Delete the folder once that works", zap.String("cause", err.Error()),
-			zap.String("folder", aside))
+		log.Warn("this node's data is set aside, and it waits for a new cluster. Delete the folder once the new cluster works",
+			zap.String("cause", err.Error()), zap.String("folder", aside))
 		return Run(ctx, settings, stdout, log)
 	}
 	if !errors.Is(err, shardgroup.ErrRemoved) {
@@ -111,7 +111,7 @@ func Run(ctx context.Context, settings config.Server, stdout io.Writer, log *zap
 		return Run(ctx, settings, stdout, log)
 	}
 	// Exit successfully, so that a supervisor does not keep restarting a removed node.
-	log.Warn("there is nothing to do for this node: the process ends", zap.String("cause", err.Error()))
+	log.Warn("this node was removed from its cluster and has nothing to do: exiting", zap.String("cause", err.Error()))
 	return nil
 }
 
@@ -141,7 +141,7 @@ func run(ctx context.Context, settings config.Server, stdout io.Writer, log *zap
 // FaultError is a fatal error of the node, after which the process must exit.
 type FaultError struct{ Err error }
 
-func (e *FaultError) Error() string { return "the node gave up: " + e.Err.Error() }
+func (e *FaultError) Error() string { return "the node stopped after a fatal error: " + e.Err.Error() }
 
 func (e *FaultError) Unwrap() error { return e.Err }
 
@@ -222,15 +222,15 @@ func (s *server) serve(ctx context.Context, stdout io.Writer, failed <-chan erro
 			return err
 		case err := <-faults:
 			if errors.Is(err, shardgroup.ErrRemoved) {
-				s.log.Info("this node's work is done: the process ends", zap.String("cause", err.Error()))
+				s.log.Info("this node was removed from its cluster: shutting down", zap.String("cause", err.Error()))
 				s.leaveBalancers(mayStop)
 				return nil
 			}
 			if errors.Is(err, shardgroup.ErrRetired) {
 				return err
 			}
-			s.setPhase("a fault ends the process")
-			s.log.Error("a fault ends the process", zap.Error(err))
+			s.setPhase("exiting because of a fatal error")
+			s.log.Error("exiting because of a fatal error", zap.Error(err))
 			return &FaultError{err}
 		case now := <-look.C:
 			if err := watch.look(now, stdout); err != nil {
@@ -334,5 +334,5 @@ func (s *server) whoIsAsked() string {
 	if s.node != nil {
 		return "the node has none"
 	}
-	return fmt.Sprintf("no node of -join answered with one (%s)", (&listing{s.settings.Join}).String())
+	return fmt.Sprintf("none of the nodes in -join returned one (%s)", (&listing{s.settings.Join}).String())
 }

@@ -45,7 +45,7 @@ func (s *server) awaitStop(told context.Context) (<-chan struct{}, context.Cance
 func (s *server) stop() error {
 	s.setPhase("stopping")
 	deadline := time.AfterFunc(s.settings.ShutdownTimeout, func() {
-		s.log.Error("the stop took too long and is forced; acknowledged writes are safe in the Raft log",
+		s.log.Error("the shutdown took too long, so the process exits by force; acknowledged writes are safe in the Raft log",
 			zap.Duration("timeout", s.settings.ShutdownTimeout))
 		// Dump the goroutines, grouped by stack, to show what blocked the shutdown.
 		_ = pprof.Lookup("goroutine").WriteTo(os.Stderr, 1)

@@ -34,7 +34,7 @@ func (i *Import) add(ctx context.Context, there bool) error {
 		if len(missing) > 0 {
 			answer, err = call(ctx, i, i.cluster.Admin.ImportBlocks, &adminv1.ImportBlocksRequest{Blocks: missing})
 			if err != nil {
-				return fmt.Errorf("add %d blocks from %s on: %w", len(missing), b.lists[0].ids[0], err)
+				return fmt.Errorf("add %d blocks, starting with %s: %w", len(missing), b.lists[0].ids[0], err)
 			}
 		}
 		progress.add(b.blocks)
@@ -90,7 +90,7 @@ func (i *Import) get(ctx context.Context, l *list) ([]*metastorev1.BlockMeta, er
 			at++
 		}
 		if at == len(l.ids) {
-			return nil, fmt.Errorf("read blocks of %s: block %.64q was not asked for", l.place, block.GetId())
+			return nil, fmt.Errorf("read blocks of %s: the cluster returned block %.64q, which was not requested", l.place, block.GetId())
 		}
 		found[at] = block
 		at++

@@ -84,7 +84,7 @@ func (i *Import) unsafe(shard *metastorev1.ShardTombstone) string {
 	}
 	oldest, found := i.survey.oldest[owner{directoryOf(shard.GetTenant()), shard.GetShard()}]
 	if end := time.Unix(0, shard.GetTimestamp()+shard.GetDuration()); found && oldest.Before(end) {
-		return "the source has blocks from " + oldest.UTC().Format(time.RFC3339) + " on, whose objects would be deleted"
+		return "the source has blocks as old as " + oldest.UTC().Format(time.RFC3339) + ", whose objects would be deleted"
 	}
 	return ""
 }
@@ -93,7 +93,7 @@ func (i *Import) unsafe(shard *metastorev1.ShardTombstone) string {
 func (i *Import) spare(tombstone *metastorev1.Tombstones, reason string) {
 	i.report.Tombstones.Live++
 	if i.report.Tombstones.Live <= listedMax {
-		i.options.Note(fmt.Sprintf("tombstone %.128q is left out, its objects stay: %s", tombstoneName(tombstone), reason))
+		i.options.Note(fmt.Sprintf("tombstone %.128q is left out, so its objects are not deleted: %s", tombstoneName(tombstone), reason))
 	}
 }
 
@@ -121,7 +121,7 @@ func (i *Import) sendTombstones(ctx context.Context, tombstones []*metastorev1.T
 		i.options.Note(fmt.Sprintf("tombstone %.128q is refused: %s", tombstoneName(tombstones[0]), status.Convert(err).Message()))
 		return nil
 	case err != nil:
-		return fmt.Errorf("import %d tombstones from %.128q on: %w", len(tombstones), tombstoneName(tombstones[0]), err)
+		return fmt.Errorf("import %d tombstones, starting with %.128q: %w", len(tombstones), tombstoneName(tombstones[0]), err)
 	}
 	for n, outcome := range answer.GetOutcomes() {
 		switch outcome {

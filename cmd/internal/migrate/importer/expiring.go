@@ -26,7 +26,7 @@ func (i *Import) announceExpired(ctx context.Context) {
 	case ctx.Err() != nil:
 		return
 	case err != nil:
-		i.options.Note(fmt.Sprintf("how much of the source is past its retention period is not known: %v; see: skerry retention plan", err))
+		i.options.Note(fmt.Sprintf("cannot determine how much of the source is past its retention period: %v; see: skerry retention plan", err))
 		return
 	case periods == nil:
 		i.options.Note("this cluster may remove imported data that is past its retention period without asking, " +
@@ -144,7 +144,7 @@ func (i *Import) expiredIn(shard *pyroscopedb.Shard, e expiry) (blocks uint64) {
 func (i *Import) expiring(ctx context.Context) {
 	answer, err := call(ctx, i, i.cluster.Admin.PlanRetention, &adminv1.PlanRetentionRequest{Limit: expiringMax})
 	if err != nil {
-		i.options.Note(fmt.Sprintf("what retention is about to remove is not known: %v; see: skerry retention plan", err))
+		i.options.Note(fmt.Sprintf("cannot determine what retention is about to remove: %v; see: skerry retention plan", err))
 		return
 	}
 	report := &i.report.Expiring
@@ -160,6 +160,6 @@ func (i *Import) expiring(ctx context.Context) {
 	}
 	if report.Blocks > 0 {
 		i.options.Note(fmt.Sprintf("retention is about to remove %d blocks: if the old metastore keeps them longer, stop the nodes now "+
-			"and give them a longer -retention-period, or its -runtime-config.file; see: skerry retention plan", report.Blocks))
+			"and give them a longer -retention-period, or the old metastore's -runtime-config.file; see: skerry retention plan", report.Blocks))
 	}
 }

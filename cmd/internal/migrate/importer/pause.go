@@ -17,7 +17,7 @@ import (
 func (i *Import) pause(ctx context.Context) error {
 	answer, err := call(ctx, i, i.compactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
 	if err != nil {
-		return fmt.Errorf("ask for the state of compaction: %w", err)
+		return fmt.Errorf("get the compaction status: %w", err)
 	}
 	var running []uint64
 	for _, group := range answer.GetGroups() {

@@ -120,8 +120,8 @@ func (i *Import) checkBefore(ctx context.Context) (bool, error) {
 	}
 	present := c.total.blocks - c.total.missing
 	if held > present && !i.options.Merge {
-		return false, fmt.Errorf("%w: %d of its %d; if they came from this source, and were compacted since, "+
-			"import into an empty cluster; if others added them, use -merge",
+		return false, fmt.Errorf("%w: %d of its %d blocks; if they were compacted from an earlier import of this source, "+
+			"import into an empty cluster; if other clients added them, use -merge",
 			ErrOthers, held-present, held)
 	}
 	return present > 0, nil
@@ -154,7 +154,7 @@ func (i *Import) verify(ctx context.Context) error {
 	i.report.Verified = report
 	switch {
 	case report.Missing+report.Different > i.report.Blocks.Refused:
-		return fmt.Errorf("%w: of %d blocks %d are missing and %d differ", ErrDifferent, report.Blocks, report.Missing, report.Different)
+		return fmt.Errorf("%w: of %d blocks, %d are missing and %d differ", ErrDifferent, report.Blocks, report.Missing, report.Different)
 	case report.Others > 0 && !i.options.Merge:
 		return fmt.Errorf("%w: %d; another client is writing to the cluster: if that is intended, use -merge", ErrOthers, report.Others)
 	}

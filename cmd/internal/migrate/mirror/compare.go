@@ -189,7 +189,7 @@ func (c *comparison) compare(ctx context.Context, request *metastorev1.QueryMeta
 	}
 	for id, block := range found[0] {
 		if other := found[1][id]; other != nil && !sameBlock(block, other) {
-			return Different, "block " + id + " has other datasets or labels", nil
+			return Different, "block " + id + " has different datasets or labels on the two sides", nil
 		}
 	}
 	only := oneSided(found)
@@ -211,7 +211,8 @@ func (c *comparison) compare(ctx context.Context, request *metastorev1.QueryMeta
 	if err != nil || len(oneSided([2]blocks{found[0], again[0]}))+len(oneSided(again)) > 0 {
 		return Lagging, "", err
 	}
-	return Different, fmt.Sprintf("the same blocks give %d label sets in the source, and %d or other ones in the target", len(values[0]), len(values[1])), nil
+	return Different, fmt.Sprintf("the blocks are the same, but their label sets differ: %d in the source, %d in the target",
+		len(values[0]), len(values[1])), nil
 }
 
 func labelValues(ctx context.Context, side *Side, request *metastorev1.QueryMetadataLabelsRequest) ([]string, error) {
@@ -259,7 +260,7 @@ func (c *comparison) explain(ctx context.Context, request *metastorev1.QueryMeta
 		case len(inSource) == 0:
 			// This is only lag: the source has compacted the block since the first query, or a client has added it directly to the target.
 		case lister == m.skerry && isLate(id, request):
-			outcome, detail = Late, "Pyroscope misses block "+id+", whose data is more than a day from its arrival"
+			outcome, detail = Late, "Pyroscope misses block "+id+", whose data is timestamped more than a day away from the block's creation"
 		default:
 			return Different, fmt.Sprintf("only %s lists block %s", lister, id), nil
 		}

@@ -88,8 +88,9 @@ func (m *Mirror) reconcileList(ctx context.Context, at place, ids []string) erro
 		case m.toSkerry():
 			gone = append(gone, id)
 		default:
-			return fatalf("Pyroscope's metastore at %s has the compacted block %s, which Skerry lacks: compaction-workers are connected to it, "+
-				"or it has other data; stop the workers, empty that metastore, run skerry dlq take-over, and start again", m.target, id)
+			return fatalf("Pyroscope's metastore at %s has the compacted block %s, which Skerry lacks: "+
+				"either compaction-workers are connected to that metastore, or it holds unrelated data; "+
+				"stop the workers, empty that metastore, run skerry dlq take-over, and start again", m.target, id)
 		}
 	}
 	if err := m.remember(ctx, segments); err != nil {
@@ -132,11 +133,12 @@ func (m *Mirror) add(ctx context.Context, at place, all []*metastorev1.BlockMeta
 			continue
 		}
 		if copied != nil {
-			return fatalf("block %s of tenant %q, shard %d, reads back from %s with other metadata than was added", block.GetId(), at.tenant, at.shard, m.target)
+			return fatalf("block %s of tenant %q, shard %d, was added to %s, but reads back with different metadata",
+				block.GetId(), at.tenant, at.shard, m.target)
 		}
 		m.totals.Rejected++
 		if m.totals.Rejected <= rejectionsNoted {
-			m.notef("%s does not keep block %s of tenant %q, shard %d: %s", m.target, block.GetId(), at.tenant, at.shard, whyRejected(block))
+			m.notef("%s did not accept block %s of tenant %q, shard %d: %s", m.target, block.GetId(), at.tenant, at.shard, whyRejected(block))
 		}
 	}
 	return nil

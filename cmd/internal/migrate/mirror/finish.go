@@ -28,7 +28,7 @@ func (m *Mirror) Finish(ctx context.Context) (next string, err error) {
 			}
 			return m.state.update(ctx, func(r *stateRecord) { r.Finished = true })
 		})
-		return "Pyroscope's metastore has all blocks, and the bucket: connect the compaction-workers to it, and stop Skerry", err
+		return "Pyroscope's metastore has all blocks, and now owns the bucket: connect the compaction-workers to it, and stop Skerry", err
 	}
 	if err := m.following(ctx, m.awaitStop); err != nil {
 		return "", err
@@ -42,8 +42,8 @@ func (m *Mirror) Finish(ctx context.Context) (next string, err error) {
 	if err := m.takeOver(ctx); err != nil {
 		return "", err
 	}
-	return "Skerry has all blocks, and the bucket: connect the compaction-workers to it; " +
-		"later, delete the objects that the old metastore left with: skerry check objects -delete-leftovers", nil
+	return "Skerry has all blocks, and now owns the bucket: connect the compaction-workers to it; " +
+		"later, to delete the old metastore's leftover objects, run: skerry check objects -delete-leftovers", nil
 }
 
 // activity returns when the source last got a segment, and when it last got a compaction result.
@@ -99,7 +99,7 @@ func (m *Mirror) verify(ctx context.Context) (time.Time, error) {
 			return time.Time{}, err
 		}
 		if rejected := m.Totals().Rejected - before.Rejected; rejected > 0 {
-			return time.Time{}, fmt.Errorf("%s does not keep all blocks of the source, as listed above: remove the cause, and run the command again", m.target)
+			return time.Time{}, fmt.Errorf("%s did not accept some blocks of the source, as listed above: fix the cause, and run the command again", m.target)
 		}
 		// New segments in Pyroscope's metastore do not count as a change, because it may recover dead letters until it stops. New
 		// segments in Skerry do count, because Skerry recovers no dead letters during a mirror.

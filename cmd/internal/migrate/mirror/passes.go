@@ -190,9 +190,9 @@ func (m *Mirror) fullPass(ctx context.Context) error {
 	m.mu.Lock()
 	after, compacted := m.totals, m.lastResult.After(started)
 	m.mu.Unlock()
-	verdict := "no new result of compaction: the target is in step"
+	verdict := "no new compaction results: the target is in sync"
 	if compacted || after.Rejected > before.Rejected {
-		verdict = "the target may not be in step yet"
+		verdict = "the target may not be in sync yet"
 	}
 	m.notef("full pass in %s: %d blocks listed, %d objects checked, %d added, %d forgotten, %d rejected; %s", time.Since(started).Round(time.Millisecond),
 		len(p.seen), p.objects, after.Added-before.Added, after.Forgotten-before.Forgotten, after.Rejected-before.Rejected, verdict)

@@ -40,18 +40,19 @@ func (m *Mirror) start(ctx context.Context, finishing bool) error {
 	finished := record.Finished || owner.ClusterID == cluster && !record.Verified.IsZero()
 	switch {
 	case inForce && record.Cluster != cluster:
-		return fmt.Errorf("the bucket is in a mirror with another Skerry cluster, %s; if that cluster is stopped for good, delete %s; nothing was changed",
+		return fmt.Errorf("the bucket is reserved by a mirror for another Skerry cluster, %s; if that cluster is permanently stopped, "+
+			"delete %s; nothing was changed",
 			record.Cluster, ownerName)
 	case inForce && !same:
-		return errors.New("-from and -to are swapped: the mirror that is in force copies in the other direction; nothing was changed")
+		return errors.New("-from and -to are swapped: the active mirror copies in the other direction; nothing was changed")
 	case inForce:
 		err = m.resume(ctx, record, finishing)
 	case finishing && same && finished:
 		return ErrFinished
 	case finishing:
-		return fmt.Errorf("no mirror is in force in %s: run skerry mirror first; nothing was changed", m.options.Bucket)
+		return fmt.Errorf("no mirror is active in %s: run skerry mirror first; nothing was changed", m.options.Bucket)
 	case ownerContent != nil && !owner.Mirror && owner.ClusterID != cluster:
-		return fmt.Errorf("another Skerry cluster, %s, owns the bucket; if that cluster is stopped for good, delete %s; nothing was changed",
+		return fmt.Errorf("another Skerry cluster, %s, owns the bucket; if that cluster is permanently stopped, delete %s; nothing was changed",
 			owner.ClusterID, ownerName)
 	default:
 		err = m.begin(ctx, cluster, ownerContent)
@@ -63,7 +64,7 @@ func (m *Mirror) start(ctx context.Context, finishing bool) error {
 		m.state.release(ctx)
 		return fmt.Errorf("stop Skerry's compaction: %w; run the command again", err)
 	}
-	m.notef("mirroring %s to %s; Skerry runs no compaction or retention, and leaves the bucket alone", m.source, m.target)
+	m.notef("mirroring %s to %s; Skerry runs no compaction or retention, and does not modify the bucket", m.source, m.target)
 	return nil
 }
 
@@ -174,7 +175,8 @@ func (m *Mirror) checkStock(ctx context.Context) error {
 		return fmt.Errorf("%w; is Pyroscope's metastore running, and is its leader among the addresses?", err)
 	}
 	if response.GetCommitIndex() < before {
-		return fatalf("the metastore at %s has lost its data or is another one: its Raft index is %d, and was %d; no block was removed from Skerry",
+		return fatalf("the metastore at %s has lost its data or is a different metastore: its Raft index is %d, but was %d before; "+
+			"no block was removed from Skerry",
 			m.stock, response.GetCommitIndex(), before)
 	}
 	m.state.commitIndex(response.GetCommitIndex())

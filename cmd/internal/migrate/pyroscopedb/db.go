@@ -24,11 +24,11 @@ var (
 
 var (
 	// ErrInUse means that a process has the database open for writing.
-	ErrInUse = errors.New("another process has the database open: stop Pyroscope's metastore, or take one of its snapshots")
+	ErrInUse = errors.New("another process has the database open: stop Pyroscope's metastore, or import one of its snapshots")
 	// ErrNotPyroscope means that the file is not a metastore database.
 	ErrNotPyroscope = errors.New("not a database of a Pyroscope v2 metastore")
 	// ErrCorrupt means that the file's structure is damaged, and not just one row. None of its content can be trusted.
-	ErrCorrupt = errors.New("the database file is damaged: take a newer copy, or another replica's")
+	ErrCorrupt = errors.New("the database file is damaged: use a newer copy, or a copy from another replica")
 )
 
 // DamageError reports an unusable row. The other rows can still be read.
@@ -60,7 +60,7 @@ func openAs(path, source string) (_ *DB, err error) {
 	if info, err := os.Stat(path); err != nil {
 		return nil, err
 	} else if !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("%s is not a file: want a BoltDB file; a directory with a snapshot is read with -snapshot", path)
+		return nil, fmt.Errorf("%s is not a file: want a BoltDB file; to read a snapshot directory, use -snapshot", path)
 	}
 	d := &DB{source: source}
 	err = guarded(func() error {
@@ -90,7 +90,7 @@ func checkKind(tx *bbolt.Tx) error {
 		}
 		return nil
 	})
-	return errors.Join(fmt.Errorf("%w: it has no bucket %q, but %q", ErrNotPyroscope, partitionName, names), err)
+	return errors.Join(fmt.Errorf("%w: it has no bucket %q; its buckets are %q", ErrNotPyroscope, partitionName, names), err)
 }
 
 // Close closes the database.

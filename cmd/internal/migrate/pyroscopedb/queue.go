@@ -45,7 +45,7 @@ func (d *DB) Queue() iter.Seq2[Queued, error] {
 
 func decodeQueued(key, value []byte) (Queued, error) {
 	if len(key) <= 8 || len(value) < 16 {
-		return Queued{}, fmt.Errorf("%w: key of %d bytes, value of %d", errRow, len(key), len(value))
+		return Queued{}, fmt.Errorf("%w: unexpected size: the key has %d bytes, and the value has %d", errRow, len(key), len(value))
 	}
 	id, err := ulid.ParseStrict(string(key[8:]))
 	if len(key) == 8+16 {

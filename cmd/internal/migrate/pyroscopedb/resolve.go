@@ -47,10 +47,10 @@ func (r *resolver) block(key, value []byte, place Place) (*metastorev1.BlockMeta
 		return nil, fmt.Errorf("%w: not a block's metadata: %w", errRow, err)
 	}
 	if block.GetId() != string(key) {
-		return nil, fmt.Errorf("%w: it holds block %.64q", errRow, block.GetId())
+		return nil, fmt.Errorf("%w: it holds block %.64q, which does not match its key", errRow, block.GetId())
 	}
 	if block.GetShard() != place.Shard {
-		return nil, fmt.Errorf("%w: the block's metadata has shard %d", errRow, block.GetShard())
+		return nil, fmt.Errorf("%w: the block's metadata has shard %d, which does not match where the row is stored", errRow, block.GetShard())
 	}
 	if at := time.UnixMilli(int64(id.Time())); at.Before(place.Start) || !at.Before(place.Start.Add(place.Duration)) {
 		return nil, fmt.Errorf("%w: the block was made at %s, which is not in the partition", errRow, at.UTC().Format(time.RFC3339))
@@ -70,7 +70,7 @@ func (r *resolver) block(key, value []byte, place Place) (*metastorev1.BlockMeta
 		return nil, fmt.Errorf("%w: %w", errRow, err)
 	}
 	if tenant := block.TenantName(); tenant != place.Directory && (tenant != "" || place.Directory != anonymous) {
-		return nil, fmt.Errorf("%w: the block's metadata has tenant %.64q", errRow, tenant)
+		return nil, fmt.Errorf("%w: the block's metadata has tenant %.64q, which does not match where the row is stored", errRow, tenant)
 	}
 	return block, nil
 }

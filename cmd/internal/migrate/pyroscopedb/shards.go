@@ -93,7 +93,7 @@ func (w walk) root(bucket *bbolt.Bucket) bool {
 
 func (w walk) directory(name []byte, bucket *bbolt.Bucket) bool {
 	if !utf8.Valid(name) || len(name) > metastorev1.MaxTenantBytes {
-		return w.damaged(fmt.Errorf("%w: a tenant of %d bytes", ErrPlace, len(name)))
+		return w.damaged(fmt.Errorf("%w: the tenant name (%d bytes) is too long or not UTF-8", ErrPlace, len(name)))
 	}
 	w.place.Directory = string(name)
 	return w.each(bucket, walk.shard)
@@ -101,7 +101,7 @@ func (w walk) directory(name []byte, bucket *bbolt.Bucket) bool {
 
 func (w walk) shard(name []byte, bucket *bbolt.Bucket) bool {
 	if len(name) != 4 {
-		return w.damaged(fmt.Errorf("%w: a shard of %d bytes, want 4", ErrPlace, len(name)))
+		return w.damaged(fmt.Errorf("%w: the shard name has %d bytes, want 4", ErrPlace, len(name)))
 	}
 	w.place.Shard = binary.BigEndian.Uint32(name)
 	return w.yield(&Shard{w.place, bucket, w.names}, nil)
@@ -127,11 +127,11 @@ func (w walk) each(bucket *bbolt.Bucket, down func(walk, []byte, *bbolt.Bucket) 
 
 func decodePartition(name []byte) (time.Time, time.Duration, error) {
 	if len(name) != 12 {
-		return time.Time{}, 0, fmt.Errorf("%w: a partition of %d bytes, want 12", ErrPlace, len(name))
+		return time.Time{}, 0, fmt.Errorf("%w: the partition name has %d bytes, want 12", ErrPlace, len(name))
 	}
 	start, seconds := binary.BigEndian.Uint64(name), binary.BigEndian.Uint32(name[8:])
 	if start > math.MaxInt64 || seconds == 0 {
-		return time.Time{}, 0, fmt.Errorf("%w: a partition from %d of %d s", ErrPlace, start, seconds)
+		return time.Time{}, 0, fmt.Errorf("%w: the partition has an invalid start (%d) or duration (%d s)", ErrPlace, start, seconds)
 	}
 	return time.Unix(0, int64(start)), time.Duration(seconds) * time.Second, nil
 }

@@ -91,7 +91,7 @@ func readMeta(directory string) (snapshotMeta, error) {
 	var meta snapshotMeta
 	encoded, err := os.ReadFile(filepath.Join(directory, metaFile))
 	if errors.Is(err, os.ErrNotExist) {
-		return meta, fmt.Errorf("%s: %w: it has no %s: want one directory of Pyroscope's snapshots/, which has the name TERM-INDEX-TIME",
+		return meta, fmt.Errorf("%s: %w: it has no %s: want a subdirectory of Pyroscope's snapshots/, named TERM-INDEX-TIME",
 			directory, ErrSnapshot, metaFile)
 	}
 	if err != nil {
@@ -135,7 +135,8 @@ func unpack(from io.Reader, unpacking Unpacking) (_ string, err error) {
 		return "", err
 	}
 	if n > unpacking.MaxBytes {
-		return "", fmt.Errorf("it is larger than %d bytes: raise -unpack-max-gib, and see that %s has room", unpacking.MaxBytes, filepath.Dir(file.Name()))
+		return "", fmt.Errorf("it is larger than %d bytes: raise -unpack-max-gib, and make sure that %s has enough free space",
+			unpacking.MaxBytes, filepath.Dir(file.Name()))
 	}
 	return file.Name(), nil
 }

@@ -25,7 +25,7 @@ func (t *stringTable) add(key, value []byte) {
 		return
 	}
 	fail := func(format string, args ...any) {
-		t.fault = fmt.Errorf("%w: %s; strings from %d on are not known", errStrings, fmt.Sprintf(format, args...), len(t.all))
+		t.fault = fmt.Errorf("%w: %s; strings from index %d onwards cannot be read", errStrings, fmt.Sprintf(format, args...), len(t.all))
 	}
 	if len(key) != 4 {
 		fail("a key has %d bytes, want 4", len(key))
@@ -37,7 +37,7 @@ func (t *stringTable) add(key, value []byte) {
 	}
 	added, err := decodeStrings(value)
 	if err != nil {
-		fail("the row of string %d: %v", len(t.all), err)
+		fail("the row that starts at string %d: %v", len(t.all), err)
 		return
 	}
 	t.all = append(t.all, added...)
@@ -48,13 +48,13 @@ func decodeStrings(value []byte) ([]string, error) {
 	count, rest, ok := cutUint32(value)
 	// Each string takes at least 4 bytes. Check that first, so that a corrupt count cannot cause a huge allocation.
 	if !ok || uint64(count) > uint64(len(rest)/4) {
-		return nil, fmt.Errorf("%d strings in %d bytes", count, len(value))
+		return nil, fmt.Errorf("the row claims %d strings, but has only %d bytes", count, len(value))
 	}
 	all := make([]string, 0, count)
 	for i := range count {
 		size, tail, ok := cutUint32(rest)
 		if !ok || uint64(size) > uint64(len(tail)) {
-			return nil, fmt.Errorf("string %d of the row has %d bytes, %d are left", i, size, len(tail))
+			return nil, fmt.Errorf("string %d of the row claims %d bytes, but only %d are left", i, size, len(tail))
 		}
 		s := string(tail[:size])
 		if !utf8.ValidString(s) {

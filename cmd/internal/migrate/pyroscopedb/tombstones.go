@@ -121,7 +121,7 @@ func checkShard(shard *metastorev1.ShardTombstone) error {
 		return err
 	}
 	if shard.GetTimestamp() <= 0 || shard.GetDuration() <= 0 || shard.GetTimestamp()+shard.GetDuration() < 0 {
-		return fmt.Errorf("%w: a tombstone of a shard from %d ns, %d ns long", errRow, shard.GetTimestamp(), shard.GetDuration())
+		return fmt.Errorf("%w: a shard tombstone has an invalid start (%d ns) or duration (%d ns)", errRow, shard.GetTimestamp(), shard.GetDuration())
 	}
 	return nil
 }
@@ -129,10 +129,10 @@ func checkShard(shard *metastorev1.ShardTombstone) error {
 func checkNames(name, tenant string) error {
 	const nameMax = 8 << 10
 	if name == "" || len(name) > nameMax || !utf8.ValidString(name) {
-		return fmt.Errorf("%w: the tombstone's name has %d bytes, want UTF-8 of 1 to %d", errRow, len(name), nameMax)
+		return fmt.Errorf("%w: the tombstone's name has %d bytes, want 1 to %d bytes of UTF-8", errRow, len(name), nameMax)
 	}
 	if len(tenant) > metastorev1.MaxTenantBytes || !utf8.ValidString(tenant) {
-		return fmt.Errorf("%w: the tenant's name has %d bytes, want UTF-8 of at most %d", errRow, len(tenant), metastorev1.MaxTenantBytes)
+		return fmt.Errorf("%w: the tenant's name has %d bytes, want at most %d bytes of UTF-8", errRow, len(tenant), metastorev1.MaxTenantBytes)
 	}
 	return nil
 }

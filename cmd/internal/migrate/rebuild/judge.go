@@ -55,7 +55,7 @@ func (r *run) judge(all []*object) []*judged {
 		case byTimes && cover.covers(o):
 			j.verdict = Compacted
 		case slices.Contains(r.quarantined, o.location.ID.String()):
-			j.verdict, j.detail = Quarantined, "adding it has stopped a replica; once the cause is fixed: skerry dlq retry "+rejectedKey(o)
+			j.verdict, j.detail = Quarantined, "an earlier attempt to add it stopped a replica; once the cause is fixed, run: skerry dlq retry "+rejectedKey(o)
 		case r.young(o):
 			j.verdict = Young
 		default:

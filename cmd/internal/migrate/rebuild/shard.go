@@ -218,8 +218,8 @@ func (r *run) confirm(ctx context.Context, shard uint32, added []*object) error 
 			if o.indexed {
 				r.found(Added, o.entry.Name, "")
 			} else {
-				r.found(Tombstoned, o.entry.Name, "it was added, but is not there: it is to be deleted, or was compacted; "+
-					"the index takes a compacted block back only after 25 hours of running time")
+				r.found(Tombstoned, o.entry.Name, "it was added, but is not in the index: it is scheduled for deletion, or was compacted; "+
+					"the index accepts a compacted block again only after 25 hours of running time")
 			}
 		}
 	}

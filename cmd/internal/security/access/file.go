@@ -158,7 +158,7 @@ func parse(content []byte) (*policy, error) {
 		fault("anonymous: %w", err)
 	}
 	if p.anonymous&^(Read|Write) != 0 {
-		fault("anonymous: has %s: anonymous callers get read and write at most", p.anonymous)
+		fault("anonymous: has the roles %s, but anonymous callers may only have read and write", p.anonymous)
 	}
 	return p, errors.Join(faults...)
 }

@@ -58,7 +58,7 @@ const (
 	reasonNoRoles        = "no_roles"
 	reasonMissingRole    = "missing_role"
 	reasonUnknownMethod  = "unknown_method"
-	howToAuthenticate    = "send the header authorization: Bearer TOKEN with a token of the access file, or use a client certificate"
+	howToAuthenticate    = "send the header authorization: Bearer TOKEN with a token from the access file, or use a client certificate"
 	organizationalPrefix = "skerry:"
 )
 
@@ -94,7 +94,7 @@ func (p *policy) byToken(authorization []string) (Identity, *refusal) {
 	}
 	scheme, token, found := strings.Cut(authorization[0], " ")
 	if !found || !strings.EqualFold(scheme, "bearer") || token == "" {
-		return malformed("the authorization header is not: Bearer TOKEN")
+		return malformed("the authorization header does not have the form Bearer TOKEN")
 	}
 	if len(token) > tokenBytesMax {
 		return malformed(fmt.Sprintf("the token has more than %d bytes: it is not a Skerry token", tokenBytesMax))
@@ -147,7 +147,7 @@ func permit(identity Identity, role Roles, what string) *refusal {
 
 func howToPermit(identity Identity, role Roles) string {
 	if identity.How == ByCertificate {
-		return fmt.Sprintf("name it under certificates in the access file, or issue a certificate with the organizational unit %s%s", organizationalPrefix, role)
+		return fmt.Sprintf("list it under certificates in the access file, or issue a certificate with the organizational unit %s%s", organizationalPrefix, role)
 	}
 	return "give it the role in the access file, or use other credentials"
 }

@@ -75,7 +75,7 @@ func (o Options) Validate() error {
 	o = o.withDefaults()
 	var faults []error
 	if o.MaxBytes < lineBytesMax {
-		faults = append(faults, fmt.Errorf("audit log: files of %d bytes: want %d at least", o.MaxBytes, lineBytesMax))
+		faults = append(faults, fmt.Errorf("audit log: the maximum file size is %d bytes: want at least %d", o.MaxBytes, lineBytesMax))
 	}
 	if o.Keep < 1 || o.Keep > keepMax {
 		faults = append(faults, fmt.Errorf("audit log: %d files to keep: want 1 to %d", o.Keep, keepMax))

@@ -557,7 +557,7 @@ func TestClocksAreNamed(t *testing.T) {
 	}()
 	r := open(t, options(certstest.Write(t, t.TempDir(), ca.Issue(t, certstest.Leaf{}), ca.PEM)))
 	_, err = r.DialContext(t.Context(), "tcp", listener.Addr().String())
-	for _, want := range []string{"CN=n2", old.Leaf(t).NotAfter.Format(time.RFC3339), "this machine's clock says ", "set the clock"} {
+	for _, want := range []string{"CN=n2", old.Leaf(t).NotAfter.Format(time.RFC3339), "this machine's clock says ", "correct the clock"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v lacks %q", err, want)
 		}

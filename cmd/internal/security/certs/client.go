@@ -38,7 +38,7 @@ func (r *Reloader) Client(host string, protocols ...string) *tls.Config {
 // state has no server name if the host is an IP address.
 func (r *Reloader) verifyServer(host string, state tls.ConnectionState) error {
 	if host == "" {
-		return errors.New("the server's name to check is not known: set the server name")
+		return errors.New("cannot verify the server's certificate, because the expected name is unknown: set the server name")
 	}
 	if len(state.PeerCertificates) == 0 {
 		return errors.New("the server presented no certificate")

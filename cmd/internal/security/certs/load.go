@@ -122,7 +122,7 @@ func (o Options) parsePair(m *material, now time.Time) error {
 	case now.After(leaf.NotAfter):
 		return fmt.Errorf("certificate %s expired at %s, %s", o.CertFile, stamp(leaf.NotAfter), orRenew(now))
 	case now.Before(leaf.NotBefore):
-		return fmt.Errorf("certificate %s is not valid before %s, and this machine's clock says %s: set the clock if that is wrong, else wait",
+		return fmt.Errorf("certificate %s is not valid before %s, and this machine's clock says %s: correct the clock if it is wrong, or else wait",
 			o.CertFile, stamp(leaf.NotBefore), stamp(now))
 	}
 	return nil
@@ -140,7 +140,8 @@ func (o Options) explainPair(read content, err error) error {
 	case key.Type == "ENCRYPTED PRIVATE KEY" || key.Headers["DEK-Info"] != "":
 		return fmt.Errorf("key %s is encrypted: decrypt it (openssl pkey -in … -out …); password-protected keys are not supported", o.KeyFile)
 	}
-	return fmt.Errorf("certificate %s and key %s do not match: %w: name the key that the certificate was made for, leaf certificate first",
+	return fmt.Errorf("certificate %s and key %s do not match: %w: "+
+		"specify the key that belongs to the certificate, and put the leaf certificate first in its file",
 		o.CertFile, o.KeyFile, err)
 }
 

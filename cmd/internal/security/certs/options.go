@@ -47,15 +47,16 @@ func (o Options) shape() error {
 	var faults []error
 	switch {
 	case o.CertFile != "" && o.KeyFile == "":
-		faults = append(faults, fmt.Errorf("certificate %s has no key: name the key's file too", o.CertFile))
+		faults = append(faults, fmt.Errorf("certificate %s has no key: specify the key file too", o.CertFile))
 	case o.CertFile == "" && o.KeyFile != "":
-		faults = append(faults, fmt.Errorf("key %s has no certificate: name the certificate's file too", o.KeyFile))
+		faults = append(faults, fmt.Errorf("key %s has no certificate: specify the certificate file too", o.KeyFile))
 	}
 	if o.RequireClientCert && o.CAFile == "" {
-		faults = append(faults, errors.New("client certificates are required but no CA could have issued them: name the CA's file, or do not require them"))
+		faults = append(faults, errors.New("client certificates are required but no CA is configured to verify them: "+
+			"specify the CA file, or do not require them"))
 	}
 	if o.RequireClientCert && o.CertFile == "" {
-		faults = append(faults, errors.New("client certificates are required, which needs TLS: name files of a certificate and a key"))
+		faults = append(faults, errors.New("client certificates are required, which needs TLS: specify a certificate file and a key file"))
 	}
 	return errors.Join(faults...)
 }

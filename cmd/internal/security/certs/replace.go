@@ -23,7 +23,8 @@ func (r *Reloader) checkReplacement(used, next *material, now time.Time) error {
 		name string
 	}{{x509.ExtKeyUsageServerAuth, "serverAuth"}, {x509.ExtKeyUsageClientAuth, "clientAuth"}} {
 		if usableFor(used.leaf, usage.ExtKeyUsage) && !usableFor(next.leaf, usage.ExtKeyUsage) {
-			return fmt.Errorf("the new certificate %s may not be used for %s, as the one in use may: renew it with the same extended key usages", file, usage.name)
+			return fmt.Errorf("the new certificate %s is not valid for %s, unlike the current one: renew it with the same extended key usages",
+				file, usage.name)
 		}
 		_, usedErr := used.verify(used.authorities, usage.ExtKeyUsage, now)
 		_, nextErr := next.verify(next.authorities, usage.ExtKeyUsage, now)
@@ -33,7 +34,7 @@ func (r *Reloader) checkReplacement(used, next *material, now time.Time) error {
 	}
 	for _, host := range slices.Concat(r.options.Hosts, r.called.all()) {
 		if used.leaf.VerifyHostname(host) == nil && next.leaf.VerifyHostname(host) != nil {
-			return fmt.Errorf("the new certificate %s is not valid for %s, by which peers call this process: "+
+			return fmt.Errorf("the new certificate %s is not valid for %s, a name that peers use to reach this process: "+
 				"renew it with that name, or restart the process to drop the name", file, host)
 		}
 	}

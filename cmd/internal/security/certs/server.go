@@ -38,11 +38,11 @@ func (r *Reloader) Server(port Port) (*tls.Config, error) {
 	now := r.current.Load()
 	switch {
 	case now.certificate == nil:
-		return nil, errors.New("a TLS port needs a certificate: name files of a certificate and a key")
+		return nil, errors.New("a TLS port needs a certificate: specify a certificate file and a key file")
 	case !usableFor(now.leaf, x509.ExtKeyUsageServerAuth):
 		return nil, fmt.Errorf("certificate %s is not for servers: issue it with the extended key usage serverAuth", r.options.CertFile)
 	case port.ClientCert == Required && now.authorities == nil:
-		return nil, errors.New("the port requires client certificates but no CA could have issued them: name the CA's file")
+		return nil, errors.New("the port requires client certificates but no CA is configured to verify them: specify the CA file")
 	}
 	base := r.serverNow(port)
 	base.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {

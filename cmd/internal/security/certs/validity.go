@@ -72,7 +72,7 @@ func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 // orRenew returns advice for a certificate that has expired according to this machine's clock.
 func orRenew(now time.Time) string {
-	return fmt.Sprintf("and this machine's clock says %s: set the clock if that is wrong, else renew it", stamp(now))
+	return fmt.Sprintf("and this machine's clock says %s: correct the clock if it is wrong, or else renew the certificate", stamp(now))
 }
 
 // explain adds the validity period and the current time to an expiry error, because the clock may be the real problem.

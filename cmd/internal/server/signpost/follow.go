@@ -230,7 +230,7 @@ func (f *follower) probe(ctx context.Context, address string, wanted serverCheck
 	var header metadata.MD
 	_, err = healthv1.NewHealthClient(conn).Check(ctx, &healthv1.HealthCheckRequest{}, grpc.Header(&header))
 	if err == nil && !wanted(ctx, conn, parseIdentity(strings.Join(header.Get(identityHeader), ""))) {
-		err = errors.New("another server is there")
+		err = errors.New("a different server answers at that address")
 	}
 	if err != nil {
 		_ = conn.Close()

@@ -136,7 +136,7 @@ func TestReferralsLeadOnlyToWhatIsMeant(t *testing.T) {
 		if test.follows && got != there.address {
 			t.Errorf("%s: %q, %v", name, got, err)
 		}
-		if !test.follows && (status.Code(err) != codes.Unimplemented || !strings.Contains(err.Error(), there.address+": another server is there")) {
+		if !test.follows && (status.Code(err) != codes.Unimplemented || !strings.Contains(err.Error(), there.address+": a different server answers")) {
 			t.Errorf("%s: %q, %v; want a refusal", name, got, err)
 		}
 	}

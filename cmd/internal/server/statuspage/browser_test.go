@@ -205,7 +205,7 @@ func TestNormalAndBrokenCluster(t *testing.T) {
 	b.open(p, "/tenants?order=growth&search=o", "shop 30 30.0 MiB +30.0 MiB")
 	b.open(p, "/tenants", "archive 60 60.0 MiB +0 B", hostileNames[0], hostileNames[2], `"report\u202egnp.exe"`)
 	b.follow(chromedp.Click(chromedp.CSS(`a[href="tenant?name=shop"]`)))
-	b.inspect("30.0 MiB", "Retention 90d overrides file", "in each group 7")
+	b.inspect("30.0 MiB", "Retention 90d overrides file", "queries per group 7")
 	b.follow(chromedp.Click(chromedp.CSS(`a[href^="query?"]`)))
 	b.inspect("30 blocks", "Level 3", "Blocks tested")
 	b.follow(chromedp.SetValue(chromedp.CSS(`[name=from]`), "-30m"), chromedp.Click(chromedp.CSS("button")))

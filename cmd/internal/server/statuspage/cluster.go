@@ -233,7 +233,8 @@ func judgeCapacity(f *frame, nodes []nodeView) verdict {
 	case disk > fullDisk:
 		return verdict{"warning", "Add disk space or nodes", reason + " After adding nodes, run:", f.Command("rebalance start")}
 	case measured == 0:
-		return verdict{Severity: "info", Headline: "The use of CPU is not known yet", Reason: "It is measured every few seconds, on nodes of this release."}
+		return verdict{Severity: "info", Headline: "CPU usage is not known yet",
+			Reason: "It is measured every few seconds, but not on nodes that run an older release."}
 	case cpu > busyCPU:
 		return verdict{"warning", "Add nodes", reason + " After adding nodes, run:", f.Command("rebalance start")}
 	}

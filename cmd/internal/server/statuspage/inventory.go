@@ -137,7 +137,7 @@ func (p *Pages) count(ctx context.Context) *count {
 		}
 	}
 	if t.bytes > maxTenantBytes {
-		c.errors = append(c.errors, fmt.Sprintf("Only %d tenants are listed, because the list is bounded to %d MiB.", len(t.sizes), maxTenantBytes>>20))
+		c.errors = append(c.errors, fmt.Sprintf("Only %d tenants are listed, because the list is limited to %d MiB.", len(t.sizes), maxTenantBytes>>20))
 	}
 	for _, size := range t.sizes {
 		c.blocks, c.objectSize = c.blocks+size.GetBlocks(), c.objectSize+size.GetObjectBytes()

@@ -134,7 +134,7 @@ func (p *Pages) charts(f *frame) []chart {
 	samples, _ := p.history.read()
 	return []chart{
 		newChart("Adds", "/s", samples, f.Now, func(s sample) float64 { return s.adds }),
-		newChart("Queries of groups", "/s", samples, f.Now, func(s sample) float64 { return s.queries }),
+		newChart("Queries to groups", "/s", samples, f.Now, func(s sample) float64 { return s.queries }),
 		newChart("Compaction lag", "s", samples, f.Now, func(s sample) float64 { return s.lag.Seconds() }),
 		newChart("Add latency, p99", "ms", samples, f.Now, func(s sample) float64 { return s.addLatency }),
 		newChart("Query latency, p99", "ms", samples, f.Now, func(s sample) float64 { return s.queryLatency }),

@@ -160,7 +160,7 @@ func (p *Pages) block(ctx context.Context, f *frame) *blockView {
 	shard, err := strconv.ParseUint(f.Param("shard"), 10, 32)
 	_, badID := metastorev1.ParseID(f.Param("id"))
 	if err != nil || badID != nil {
-		f.badRequest("A block is named by its id, its shard and its tenant. The page Query links to blocks.")
+		f.badRequest("Specify a block by its id, shard and tenant, or follow a link from the Query page.")
 		return nil
 	}
 	response, err := p.index.GetBlockMetadata(ctx, &metastorev1.GetBlockMetadataRequest{

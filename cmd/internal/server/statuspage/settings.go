@@ -34,7 +34,7 @@ func (p *Pages) settings(ctx context.Context, f *frame) (v settingsView) {
 	}
 	v.Cluster = cluster.ViewSettings(status.GetMap().GetCluster().GetSettings())
 	response, err := stateCall()
-	f.failed("Whether a mirror runs is not known", leaderless(response, err))
+	f.failed("Cannot determine whether a mirror is running", leaderless(response, err))
 	nodes := response.GetState().GetNodes()
 	holding := slices.IndexFunc(nodes, func(n *nodev1.NodeLiveness) bool { return n.GetAlive() && n.GetReport().GetBucket().GetMirror() })
 	if holding < 0 {

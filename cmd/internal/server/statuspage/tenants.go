@@ -88,7 +88,7 @@ type limit struct{ Name, Value, From string }
 func (f *frame) tenantParam(name string) string {
 	tenant := f.Param(name)
 	if tenant == "" || !utf8.ValidString(tenant) {
-		f.badRequest("Name a tenant, in UTF-8. The page Tenants lists them.")
+		f.badRequest("Specify a tenant name in valid UTF-8. The Tenants page lists all tenants.")
 		return ""
 	}
 	return tenant
@@ -133,7 +133,7 @@ func (p *Pages) tenant(ctx context.Context, f *frame) tenantView {
 		v.Total = total
 	}
 	response, err := stats()
-	f.failed("The times of the tenant's data are not known", err)
+	f.failed("The time range of the tenant's data is not known", err)
 	v.Stats = response.GetStats()
 	return v
 }
@@ -154,12 +154,12 @@ func limitsOf(l *nodev1.TenantLimits) []limit {
 		if set {
 			return limit{name, value, own}
 		}
-		return limit{name, "as for all tenants", shared}
+		return limit{name, "same as for all tenants", shared}
 	}
 	return []limit{
 		retention,
-		readLimit("Queries at a time, in each group", l.MaxReads != nil, output.Thousands(l.GetMaxReads())),
+		readLimit("Concurrent queries per group", l.MaxReads != nil, output.Thousands(l.GetMaxReads())),
 		readLimit("Size of a group's response", l.MaxAnswerBytes != nil, output.Size(l.GetMaxAnswerBytes())),
-		readLimit("Time of a query in a group", l.QueryTimeout != nil, time.Duration(l.GetQueryTimeout()).String()),
+		readLimit("Duration of a query in a group", l.QueryTimeout != nil, time.Duration(l.GetQueryTimeout()).String()),
 	}
 }

@@ -45,7 +45,8 @@ func Has(dataset *metastorev1.Dataset) bool {
 // Read returns the ids in a dataset of an object, one for each row.
 func Read(ctx context.Context, bucket Ranger, name string, dataset *metastorev1.Dataset) ([]ID, error) {
 	if !Has(dataset) || dataset.TableOfContents[1] < dataset.TableOfContents[0] || int64(dataset.TableOfContents[1]) < 0 {
-		return nil, fmt.Errorf("%w: a dataset of format %d with %d sections", ErrUnreadable, dataset.GetFormat(), len(dataset.GetTableOfContents()))
+		return nil, fmt.Errorf("%w: unsupported or invalid dataset (format %d, %d sections)",
+			ErrUnreadable, dataset.GetFormat(), len(dataset.GetTableOfContents()))
 	}
 	s := &section{ctx: ctx, bucket: bucket, name: name, start: int64(dataset.TableOfContents[0]), end: int64(dataset.TableOfContents[1])}
 	footer, err := s.footer()
@@ -60,14 +61,14 @@ func Read(ctx context.Context, bucket Ranger, name string, dataset *metastorev1.
 			ids, err = appendPages(ids, pages, group.number(groupRows))
 		}
 		if err == nil && int64(len(ids)) > s.size()/int64(len(ID{})) {
-			err = fmt.Errorf("%w: groups of rows share pages", ErrUnreadable)
+			err = fmt.Errorf("%w: Parquet row groups overlap", ErrUnreadable)
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
 	if rows := footer.number(footerRows); int64(len(ids)) != rows {
-		return nil, fmt.Errorf("%w: %d ids in %d rows", ErrUnreadable, len(ids), rows)
+		return nil, fmt.Errorf("%w: found %d ids, but the footer declares %d rows", ErrUnreadable, len(ids), rows)
 	}
 	return ids, nil
 }
@@ -87,14 +88,14 @@ func (s *section) size() int64 { return s.end - s.start }
 // read returns bytes of the section, counted from its start.
 func (s *section) read(offset, length int64) ([]byte, error) {
 	if offset < 0 || length <= 0 || offset > s.size() || length > s.size()-offset {
-		return nil, fmt.Errorf("%w: %d bytes from %d on of %d", ErrUnreadable, length, offset, s.size())
+		return nil, fmt.Errorf("%w: %d bytes at offset %d are not within the section of %d bytes", ErrUnreadable, length, offset, s.size())
 	}
 	if had := s.size() - int64(len(s.tail)); offset >= had {
 		return s.tail[offset-had:][:length], nil
 	}
 	content, _, err := s.bucket.GetRange(s.ctx, s.name, s.start+offset, length)
 	if err == nil && int64(len(content)) != length {
-		err = fmt.Errorf("%w: the object ends within them", ErrUnreadable)
+		err = fmt.Errorf("%w: the object is truncated", ErrUnreadable)
 	}
 	return content, err
 }
@@ -138,7 +139,7 @@ func (s *section) footer() (fields, error) {
 	}
 	length := int64(binary.LittleEndian.Uint32(tail[len(tail)-8:]))
 	if length > footerBytesMax {
-		return nil, fmt.Errorf("%w: a footer of %d bytes", ErrUnreadable, length)
+		return nil, fmt.Errorf("%w: the Parquet footer is too large (%d bytes)", ErrUnreadable, length)
 	}
 	encoded, err := s.read(size-8-length, length)
 	if err != nil {
@@ -164,14 +165,14 @@ func (s *section) column(group fields) ([]byte, error) {
 			continue
 		}
 		if codec, dictionary := column.number(columnCodec), column.number(columnDict); codec != 0 || dictionary != 0 {
-			return nil, fmt.Errorf("%w: they are compressed (%d), or in a dictionary", ErrUnreadable, codec)
+			return nil, fmt.Errorf("%w: the ID column is compressed (codec %d) or dictionary-encoded", ErrUnreadable, codec)
 		}
 		if n := column.number(columnBytes); n > columnBytesMax {
-			return nil, fmt.Errorf("%w: they take %d bytes", ErrUnreadable, n)
+			return nil, fmt.Errorf("%w: the ID column is too large (%d bytes)", ErrUnreadable, n)
 		}
 		return s.read(column.number(columnData), column.number(columnBytes))
 	}
-	return nil, fmt.Errorf("%w: there is no column ID", ErrUnreadable)
+	return nil, fmt.Errorf("%w: there is no ID column", ErrUnreadable)
 }
 
 // appendPages appends the ids in the pages of one row group.
@@ -189,7 +190,7 @@ func appendPages(ids []ID, pages []byte, rows int64) ([]ID, error) {
 		kind := header.number(pageType)
 		if kind != dataPage && kind != dataPageV2 || about.number(encoding) != 0 || values <= 0 || values > rows ||
 			length != values*int64(len(ID{})) || length > int64(len(rest)) {
-			return nil, fmt.Errorf("%w: a page of type %d with %d values in %d bytes", ErrUnreadable, kind, values, length)
+			return nil, fmt.Errorf("%w: unsupported or invalid page (type %d, %d values in %d bytes)", ErrUnreadable, kind, values, length)
 		}
 		for at := int64(0); at < length; at += int64(len(ID{})) {
 			ids = append(ids, ID(rest[at:]))
