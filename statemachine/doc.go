@@ -28,5 +28,5 @@
 //
 // The package does I/O only through the store that it is given. It never logs, and never starts goroutines.
 //
-// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
 package statemachine

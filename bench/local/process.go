@@ -1,7 +1,7 @@
 // Package local runs a single server or a cluster on this machine, as child processes of the benchmark's own binary. It starts, stops
 // and kills them, and observes them only from outside.
 //
-// This package is a part of the Skerry benchmark, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry benchmark, and is not meant for other programs. Its released API stays compatible.
 package local
 
 import (

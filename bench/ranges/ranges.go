@@ -1,6 +1,6 @@
 // Package ranges uses the admin API to move a range that receives segments from one group to another.
 //
-// This package is a part of the Skerry benchmark, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry benchmark, and is not meant for other programs. Its released API stays compatible.
 package ranges
 
 import (

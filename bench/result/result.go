@@ -1,6 +1,6 @@
 // Package result reads, writes and compares the benchmark's result files.
 //
-// This package is a part of the Skerry benchmark, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry benchmark, and is not meant for other programs. Its released API stays compatible.
 package result
 
 import (

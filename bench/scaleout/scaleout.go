@@ -5,7 +5,7 @@
 //
 // Each run creates a new cluster. All sizes get the same blocks, so that they do the same work and return the same query results.
 //
-// This package is a part of the Skerry benchmark, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry benchmark, and is not meant for other programs. Its released API stays compatible.
 package scaleout
 
 import (

@@ -1,6 +1,6 @@
 // Package usage measures the memory, CPU time and disk space that a process uses.
 //
-// This package is a part of the Skerry benchmark, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry benchmark, and is not meant for other programs. Its released API stays compatible.
 package usage
 
 import (

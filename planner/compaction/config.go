@@ -1,7 +1,7 @@
 // Package compaction decides which jobs to create now: which queued blocks to compact together, and which objects the workers may
 // delete as part of those jobs.
 //
-// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
 //
 // Make reads the block queue, the batches returned by failed jobs, the state of the outboxes and the tombstones through View, and
 // returns a Plan. It changes nothing. Workers and leases are handled by package schedule.

@@ -44,7 +44,7 @@ func (d *diagnosis) retention() {
 			"no data expires in the groups that these nodes lead", "correct the file: it is reloaded automatically")
 	}
 	for _, same := range faulty.all {
-		consequence := "these limits are not in force"
+		consequence := "these limits are not enforced"
 		if n := tenants[same.text]; n > 0 {
 			consequence = fmt.Sprintf("no data expires for %s", count(int(n), "tenant"))
 		}

@@ -4,7 +4,7 @@
 // to as few groups as possible. The group with the most urgent work gets as many slots as it has due jobs, and only the rest go
 // to the next group.
 //
-// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
 package offers
 
 import (

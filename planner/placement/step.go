@@ -144,7 +144,7 @@ func (w stepper) expel(g *group, r *replica, why string) bool {
 			w.note("group %d: replica %d on node %s must be removed, but it is the leader and no other replica has caught up", g.id, r.id, r.nodeID)
 			return false
 		}
-		w.transfer(g, to, "replica %d on node %s leads and is to go", r.id, r.nodeID)
+		w.transfer(g, to, "replica %d on node %s is the leader, but must be removed", r.id, r.nodeID)
 		return true
 	}
 	w.raft(RaftRemove, g, r, "%s", why)
@@ -252,7 +252,7 @@ func (w stepper) dismiss(g *group) bool {
 	// A voter is removed only after its replacement has become a voter.
 	case voting < len(kept) || !g.otherVoterRow(r):
 	case g.slackWithout(r) >= min(now, slack(goal, goal)):
-		w.setRole(g, r, leavingRole, "%d voters are enough, and the others are spread best", goal)
+		w.setRole(g, r, leavingRole, "%d voters are enough, and removing this one leaves the best spread", goal)
 		g.decideMove(r)
 		return true
 	}

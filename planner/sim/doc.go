@@ -1,7 +1,7 @@
 // Package sim runs the planner against a simple model of its tables, and a fleet of workers that crash, stall, repeat requests
 // and fail.
 //
-// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
 //
 //	fleet ──poll──► schedule.Poll ──decision──► Tables.Apply ──► invariants
 //	  ▲                  ▲                           │

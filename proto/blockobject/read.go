@@ -33,8 +33,11 @@ func Read(ctx context.Context, bucket Bucket, name string) (*metastorev1.BlockMe
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	if length > min(size, FooterBytesMax) {
+	if length > size {
 		return nil, fmt.Errorf("%s: %w: its length is %d bytes, but only %d are available", name, ErrFooter, length, size)
+	}
+	if length > FooterBytesMax {
+		return nil, fmt.Errorf("%s: %w: its length is %d bytes, above the limit of %d", name, ErrFooter, length, FooterBytesMax)
 	}
 	if missing := length - int64(len(tail)); missing > 0 {
 		front, sizeNow, err := bucket.GetRange(ctx, name, size-length, missing)

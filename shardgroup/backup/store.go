@@ -1,7 +1,7 @@
 // Package backup copies the index of a running cluster into a folder or a bucket, and fills new groups from that copy. It uses only
 // the node API, so commands and scheduled backups share the same code. See DESIGN.md.
 //
-// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
 package backup
 
 import (

@@ -12,5 +12,5 @@
 //
 // The package has no goroutines, clocks or locks. A Loop belongs to one goroutine.
 //
-// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
 package delivery

@@ -11,7 +11,7 @@
 // Deletions cannot be undone, so errors suspend retention: for all tenants while the file is missing or unreadable, and for a single
 // tenant while that tenant's entry has an error. The other limits keep their last valid values.
 //
-// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
 package overrides
 
 import (

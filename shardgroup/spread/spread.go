@@ -1,5 +1,5 @@
 // Package spread holds aliases for the types that implement adaptive placement; see Node.SpreadDatasets. This package is a part
-// of the Skerry server, and is not meant for other programs; its released names keep working.
+// of the Skerry server, and is not meant for other programs. Its released API stays compatible.
 package spread
 
 import (

@@ -8,7 +8,7 @@
 //
 // From data format 9 on, the mark is followed by a list of unindexed blocks.
 //
-// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
 package accepted
 
 import (

@@ -3,7 +3,7 @@
 //
 //	"deletions"  keyspace (1) | tenant → raftlog.v1.Deletion
 //
-// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
 package deletions
 
 import (

@@ -1,6 +1,6 @@
 // Package index stores block metadata, and finds blocks by ID or by tenant, time and labels.
 //
-// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
 //
 // Layout, inside a group's namespace:
 //

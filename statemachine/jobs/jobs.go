@@ -10,7 +10,7 @@
 //
 // A group has at most a few tens of thousands of jobs, so the jobs of a range are found by a full scan.
 //
-// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
 package jobs
 
 import (

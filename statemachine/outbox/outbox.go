@@ -18,7 +18,7 @@
 // The transfers of a stream and tenant form a chain. Each names its predecessor, so that they are accepted once and in order. A
 // transfer is finished, and deleted, when its acceptance is acknowledged. The rows of streams and tenants are never deleted.
 //
-// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
 package outbox
 
 import (

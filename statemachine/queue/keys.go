@@ -20,7 +20,7 @@
 //
 // A range's rows are contiguous in "queue". The other tables are derived from it.
 //
-// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
 package queue
 
 import (

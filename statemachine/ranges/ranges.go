@@ -3,7 +3,7 @@
 //
 // Layout: in the root bucket "ranges", a range id (8 bytes, big endian) maps to a cluster.v1.Range without operation_id.
 //
-// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
 package ranges
 
 import (

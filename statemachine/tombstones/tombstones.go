@@ -6,7 +6,7 @@
 //	"compacted"        keyspace (1) | point (8) | shard (4) | length, tenant | ULID (16) → name
 //	"buried"           keyspace (1) | point (8) | shard (4) | length, tenant | partition (8) → name
 //
-// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
 package tombstones
 
 import (

@@ -1,6 +1,6 @@
 // Package compactions decides when a Pebble store may compact.
 //
-// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
 package compactions
 
 import (

@@ -1,6 +1,6 @@
 // Package addresstest provides free listen addresses for tests.
 //
-// This package is a part of the Skerry benchmark, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry benchmark, and is not meant for other programs. Its released API stays compatible.
 package addresstest
 
 import (

@@ -207,7 +207,7 @@ func (b *board) best(from *groupShare) reassignment {
 var measureNames = [measures]string{"the load", "the data", "the hash space"}
 
 func (b *board) give(from *groupShare, d reassignment) {
-	why := fmt.Sprintf("makes room in group %d for what is more urgent", from.id)
+	why := fmt.Sprintf("makes room in group %d for a more urgent move", from.id)
 	var all vector
 	for _, h := range b.groupShares {
 		all = all.plus(h.had)

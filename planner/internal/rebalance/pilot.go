@@ -169,7 +169,7 @@ func (p *Pilot) Next(c Cluster) *Step {
 		p.asked = progress.step.GetExpectedMapVersion()
 	}
 	if c.Rebalance.GetAutomatic() && fresh && !progress.streams && p.spreading != 0 && p.looked.Sub(p.spreading) >= c.settings().RebalanceAfterOrDefault() {
-		return c.steer(clusterv1.Rebalance_STATE_STOPPED, "streams near their limit come first")
+		return c.steer(clusterv1.Rebalance_STATE_STOPPED, "streams that are near their limit of adds must be spread first")
 	}
 	// Stop a stuck automatic rebalance: no operator is watching it, and it blocks the next one.
 	if p.stuck(c) && c.Rebalance.GetAutomatic() {
@@ -183,7 +183,7 @@ func (p *Pilot) Next(c Cluster) *Step {
 func (p *Pilot) adoptPlan(c Cluster) *Step {
 	if len(p.plan.GetMoves()) > 0 {
 		p.waiting = 0
-		return c.steer(clusterv1.Rebalance_STATE_RUNNING, "its plan is made", p.plan.GetMoves()...)
+		return c.steer(clusterv1.Rebalance_STATE_RUNNING, "its plan is ready", p.plan.GetMoves()...)
 	}
 	if step, _ := c.createGroup(); step != nil {
 		return step

@@ -147,7 +147,7 @@ func (m *planning) choose(survey Survey, has map[uint64]vector) {
 		case slices.Contains(survey.Missing, id):
 			why, takesPart = "left out: no node reported the size", false
 		case g.Closed != "":
-			why, takesPart = "given nothing: "+g.Closed, has[id].over(ofAll).most() > 1
+			why, takesPart = "receives no ranges: "+g.Closed, has[id].over(ofAll).most() > 1
 		}
 		if takesPart {
 			m.groups = append(m.groups, id)
@@ -214,7 +214,7 @@ func (m *planning) note(format string, args ...any) {
 // explain adds notes about imbalances that the plan cannot fix.
 func (m *planning) explain(ofTenants []*atom) {
 	if slices.ContainsFunc(m.Operations, copies) {
-		m.note("ranges are moving, and count where they go: see skerry operations")
+		m.note("some ranges are moving, and are counted in their target groups: see skerry operations")
 	}
 	if len(m.Groups) == 1 {
 		m.note("there is one group; to spread its load: skerry groups create -fill")
@@ -223,7 +223,7 @@ func (m *planning) explain(ofTenants []*atom) {
 		m.note("a plan has %d moves at most: make another one after this", clusterv1.MaxPlannedMoves)
 	}
 	for _, id := range slices.Sorted(maps.Keys(m.full)) {
-		m.note("group %d: given no more: the disk of node %s has no room for it", id, m.full[id])
+		m.note("group %d: receives no more ranges: the disk of node %s has no room for them", id, m.full[id])
 	}
 	for _, a := range ofTenants {
 		if times := vectorOf(a.load).over(m.mean).most(); times > 1+tolerance {

@@ -78,11 +78,11 @@ func (c Cluster) obstacle(move *clusterv1.PlannedMove) string {
 	from, to := c.Groups[move.GetFromGroup()], c.Groups[move.GetToGroup()]
 	switch node := nodeWithoutRoom(c.Room, to, move.GetBytes()); {
 	case from.Unfit != "":
-		return fmt.Sprintf("group %d gives no ranges: %s", move.GetFromGroup(), from.Unfit)
+		return fmt.Sprintf("group %d cannot hand over ranges: %s", move.GetFromGroup(), from.Unfit)
 	case to.Refusal() != "":
-		return fmt.Sprintf("group %d takes no ranges: %s", move.GetToGroup(), to.Refusal())
+		return fmt.Sprintf("group %d cannot receive ranges: %s", move.GetToGroup(), to.Refusal())
 	case node != "":
-		return fmt.Sprintf("group %d takes no ranges: the disk of node %s has no room", move.GetToGroup(), node)
+		return fmt.Sprintf("group %d cannot receive ranges: the disk of node %s has no room", move.GetToGroup(), node)
 	}
 	return ""
 }
@@ -151,7 +151,7 @@ func (c Cluster) progress() (p progress) {
 		case c.obstacle(move) != "":
 			p.waits = cmp.Or(p.waits, c.obstacle(move))
 		case next[i] == nil:
-			p.waits = cmp.Or(p.waits, "a range that is to move is in an operation")
+			p.waits = cmp.Or(p.waits, "a range of the plan is part of another operation")
 		default:
 			p.step = c.advance(move, next[i])
 		}
@@ -193,7 +193,7 @@ func (c Cluster) finish(done int) *Step {
 			slices.ContainsFunc(c.Rebalance.GetMoves(), func(m *clusterv1.PlannedMove) bool {
 				return m.GetKeyspace() == b.GetKeyspace() && (m.Span().Contains(b.GetLo()) || m.GetHi() == b.GetLo())
 			}) {
-			return c.step(a, "they are neighbours in one group", &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_StartMerge{
+			return c.step(a, "the ranges are adjacent and in the same group", &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_StartMerge{
 				StartMerge: &raftlogv1.StartMerge{RangeId: a.GetRangeId(), Epoch: a.GetEpoch(), NextRangeId: b.GetRangeId(), NextEpoch: b.GetEpoch()},
 			}})
 		}

@@ -24,13 +24,13 @@ type streamCount struct {
 // current rate, so that streams do not move back and forth with the daily load cycle.
 func (c Cluster) countStreamGroups(goal *clusterv1.RebalanceGoal, have int, adds float64) streamCount {
 	if asked := int(goal.GetStreamGroups()); asked > 0 {
-		return streamCount{have: have, want: asked, why: fmt.Sprintf("streams are to be in %d of the groups", asked)}
+		return streamCount{have: have, want: asked, why: fmt.Sprintf("the request is for streams in %d of the groups", asked)}
 	}
 	groupsFor := func(adds float64) int {
 		return int(math.Ceil(adds / (usableAdds * float64(c.settings().GroupAddsOrDefault()))))
 	}
 	chosen := int(c.ChosenStreamGroups())
-	least, why := c.Capacity.StreamGroups, fmt.Sprintf("the nodes need streams in %d of the groups", c.Capacity.StreamGroups)
+	least, why := c.Capacity.StreamGroups, fmt.Sprintf("the number of nodes calls for streams in %d of the groups", c.Capacity.StreamGroups)
 	switch {
 	case chosen > 0:
 		least, why = chosen, fmt.Sprintf("an operator chose streams in %d of the groups", chosen)
@@ -46,7 +46,7 @@ func (c Cluster) countStreamGroups(goal *clusterv1.RebalanceGoal, have int, adds
 	case enough < have && (c.automatic() || c.nodeLeftSince(0)):
 		// Shrink only in automatic mode or after a node has left. Otherwise the higher count may be what the operator chose at
 		// skerry init.
-		return streamCount{have: have, want: enough, why: fmt.Sprintf("the nodes and %.0f adds a second need streams in %d of the groups", adds, enough)}
+		return streamCount{have: have, want: enough, why: fmt.Sprintf("the number of nodes and %.0f adds a second call for streams in %d of the groups", adds, enough)}
 	}
 	return streamCount{have: have, want: have}
 }

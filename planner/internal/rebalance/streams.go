@@ -51,7 +51,7 @@ func (m *planning) evenStreams(atoms []*atom, count streamCount, ofTenants map[u
 		m.note("unequal zones limit the streams to %d of the groups: add nodes to zone %s", m.Capacity.StreamGroups, strings.Join(zones, " and zone "))
 	}
 	if slices.ContainsFunc(atoms, func(a *atom) bool { return a.pinned || !slices.Contains(m.groups, a.home) && !m.isSurplus(a.home) }) {
-		m.note("streams stay as they are while some are in an operation, or in a group that takes no part")
+		m.note("streams are not moved while some are part of an operation, or in a group that the plan leaves out")
 		m.plan.Resizes = min(count.want, len(m.Groups)) != count.have
 		return
 	}

@@ -189,7 +189,7 @@ func (o *operating) beginRebalance(ctx context.Context, r *clusterv1.Rebalance) 
 	case r.GetGoal().GetFill():
 		what = "moves ranges to the new groups to even out the load"
 	default:
-		what = "fits the groups to the nodes (its plan is made once all groups are ready)"
+		what = "fits the groups to the nodes (its plan is ready once all groups are ready)"
 	}
 	r.Goal = &clusterv1.RebalanceGoal{StreamGroups: cmp.Or(r.GetGoal().GetStreamGroups(), o.ranges().ChosenStreamGroups()), Fill: r.GetGoal().GetFill()}
 	step := fmt.Sprintf("rebalance %d %s: %s at most, %d at a time", r.GetId(), what,

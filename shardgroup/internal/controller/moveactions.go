@@ -35,7 +35,7 @@ func (o *operating) moveRange(ctx context.Context, want *nodev1.MoveAction) (*no
 	case target == nil:
 		return nil, fmt.Errorf("%w: there is no group %d: see skerry groups", fault.ErrBadRequest, want.GetGroupId())
 	case target.GetGroupId() == clusterv1.DirectoryGroup:
-		return nil, fmt.Errorf("%w: group %d is the directory and takes no ranges: choose another group", fault.ErrUnwise, target.GetGroupId())
+		return nil, fmt.Errorf("%w: group %d is the directory and cannot receive ranges: choose another group", fault.ErrUnwise, target.GetGroupId())
 	case target.GetGroupId() == r.GetGroupId():
 		return nil, fmt.Errorf("%w: range %d is in group %d already: choose another group", fault.ErrUnwise, r.GetRangeId(), r.GetGroupId())
 	case r.GetOperationId() != 0:

@@ -1,6 +1,6 @@
 // Package kvtest opens temporary kv databases for tests.
 //
-// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
 package kvtest
 
 import (

@@ -2,7 +2,7 @@
 // namespace, and snapshot reads. Production uses Pebble. The interface exists so that the same code can be benchmarked on
 // another store.
 //
-// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
 package rowstore
 
 import "io"

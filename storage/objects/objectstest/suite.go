@@ -1,7 +1,7 @@
 // Package objectstest provides a conformance suite for implementations of objects.Bucket, a real S3 server to run it against,
 // and a fault-injecting proxy.
 //
-// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
 package objectstest
 
 import (

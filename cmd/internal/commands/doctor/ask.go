@@ -33,7 +33,8 @@ type doctor struct {
 
 func (d *doctor) admin() adminv1.AdminServiceClient { return adminv1.NewAdminServiceClient(d.Conn) }
 
-// examine collects the cluster's state in d.survey. It fails only if it is interrupted, or if the caller is not authorized.
+// examine collects the cluster's state in d.survey. It fails only if it is interrupted, if the caller is not authorized, or if the server
+// has no admin API.
 func (d *doctor) examine() error {
 	d.survey.Router = d.Client.Addr
 	status, err := client.Call(d.Context, d.Client, d.admin().Status, &adminv1.StatusRequest{})
