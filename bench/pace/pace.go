@@ -63,7 +63,7 @@ func (o *Options) Validate() error {
 		faults = append(faults, fmt.Errorf("%d callers: want 1 to %d", o.Callers, 1<<16))
 	}
 	if o.Rate < 0 || o.Rate > 1e7 || math.IsNaN(o.Rate) {
-		faults = append(faults, fmt.Errorf("rate %g: want 0 to 10,000,000 calls a second", o.Rate))
+		faults = append(faults, fmt.Errorf("rate %g: want 0 to 10,000,000 calls per second", o.Rate))
 	}
 	if o.Duration <= 0 && o.Calls == 0 && o.Stop == nil {
 		faults = append(faults, errors.New("the run would never end: set a duration, a number of calls or a stop condition"))

@@ -98,7 +98,7 @@ func TestOpenLoopCountsFromTheIntendedStart(t *testing.T) {
 }
 
 func TestWhatIsNotSentCounts(t *testing.T) {
-	// The server handles 1,000 calls a second, and the loop requests twice that rate.
+	// The server handles 1,000 calls per second, and the loop requests twice that rate.
 	s := against(t, pace.Options{Callers: 1, Rate: 2000, Duration: 3 * time.Second})
 	if s.Answered+s.Unsent != 6000 || s.Unsent < 3_900 || s.Unsent > 4_100 || s.Latency.Count != 6000 {
 		t.Errorf("%d answered, %d unsent, %d in the histogram", s.Answered, s.Unsent, s.Latency.Count)

@@ -214,7 +214,7 @@ func TestDamagedReplicaIsLeftOut(t *testing.T) {
 	recovery := []string{"recover", "-from", n.node, "-to", s.path("recovered"), "-confirm", before.GetCluster().GetClusterId()}
 	soon(t, "recover to ask for -force", func() bool {
 		code, said := skerry(t, recovery...)
-		return code == 1 && strings.Contains(said, "with -force")
+		return code == 1 && strings.Contains(said, "use -force")
 	})
 	wantExit(t, 0, "skerry rebuild", append(recovery, "-force")...)
 }

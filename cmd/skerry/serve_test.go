@@ -206,8 +206,8 @@ func TestServeRefusals(t *testing.T) {
 	}{
 		"gRPC port in use": {t.TempDir(), []string{"-grpc.address", port},
 			"address " + port + " is in use: stop the process that listens there, or choose another address with -grpc.address"},
-		"HTTP port in use":         {t.TempDir(), []string{"-http.address", port}, "choose another with -http.address"},
-		"Raft port in use":         {t.TempDir(), []string{"-raft.address", port}, "choose another with -raft.address"},
+		"HTTP port in use":         {t.TempDir(), []string{"-http.address", port}, "choose another address with -http.address"},
+		"Raft port in use":         {t.TempDir(), []string{"-raft.address", port}, "choose another address with -raft.address"},
 		"data directory in use":    {running, nil, "in use by another process"},
 		"newer data directory":     {newer, nil, "run the release that wrote it, or a newer one"},
 		"somebody's directory":     {foreign, nil, "choose an empty or a new directory"},

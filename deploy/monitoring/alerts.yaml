@@ -265,7 +265,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryindexcachetoosmall
-          summary: '{{ or $labels.pod $labels.instance }} reloads the label sets of its streams from disk {{ $value | printf "%.0f" }} times a second. Its index cache is too small.'
+          summary: '{{ or $labels.pod $labels.instance }} reloads the label sets of its streams from disk {{ $value | printf "%.0f" }} times per second. Its index cache is too small.'
       - alert: SkerryClockWrong
         expr: skerry_clock_trusted{job=~".*skerry.*"} == 0 and skerry_node_reporting{job=~".*skerry.*"} == 1
         for: 10m

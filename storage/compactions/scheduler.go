@@ -11,7 +11,7 @@ import (
 )
 
 // Scheduler lets one Pebble store run as many concurrent compactions as its options allow, like Pebble's default scheduler. The
-// default scheduler polls ten times a second, which is a large part of an idle node's CPU use. This scheduler polls only while
+// default scheduler polls ten times per second, which is a large part of an idle node's CPU use. This scheduler polls only while
 // compactions are running or paused (see Pace). An idle store needs no polling, because its next request for a compaction is
 // granted directly.
 //

@@ -40,13 +40,13 @@ func (c Cluster) countStreamGroups(goal *clusterv1.RebalanceGoal, have int, adds
 	enough := max(least, groupsFor(3*adds))
 	switch {
 	case groupsFor(adds) > max(have, least):
-		return streamCount{have, groupsFor(adds), fmt.Sprintf("%.0f adds a second need %d groups", adds, groupsFor(adds)), true}
+		return streamCount{have, groupsFor(adds), fmt.Sprintf("%.0f adds per second need %d groups", adds, groupsFor(adds)), true}
 	case least > have:
 		return streamCount{have, least, why, groupsFor(adds) > have}
 	case enough < have && (c.automatic() || c.nodeLeftSince(0)):
 		// Shrink only in automatic mode or after a node has left. Otherwise the higher count may be what the operator chose at
 		// skerry init.
-		return streamCount{have: have, want: enough, why: fmt.Sprintf("the number of nodes and %.0f adds a second call for streams in %d of the groups", adds, enough)}
+		return streamCount{have: have, want: enough, why: fmt.Sprintf("streams are needed in %d of the groups, given the nodes and a load of %.0f adds/s", enough, adds)}
 	}
 	return streamCount{have: have, want: have}
 }

@@ -13,7 +13,7 @@ import (
 const (
 	MaxPlannedMoves   = 256
 	MaxMovesAtOnce    = 16
-	MinRebalanceRate  = 64 << 10 // bytes a second
+	MinRebalanceRate  = 64 << 10 // bytes per second
 	MinRebalanceAfter = time.Second
 	MaxRebalanceAfter = 24 * time.Hour
 )
@@ -82,7 +82,7 @@ func (s *Settings) CheckRebalancing(format uint32) error {
 	case after != 0 && after != s.RebalanceAfterOrDefault():
 		return fmt.Errorf("rebalance-after is %s: want %s to %s", after, MinRebalanceAfter, MaxRebalanceAfter)
 	case s.RebalanceRateOrDefault() < MinRebalanceRate:
-		return fmt.Errorf("the rebalance rate is %d bytes a second: want %d or more", s.GetRebalanceRate(), MinRebalanceRate)
+		return fmt.Errorf("the rebalance rate is %d bytes per second: want %d or more", s.GetRebalanceRate(), MinRebalanceRate)
 	case s.GetRebalanceMoves() > MaxMovesAtOnce:
 		return fmt.Errorf("%d moves at a time: want 1 to %d", s.GetRebalanceMoves(), MaxMovesAtOnce)
 	}

@@ -174,7 +174,7 @@ const raftQueueBytes = 80 << 20
 
 // applyWorkers is the number of goroutines that apply entries: one for each CPU, but at least four. The minimum is needed because
 // groups that share a worker wait for each other, even during disk reads. Further workers would only add load to an idle node, because
-// each wakes five times a second. The number is not part of the data directory's format.
+// each wakes five times per second. The number is not part of the data directory's format.
 func applyWorkers() uint64 { return uint64(max(4, runtime.GOMAXPROCS(0))) }
 
 func (h *Host) raftHostConfig(deployment uint64) config.NodeHostConfig {

@@ -38,7 +38,7 @@ func (v View) QueuedOf(pair Pair) (blocks int, err error) {
 		})
 	}
 	if blocks == 0 {
-		err = fmt.Errorf("%w: tenant %q, shard %d has a row in unindexed-order, but no queued block", errRow, pair.Tenant, pair.Shard)
+		err = fmt.Errorf("%w: tenant %q, shard %d has a row in the table unindexed-order, but no queued block", errRow, pair.Tenant, pair.Shard)
 	}
 	return blocks, err
 }

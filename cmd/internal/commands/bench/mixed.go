@@ -67,9 +67,9 @@ func (f *benchMixed) declareMixed(set *flag.FlagSet) {
 	f.readers.parse, f.writers.parse, f.alone.parse = strconv.Atoi, strconv.Atoi, time.ParseDuration
 	set.Var(&f.readers, "readers", "`N` callers that send the -kind queries, at -rate; default is -callers")
 	set.Var(&f.writers, "writers", "`N` callers that add blocks; default is -callers")
-	set.Float64Var(&f.writeRate, "write-rate", 0, "`N` adds a second (open loop); 0 for as fast as possible")
+	set.Float64Var(&f.writeRate, "write-rate", 0, "`N` adds per second (open loop); 0 for as fast as possible")
 	set.IntVar(&f.small, "small", 0, "`N` callers that send small queries: "+benchSmallKind)
-	set.Float64Var(&f.smallRate, "small-rate", 0, "`N` small queries a second (open loop); 0 for as fast as possible")
+	set.Float64Var(&f.smallRate, "small-rate", 0, "`N` small queries per second (open loop); 0 for as fast as possible")
 	set.IntVar(&f.slow, "slow", 0, "`N` extra readers that receive responses at -slow-rate, so that the server must buffer them")
 	set.IntVar(&f.slowRate, "slow-rate", 1<<20, "`BYTES` read rate of each -slow caller, per second; -timeout must be long enough for a whole response")
 	set.Var(&f.alone, "alone", "`DURATION` length of the baseline phase without readers; 0 to skip it; default is -duration")
@@ -234,7 +234,7 @@ func slowly(rate int) []grpc.DialOption {
 // slowConn limits the read rate of a connection. It needs no lock, because gRPC reads a connection from one goroutine.
 type slowConn struct {
 	net.Conn
-	rate int // bytes a second
+	rate int // bytes per second
 	free time.Time
 }
 

@@ -33,8 +33,8 @@ end the command checks that no acknowledged block was lost.
 			set.StringVar(&f.data, "data", "", "`FILE` with -target: an earlier result file, which records the target's workload and blocks")
 			set.IntVar(&f.repeat, "moves", 10, "`N` moves")
 			set.DurationVar(&f.duration, "duration", 3*time.Second, "`DURATION` how long callers are measured before each move")
-			set.Float64Var(&f.addRate, "write-rate", 100, "`N` adds a second (open loop)")
-			set.Float64Var(&f.askRate, "rate", 100, "`N` queries a second, of the kind "+benchSmallKind+" (open loop)")
+			set.Float64Var(&f.addRate, "write-rate", 100, "`N` adds per second (open loop)")
+			set.Float64Var(&f.askRate, "rate", 100, "`N` queries per second, of the kind "+benchSmallKind+" (open loop)")
 			return f.measure(set, f.parts)
 		},
 	}
@@ -42,7 +42,7 @@ end the command checks that no acknowledged block was lost.
 
 func (f *benchMove) parts() ([]benchPart, error) {
 	if f.repeat < 1 || f.duration <= 0 || f.blocks == 0 || min(f.addRate, f.askRate) <= 0 || max(f.addRate, f.askRate) > moveRateMax {
-		return nil, flags.Usagef("-moves is %d, -duration %s, -blocks %d, -write-rate %g, -rate %g: want more than 0, and no more than %d calls a second",
+		return nil, flags.Usagef("-moves is %d, -duration %s, -blocks %d, -write-rate %g, -rate %g: want more than 0, and no more than %d calls per second",
 			f.repeat, f.duration, f.blocks, f.addRate, f.askRate, moveRateMax)
 	}
 	if len(f.targets) > 1 || f.data != "" && len(f.targets) == 0 {

@@ -58,7 +58,7 @@ func (r *benchRun) declareAll(set *flag.FlagSet) {
 	}
 	if r.name != "load" && r.name != "poll" {
 		set.DurationVar(&r.duration, "duration", 10*time.Second, "`DURATION` length of each repetition")
-		set.Float64Var(&r.rate, "rate", 0, "`N` calls a second, regardless of responses (open loop); 0 for as fast as possible")
+		set.Float64Var(&r.rate, "rate", 0, "`N` calls per second, regardless of responses (open loop); 0 for as fast as possible")
 	}
 }
 

@@ -55,8 +55,8 @@ checks that no acknowledged block was lost.
 			set.DurationVar(&f.duration, "duration", 5*time.Second, "`DURATION` length of each measurement")
 			set.IntVar(&f.growth.Groups, "add-groups", 0, "`N` groups that are created and filled under load")
 			set.IntVar(&f.growth.Nodes, "add-nodes", 0, "`N` nodes that join under load")
-			set.Float64Var(&f.addRate, "write-rate", 0, "`N` adds a second while a cluster grows (open loop); 0 for as fast as possible")
-			set.Float64Var(&f.askRate, "rate", 20, "`N` queries a second while a cluster grows, of the kind "+benchSmallKind+" (open loop)")
+			set.Float64Var(&f.addRate, "write-rate", 0, "`N` adds per second while a cluster grows (open loop); 0 for as fast as possible")
+			set.Float64Var(&f.askRate, "rate", 20, "`N` queries per second while a cluster grows, of the kind "+benchSmallKind+" (open loop)")
 			return f.action(set, func(ctx context.Context, std cli.Streams) error {
 				f.nodes = f.nodeCounts[0]
 				if len(f.nodeCounts) > 1 || f.cpuPerNode != 0 || len(f.pids) > 0 {
@@ -148,7 +148,7 @@ func (f *benchScale) checkGrowth() error {
 	case g.Nodes > 0 && f.nodes == 1:
 		return flags.Usagef("-add-nodes needs a cluster: give -nodes 3")
 	case !(f.addRate >= 0 && f.askRate > 0 && max(f.addRate, f.askRate) <= moveRateMax):
-		return flags.Usagef("-write-rate is %g, -rate %g: want at most %d calls a second, and -rate above 0", f.addRate, f.askRate, moveRateMax)
+		return flags.Usagef("-write-rate is %g, -rate %g: want at most %d calls per second, and -rate above 0", f.addRate, f.askRate, moveRateMax)
 	case f.grows() && f.nodes == 4:
 		f.growth.Early = 1
 	}

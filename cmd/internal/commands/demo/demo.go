@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	// The demo starts with one node in each zone, and skerry demo add-nodes adds a second node to each zone.
+	// The demo starts with one node in each zone, and skerry demo add-nodes adds per second node to each zone.
 	zones = 3
 	// victim is the index of the node that skerry demo kill stops. The status page and the load use only the nodes with lower indexes.
 	victim   = 2

@@ -257,7 +257,7 @@ func setUpFinish(set *flag.FlagSet) cli.Action {
 			case errors.Is(err, mirror.ErrFinished):
 				_, err = fmt.Fprintln(std.Out, "nothing to do:", err)
 			case err != nil && ctx.Err() != nil:
-				return fmt.Errorf("%w; no mirror runs now: start skerry mirror or skerry mirror finish again", client.ErrInterrupted)
+				return fmt.Errorf("%w; no mirror is running now; to continue, run either: skerry mirror, or: skerry mirror finish", client.ErrInterrupted)
 			case err == nil:
 				_, err = fmt.Fprintf(std.Out, "%s; %s\n", totals(m), next)
 			}

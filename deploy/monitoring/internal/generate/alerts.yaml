@@ -187,7 +187,7 @@ warning:
   # A restart, or a backlog of many days, also loads each index shard once, but that ends within minutes.
   expr: rate(skerry_index_stream_loads_total[5m]) > 1
   for: 30m
-  summary: '{{ $process }} reloads the label sets of its streams from disk {{ $value | printf "%.0f" }} times a second. Its index cache is too small.'
+  summary: '{{ $process }} reloads the label sets of its streams from disk {{ $value | printf "%.0f" }} times per second. Its index cache is too small.'
 
 - alert: SkerryClockWrong
   expr: skerry_clock_trusted == 0 and skerry_node_reporting == 1
