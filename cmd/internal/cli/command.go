@@ -26,7 +26,8 @@ type Command struct {
 	Detail string
 	// Setup declares the flags, and returns the action to run once they are parsed.
 	Setup func(set *flag.FlagSet) Action
-	// Run is set for a command that parses its own command line. Flags then returns the flags that the command accepts.
+	// Run is set for a command that parses its own command line. For such a command, the function Flags returns the flags that it
+	// accepts.
 	Run   Action
 	Flags func() *flag.FlagSet
 }

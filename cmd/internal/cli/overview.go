@@ -10,7 +10,7 @@ import (
 type section struct {
 	title string
 	// Lines has one entry for each line of the section. An entry is a command name, or the first word that a family of commands
-	// shares. If that word is also a command by itself, the family's entry ends with the suffix More.
+	// shares. If that word is also a command by itself, the constant More is appended to the family's entry, as in "backup ...".
 	Lines []string
 }
 

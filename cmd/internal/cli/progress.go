@@ -10,8 +10,8 @@ import (
 // ProgressLine shows progress on one terminal line, which each update overwrites.
 type ProgressLine struct {
 	Std Streams
-	// Lines is the interval between progress lines when there is no terminal, or 0 to print none. The field Told holds the time at
-	// which the last such line was printed.
+	// Lines is the interval at which progress is printed as separate lines when there is no terminal; 0 prints none. Told is the
+	// time at which the last such line was printed.
 	Lines time.Duration
 	Told  time.Time
 
@@ -37,7 +37,8 @@ func (p *ProgressLine) Clear() {
 	}
 }
 
-// ShowProgress runs work and displays its progress. The work reports its current step, the blocks done, and the estimated total.
+// ShowProgress runs the given function and displays its progress. That function reports its current step, the number of blocks done,
+// and the estimated total.
 func ShowProgress(std Streams, work func(progress func(what string, blocks, of uint64)) error) error {
 	line := ProgressLine{Std: std, Lines: output.ImportLineInterval, Told: time.Now()}
 	defer line.Clear()

@@ -40,7 +40,7 @@ func Blocks(r io.Reader) iter.Seq2[*metastorev1.BlockMeta, error] {
 	return blocks(r, BlockBytesMax)
 }
 
-// blocks is Blocks with another limit, of at most BlockBytesMax.
+// blocks works like Blocks, but takes the size limit of one block as a parameter. The limit must not exceed BlockBytesMax.
 func blocks(r io.Reader, limit int64) iter.Seq2[*metastorev1.BlockMeta, error] {
 	return func(yield func(*metastorev1.BlockMeta, error) bool) {
 		// Stripping a byte-order mark is safe, because no encoded block starts with one.
@@ -64,7 +64,7 @@ func blocks(r io.Reader, limit int64) iter.Seq2[*metastorev1.BlockMeta, error] {
 	}
 }
 
-// reader returns the next block, or io.EOF itself after the last one.
+// reader returns the next block. After the last block it returns io.EOF, not wrapped in another error.
 type reader func() (*metastorev1.BlockMeta, error)
 
 func detect(r *bufio.Reader, limit int64) (reader, error) {

@@ -81,8 +81,8 @@ func (j *jsonReader) leaveArray() error {
 	return io.EOF
 }
 
-// limitedReader is a reader that fails after limit bytes, which bounds the decoder's memory for one object. The caller calls renew
-// before each object.
+// limitedReader fails once it has read more bytes than its limit, which bounds the decoder's memory for one JSON object. The caller
+// resets the count, by calling renew, before each object.
 type limitedReader struct {
 	r     io.Reader
 	limit int64

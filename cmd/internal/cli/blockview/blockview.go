@@ -99,7 +99,7 @@ func Time(ms int64) string {
 
 type stringTable []string
 
-// at resolves a string reference. Reference 0 is the empty string, even if the table is empty.
+// The method at returns the string that a reference points to. Reference 0 is the empty string, even if the table is empty.
 func (t stringTable) at(ref int32) string {
 	if ref >= 0 && int(ref) < len(t) {
 		return t[ref]

@@ -57,8 +57,8 @@ func Flags(set *flag.FlagSet, moreFormats ...string) *Client {
 	return c
 }
 
-// Dial connects to the router or node that the flags name. If a service is at another address, calls are redirected there; see
-// package signpost.
+// Dial connects to the router or node that the flags name. If that server says that a service is at another address, calls to the
+// service are redirected there; see package signpost.
 func (c *Client) Dial() (*grpc.ClientConn, error) {
 	if c.Timeout <= 0 {
 		return nil, flags.Usagef("-timeout is %s: want more than 0", c.Timeout)
@@ -216,8 +216,8 @@ func codeName(code codes.Code) string {
 	return name.String()
 }
 
-// Show writes a result as JSON or as text. The last parameter is the error for groups that did not respond, or nil. Show returns
-// that error after writing the result.
+// Show writes a result as JSON or as text. If some groups did not respond, the caller passes an error that says so as the last
+// argument. Show still writes the result, and then returns that error.
 func Show(std cli.Streams, c *Client, document any, text func(io.Writer) error, incomplete error) error {
 	var err error
 	if c.Format.Value == FormatJSON {

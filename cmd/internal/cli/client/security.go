@@ -31,7 +31,7 @@ func (s *Security) Declare(set *flag.FlagSet) {
 	set.BoolVar(&s.insecureToken, "insecure-token", false, "allow sending the token to other machines without TLS")
 }
 
-// Given returns the security flags that are set, quoted for use in a suggested command line.
+// Given returns the security flags that the user has set, quoted so that a message can include them in a suggested command line.
 func (s *Security) Given() string {
 	var out strings.Builder
 	for _, f := range [][2]string{

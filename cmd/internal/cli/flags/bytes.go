@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// byteUnits lists binary units before decimal ones, each from large to small. FormatBytes uses the first unit that divides a
-// number.
+// byteUnits lists binary units before decimal ones, each from large to small. The order matters, because FormatBytes uses the first
+// unit that divides the size without a remainder.
 var byteUnits = []struct {
 	suffix string
 	size   int64

@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// CheckHome rejects a path that starts with ~. The shell does not expand ~ in a config file or after -flag=, so the path would
-// name a folder called ~. Skerry does not expand it either, because a server that already keeps its data in such a folder would
-// then start empty.
+// CheckHome rejects a path that starts with ~. The shell does not expand ~ in a config file or after -flag=, so the path would name
+// a folder that is literally called ~. Skerry does not expand ~ either: a server that already keeps its data in such a folder would
+// look in the home directory instead, and start without its data.
 func CheckHome(path string) error {
 	if path != "~" && !strings.HasPrefix(path, "~/") {
 		return nil

@@ -154,8 +154,8 @@ func (r *recovery) save(ctx context.Context, m *clusterv1.RangeMap, options back
 	return b, nil
 }
 
-// checkSaved fails if the backup has less data for a lost group than the preview showed. It does not check the exempt groups.
-// Without this check, the data of a node that went down after the preview would be dropped silently.
+// checkSaved fails if the backup has less data for a lost group than the recovery's preview showed to the user. Without this check,
+// the data of a node that went down after the preview would be dropped silently. Groups in the parameter exempt are not checked.
 func checkSaved(shown *backup.Cut, saved *nodev1.Manifest, exempt map[uint64]bool) error {
 	for _, part := range saved.GetParts() {
 		id := part.GetGroup().GetGroupId()
@@ -266,8 +266,8 @@ func (r *recovery) groups(ctx context.Context, o bucket.Operator, m *clusterv1.R
 	return r.fill(ctx, o, b)
 }
 
-// replaced reports whether the last recovery has already replaced the lost groups. That is the case if the recovery's backup is
-// loaded and contains these groups, while the current range map no longer has them.
+// replaced reports whether the last recovery has already replaced the lost groups. That is the case if the backup made by that
+// recovery is fully loaded, and the lost groups are in the backup's range map but no longer in the current one.
 func (r *recovery) replaced(ctx context.Context, m *clusterv1.RangeMap, lost []uint64) bool {
 	last := m.GetCluster().GetRestoration()
 	if last.GetClusterId() != m.GetCluster().GetClusterId() || last.Loading() || len(last.GetGroupIds()) != len(lost) {
@@ -290,8 +290,8 @@ func (r *recovery) fill(ctx context.Context, o bucket.Operator, b backup.Backup)
 		err = cmp.Or(err, errors.New("the directory does not answer"))
 	}
 	if err == nil {
-		// Pause compaction in the other groups, so that the rebuild can still recognise their blocks. A group that is down does not
-		// compact, so its error is only a warning.
+		// Pause compaction in the groups that were not restored, so that skerry rebuild can still recognise their blocks. Failing to
+		// pause a group is only a warning, because a group that is down does not compact anyway.
 		if err := o.Compaction(ctx, nodev1.ControlCompactionRequest_ACTION_PAUSE, restored.GetGroupIds()...); err != nil {
 			r.say("warning: %v; skerry rebuild tries again", err)
 		}

@@ -80,7 +80,8 @@ type soleRestore struct {
 	groups   int
 	takeOver *bucket.TakeOver
 
-	// leftOut reports the objects that the catch-up could not add. They make the command fail, but the directory is kept.
+	// leftOut is an error about the objects that could not be added while the index caught up with the bucket. It makes the command
+	// fail, but the restored data directory is kept.
 	leftOut error
 	// tookOver is set once the take-over has started, after which the bucket's owner record may have changed.
 	tookOver bool

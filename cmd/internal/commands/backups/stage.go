@@ -13,7 +13,7 @@ import (
 
 const (
 	// The data directory may be a mount point, so the restore is staged in a subfolder of it. No server can start on an unfinished
-	// restore, because servers refuse a directory that has files but no identity file.
+	// restore: the data directory then has files but no identity file, and servers refuse such a directory.
 	stageName, identityName = "restore-unfinished", "identity.json"
 	// movingName is a file in the staging folder. It lists the entries that are about to be moved into the data directory.
 	movingName = "moving"
@@ -27,7 +27,7 @@ func staged(dir string, fill func(stage string) error) error {
 	left := strings.Fields(string(listed))
 	entries, _ := os.ReadDir(dir) // if dir is missing or unusable, MkdirAll below creates it or fails
 	for _, e := range entries {
-		// "objects" is the default bucket, which may have survived the loss of the index.
+		// The folder "objects" is the default bucket. It may have survived the loss of the index, so it is allowed here.
 		if name := e.Name(); name != stageName && name != "lost+found" && name != "objects" && !slices.Contains(left, name) {
 			return fmt.Errorf("%s is not empty, it has %s: move its contents away, or choose another -data-dir", dir, name)
 		}

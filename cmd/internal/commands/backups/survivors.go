@@ -74,7 +74,7 @@ func (r *recovery) greetAny(ctx context.Context, address string) (*peer, error) 
 	for range referral.Addresses {
 		p := <-greeted
 		if p != nil && p.cluster != "" && (referral.From.Cluster == "" || referral.From.Cluster == p.cluster) {
-			return r.greet(ctx, p.hello.GetNode().GetApiAddress()) // connect again, because a -join name may resolve to several nodes
+			return r.greet(ctx, p.hello.GetNode().GetApiAddress()) // reconnect by the node's own address: a -join name may cover several nodes
 		}
 	}
 	return nil, fmt.Errorf("%s is a router, and none of its nodes answers (%s): start a surviving node; "+
@@ -106,12 +106,13 @@ func (r *recovery) cluster(ctx context.Context, from []string) error {
 	if err := retiring.Wait(); err != nil {
 		return fmt.Errorf("%w; the recovery is not complete: repeat this command, or use other nodes: skerry init -restore %s", interrupted(ctx, err), b.Name())
 	}
-	// Survivors beyond MaxReplicas join the new cluster later, through their -join addresses.
+	// At most MaxReplicas survivors create the new cluster. The others join it later, through their -join addresses.
 	return founding.Restore(ctx, r.std, *r.client, addresses[:min(len(addresses), clusterv1.MaxReplicas)], b, why, r.takeOver)
 }
 
-// begun returns the backup that an interrupted recovery made, if a surviving node has already left the old cluster. The recovery
-// must then reuse that backup instead of making a new one, because the node that left may have had the most up-to-date replicas.
+// begun returns the backup that an interrupted recovery made. It reports true if a surviving node has already left the old cluster.
+// In that case the recovery must reuse this backup instead of making a new one, because the node that left may have had the most
+// up-to-date replicas.
 func (r *recovery) begun(ctx context.Context) (backup.Backup, bool) {
 	store, err := r.places.Existing(r.to)
 	if err != nil || r.confirm == "" || r.dryRun {

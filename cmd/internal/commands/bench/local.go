@@ -48,7 +48,8 @@ func (f *benchLocal) declareProcesses(set *flag.FlagSet, groups string) {
 	set.StringVar(&f.workDir, "work-dir", "", "`DIR` directory for the processes' data; default is the system's temporary directory")
 }
 
-// action wraps the function run in a cli.Action, which first records the command line's flags for the result file.
+// action turns the given function into a cli.Action. Before calling the function, the action records the command line's flags for
+// the result file.
 func (f *benchLocal) action(set *flag.FlagSet, run func(context.Context, cli.Streams) error) cli.Action {
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) > 0 {

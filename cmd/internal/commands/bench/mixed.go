@@ -17,8 +17,8 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
-// benchMixed measures how a background load of queries affects adds and small queries. The adds and small queries first run alone,
-// and then together with the background load.
+// benchMixed measures how a background load of queries affects AddBlock calls and small queries. Those calls and queries are
+// measured twice: first without the background load, and then with it.
 type benchMixed struct {
 	*benchRun
 	readers, writers     orElse[int]
@@ -143,8 +143,8 @@ func (f *benchMixed) measure(ctx context.Context, m *benchMeasured) error {
 	return nil
 }
 
-// groups returns the groups of callers, omitting empty ones. As in production, each group has its own connections, so the groups
-// compete only inside the server. The kind of query that the readers send is set later.
+// groups returns the groups of callers, omitting groups without callers. As in production, each group has its own connections, so
+// the groups compete only inside the server. For the group of readers, the kind of query is not set here but later.
 func (f *benchMixed) groups(addresses []string, small *scenario.Kind) (groups []benchGroup, hangUp func(), err error) {
 	var hangUps []func()
 	hangUp = func() {
@@ -180,8 +180,8 @@ func (f *benchMixed) groups(addresses []string, small *scenario.Kind) (groups []
 	return groups, hangUp, nil
 }
 
-// together measures the groups of callers concurrently. The parameter asked is the kind of query that the readers send. It is nil
-// in the baseline phase, which has no readers.
+// together measures the groups of callers concurrently. The parameter "asked" is the kind of query that the readers (the background
+// load) send. It is nil in the baseline phase, which has no readers.
 func (f *benchMixed) together(ctx context.Context, m *benchMeasured, groups []benchGroup, asked *scenario.Kind, length time.Duration) error {
 	blocks, step := m.session.Added(), "alone"
 	if asked != nil {
@@ -243,7 +243,8 @@ func (c *slowConn) Read(into []byte) (int, error) {
 	time.Sleep(time.Until(c.free))
 	// Small reads keep the rate even and the sleeps short.
 	n, err := c.Conn.Read(into[:min(len(into), max(1, c.rate/50))])
-	// Sleeps take longer than requested, so let the reader make up for at most 100 ms. A longer idle period allows no larger burst.
+	// A sleep takes longer than requested, so let the reader catch up on up to 100 ms of lost time. The cap keeps a long idle period
+	// from allowing a large burst.
 	if earliest := time.Now().Add(-100 * time.Millisecond); c.free.Before(earliest) {
 		c.free = earliest
 	}

@@ -27,7 +27,7 @@ also run for -duration before each move. A pause is the longest time without a r
 end the command checks that no acknowledged block was lost.
 `,
 		Setup: func(set *flag.FlagSet) cli.Action {
-			f := &benchMove{benchLocal: benchLocal{name: "move", streams: 1}} // one stream group, so that a move affects all segments
+			f := &benchMove{benchLocal: benchLocal{name: "move", streams: 1}} // one group has all streams, so a move affects all segments
 			f.declareLocal(set, 1, "2")
 			set.Uint64Var(&f.blocks, "blocks", 20_000, "`N` blocks that are loaded first")
 			set.StringVar(&f.data, "data", "", "`FILE` with -target: an earlier result file, which records the target's workload and blocks")

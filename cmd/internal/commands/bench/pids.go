@@ -53,7 +53,7 @@ func (p benchPids) check(targets benchTargets) error {
 }
 
 func took(pid int) usage.Usage {
-	u, _ := usage.Measure(pid, "") // Measure fails only on a directory, and none is given
+	u, _ := usage.Measure(pid, "") // Measure can fail only if it is given a directory to measure
 	return u
 }
 

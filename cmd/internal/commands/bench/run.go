@@ -170,7 +170,8 @@ func (r *benchRun) check() error {
 	return r.validate()
 }
 
-// known returns the workload settings. With -data, they come from an earlier result file, which is returned too.
+// known returns the workload settings. With -data, it reads the settings from the result file of an earlier run, and also returns
+// that file's content.
 func (r *benchRun) known() (generate.Settings, *result.File, error) {
 	if r.data == "" {
 		settings, err := r.settings(r.blocks)

@@ -34,7 +34,7 @@ measures an empty metastore that runs on this machine instead, once, under the s
 const (
 	// clientCPUs is the minimum number of CPUs that the quotas must leave for the benchmark itself.
 	clientCPUs = 0.25
-	// scaleOutNodesMax bounds the processes on one machine.
+	// scaleOutNodesMax is the largest number of node processes that are started on one machine.
 	scaleOutNodesMax = 99
 )
 

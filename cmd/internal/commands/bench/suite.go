@@ -156,7 +156,7 @@ func (f *benchSuite) runEngines(ctx context.Context, std cli.Streams) error {
 	return f.finish(ctx, std, file, err)
 }
 
-// runEngineApart measures an engine in a child process, and appends its results to into.
+// runEngineApart measures an engine in a child process, and appends the results to the given result file.
 func (f *benchSuite) runEngineApart(ctx context.Context, std cli.Streams, engine string, into *result.File) error {
 	binary, err := os.Executable()
 	if err != nil {

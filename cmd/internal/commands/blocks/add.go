@@ -82,8 +82,8 @@ func setUpBlockAdd(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// addBlocks sends the blocks of the files and prints a report. It stops at once if the router is unreachable, because all other
-// blocks would fail too.
+// addBlocks sends the blocks in the files and prints a report. It stops at once if the router is unreachable, because sending the
+// remaining blocks would fail too.
 func addBlocks(ctx context.Context, std cli.Streams, sender *sender, files []string, format string) error {
 	sending, stop := context.WithCancel(ctx)
 	defer stop()

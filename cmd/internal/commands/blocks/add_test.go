@@ -23,8 +23,8 @@ func fromText(text string) func(string) (io.ReadCloser, error) {
 	return func(string) (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(text)), nil }
 }
 
-// TestConcurrency blocks every call until the allowed number is in flight. With fewer calls the test hangs, and with more it
-// fails.
+// TestConcurrency makes every call wait until the allowed number of calls is in flight. The test hangs if the sender makes fewer
+// concurrent calls, and fails if it makes more.
 func TestConcurrency(t *testing.T) {
 	const allowed = 4
 	var running, most, all atomic.Int64

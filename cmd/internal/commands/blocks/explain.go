@@ -124,7 +124,7 @@ func tries(n uint32, one, many string) string {
 	return fmt.Sprintf("%d %s", n, many)
 }
 
-// rounds formats the number of extra rounds. It returns "" if there were none, which is typical.
+// rounds formats the number of extra rounds of requests that a query needed. It returns "" if there were none, which is typical.
 func rounds(extra uint32) string {
 	if extra == 0 {
 		return ""

@@ -115,7 +115,7 @@ func servedTogether(err error) bool {
 	return !errors.As(err, &failed) || failed.Status.Code() != codes.Unimplemented
 }
 
-// askEach is askStats with a call for each tenant.
+// askEach fills in the tenants' statistics like askStats, but makes a separate call for each tenant.
 func askEach(ctx context.Context, c *client.Client, service metastorev1.TenantServiceClient, tenants []tenant) error {
 	calls, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -218,7 +218,7 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 		if listErr == nil && !slices.Contains(listed.GetTenantIds(), args[0]) {
 			fmt.Fprintf(std.Err, "%s was not among the tenants that have data: if you meant another tenant, see: skerry tenants\n", output.OneLine(args[0]))
 		}
-		until := "" // the first release does not send this trailer
+		until := "" // stays empty with Skerry's first release, which does not send DeletedUntilTrailer
 		if told := trailer.Get(router.DeletedUntilTrailer); len(told) > 0 {
 			until = ": all data stored until " + told[0]
 		}

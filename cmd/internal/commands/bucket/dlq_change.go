@@ -144,8 +144,8 @@ func setUpDLQTakeOver(set *flag.FlagSet) cli.Action {
 			if err != nil {
 				return nil, err
 			}
-			// A cluster with data format 1 rejects the take-over request. Send it anyway if the owner record keeps the cluster from using the
-			// bucket, so that the user sees the rejection. Otherwise there is nothing to do.
+			// A cluster with data format 1 rejects the take-over request, and normally has no need for it. But if the bucket's owner
+			// record keeps such a cluster from using the bucket, send the request anyway, so that the user sees the rejection.
 			held := slices.ContainsFunc(state.GetNodes(), func(n *nodev1.NodeLiveness) bool { return n.GetReport().GetBucket() != nil })
 			if !state.GetMap().GetCluster().Supports(clusterv1.FeatureTakeOver) && !held {
 				return &cluster.ChangePlan{Nothing: "the cluster has taken over its bucket already"}, nil

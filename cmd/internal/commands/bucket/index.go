@@ -184,9 +184,9 @@ func (i *clusterIndex) blocksOf(ctx context.Context, tenant string, yield func(*
 // tombstonesMax is the largest number of tombstones that a group lists.
 const tombstonesMax = 10_000
 
-// tombstones fetches the cluster's tombstones. An incomplete list causes only a warning, because a rebuild is safe without it. A
-// cluster that was newly created for the rebuild has no tombstones. Any other cluster itself refuses to add a block that is listed
-// in a block tombstone.
+// tombstones fetches the cluster's tombstones. An incomplete list causes only a warning, because a rebuild is safe without the list.
+// If the cluster was newly created for the rebuild, it has no tombstones. If it is an older cluster, it refuses by itself to add a
+// block that one of its block tombstones names.
 func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []string, error) {
 	var all rebuild.Tombstones
 	warnings := []string{}

@@ -72,8 +72,8 @@ func (k *addsKept) AddBlock(ctx context.Context, _ *metastorev1.AddBlockRequest,
 	return &metastorev1.AddBlockResponse{}, nil
 }
 
-// Adds by a rebuild must not count as client traffic. A client's add makes the cluster take over the bucket, which may still belong
-// to another running metastore.
+// The AddBlock calls of a rebuild must not count as client traffic. An AddBlock call from a client makes the cluster take over the
+// bucket, and during a rebuild the bucket may still belong to another running metastore.
 func TestRebuiltBlocksAreNoClients(t *testing.T) {
 	kept := &addsKept{}
 	i := &clusterIndex{client: &client.Client{Timeout: time.Minute}, index: kept}

@@ -31,8 +31,8 @@ func (r *LeftoverReport) note(leftover rebuild.Leftover) {
 	r.found = append(r.found, leftover)
 }
 
-// checkWhole fails if the index has not caught up with the bucket after a restore. Blocks may still be removed from such an index,
-// so an indexed block does not prove that another object with the same data is redundant.
+// checkWhole fails if the index has not caught up with the bucket after a restore. An object counts as redundant if an indexed block
+// has the same data. Until the index has caught up, that conclusion is unsafe, because the block may still be removed.
 func (i *clusterIndex) checkWhole(ctx context.Context) error {
 	m, err := i.restorer().Map(ctx)
 	if err == nil && m.GetCluster().GetRestoration().Open() {

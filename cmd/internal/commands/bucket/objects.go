@@ -110,8 +110,8 @@ the role operate.
 
 const defaultConcurrency, defaultListed = 32, 20
 
-// notRebuilt returns the verdicts that make a rebuild fail. After the recovery of a group, the verdict quarantined is not a
-// failure, because the recovery deliberately skips the block whose add stopped the group.
+// notRebuilt returns the verdicts that make a rebuild fail. After the recovery of a group, the verdict "quarantined" is not among
+// them: the recovery deliberately skips a block if adding that block is what stopped the group.
 func (i *clusterIndex) notRebuilt() []rebuild.Verdict {
 	verdicts := []rebuild.Verdict{rebuild.Refused, rebuild.Damaged, rebuild.Resized, rebuild.Overlapping}
 	if i.recoversGroups {

@@ -49,7 +49,7 @@ func (o Operator) Operate(ctx context.Context, request *nodev1.OperateRequest) (
 // operateWithRetry is Operate with retries, for long enough to outlast an election. The request must be idempotent.
 func (o Operator) operateWithRetry(ctx context.Context, request *nodev1.OperateRequest) error {
 	var last error
-	_ = retry.Transient(ctx, 3*o.Client.Timeout, func() error { // the variable last keeps the same error, with hints for the user
+	_ = retry.Transient(ctx, 3*o.Client.Timeout, func() error { // the error is returned through the variable "last", which adds hints
 		_, last = o.Operate(ctx, request)
 		if failed := (*client.Error)(nil); errors.As(last, &failed) {
 			return failed.Status.Err()
@@ -123,8 +123,8 @@ func (o Operator) Finish(ctx context.Context, r *clusterv1.Restoration) (string,
 	return "the restore is complete; compaction is running", nil
 }
 
-// Finished is for a restore that was completed earlier, and returns the same message as Finish. It does not resume compaction,
-// because an operator may have paused it since then.
+// Finished returns the message for the user about a restore that was already marked as complete. Unlike Finish, it does not resume
+// compaction, because an operator may have paused compaction since then.
 func (o Operator) Finished(ctx context.Context) (string, error) {
 	answer, err := client.Call(ctx, o.Client, o.Admin.CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
 	if err != nil {

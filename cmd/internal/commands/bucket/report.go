@@ -161,8 +161,8 @@ func (r *ScanReport) writeLeftovers(w io.Writer) (err error) {
 	return err
 }
 
-// repair removes doubled blocks, whose profiles are all in other blocks too, from the index. It updates the report. It skips a block
-// if those other blocks have changed since the scan; the next check examines the skipped block again.
+// repair removes doubled blocks from the index, and updates the report. A block is doubled if all its profiles are also in other
+// blocks. If those other blocks have changed since the scan, the doubled block is kept, and the next check examines it again.
 func (r *ScanReport) repair(ctx context.Context, index rebuild.Remover, repeats []rebuild.Repeat) error {
 	for _, repeat := range repeats {
 		removed, err := rebuild.Remove(ctx, index, repeat)

@@ -72,9 +72,9 @@ func noOperatorAccess(err error) bool {
 	return errors.As(err, &failed) && slices.Contains([]codes.Code{codes.Unimplemented, codes.PermissionDenied, codes.Unauthenticated}, failed.Status.Code())
 }
 
-// checkNoRestore is called when a rebuild has no access to the admin API. It fails if the cluster has an unfinished restore, because
-// completing one needs that API. Without the admin API a rebuild only adds blocks, which is enough for Pyroscope's own metastore
-// and for a cluster that was not restored. The gRPC trailer of any index response shows whether a restore is unfinished.
+// checkNoRestore fails if the cluster has an unfinished restore, which it learns from the gRPC trailer of an index response. It is
+// called when a rebuild has no access to the admin API, because completing a restore needs that API. Without the admin API a rebuild
+// can only add blocks. That is enough for Pyroscope's own metastore, and for a cluster that was not restored.
 func (i *clusterIndex) checkNoRestore(ctx context.Context, noAccess error) error {
 	if _, err := i.Lookup(ctx, "", 0, []string{ulid.Zero.String()}); err != nil {
 		return err

@@ -25,8 +25,8 @@ type ResumeNotes struct {
 	path string
 }
 
-// openNotes reads the -resume file, or creates it. A resumed run keeps the start time of the first run, so a relative -since does
-// not drift.
+// openNotes reads the -resume file, or creates it. A resumed run scans from the same point in time as the first run, so a relative
+// -since does not drift.
 func openNotes(path, store, address string, options rebuild.Options) (*ResumeNotes, error) {
 	mine := &ResumeNotes{Store: store, Address: address, Since: options.Since, Tenant: options.Tenant, Doubtful: options.Doubtful, path: path}
 	content, err := os.ReadFile(path)

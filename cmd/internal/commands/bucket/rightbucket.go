@@ -118,8 +118,8 @@ func (t *TakeOver) checkIndex(ctx context.Context, index *clusterIndex) error {
 	if len(all) == 0 {
 		return nil
 	}
-	// Prefer the oldest blocks of high levels, because they are the most likely to be recognised in the bucket. High levels are
-	// compacted last, and the result of a compaction has the time of its oldest source block.
+	// Prefer the oldest blocks of high compaction levels, because they are the most likely to be recognised in the bucket. Blocks of
+	// high levels are the last to be compacted again. And when blocks are compacted, the result keeps the time of the oldest one.
 	slices.SortFunc(all, func(a, b sample) int {
 		return cmp.Or(cmp.Compare(b.level, a.level), a.location.ID.Compare(b.location.ID))
 	})

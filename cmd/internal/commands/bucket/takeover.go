@@ -65,8 +65,8 @@ func (t *TakeOver) Wanted() bool { return t != nil && t.wanted }
 // Bucket returns the bucket that Open has opened.
 func (t *TakeOver) Bucket() objects.Bucket { return t.bucket }
 
-// Open opens the cluster's bucket, and checks that it can be listed. Call it before opening a backup location, because that
-// overwrites the bucket name in the shared storage flags.
+// Open opens the cluster's bucket, and checks that it can be listed. Call Open before opening a backup location: both use the same
+// storage flags, and opening a backup location overwrites the bucket name in those flags.
 func (t *TakeOver) Open(ctx context.Context) error {
 	if !t.Wanted() {
 		if t != nil && t.dropAbsent {
@@ -185,7 +185,7 @@ func (t *TakeOver) Run(ctx context.Context, std cli.Streams, c *client.Client, c
 // awaitLoaded waits until the cluster reports the backup as loaded, and returns the cluster's record of the restore. It has to retry,
 // because while the directory has no leader, a router returns its own copy of the range map, which may be stale.
 func (i *clusterIndex) awaitLoaded(ctx context.Context) (restoration *clusterv1.Restoration, err error) {
-	_ = retry.Transient(ctx, loadedTimeout, func() error { // err holds the same error, with hints for the user
+	_ = retry.Transient(ctx, loadedTimeout, func() error { // the last error is returned through err, which adds hints
 		var m *clusterv1.RangeMap
 		m, err = i.restorer().Map(ctx)
 		restoration = m.GetCluster().GetRestoration()

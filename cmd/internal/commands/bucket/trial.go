@@ -114,7 +114,8 @@ func (t *trial) step(operation string, possible bool, slowAfter time.Duration, d
 	return err == nil
 }
 
-// wrote records an object for cleanup, unless the write certainly failed. It returns err.
+// wrote takes the result of writing an object, and records the object for cleanup unless the write certainly failed. It returns the
+// write's error unchanged.
 func (t *trial) wrote(name string, err error) error {
 	if err == nil || !errors.Is(err, objects.ErrRefused) && objects.CauseOf(err) != objects.CauseDenied {
 		t.Left = append(t.Left, name)

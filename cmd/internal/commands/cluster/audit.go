@@ -99,7 +99,8 @@ func joinActions(records []audit.Record) []*auditAction {
 		case audit.Outcome:
 			d := open[record.RequestID]
 			if d == nil || record.RequestID == "" {
-				// The matching attempt is older than the lines that -limit allowed us to read.
+				// This outcome has no matching attempt record: the attempt is in an older part of the log, which -limit kept us from
+				// reading.
 				d = &auditAction{Record: record}
 				actions = append(actions, d)
 			}

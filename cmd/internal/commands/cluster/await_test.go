@@ -16,8 +16,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// -wait must ignore a cluster state whose range map is older than the requested change. In such a state a node may happen to lead no
-// group, and so look drained before the drain has begun.
+// -wait must ignore a cluster state whose range map is older than the requested change. In such an old state a node may happen to
+// lead no group, so the node would look drained before the drain has begun.
 func TestWaitForTheMap(t *testing.T) {
 	before := State{routertest.NewCluster().State}
 	answer := &nodev1.OperateResponse{MapVersion: before.GetMap().GetCluster().GetMapVersion() + 2}
