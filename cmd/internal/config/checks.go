@@ -32,7 +32,7 @@ func between[T cmp.Ordered](v *T, low, high T) func() error {
 	}
 }
 
-// noneOrBetween is like the function between, but also accepts 0, which turns the feature off.
+// noneOrBetween returns a check that a duration is within the given bounds or is 0, which turns the feature off.
 func noneOrBetween(v *time.Duration, low, high time.Duration) func() error {
 	return func() error {
 		if *v != 0 && between(v, low, high)() != nil {
@@ -42,7 +42,7 @@ func noneOrBetween(v *time.Duration, low, high time.Duration) func() error {
 	}
 }
 
-// automaticOrBetween is like the function between, but also accepts 0, which selects an automatic size.
+// automaticOrBetween returns a check that a size is within the given bounds or is 0, which selects an automatic size.
 func automaticOrBetween(v *int64, low, high int64) func() error {
 	return func() error {
 		if *v != 0 && between(v, low, high)() != nil {

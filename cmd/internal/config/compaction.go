@@ -73,7 +73,8 @@ func (r Retention) Plan() retention.Config {
 	return config
 }
 
-// Doubt returns a warning if the period is shorter than a partition, because 12m may have been meant as twelve months. Otherwise it returns "".
+// Doubt returns a warning if the retention period is shorter than one partition (6 hours), and "" otherwise. Such a period may be a
+// mistake: 12m means twelve minutes, but the user may have meant twelve months.
 func (r Retention) Doubt() string {
 	if r.Period <= 0 || r.Period >= retention.PartitionDuration || r.Interval == 0 {
 		return ""

@@ -58,7 +58,7 @@ func cutReference(text string) (reference, rest string, closed bool) {
 	return "", "", false
 }
 
-// errReference marks errors that quote a malformed reference, which may be a part of a secret.
+// errReference marks an error whose text quotes a malformed ${...} reference. The quoted text may be part of a secret.
 var errReference = errors.New("write ${NAME} or ${NAME:-default}")
 
 func lookUp(reference string, env func(string) (string, bool)) (string, error) {

@@ -10,8 +10,8 @@ import (
 // misplacedDepthMax limits how deep the search for misplaced keys goes. Pyroscope nests no key this deep.
 const misplacedDepthMax = 8
 
-// findMisplaced reports settings that are indented below an ignored section. The keys of such a section are not checked, so a wrong
-// indentation would otherwise silently leave the settings at their defaults.
+// findMisplaced reports settings that are indented by mistake below a section that Skerry ignores. The keys of such a section are
+// not checked otherwise, so the mistake would silently leave those settings at their defaults.
 func (r *yamlReader) findMisplaced(section string, node *yaml.Node) {
 	if node.Kind != yaml.MappingNode || strings.Count(section, ".") > misplacedDepthMax {
 		return
@@ -19,7 +19,7 @@ func (r *yamlReader) findMisplaced(section string, node *yaml.Node) {
 	for i := 0; i+1 < len(node.Content) && r.keys <= keysMax; i += 2 {
 		r.keys++
 		key, child := node.Content[i], node.Content[i+1]
-		// A key with an alias or anchor is not misplaced: it deliberately shares values with another section.
+		// A key whose value is a YAML alias or has an anchor is not misplaced: it deliberately shares values with another section.
 		if child.Kind == yaml.AliasNode || child.Anchor != "" {
 			continue
 		}

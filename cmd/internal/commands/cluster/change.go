@@ -40,7 +40,7 @@ type change struct {
 	actor       string
 	// routerTimeout is how long -wait tolerates a router that does not respond.
 	routerTimeout time.Duration
-	// lines is the interval between progress lines for a long change when there is no terminal.
+	// The field lines is the interval at which the progress of a long change is printed when there is no terminal.
 	lines time.Duration
 }
 
@@ -59,18 +59,19 @@ func ChangeFlags(set *flag.FlagSet) *change {
 // ChangePlan describes a change that a command requests, and how to wait for it.
 type ChangePlan struct {
 	Action func(*nodev1.OperateRequest)
-	// The function left briefly describes the remaining work, or returns "" when the change is complete. It returns an error if the
-	// change can no longer complete. It is nil for changes that take effect immediately.
+	// The function in the field left briefly describes the remaining work, or returns "" when the change is complete. It returns an
+	// error if the change can no longer complete. The field is nil for changes that take effect immediately.
 	left func(State, *nodev1.OperateResponse) (string, error)
 	// watch is the command that shows the progress of the change.
 	watch string
-	// again is the command that resumes waiting, if it differs from the current command.
+	// The field again is the command line with which the user can resume waiting, if that differs from the current command.
 	again string
 	// long marks a change that may take hours. Its progress is printed at intervals even without a terminal.
 	long bool
 	// Nothing, if set, explains why there is nothing to do. No request is sent in that case.
 	Nothing string
-	// begun is set if the change is already running. It stands in for the cluster's response, and no request is sent.
+	// The field begun is set if the change is already running. No request is sent then, and this value is used as the cluster's
+	// response.
 	begun *nodev1.OperateResponse
 }
 
@@ -160,7 +161,7 @@ func (ch *change) Run(ctx context.Context, std cli.Streams, plan func(*Asker) (*
 	return ch.finish(std, view, "accepted: the change continues in the background; see: "+w.watch+made(answer), nil)
 }
 
-// made lists the groups that a change created, so that the user can move ranges to them.
+// made returns a text that lists the groups created by a change. The user needs their ids to move ranges to the new groups.
 func made(answer *nodev1.OperateResponse) string {
 	text := ""
 	for _, id := range answer.GetGroupIds() {

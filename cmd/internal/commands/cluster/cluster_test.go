@@ -15,7 +15,8 @@ func TestFindNode(t *testing.T) {
 	state.Map.Nodes = append(state.Map.Nodes, &clusterv1.Node{NodeId: "aaaa", ApiAddress: "[::1]:9095"})
 	for name, want := range map[string]string{
 		routertest.NodeB: routertest.NodeB, "b": routertest.NodeB, "n2": routertest.NodeB, "n2:9095": routertest.NodeB, "n2:9099": routertest.NodeB,
-		// A complete id is not treated as a prefix. A removed node causes no ambiguity, but can still be found.
+		// A name that equals a whole node id selects that node, even if it is also a prefix of another id. A removed node does not
+		// make a name ambiguous, but can still be found.
 		"aaaa": "aaaa", "aaaaa": routertest.NodeA, "n1": routertest.NodeA, "dddd": routertest.NodeE, "::1": "aaaa",
 	} {
 		if got, err := state.find(name); err != nil || got.GetNodeId() != want {
@@ -39,7 +40,7 @@ func TestLeaderOfTheHighestTerm(t *testing.T) {
 			t.Fatalf("got %v, want %v", got, want)
 		}
 	}
-	// A leader that is no longer in the map is identified by its own report.
+	// If the leading replica is no longer in the range map, the leader's node is taken from that replica's own report.
 	state.group(2).Replicas = nil
 	if got := state.Leader(2).Node; got != routertest.NodeA {
 		t.Errorf("got %q, want %s", got, routertest.NodeA)

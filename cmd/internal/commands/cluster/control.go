@@ -80,8 +80,9 @@ func setUpControl(set *flag.FlagSet, plan func(*clusterv1.Operation) (*ChangePla
 	}
 }
 
-// control builds the ChangePlan for pausing, resuming or cancelling an operation. The optional function left describes the remaining
-// work. That function always receives the operation's id, even if the cluster's response does not include it.
+// control builds the ChangePlan for pausing, resuming or cancelling an operation. The last parameter is an optional function that
+// describes the remaining work. That function always receives the operation's id, even if the cluster's response does not include
+// it.
 func control(o *clusterv1.Operation, action nodev1.ControlOperationAction_Action, left func(State, *nodev1.OperateResponse) (string, error)) *ChangePlan {
 	id := o.GetOperationId()
 	w := &ChangePlan{

@@ -53,7 +53,8 @@ func setUpRangesMove(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// planMove checks whether the range is still in its old group, is moving, or has moved. This makes the command safe to repeat.
+// planMove plans the move according to whether the range is still in its old group, is moving, or has already moved. Handling all
+// three cases makes the command safe to repeat.
 func planMove(state State, id, to uint64) (*ChangePlan, error) {
 	if state.group(to) == nil {
 		return nil, fmt.Errorf("there is no group %d: see: skerry groups", to)

@@ -42,9 +42,9 @@ func nodeStateCommands() []cli.Command {
 	}
 }
 
-// stillNeeded returns a warning if stopping the drained node would cost a group its quorum, because another voter is running but
-// cannot be reached by the group's new leader. The safety check before the drain misses this case: the two were both followers
-// then, and a broken connection between followers cannot be detected.
+// stillNeeded returns a warning if stopping the drained node would cost a group its quorum, because the group's new leader cannot
+// reach another voter whose node is running. The safety check before the drain misses this case: the new leader and that voter were
+// both followers then, and a broken connection between followers cannot be detected.
 func stillNeeded(state State, node string) string {
 	for _, group := range state.GetMap().GetGroups() {
 		silent := state.report(state.Leader(group.GetGroupId()).Node, group.GetGroupId()).GetSilentFollowers()
@@ -86,9 +86,10 @@ type nodeChange struct {
 	canEnd bool
 	// removes is true if the change ends with the node's removal. There is then nothing to do for a node that is already removed.
 	removes bool
-	// left describes the remaining work. It returns "" when the change is complete.
+	// The function in the field left describes the remaining work. It returns "" when the change is complete.
 	left func(state State, node string) string
-	// The optional function unsafe explains why the node is still needed even though no work remains. -force skips this check.
+	// The field unsafe is an optional function. It explains why the node is still needed even though no work remains. -force skips
+	// this check.
 	unsafe func(state State, node string) string
 }
 

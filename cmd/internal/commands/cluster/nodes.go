@@ -154,7 +154,8 @@ func (n nodeDetailView) diskText() string {
 	return strings.Join(parts, ", ")
 }
 
-// why returns the reason for the node's state. It omits the trivial reason that the node itself joined.
+// The method why returns the reason for the node's state. It returns "" if the reason is only that the node set its own state by
+// joining.
 func (n nodeDetailView) why() string {
 	if n.StateReason == "node "+n.ID {
 		return ""

@@ -93,7 +93,7 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 			case last.Open() && plain:
 				w.begun = &nodev1.OperateResponse{RebalanceId: last.GetId(), Steps: []string{fmt.Sprintf("rebalance %d is already running", last.GetId())}}
 				return w, nil
-			case last.Open() || action.GetPlanId() != "": // leave the decision to the cluster
+			case last.Open() || action.GetPlanId() != "": // send the request as it is, and let the cluster accept or refuse it
 				return w, nil
 			}
 			plan, err := askPlan(ask, std, goal)
@@ -103,8 +103,9 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 			switch {
 			case err != nil:
 			case plan.GetResizes():
-				// Send the goal instead of the plan's id, so that the cluster makes a new plan later. Right after nodes have joined or left,
-				// replicas and leaders are still moving, and the cluster plans once they have settled.
+				// Send the goal instead of the previewed plan's id, so that the cluster makes a new plan later. Right after nodes
+				// have joined or left, replicas and leaders are still moving between nodes. Given only a goal, the cluster plans
+				// after that movement has ended.
 				action.Goal = goal
 				w.left = untilResized(w.left, plan, func() (bool, error) { return stillResizes(ask, std, goal) })
 			case !plan.Empty():
@@ -154,9 +155,9 @@ func untilSpread(std cli.Streams) func(State, *nodev1.OperateResponse) (string, 
 	}
 }
 
-// untilResized extends a progress function with a final check that the number of groups has changed as the preview showed. The
-// check is needed because the cluster makes its own plan after the preview. That plan changes less if a group is unavailable at
-// that moment, or if a node of an earlier release has become the directory's leader.
+// untilResized extends a progress function with a final check that the number of groups has changed as the preview showed. The check
+// is needed because the cluster makes its own plan after the preview. The cluster's plan may make fewer changes than the preview: if
+// a group is unavailable at that moment, or if a node of an earlier release has become the directory's leader.
 func untilResized(
 	wait func(State, *nodev1.OperateResponse) (string, error), preview *nodev1.RebalancePlan, resizes func() (bool, error),
 ) func(State, *nodev1.OperateResponse) (string, error) {
@@ -180,8 +181,8 @@ func untilResized(
 func stillResizes(ask *Asker, std cli.Streams, goal *clusterv1.RebalanceGoal) (bool, error) {
 	plan, err := askPlan(ask, std, goal)
 	if goal.GetStreamGroups() > 0 {
-		// The plan's Resizes field cannot be used here: it is set whenever the requested number of stream groups differs from the number
-		// that the cluster would choose.
+		// The plan's Resizes field cannot tell whether anything is left to do. It is set whenever the requested number of stream
+		// groups differs from the number that the cluster would choose by itself.
 		return plan.GetStreamGroupsAfter() != plan.GetStreamGroupsBefore() || len(plan.GetCreatedGroups()) > 0, err
 	}
 	return plan.GetResizes(), err

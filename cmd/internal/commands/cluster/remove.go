@@ -47,7 +47,7 @@ func setUpGroupsRemove(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// planRemoval checks whether the group still exists, which makes the command safe to repeat.
+// planRemoval plans the removal of a group. It first checks whether the group still exists, so that the command is safe to repeat.
 func planRemoval(state State, id uint64, keep bool) (*ChangePlan, error) {
 	if err := rangesMove(state); err != nil {
 		return nil, err

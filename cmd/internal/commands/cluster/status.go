@@ -63,8 +63,8 @@ func setUpStatus(set *flag.FlagSet) cli.Action {
 // livenessTimeout limits the wait for the directory. It is short, because people run status when the cluster is broken.
 const livenessTimeout = 3 * time.Second
 
-// livenessView is the cluster's state as the directory's leader sees it. Without a leader it is the router's view, and fault gives the
-// reason.
+// livenessView is the cluster's state as the directory's leader sees it. If that leader did not respond, it is the state as the
+// router sees it, and the field fault says why.
 type livenessView struct {
 	State
 	fault string

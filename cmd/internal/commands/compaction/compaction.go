@@ -207,7 +207,7 @@ func writeCompactionStatus(w io.Writer, view compactionView, answer *adminv1.Com
 		func(w io.Writer) error { return truncated.Write(w, limit) }, view.silent.Write)
 }
 
-// listed is a table row together with its group and that group's current time.
+// listed is a table row, together with the id and the current time of the group that reported the row.
 type listed[T any] struct {
 	group uint64
 	now   int64

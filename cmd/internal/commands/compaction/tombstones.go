@@ -129,7 +129,8 @@ func writeTombstones(std cli.Streams, c *client.Client, answer *adminv1.ListTomb
 	}, silent.Err())
 }
 
-// waits formats the age of a tombstone. If its deletion delay has not started yet, it formats the time until the delay starts.
+// waits formats the age of a tombstone. If the delay before the deletion of the tombstone's objects has not started yet, it instead
+// formats how long it is until that delay starts, such as "in 5m".
 func waits(now time.Time, since int64) string {
 	if to := time.Unix(0, since).Sub(now); to > 0 {
 		return "in " + output.Span(to)

@@ -51,8 +51,9 @@ func bashWords(line, home string) []bashWord {
 	return append(words, bashWord{line[start:], string(text), quote})
 }
 
-// forBash escapes the candidates for bash. Bash replaces only the end of the word being typed, given in the parameter replaced, so
-// each result covers only that part. Candidates that cannot be written inside the currently open quotes are omitted.
+// forBash escapes the candidates for bash. Bash replaces only a suffix of the word being typed; the parameter "replaced" is that
+// suffix. So each result is only the part of a candidate that goes in place of the suffix. Candidates that cannot be written inside
+// the currently open quotes are omitted.
 func forBash(all []candidate, word bashWord, replaced string) []string {
 	stays, ok := strings.CutSuffix(word.raw, replaced)
 	if !ok {

@@ -65,7 +65,7 @@ func clientLike(set *flag.FlagSet) *client.Client {
 	c := client.Flags(own)
 	own.VisitAll(func(f *flag.Flag) {
 		if given := set.Lookup(f.Name); given != nil && f.Name != "o" {
-			_ = f.Value.Set(given.Value.String()) // the same flag has already accepted this value
+			_ = f.Value.Set(given.Value.String()) // cannot fail: the command's flag of this name has accepted the value
 		}
 	})
 	return c

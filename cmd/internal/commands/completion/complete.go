@@ -40,7 +40,7 @@ type completer struct {
 	set *flag.FlagSet
 }
 
-// complete returns the completions of word, given the words before it.
+// complete returns the completions of the word at the cursor, given the words that precede it.
 func (c *completer) complete(before []string, word string) completion {
 	help := len(before) > 0 && cli.IsHelp(before[0])
 	if help {
@@ -111,7 +111,8 @@ func (c *completer) flag(word string) completion {
 	return completion{completeWords, beginning(all, word)}
 }
 
-// value completes the value of a flag. The parameter before is the text that precedes the value in the same word, such as "-name=".
+// value completes the value of a flag. The parameter "before" is the text that precedes the value in the same word, such as
+// "-name=".
 func (c *completer) value(f *flag.Flag, before, word string) completion {
 	if f.Name == "confirm" {
 		return completion{kind: completeWords} // a confirmation must be typed by hand

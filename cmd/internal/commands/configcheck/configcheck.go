@@ -64,7 +64,8 @@ func setUp(set *flag.FlagSet) cli.Action {
 		if server.HasNode() {
 			err = v.examine(server.Node)
 		}
-		// Show the settings even if they cannot be used here, because a file is often checked on a machine other than the server's.
+		// Show the settings even if they cannot be used on this machine, because a file is often checked on a machine other than the
+		// server's.
 		if unusable := process.Check(server); unusable != nil {
 			v.unusable = true
 			err = errors.Join(err, fmt.Errorf("skerry %s cannot work with these settings here: %w", server.Command, unusable))

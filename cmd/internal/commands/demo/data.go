@@ -19,7 +19,8 @@ var (
 	services = strings.Fields(`checkout gateway catalog auth cart orders ranking indexer scheduler mailer inventory pricing sessions
 		thumbnails ledger router exporter importer webhooks reports cache feed geocoder uploader reviews coupons invoices shipping
 		tracking audit quota renderer translator archiver crawler notifier sync metrics admin cron`)
-	// During the most recent growthPeriod, the small tenants in grownTenants swap data volumes with the large ones in shrunkTenants.
+	// During the last growthPeriod before now, the small tenants in grownTenants get the data volumes of the large tenants in
+	// shrunkTenants, and vice versa.
 	grownTenants  = []string{"ml-inference", "voice-assistant", "iot-gateway"}
 	shrunkTenants = []string{"search", "logistics", "analytics"}
 )
@@ -29,11 +30,12 @@ const (
 	growthPeriod  = 3 * time.Hour
 	// finalLevel is the highest compaction level. The preloaded blocks have this level, so that they create no compaction backlog.
 	finalLevel = 3
-	// historyScale multiplies the object sizes of the preloaded blocks, so that a few blocks add up to about a day of the live load.
+	// historyScale multiplies the object sizes of the preloaded blocks, so that a few blocks hold about as many bytes as the demo's
+	// live load writes in a day.
 	historyScale = 200
 )
 
-// data makes the demo's blocks from those of the benchmarks' generator. It is not safe for concurrent use.
+// The type data makes the demo's blocks by adapting blocks from the benchmark generator. It is not safe for concurrent use.
 type data struct {
 	generator *generate.Generator
 	next      uint64

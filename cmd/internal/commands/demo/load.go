@@ -38,7 +38,7 @@ const (
 type load struct {
 	data  *data
 	conns []*grpc.ClientConn
-	// latest is the last segment that was added. Queries ask for its services, so busy tenants are queried the most.
+	// latest is the segment that was added last. Queries select the services in this segment, so busy tenants are queried the most.
 	latest atomic.Pointer[metastorev1.BlockMeta]
 }
 
@@ -68,7 +68,8 @@ func (l *load) close() {
 
 func (l *load) anyConn() *grpc.ClientConn { return l.conns[rand.IntN(len(l.conns))] }
 
-// addHistory imports the blocks of the last day. Imports do not count as adds, so they leave no spike in the status page's chart.
+// addHistory imports the blocks of the last day. Imports do not count as AddBlock calls, so they leave no spike in the status page's
+// chart.
 func (l *load) addHistory(ctx context.Context) error {
 	for blocks := range slices.Chunk(l.data.history(), importBlocks) {
 		request := &adminv1.ImportBlocksRequest{}

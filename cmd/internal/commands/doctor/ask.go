@@ -25,7 +25,7 @@ const LateOutboxes = 10
 // doctor collects the state of a cluster from a router. Package planner/doctor turns the responses into findings.
 type doctor struct {
 	cluster.Asker
-	// again is the delay before a condition that may be transient is checked again.
+	// The field again is the delay before a condition that may be transient is checked once more.
 	again time.Duration
 
 	survey diagnosis.Survey
@@ -41,7 +41,7 @@ func (d *doctor) examine() error {
 	if err != nil {
 		failure := failureOf(err)
 		if failure == nil || failure.Unimplemented {
-			return err // not a finding: the router may serve its clients well without an admin API, or while it rejects this caller
+			return err // an error, not a finding: a router that has no admin API, or rejects this caller, may still be healthy
 		}
 		d.survey.StatusFailure = failure
 		return nil
@@ -63,7 +63,7 @@ func (d *doctor) examine() error {
 	return d.askMapsAgain()
 }
 
-// failureOf describes a failed call. It returns nil if the error is about the caller, and not about the cluster.
+// failureOf describes a failed call. It returns nil if the cause lies with the caller, not with the cluster.
 func failureOf(err error) *diagnosis.Failure {
 	var failed *client.Error
 	if !errors.As(err, &failed) || failed.Status.Code() == codes.Unauthenticated || failed.Status.Code() == codes.PermissionDenied {
@@ -146,8 +146,8 @@ func BucketFaults(nodes []*adminv1.NodeDLQ) map[string]diagnosis.BucketFault {
 	return faults
 }
 
-// askMapsAgain checks again after a pause if some copies of the map are stale, to give them time to catch up. It fails only if it
-// is interrupted.
+// askMapsAgain fetches the status again after a pause if some copies of the range map are stale. The pause gives those copies time
+// to catch up. The function fails only if it is interrupted.
 func (d *doctor) askMapsAgain() error {
 	for look := 1; look < looks && d.survey.MapsBehind(); look++ {
 		if err := d.pause(); err != nil {
@@ -157,7 +157,7 @@ func (d *doctor) askMapsAgain() error {
 		d.survey.Later = later
 		status, err := client.Call(d.Context, d.Client, d.admin().Status, &adminv1.StatusRequest{})
 		if err != nil {
-			return nil // keep the earlier results, since the router responded a moment ago
+			return nil // the router responded a moment ago, so ignore this error and keep the earlier results
 		}
 		state, err := cluster.Ask(d.Context, d.Client, d.Conn)
 		if err != nil {

@@ -81,7 +81,8 @@ type initialization struct {
 	wait, unattended                        bool
 	waitTimeout                             time.Duration
 
-	// restore is the value of -restore, and backup is the backup that it names, or nil. reason is recorded with the restore.
+	// The field restore is the value of -restore, and the field backup is the backup that this value names, or nil. The field reason
+	// is the explanation that the cluster records with the restore.
 	restore, reason string
 	flags           *flag.FlagSet
 	places          backup.Places
@@ -248,7 +249,7 @@ func (i *initialization) layout(nodes []*clusterv1.Node) (*clusterv1.RangeMap, e
 		err = i.backup.Prepare(m, i.reason)
 	}
 	if err == nil && i.supersedes {
-		m.GetCluster().Supersede(i.backup.GetMap().GetCluster()) // warnUnlessSuperseding reports a failure
+		m.GetCluster().Supersede(i.backup.GetMap().GetCluster()) // if this fails, warnUnlessSuperseding warns later
 	}
 	return m, err
 }
@@ -301,8 +302,8 @@ func replicasOf(m *clusterv1.RangeMap) int {
 	return len(groups[len(groups)-1].GetReplicas())
 }
 
-// retryCall retries an idempotent call while the node is unavailable. Two limits apply: retries stop after the client's timeout, and
-// the parameter timeout is the overall deadline, which includes waiting for a slow response.
+// retryCall retries an idempotent call while the node is unavailable. Two limits apply. No retry starts after the client's -timeout
+// has passed. The parameter "timeout" limits the total time, including the wait for a slow response.
 func (i *initialization) retryCall(ctx context.Context, peer *peer, what string, timeout time.Duration, call func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

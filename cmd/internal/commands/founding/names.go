@@ -13,8 +13,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// checkNames rejects host names that resolve to several nodes, such as the name of a headless service. Such a name may cover only the
-// nodes that have started so far, so it does not tell how many nodes should create the cluster.
+// checkNames rejects host names that resolve to several nodes, such as the name of a headless Kubernetes service. Such a name may
+// resolve only to the nodes that have started so far, so it does not say how many nodes should create the cluster.
 func (i *initialization) checkNames(ctx context.Context, addresses []string) error {
 	for _, address := range addresses {
 		host, port, err := net.SplitHostPort(address)

@@ -29,7 +29,7 @@ type founding struct {
 	layout *clusterv1.RangeMap
 	// rest lists the nodes that are not members yet.
 	rest []greeted
-	// again is true if the plan resumes an earlier attempt.
+	// The field again is true if the plan resumes an earlier attempt.
 	again bool
 }
 
@@ -69,7 +69,7 @@ func planFounding(nodes []greeted, fresh func([]*clusterv1.Node) (*clusterv1.Ran
 	return founding{clusterID: cluster, layout: layout, rest: rest, again: true}, nil
 }
 
-// existsError means that a cluster exists, and the given nodes are not the set that created it.
+// existsError means that a cluster already exists, and that it was created from a different set of nodes than the given one.
 type existsError struct {
 	clusterID string
 	error

@@ -24,8 +24,8 @@ func Restore(ctx context.Context, std cli.Streams, c client.Client, addresses []
 	return i.establish(ctx, std, addresses)
 }
 
-// open finds the backup that -restore names, and verifies all of it. It must run before the cluster is created, because a cluster
-// that was created for a damaged backup cannot load another one.
+// open finds the backup that -restore names, and verifies all of it. It must run before the cluster is created, because a new
+// cluster is tied to one backup: if that backup turns out to be damaged, the cluster cannot load another one.
 func (i *initialization) open(ctx context.Context, std cli.Streams) error {
 	b, err := i.places.Backup(ctx, i.restore)
 	if err = cmp.Or(err, b.Whole()); err == nil {

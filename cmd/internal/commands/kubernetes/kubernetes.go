@@ -32,7 +32,7 @@ const pollInterval = time.Second
 // release describes the StatefulSet of nodes that a command works on.
 type release struct {
 	name string
-	// hosts is the host name of each pod, with # for its number.
+	// hosts is the pattern of the pods' host names, in which # stands for the pod's number.
 	hosts    string
 	replicas int
 	timeout  time.Duration
@@ -109,8 +109,8 @@ func (r *release) state(ctx context.Context) (cluster.State, error) {
 	return cluster.Ask(ctx, c, conn)
 }
 
-// retry repeats an attempt until it succeeds. After the timeout it returns the last error. An attempt that is running
-// then is not cut short.
+// retry repeats an attempt until it succeeds. After the timeout it returns the last error. The timeout does not interrupt an attempt
+// that is already running.
 func retry(ctx context.Context, timeout time.Duration, attempt func() error) error {
 	deadline := time.Now().Add(timeout)
 	for {

@@ -33,8 +33,8 @@ type setup struct {
 
 	api     *api
 	founded bool
-	// revived holds the pods that were deleted because their node had been removed. Each pod is deleted only once for that reason, in
-	// case an operator is removing the node on purpose.
+	// revived holds the pods that this command has deleted, so that they are recreated, because the cluster had removed their nodes.
+	// Each pod is deleted only once for that reason, in case an operator is removing the node on purpose.
 	revived map[string]bool
 }
 
@@ -170,8 +170,9 @@ func (s *setup) scaleOut(ctx context.Context) error {
 	return s.release.run(ctx, "rebalance", "start", "-wait", "-wait-timeout", s.timeout.String(), "-reason", "the Helm release has another number of replicas")
 }
 
-// resized reports whether the number of nodes has changed since the last rebalance began or, if there was none, since the cluster was
-// created. It also reports true while that rebalance is running, so that a repeated Helm job waits for it.
+// resized reports whether the number of nodes has changed since the last rebalance began. If there has been no rebalance, it
+// compares with the cluster's creation instead. It also reports true while a rebalance is running, so that a repeated Helm job waits
+// for that rebalance.
 func resized(state cluster.State) bool {
 	last := state.GetRebalance().GetRebalance()
 	since := max(state.GetMap().GetCluster().GetCreatedAt(), last.GetStartedAt())
@@ -180,7 +181,7 @@ func resized(state cluster.State) bool {
 		if node.GetJoinedAt() > since {
 			change++
 		}
-		// A node that was replaced has no address, and is about to be removed.
+		// Also count a node without an address as gone: it was replaced, and is about to be removed.
 		if node.Gone() && node.GetStateSince() > since || !node.Gone() && node.GetApiAddress() == "" {
 			change--
 		}

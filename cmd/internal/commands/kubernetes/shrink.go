@@ -125,7 +125,7 @@ func checkRemaining(state cluster.State, leaving []*clusterv1.Node) error {
 		if g.GetGroupId() == clusterv1.DirectoryGroup {
 			setting, wanted = "directory-replicas", int(settings.GetDirectoryReplicas())
 			if wanted == 0 {
-				wanted = 3 // by default the directory has more than 3 replicas, but it gives up the extra ones automatically
+				wanted = 3 // by default the directory may have more replicas, but it shrinks to 3 by itself when nodes leave
 			}
 		}
 		needed := min(wanted, len(g.Voters()))

@@ -262,8 +262,8 @@ func writeQuestions(w io.Writer, questions []*nodev1.RetentionQuestion) error {
 		until := time.Unix(0, q.GetUntil()).UTC().Format(time.RFC3339)
 		table.Row(periodText(q.GetPeriod()), until, output.Thousands(q.GetIndexShards()), output.Thousands(q.GetBlocks()),
 			output.Size(q.GetObjectBytes()), tenantsText(q.GetTenants(), q.GetTenantCount()), q.GetGroupId(), output.OneLine(q.GetReason()))
-		// Suggest one command for each period. The groups were queried at slightly different times, and the earliest cutoff is valid for
-		// all of them.
+		// Suggest one approval command for each retention period. The groups were queried at slightly different times, so their
+		// cutoff times differ. The command uses the earliest cutoff, which is valid for all groups.
 		if i == 0 || q.GetPeriod() != questions[i-1].GetPeriod() {
 			commands = append(commands, fmt.Sprintf("skerry retention approve -period %s -until %s\n", periodText(q.GetPeriod()), first(questions[i:])))
 		}

@@ -57,12 +57,12 @@ func setUpUndo(set *flag.FlagSet) cli.Action {
 		if err != nil || *dryRun {
 			return errors.Join(err, silent)
 		}
-		return errors.Join(silent, scan.Rebuild(ctx, std, oldestUndone(answer))) // -since is the time of the removal, but the blocks themselves are older
+		return errors.Join(silent, scan.Rebuild(ctx, std, oldestUndone(answer))) // not from -since: blocks are older than their removal
 	}
 }
 
-// writeUndone reports for how many removed shards the deletion of objects was cancelled. The first result is the error for groups
-// that did not respond.
+// writeUndone prints how many removed index shards keep their objects because the deletion was cancelled. The first result is an
+// error that is set if some groups did not respond.
 func writeUndone(w io.Writer, answer *adminv1.UndoRetentionResponse, dry bool) (incomplete, err error) {
 	silent, kept, late := client.NewFailedGroups(), uint64(0), uint64(0)
 	for _, group := range answer.GetGroups() {

@@ -20,8 +20,8 @@ const Now = 1_735_787_045_000_000_000
 // Ago returns the time that is the given duration before Now.
 func Ago(d time.Duration) int64 { return Now - int64(d) }
 
-// asked reports whether a request covers a group. In the fake cluster, group 2 is busy, group 3 is idle and paused, and group 4 does
-// not respond.
+// asked reports whether a request for the given group ids includes a certain group. In the fake cluster, group 2 is busy, group 3 is
+// idle and paused, and group 4 does not respond.
 func asked(ids []uint64, group uint64) bool { return len(ids) == 0 || slices.Contains(ids, group) }
 
 // GroupFault is the error text of the group that does not respond.

@@ -33,7 +33,8 @@ type Router struct {
 
 	mutex  sync.Mutex
 	blocks map[blockKey]*metastorev1.BlockMeta
-	// tokens holds the tokens of running compaction jobs, by job name. The map taken marks the segments that were assigned to a job.
+	// tokens holds the tokens of running compaction jobs, by job name. The field "taken" is the set of segments that were assigned
+	// to a job.
 	tokens map[string]uint64
 	taken  map[string]bool
 	token  uint64
