@@ -21,12 +21,14 @@ type Node struct {
 	AdvertiseIP string
 	// Zone is the node's failure domain. It may be empty.
 	Zone string
-	// RejoinAfter makes a removed node join as a new node if it starts at least this long after its removal; 0 means never.
+	// RejoinAfter lets a node that was removed from the cluster join again as a new node, if the process starts at least this long
+	// after the removal. 0 means never.
 	RejoinAfter time.Duration
 	// RejoinUnless names a marker file. A removed node joins as a new node if the file does not exist. The process creates the file
 	// once it is ready.
 	RejoinUnless string
-	// QuorumWait is the longest time for which a node delays its shutdown while stopping would cost a group its quorum.
+	// QuorumWait is the longest time for which a node delays its shutdown. The node waits only as long as stopping would cost a
+	// group its quorum.
 	QuorumWait time.Duration
 	Objects
 	// CacheBytes is the size of Pebble's block cache, which all groups share. For this and the next two sizes, 0 means automatic; see
@@ -93,9 +95,9 @@ func (n Node) RaftAdvertised() string {
 	return n.RaftAddress
 }
 
-// StreamGroupCount returns the number of stream groups for a new single-process cluster. The default is two: queries read the two
-// groups in parallel, and the extra Raft entries are cheap without replication. In larger clusters it matters more to batch many
-// adds into one entry; see clusterv1.CapacityOf.
+// StreamGroupCount returns the number of groups that share the streams in a new single-process cluster. The default is two, because
+// queries can read two groups in parallel, and the extra Raft entries are cheap without replication. In larger clusters it matters
+// more to batch many AddBlock calls into one Raft entry; see clusterv1.CapacityOf.
 func (f Founding) StreamGroupCount() int {
 	if f.StreamGroups > 0 {
 		return f.StreamGroups

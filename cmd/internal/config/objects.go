@@ -138,7 +138,8 @@ func (o *Objects) settings() settings {
 	}, o.s3Settings(), o.gcsSettings(), o.azureSettings(), o.swiftSettings(), o.cosSettings())
 }
 
-// meantFor rejects a bucket name while the backend is still the default, because the user has probably forgotten storage.backend.
+// meantFor returns a check that rejects a bucket name for the given backend while storage.backend still has its default value. The
+// user has then probably forgotten to set storage.backend.
 func (o *Objects) meantFor(backend string, v *string) func() error {
 	return func() error {
 		if o.Backend == BackendFolder && *v != "" {
@@ -181,7 +182,7 @@ func cleanPath(v *string) func() error {
 	}
 }
 
-// together checks that if one setting is given, the other is given too.
+// together returns a check that fails if the first setting is given without the second.
 func together(v, other *string, name string) func() error {
 	return func() error {
 		if *v != "" && *other == "" {
@@ -207,7 +208,8 @@ func (v *secret) String() string {
 	return hidden
 }
 
-// notHidden rejects the placeholder, which appears if the output of -print-config is used as a configuration file.
+// notHidden returns a check that rejects the placeholder for secrets as a setting's value. That value appears if the output of
+// -print-config is used as a configuration file.
 func notHidden(v *string) func() error {
 	return func() error {
 		if *v == hidden {

@@ -47,7 +47,7 @@ func Parse(command Command, args []string, env func(string) (string, bool), stdo
 
 // ParseWithOrigins is like Parse, but also fills Server.InForce.
 func ParseWithOrigins(command Command, args []string, env func(string) (string, bool), stdout io.Writer) (Server, error) {
-	// Flags are parsed twice: first to find the file, and then to override its values.
+	// Flags are parsed twice: first to find the configuration file, and then again to override the values from that file.
 	scratch := Default(command)
 	first := newServerFlags(&scratch)
 	if err := first.parse(args); errors.Is(err, flag.ErrHelp) {

@@ -63,8 +63,10 @@ func PlaceFlags(set *flag.FlagSet) func(place string) (objects.Options, error) {
 	return PlacesOf(set, ObjectFlags(set))
 }
 
-// PlacesOf is like PlaceFlags, for a command that has already called ObjectFlags and passes its result as the function store.
-// Resolving a backup location in a bucket overwrites the storage flags. From then on, that function returns the options of the
+// PlacesOf is like PlaceFlags, for a command that has already called ObjectFlags. The parameter "store" is the function that
+// ObjectFlags returned.
+//
+// Resolving a backup location that is in a bucket overwrites the storage flags. From then on, store() returns the options of the
 // backup location instead of those of the cluster's bucket.
 func PlacesOf(set *flag.FlagSet, store func() (objects.Options, error)) func(place string) (objects.Options, error) {
 	return func(place string) (objects.Options, error) {

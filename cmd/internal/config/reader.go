@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	// These limits are far above any real file. Keys are limited separately, because YAML aliases can expand a small file enormously.
+	// These limits are far above any real file. The number of keys has its own limit, because YAML aliases can expand a small file
+	// enormously.
 	fileBytesMax = 1 << 20
 	keysMax      = 10_000
 	faultsMax    = 50
@@ -43,7 +44,7 @@ type origin struct {
 	line int
 	// key is spelt as in the file.
 	key string
-	// variables lists the environment variables that the value uses, and notes the empty ones.
+	// variables lists the environment variables that the value refers to, with a remark on each variable that is empty.
 	variables []string
 }
 
@@ -65,7 +66,8 @@ func (r *yamlReader) file(name string) error {
 	if err := r.document(source); err != nil {
 		r.faults = append(r.faults, fmt.Errorf("%s: %w", name, err))
 	}
-	// Report odd characters from copy and paste first, because they cause confusing errors about keys and lines that look correct.
+	// First report unusual characters that come from copy and paste. They would otherwise cause confusing errors about keys and
+	// lines that look correct.
 	if cause := textfile.CheckPasted(source); cause != nil && len(r.faults) > 0 {
 		r.faults = slices.Insert(r.faults, 0, fmt.Errorf("%s: %w", name, cause))
 	}
@@ -97,7 +99,8 @@ func (r *yamlReader) document(source []byte) error {
 }
 
 func (r *yamlReader) fault(node *yaml.Node, format string, args ...any) {
-	// Redact the arguments. If the space after a colon is missing, a secret becomes part of a key or of another value.
+	// Redact secrets in the arguments of the error message. If the space after a colon is missing in the file, a secret becomes part
+	// of a key or of another value, which the message may quote.
 	for i, arg := range args {
 		if text, ok := arg.(string); ok {
 			args[i] = redact.Value(text)

@@ -1,11 +1,3 @@
-// Package config reads the settings of the server commands: defaults, then a
-// YAML file, then flags, each overriding the one before.
-//
-//	settings ─┬─► flags and help
-//	          ├─► YAML in (strict keys, also Pyroscope's; ${ENV} in values)
-//	          └─► YAML out (-print-config; can be fed back)
-//
-// One table for each command drives all three, so they always know the same settings. The commands share the rows that they have in common.
 package config
 
 import (

@@ -8,8 +8,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/spread"
 )
 
-// Spread holds the settings of adaptive placement of datasets on shards. The flags
-// have Pyroscope's names, where it has them.
+// Spread holds the settings of adaptive placement, which decides how many shards each dataset uses. A flag that also exists in
+// Pyroscope has the same name as there.
 type Spread struct {
 	// Enabled is auto, true or false; see SpreadsDatasets.
 	Enabled              string

@@ -16,7 +16,8 @@ import (
 
 var store = flag.String("store", "", "file of settings that names a bucket to run the acceptance suite in")
 
-// TestStore runs the acceptance suite in the bucket that a settings file names. Each test has a new prefix, and empties it.
+// TestStore runs the acceptance suite in the bucket that a settings file names. Each test works below a new prefix, and deletes the
+// objects below that prefix.
 func TestStore(t *testing.T) {
 	if *store == "" {
 		t.Skip("no -store is named")
