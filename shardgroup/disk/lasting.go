@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// lastingWindow is the number of probe intervals over which the median sync time is taken, so that a single spike does not
-	// mark the disk as slow. There is no median until more than lastingWindow/2 intervals have been measured.
+	// lastingWindow is the number of probe intervals over which the median sync time is taken. The median keeps a single spike from
+	// marking the disk as slow. There is no median until more than half of these intervals have been measured.
 	lastingWindow = 15
 	// lastingMemory is the number of probe intervals for which the highest median sync time is remembered, so that the state of
 	// an intermittently slow disk does not flap.
@@ -17,7 +17,7 @@ const (
 	slowSync = 100 * time.Millisecond
 )
 
-// syncs accumulates the syncs that completed since the last call of take.
+// syncs adds up the number and the durations of the fsyncs that have completed since the last call of syncs.take.
 type syncs struct {
 	mu    sync.Mutex
 	took  time.Duration
@@ -31,7 +31,7 @@ func (s *syncs) add(took time.Duration) {
 	s.count++
 }
 
-// take returns the mean sync time, and resets the counters.
+// take returns the mean sync time and whether there were any syncs, and resets the counters.
 func (s *syncs) take() (mean time.Duration, some bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -56,7 +56,7 @@ func (l *lasting) add(mean time.Duration) {
 	}
 }
 
-// worst returns the highest recent median, or 0 if there are too few measurements.
+// worst returns the highest of the recent median sync times, or 0 if there are too few measurements.
 func (l *lasting) worst() time.Duration {
 	if len(l.medians) == 0 {
 		return 0

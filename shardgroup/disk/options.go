@@ -13,8 +13,9 @@ type Options struct {
 	// A disk counts as slow while a probe has been running for longer than SlowAfter (default 2 s), and as stalled after StallAfter
 	// (default 10 s).
 	SlowAfter, StallAfter time.Duration
-	// A disk counts as low below SoftBytes of free space, and as full below HardBytes. SoftBytes defaults to 2% of the disk, between
-	// 256 MiB and 5 GiB. HardBytes defaults to a quarter of the soft limit, and at least 64 MiB.
+	// SoftBytes and HardBytes are limits on free space: a disk counts as Low below the first, and as Full below the second.
+	// SoftBytes defaults to 2% of the disk's size, but at least 256 MiB and at most 5 GiB. HardBytes defaults to a quarter of the
+	// soft limit, but at least 64 MiB.
 	SoftBytes, HardBytes uint64
 	// FS is the file system. Default: the operating system's.
 	FS FS

@@ -1,7 +1,7 @@
 package disk
 
-// Room returns the current free space on a directory's disk, and the minimum free space below which the disk counts as full. The
-// call may hang if the disk hangs.
+// Room returns the current free space on a directory's disk. It also returns the hard limit: with less free space than that, the
+// disk counts as full. The call may hang if the disk hangs.
 func (w *Watchdog) Room(directory string) (free, kept uint64, err error) {
 	free, total, err := w.options.FS.Space(directory)
 	_, kept = w.options.limits(total)

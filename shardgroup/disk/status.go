@@ -40,7 +40,6 @@ type Status struct {
 	// probe has been running. Sync is 0 until enough syncs have been measured.
 	Sync  time.Duration
 	Level Level
-	// FreeBytes is what the node may still use; TotalBytes is the size of the disk,
-	// 0 while it is not known yet.
+	// FreeBytes is the space that the node may still use. TotalBytes is the size of the disk, or 0 if the size is not known yet.
 	FreeBytes, TotalBytes uint64
 }

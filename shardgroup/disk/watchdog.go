@@ -20,8 +20,8 @@ type Watchdog struct {
 	registerer prometheus.Registerer
 	metrics    *metrics
 	cancel     context.CancelFunc
-	// The wait group watchers tracks the watcher goroutines, which always end. The wait group asked tracks their file system
-	// calls, which may hang.
+	// These two wait groups track goroutines. The first tracks the watchers, which always end. The second tracks the watchers' file
+	// system calls, which may hang.
 	watchers sync.WaitGroup
 	asked    sync.WaitGroup
 	close    sync.Once
@@ -158,9 +158,9 @@ func (w *Watchdog) Worst() (State, Level) {
 	return state, level
 }
 
-// Subscribe calls the function with each directory's current status before it returns, and later on each change of state or
-// level. Calls are made one at a time and in order, and none is made after unsubscribe has returned. The function must return
-// quickly, because it blocks the watcher. It must not subscribe, unsubscribe or call Close.
+// Subscribe registers a callback. Before Subscribe returns, it calls the callback with each directory's current status. Later the
+// callback is called on each change of state or level. Calls are made one at a time and in order, and none is made after unsubscribe
+// has returned. The callback must return quickly, because it blocks the watcher. It must not subscribe, unsubscribe or call Close.
 func (w *Watchdog) Subscribe(tell func(directory string, status Status)) (unsubscribe func()) {
 	w.telling.Lock()
 	defer w.telling.Unlock()

@@ -17,11 +17,11 @@ type watcher struct {
 	status    Status
 	// noSpace is true if the last probe failed for lack of space, regardless of the free space that the file system reports.
 	noSpace bool
-	// counted is the level according to the free space that the file system reports.
+	// The field counted is the space level (Normal, Low or Full) judged only by the free space that the file system reports.
 	counted        Level
 	spaceFailed    bool
 	scarceLoggedAt time.Time
-	// judged is closed once both the first probe and the first free space check have completed.
+	// The channel judged is closed once both the first probe and the first free space check have completed.
 	wasProbed, wasMeasured bool
 	judged                 chan struct{}
 	// The field syncs collects the sync times since the last tick. The field lasting derives the sustained sync time from them.
@@ -132,8 +132,8 @@ func (w *watcher) ask(to chan<- answer, do func() answer) {
 	})
 }
 
-// tick updates the sustained sync time from the syncs of the last interval. The argument is how long the current probe has been
-// running, or 0 if none is running. If no sync completed in the interval, the argument is used as a lower bound of the sync time.
+// tick updates the sustained sync time from the syncs of the last interval. If no sync completed in that interval, tick uses the age
+// of the running probe instead, which is a lower bound of the sync time. The argument is that age, or 0 if no probe is running.
 func (w *watcher) tick(probing time.Duration) {
 	mean, some := w.syncs.take()
 	switch {

@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/planner/adaptive"
 )
 
-// Paths splits a comma-separated list of files. If a file exists whose name is the whole list, Paths returns only that file.
+// Paths splits a comma-separated list of files. If the whole string, commas included, is the name of an existing file, Paths returns only that file.
 func Paths(list string) []string {
 	if _, err := os.Stat(list); err == nil || !strings.Contains(list, ",") {
 		return []string{list}

@@ -209,7 +209,7 @@ func (f *File) take(parsed *Overrides, err error) {
 		zap.Strings("first_faults", parsed.Faults), zap.Int("tenants_of_which_nothing_expires", len(parsed.Doubts)))
 }
 
-// keepLimits restores the previous placement and read limits of tenants whose new limits have an error.
+// keepLimits copies placement and read limits from the previous content of the file, for each tenant that has an error in its new limits.
 func (o *Overrides) keepLimits(before *Overrides) {
 	for tenant := range o.mistaken {
 		if own, had := before.Placement[tenant]; had {

@@ -11,8 +11,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/overrides"
 )
 
-// The settings page must list exactly the limits that Skerry reads. To find those limits, the test gives each known limit a list
-// as its value, which is never valid. If the parser reports an error, Skerry reads that limit.
+// The settings page must list exactly the limits that Skerry reads. To find those limits, the test sets each known limit to a YAML
+// list, which is never a valid value. An error from the parser then shows that Skerry reads that limit.
 func TestSettingsPageNamesTheLimits(t *testing.T) {
 	names, err := os.ReadFile("limits.txt")
 	if err != nil {

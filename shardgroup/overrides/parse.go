@@ -32,7 +32,7 @@ type Overrides struct {
 	// Digest is a checksum of Periods. It is 0 if Periods is empty.
 	Digest uint64
 
-	// mistaken has the tenants with an error in a limit other than the retention period.
+	// The field mistaken is the set of tenants that have an error in some limit other than the retention period.
 	mistaken map[string]bool
 }
 
@@ -161,8 +161,8 @@ func (r *reader) document(document *yaml.Node) error {
 
 // tenants reads the `overrides` section.
 func (r *reader) tenants(entries []entry) error {
-	// The variable above holds the previous tenant's name. The variable bare is true if that tenant has no limits, which may mean
-	// that its limits were not indented.
+	// These two variables hold the previous tenant's name, and whether that tenant has no limits. A tenant without limits may be a
+	// sign that its limits were not indented.
 	above, bare := "", false
 	for i, e := range entries {
 		switch {

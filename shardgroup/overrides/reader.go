@@ -21,11 +21,12 @@ type entry struct {
 	name  string
 	line  int
 	value *yaml.Node
-	// again is the number of the line in which the key appears a second time, or 0 if the key is unique.
+	// The field again is the line number of the key's second occurrence, or 0 if the key is unique.
 	again int
 }
 
-// entries lists the keys of a mapping in file order, followed by the merged keys (<<) that the mapping does not set itself.
+// entries lists the keys of a mapping in file order. After them come the keys that the mapping inherits through YAML's merge key
+// (<<), unless the mapping sets them itself.
 func (r *reader) entries(mapping *yaml.Node) []entry {
 	var entries []entry
 	r.merge(mapping, map[string]int{}, map[*yaml.Node]bool{}, &entries)

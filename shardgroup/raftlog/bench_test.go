@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// BenchmarkSave measures a save with its sync, by the number of groups that write and the size of their entries. One block takes
-// about 1.6 KB, and a batch of blocks up to a thousand times that.
+// BenchmarkSave measures a save including its sync, for different numbers of writing groups and different entry sizes. An entry with
+// one block's metadata takes about 1.6 KB. An entry with a batch of blocks takes up to a thousand times as much.
 func BenchmarkSave(b *testing.B) {
 	b.Run("rows", func(b *testing.B) { benchmarkSave(b, false) })
 	b.Run("journal", func(b *testing.B) { benchmarkSave(b, true) })

@@ -73,13 +73,13 @@ func (l *Log) firstFrom(r *replica, from uint64) (uint64, error) {
 // Damage returns an error that names a damaged Pebble file of the log, if one was found. See paced.Damage.
 func (l *Log) Damage() (blocksWrites bool, err error) { return l.events.damage.Check(l.fs) }
 
-// OpenReadOnly opens the log of a stopped node, in the folder "log" that Create has made. It changes no file and takes no lock.
-// Only reads and Close may be called.
+// OpenReadOnly opens the log of a stopped node. The argument is the directory named "log" that Factory.Create has made. OpenReadOnly
+// changes no file and takes no lock. Only the log's read methods and Close may be called.
 func OpenReadOnly(dir string) (*Log, error) {
 	return open(readOnlyFS{vfs.Default}, dir, 0, zap.NewNop(), prometheus.NewRegistry())
 }
 
-// readOnlyFS discards the writes that clean up the journal when it is opened after a crash. No read depends on them.
+// readOnlyFS discards writes. Opening a journal after a crash makes some writes to clean it up, but no read depends on those writes.
 type readOnlyFS struct{ vfs.FS }
 
 func (readOnlyFS) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }

@@ -95,8 +95,8 @@ func TestDamageIsTold(t *testing.T) {
 	check(t, torn, of, want)
 }
 
-// If Pebble's last write is corrupt, Pebble takes that for a crash and drops the write. If the dropped write was a seal (a
-// checkpoint of the journal), the later records in the journal must reveal the loss.
+// If Pebble's last write is corrupt, Pebble assumes that a crash interrupted the write, and drops it. If the dropped write was a
+// seal (a checkpoint of the journal), the later records in the journal must reveal the loss.
 func TestLostSealIsTold(t *testing.T) {
 	one, two := id{ShardID: 1, ReplicaID: 1}, id{ShardID: 2, ReplicaID: 1}
 	save := func(l *Log, of id, term, index uint64, size int) error {
@@ -147,7 +147,7 @@ type reuse struct {
 	want *expected
 	// first is the offset at which the first record of each segment ends.
 	first int
-	// sealed is true if a seal follows that first record.
+	// The field sealed is true if a seal (a checkpoint in Pebble) follows the first record of each segment.
 	sealed bool
 	// firstUse is the old content of the reused file, which held segment 1 and now holds segment 3.
 	firstUse []byte
@@ -245,8 +245,8 @@ func TestTornRecordsReviveNoOldOnes(t *testing.T) {
 	}
 }
 
-// A partly written record must not make an old record valid again, even after a restart. In this test, the previous process left
-// an old record just past the page boundary.
+// A partly written record must not make an old record valid again, even after a restart. In this test, the process before the
+// restart left an old record in the file, just past the page boundary at which the new record is torn.
 func TestTornRecordsAfterAStart(t *testing.T) {
 	r := newReuse(t, pageBytes-8, false)
 	j, closed := &r.journal, r.Log
@@ -262,8 +262,9 @@ func TestTornRecordsAfterAStart(t *testing.T) {
 	r.tear(2 * pageBytes)
 }
 
-// The mark that starts a stale record differs from the current mark only in its last byte. A partly written record may happen to
-// overwrite that byte, and so turn the stale mark into the current one. That must not be reported as damage.
+// Each record starts with its segment's 8-byte mark. A stale record's mark differs from the current mark only in the last byte. A
+// partly written record may happen to overwrite that byte, and so turn the stale mark into the current one. That must not be
+// reported as damage.
 func TestTornRecordsMakeNoMarks(t *testing.T) {
 	r := newReuse(t, pageBytes-7, false)
 	// When this file held the first segment, its third record began 7 bytes before the end of a page.

@@ -16,8 +16,8 @@ import (
 // journalSizes holds the size of the first segment, the maximum size of a segment, and the maximum size of the journal.
 type journalSizes struct{ first, segment, all int }
 
-// An entry is normally kept until five rounds of snapshot records have been made. The default journal is a little larger than the
-// entries that are written in that time.
+// The node makes snapshot records for its groups in rounds, and normally keeps a Raft entry for five such rounds. The default
+// maximum size of the journal is a little more than the size of the entries that are written during five rounds.
 var defaultSizes = journalSizes{first: 2 << 20, segment: 16 << 20, all: 384 << 20}
 
 // journal is the sequence of segment files to which saves are appended.
@@ -59,7 +59,8 @@ func (j *journal) segment(number uint64) *segment {
 	return nil
 }
 
-// lacks looks for an entry location whose segment file is missing or too short, and reports whether it found one.
+// lacks checks the given entry locations against the journal's files. If a location's segment file is missing or too short, lacks
+// returns that location and true.
 func (j *journal) lacks(all places) (place, bool) {
 	for len(all) > 0 {
 		in := all.upTo(all[0].segment)
@@ -93,7 +94,7 @@ func (j *journal) next() (number uint64, size int) {
 	return 1, j.sizes.first
 }
 
-// bytes is the size of all files.
+// bytes returns the total size of the journal's files.
 func (j *journal) bytes() (sum int) {
 	for _, s := range j.files() {
 		sum += s.size
@@ -108,9 +109,9 @@ func (j *journal) files() []*segment {
 	return append(slices.Clip(j.segments), j.spare)
 }
 
-// leaveGap skips up to 16 bytes before the next record. It is called for each seal (a checkpoint in Pebble), so that a lost seal
-// is detected: recovery then stops at the gap, finds records after it, and reports damage. The gap also aligns the next header
-// within one disk sector, so that a crash cannot write only part of that header.
+// leaveGap skips up to 16 bytes before the next record. It is called for each seal (a checkpoint in Pebble), so that the loss of a
+// seal can be detected. Without the seal, recovery starts before the gap and stops at it. It then finds records after the gap, and
+// reports damage. The gap also aligns the next header within one disk sector, so that a crash cannot write only part of that header.
 func (j *journal) leaveGap() {
 	j.end = min((j.end/headerBytes+1)*headerBytes, j.active().size)
 }
@@ -124,8 +125,8 @@ func (j *journal) position() []byte {
 	return row
 }
 
-// open opens the segment files up to the journal position that is stored in Pebble. The argument is nil if no position is stored.
-// A segment after that position is an unused spare.
+// open opens the segment files up to the given journal position, which is the one stored in Pebble, or nil if none is stored. A
+// segment after that position is a spare: it was prepared in advance and never used.
 func (j *journal) open(position []byte) error {
 	var last, size uint64
 	word := func(i int) uint64 { return binary.BigEndian.Uint64(position[8*i:]) }
@@ -173,9 +174,11 @@ func (j *journal) open(position []byte) error {
 	return nil
 }
 
-// dropSpare removes a spare segment that lies after the stored journal position, because the file may be incomplete. A spare must
+// dropSpare removes a spare segment, which lies after the stored journal position, because its file may be incomplete. A spare must
 // not contain a record. If it does, the seal (checkpoint) that activated the segment was lost, and dropSpare reports damage.
-// Without a stored position the salt is unknown and records cannot be recognized, so any nonzero byte counts as a record.
+//
+// Records are recognized with the help of a random salt, which is stored with the position. So if no position is stored, any nonzero
+// byte counts as a record.
 func (j *journal) dropSpare(s *segment, first bool) error {
 	content := make([]byte, s.size)
 	err := s.read(content, 0)
@@ -202,12 +205,14 @@ func (j *journal) openSegment(number uint64) (*segment, error) {
 	return s, nil
 }
 
-// A new segment is filled with zeros in small writes of fillBytes each, because the kernel may cache a large write as one large page. The
-// file is synced after every fillStep bytes. That keeps each sync short, which matters because saves have to wait for these syncs.
+// A new segment is filled with zeros in small writes of fillBytes each, because the kernel may cache a large write as one large page.
+//
+// The file is synced after every fillStep bytes, so that each sync is short. That matters because saves of Raft entries have to wait
+// for these syncs.
 const fillBytes, fillStep = 16 << 10, 512 << 10
 
-// create makes a durable segment that is filled with zeros. It calls the function rest after every fillStep bytes. Like recycle,
-// create does not change the list of segments.
+// create makes a durable segment that is filled with zeros. It calls the given function after every fillStep bytes, so that the
+// caller can pause. Like journal.recycle, it does not change the list of segments.
 func (j *journal) create(number uint64, size int, rest func()) (*segment, error) {
 	if err := errors.Join(j.fs.MkdirAll(j.dir, 0o755), j.syncDir(j.fs.PathDir(j.dir))); err != nil {
 		return nil, err
@@ -233,8 +238,8 @@ func (j *journal) create(number uint64, size int, rest func()) (*segment, error)
 	return s, nil
 }
 
-// recycle renames an unreferenced segment for reuse. If the segment has the wrong size, recycle removes it and returns nil. The
-// call may be retried after a failure.
+// recycle renames the file of a segment that no entry refers to, so that the file can be reused. If the file does not have the
+// wanted size, recycle removes it and returns nil. The call may be retried after a failure.
 func (j *journal) recycle(old *segment, number uint64, size int) (*segment, error) {
 	if old.size != size {
 		if err := j.fs.Remove(old.path); err != nil {

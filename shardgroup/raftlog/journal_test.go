@@ -74,8 +74,8 @@ func (e *expected) clone() *expected {
 	return &c
 }
 
-// The power fails at any file operation while saving, creating a segment or emptying one. Each replica must then be in its state
-// from before or after that step, and the log must keep working.
+// The test simulates a power failure at each file operation of three kinds of step: a save, the creation of a segment, and the
+// emptying of a segment. Each replica must then be in its state from before or after the interrupted step, and the log must keep working.
 func TestPowerFailsAnywhere(t *testing.T) {
 	slowtest.Skip(t)
 	seeds := uint64(6)
@@ -238,8 +238,8 @@ func failing(disk vfs.FS, kind errorfs.OpKind) (vfs.FS, *errorfs.Toggle) {
 	return errorfs.Wrap(disk, toggle), toggle
 }
 
-// After a failed sync the log refuses all writes. The next process finds the record in the page cache, and must write it to disk
-// before it relies on it.
+// After a failed sync the log refuses all writes. After a restart, the new process still finds the unsynced record in the page
+// cache. It must write that record to disk before relying on it.
 func TestFailedSync(t *testing.T) {
 	of, disk := id{ShardID: 1, ReplicaID: 1}, vfs.NewCrashableMem()
 	fs, toggle := failing(disk, errorfs.OpFileSyncData)

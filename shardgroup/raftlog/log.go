@@ -110,7 +110,7 @@ type Log struct {
 	record   []byte // buffer of the last record, kept for reuse
 	failed   error
 
-	// using is read-locked by calls that use Pebble without the locks above. It is acquired last.
+	// The mutex named using is read-locked by calls that use Pebble without holding l.writing or l.mu. It comes last in the lock order.
 	using  sync.RWMutex
 	closed bool
 	// Only the first Close does anything.
@@ -138,8 +138,8 @@ func open(fs vfs.FS, dir string, compactAfter time.Duration, log *zap.Logger, re
 		replicas: map[id]*replica{}, journal: journal{fs: fs, dir: fs.PathJoin(dir, "journal"), sizes: defaultSizes},
 	}
 	if absent != nil {
-		// Pebble writes a new store's first write-ahead log in an old format, in which any damage looks like the end of the file. A
-		// flush switches to the next file.
+		// Pebble writes a new store's first write-ahead log file in an old format, in which any damage looks like the end of the
+		// file. So flush now, which makes Pebble switch to its next log file.
 		err = db.Flush()
 	}
 	if err == nil {

@@ -15,10 +15,12 @@ import (
 // formatMajorVersion is pinned, so that upgrading Pebble does not change the on-disk format.
 const formatMajorVersion = pebble.FormatValueSeparation
 
-// pebbleOptions tunes Pebble for a log: entries are written once, read only by lagging followers, and removed after a few rounds
-// of snapshot records. Each table has entries of all groups, so a compaction rewrites the whole log. Compaction therefore starts
-// only at 16 tables, which is about the amount of data that the log keeps. (L0CompactionThreshold is 32, because Pebble counts
-// each table twice.) On a node without a journal, starting at two tables costs 5% more CPU time and 14% more disk writes.
+// pebbleOptions tunes Pebble for a Raft log: entries are written once, read only by lagging followers, and removed after the node
+// has made a few rounds of snapshot records.
+//
+// Each table has entries of all groups, so a compaction rewrites the whole log. Compaction therefore starts only when there are 16
+// tables, which hold about as much data as the log keeps. (L0CompactionThreshold is 32, because Pebble counts each table twice.) On
+// a node without a journal, compacting as soon as there are two tables costs 5% more CPU time and 14% more disk writes.
 func pebbleOptions(fs *paced.FS, events *events) *pebble.Options {
 	o := &pebble.Options{
 		FS:                 fs,
@@ -72,7 +74,7 @@ func (e *events) Errorf(format string, args ...any) {
 	e.log.Error("the Raft log's Pebble database reported an error", zap.String("message", fmt.Sprintf(format, args...)))
 }
 
-// Fatalf panics. Pebble calls it when it can neither complete nor undo a write, and would treat a return as success.
+// Fatalf panics. Pebble calls it when Pebble can neither complete nor undo a write. If Fatalf returned, Pebble would treat the write as successful.
 func (e *events) Fatalf(format string, args ...any) {
 	panic("the Raft log cannot be written: " + fmt.Sprintf(format, args...))
 }

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// place is the location of an entry in the journal. The offset points just past the entry's checksum.
+// place is the location of an entry in the journal. The offset is that of the encoded entry, which follows the entry's checksum.
 type place struct {
 	index, segment uint64
 	offset, size   uint32
@@ -34,8 +34,8 @@ func (p places) bytes() (sum int) {
 	return sum
 }
 
-// encode writes each place as four varints: the deltas of index, segment and offset, and the size. The offset restarts from 0 in
-// each segment.
+// encode writes each entry location as four varints. The first three are the index, segment and offset, each as a difference from
+// the previous location. The fourth is the size. The first offset in each segment is relative to 0.
 func (p places) encode() []byte {
 	row := make([]byte, 0, 8*len(p))
 	var before place

@@ -7,9 +7,11 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// The body of a journal record holds one save. It has these fields for each replica, with numbers as varints:
+// The body of a journal record holds one save. For each replica, it has a header and then the replica's entries. Numbers are
+// varints, except for the checksum:
 //
-//	group replica term vote commit count, and of each entry: index size CRC-32C (4) entry
+//	header      group, replica, term, vote, commit index, number of entries
+//	each entry  index, size, CRC-32C (4 bytes), encoded entry
 const (
 	checksumBytes    = 4
 	maxUpdateNumbers = 6 * binary.MaxVarintLen64

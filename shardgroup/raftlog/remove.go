@@ -57,8 +57,8 @@ func (l *Log) ImportSnapshot(snapshot raftpb.Snapshot, replicaID uint64) error {
 // replace durably deletes all rows of a replica. The given function can add new rows to the same batch.
 func (l *Log) replace(of id, others func(*pebble.Batch) error) error {
 	defer l.lockForWriting()()
-	// Clear the in-memory state, so that neither a seal nor a move of journal entries writes it back to Pebble. The next use
-	// reloads the state from the rows.
+	// Clear the replica's in-memory state. Otherwise a seal (checkpoint), or a move of entries out of the journal, could write that
+	// state back to Pebble. The next use of the replica reloads its state from the rows.
 	if r := l.replicas[of]; r != nil {
 		*r = replica{id: of}
 	}

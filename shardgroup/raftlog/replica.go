@@ -12,9 +12,9 @@ type replica struct {
 	id
 	// The field saved holds the durable term, vote and commit index. The field state holds their current values.
 	saved, state raftpb.State
-	// Index of the last entry, 0 for none, and of the last snapshot record.
+	// The indexes of the last entry (0 if there is none) and of the last snapshot record.
 	last, snapshot uint64
-	// change is an upper bound on the index of the last membership change; see mustStore.
+	// The field change is an upper bound on the Raft index of the last membership change; see mustStore.
 	change uint64
 	// places locates the entries that are in the journal. All other entries are rows in Pebble.
 	places places
@@ -94,9 +94,9 @@ func (r *replica) take(u *raftpb.Update) bool {
 	return true
 }
 
-// mustStore reports whether the Raft state must be synced now. That is the case if the term or the vote has changed, or if the
-// new commit index may cover a membership change. Any other commit index can be recovered from a quorum after a crash. The commit
-// of a membership change cannot: the removed members may forget the group, and the old quorum can then no longer be reached.
+// mustStore reports whether the Raft state must be synced now. That is the case if the term or the vote has changed, or if the new
+// commit index may cover a membership change. After a crash, any other commit index can be recovered from a quorum. But after a
+// membership change, the removed members may forget the group, so a quorum of the old membership may no longer be reachable.
 func (r *replica) mustStore() bool {
 	return r.state.Term != r.saved.Term || r.state.Vote != r.saved.Vote ||
 		r.state.Commit != r.saved.Commit && r.saved.Commit < r.change
@@ -141,7 +141,7 @@ func (r *replica) dropReplaced(batch *pebble.Batch) error {
 	return batch.DeleteRange(entryKey(r.id, from), entriesEnd(r.id), nil)
 }
 
-// seal brings the replica's rows up to date.
+// seal is the replica's part of a checkpoint (see Log.seal). It adds to the batch the writes that bring the replica's rows up to date.
 func (r *replica) seal(batch *pebble.Batch) error {
 	err := r.dropReplaced(batch)
 	if err == nil && r.newState {

@@ -12,8 +12,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
 
-// maxBatchBytes limits a Pebble batch that combines the updates of several replicas. A node that catches up receives 64 MiB per
-// group at once, and Pebble panics on batches over 4 GiB.
+// maxBatchBytes limits a Pebble batch that combines the updates of several replicas. The limit is needed because Pebble panics on
+// batches over 4 GiB, and a node that is catching up receives 64 MiB for each group at once.
 const maxBatchBytes = 32 << 20
 
 // SaveRaftState implements raftio.ILogDB. It syncs entries, votes, terms and snapshot records before it returns. An update that

@@ -40,16 +40,16 @@ var (
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
-// damaged returns an ErrDamaged error about a file of the journal. Callers add the recovery advice, which depends on the caller.
+// damaged returns an ErrDamaged error about a file of the journal. It has no advice on recovery: each caller adds its own.
 func damaged(path, format string, args ...any) error {
 	return fmt.Errorf("%w: %s: %s", ErrDamaged, path, fmt.Sprintf(format, args...))
 }
 
 // write fills in the header of a record, and writes the record without a sync. It may overwrite the slice's spare capacity.
 //
-// It also writes zeros where the next record's header will go. That header may span two pages, and a crash may write only one of
-// them. Without the zeros, the new header's mark could then be followed by the length, checksum and body of an old record, and
-// the old record would look valid.
+// It also writes zeros where the next record's header will go, to erase any old record there. The next header may span two pages,
+// and a crash may write only one of those pages. Without the zeros, the start of the new header (the segment's mark) could then be
+// followed by the length, checksum and body of an old record, and the old record would look valid.
 func (s *segment) write(offset int, record []byte) error {
 	body := record[headerBytes:]
 	binary.BigEndian.PutUint64(record, s.mark)

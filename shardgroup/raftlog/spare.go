@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	// The oldest segment is reused, instead of growing the journal, once live entries take up at most 1/neededPart of it. Waiting
-	// until it has no live entries would rarely work, because groups with few writes keep their entries for a long time.
+	// The log reuses its oldest segment, instead of growing the journal, once the entries that are still needed fill at most
+	// 1/neededPart of that segment. Waiting until no entry is needed would rarely work, because groups with few writes keep their
+	// entries for a long time.
 	neededPart = 8
 	// moveBytes is how many bytes of entries are moved from the journal to rows at a time. Saves are blocked during each move.
 	moveBytes = 256 << 10
@@ -119,7 +120,7 @@ func (l *Log) empty(oldest *segment) error {
 				return err
 			}
 		}
-		// Sync each batch now. Otherwise the seal at the end would have to sync all of them at once, and would block saves for that long.
+		// Sync each batch now. Otherwise the final seal (checkpoint) would have to sync all batches at once, and would block saves meanwhile.
 		if err := errors.Join(l.move(of, some, encoded), l.syncRows()); err != nil {
 			return err
 		}

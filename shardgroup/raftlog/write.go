@@ -43,8 +43,8 @@ func (l *Log) unlessFailed(err error) error {
 	return l.failed
 }
 
-// seal is a checkpoint. It adds to the batch all changes that so far exist only in the journal, and syncs the batch. A restart
-// replays the journal from this position.
+// seal makes a checkpoint. It adds to the batch all changes that so far exist only in the journal, and syncs the batch. A restart
+// replays only the journal records that were written after the last checkpoint.
 func (l *Log) seal(batch *pebble.Batch) error {
 	for _, r := range l.replicas {
 		if err := r.seal(batch); err != nil {

@@ -30,7 +30,7 @@ func NewCounters(process string, now func() time.Time, metrics *Metrics) *Counte
 	return adaptive.NewCounters(process, now, metrics)
 }
 
-// NewManager returns a manager for one term of leadership. It reads the clock (the function now) only once.
+// NewManager returns a manager for one term of leadership. It calls the given clock function only once.
 func NewManager(options Options, cluster Cluster, node string, now func() time.Time, log *zap.Logger, metrics *Metrics) *Manager {
 	return adaptive.NewManager(options, cluster, node, now, log, metrics)
 }

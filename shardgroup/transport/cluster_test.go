@@ -91,7 +91,7 @@ type member struct {
 	*dragonboat.NodeHost
 	id      uint64
 	address string
-	peer    *peer // for its metrics only
+	peer    *peer // used only to read the transport's metrics
 	faults  *faults
 	state   *commandLog
 	// change, if set, adjusts the replica's configuration.

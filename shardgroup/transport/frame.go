@@ -22,8 +22,8 @@ const (
 	headerBytes        = 16
 	mark        uint16 = 0x5b52
 
-	// messagesBytesMax limits the payload of a batch of messages. Dragonboat's batches hold up to 64 MiB, but a larger message is
-	// sent in a batch of its own. Such a message holds either a single Raft entry, or 64 MiB of entries plus overhead.
+	// messagesBytesMax limits the payload of a batch of messages. Dragonboat fills a batch with up to 64 MiB, but it sends a message
+	// that is larger than that as a batch of its own. Such a message holds either a single Raft entry, or 64 MiB of entries plus overhead.
 	messagesBytesMax = 80 << 20
 	// A chunk holds 2 MiB of a snapshot, and the group's membership.
 	chunkBytesMax = 4 << 20

@@ -10,8 +10,8 @@ import (
 const (
 	// gatherFor is how long heartbeats wait to be batched with those of other groups.
 	gatherFor = 3 * time.Millisecond
-	// gatherCommitsFor is how long a message that only announces a new commit index is delayed. At 100 or more entries per second, the
-	// group's next entry is sent within this time. It carries the commit index too, so the delayed message can be dropped.
+	// gatherCommitsFor is the delay for a message that only announces a new commit index. If a group writes 100 or more entries per
+	// second, its next entry is sent within this delay. That entry carries the commit index too, so the delayed message can be dropped.
 	gatherCommitsFor = 10 * time.Millisecond
 	gatherMax        = 4096 // maximum number of waiting messages
 )

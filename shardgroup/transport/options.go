@@ -30,8 +30,8 @@ type Options struct {
 	// verified.
 	ServerTLS, ClientTLS *tls.Config
 
-	// ClientTLSFor, if set, replaces ClientTLS. It returns the configuration for a connection to a host name or IP address, for
-	// callers that verify the host themselves.
+	// ClientTLSFor, if set, is used instead of ClientTLS. It returns the TLS configuration for a connection to the given host name
+	// or IP address. It is meant for programs that verify the host themselves.
 	ClientTLSFor func(host string) *tls.Config
 
 	// ConnectionsMax bounds incoming connections; more are closed at once. Each peer
@@ -119,14 +119,14 @@ func (o Options) withDefaults() Options {
 
 // timeouts holds the transport's timeouts. Only tests change them.
 type timeouts struct {
-	dial      time.Duration // caller's timeout for the TCP connect, and again for TLS and hello
+	dial      time.Duration // dialling side's timeout; applies once to the TCP connect, and once to TLS and hello together
 	handshake time.Duration // listener's timeout for TLS and hello
-	piece     time.Duration // for reading or writing each pieceBytes of a frame
-	idle      time.Duration // between frames; dragonboat closes an idle connection after 1 minute
-	ack       time.Duration // for the acknowledgement of a snapshot, which is synced to disk first
+	piece     time.Duration // timeout for reading or writing one piece (pieceBytes) of a frame
+	idle      time.Duration // longest wait between two frames; dragonboat itself closes an idle connection after 1 minute
+	ack       time.Duration // longest wait for a snapshot's acknowledgement; the receiver first syncs the snapshot to disk
 	keepAlive time.Duration // idle time before TCP keep-alive probes start
 	unacked   time.Duration // how long sent data may stay unacknowledged before TCP breaks the connection
-	repeat    time.Duration // how long duplicates of a large message are dropped, plus its transfer time; negative means never
+	repeat    time.Duration // how long duplicates of a large message are dropped, on top of its transfer time; if negative, none are dropped
 }
 
 var defaultTimeouts = timeouts{

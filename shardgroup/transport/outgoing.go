@@ -136,7 +136,7 @@ type link struct {
 	kind      kind
 	raw, conn net.Conn // raw is the TCP connection, and conn adds TLS if configured
 
-	sending  sync.Mutex // guards the three fields below, which the sender and the flush timer share
+	sending  sync.Mutex // guards the three fields below, which both the sending goroutine and the flush timer use
 	writer   frameWriter
 	repeats  repeats // recently sent large messages
 	gathered gathered

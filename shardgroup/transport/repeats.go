@@ -9,8 +9,8 @@ import (
 const (
 	// repeatBytesMin is a threshold: a duplicate message is dropped only if its entries are larger than this.
 	repeatBytesMin = 256 << 10
-	// repeatBytesPerSecond is the assumed transfer rate. The time for which a message's duplicates are dropped is extended by the
-	// time that sending the message takes at this rate.
+	// repeatBytesPerSecond is the assumed speed of the network. It is used to estimate a message's transfer time, which is added to
+	// the period in which duplicates of that message are dropped.
 	repeatBytesPerSecond = 16 << 20
 	// repeatsMax limits the number of replicas that are tracked per connection.
 	repeatsMax = 256
@@ -30,8 +30,8 @@ type repeats struct {
 // replica identifies the recipient of a message.
 type replica struct{ shard, replica uint64 }
 
-// largeMessage identifies a sent message by its term and by the index before its first entry. It also holds the time until which
-// duplicates of the message are dropped.
+// largeMessage identifies a sent message by its Raft term and by the log index just before its first entry. It also holds the time
+// until which duplicates of the message are dropped.
 type largeMessage struct {
 	term, after uint64
 	until       time.Time

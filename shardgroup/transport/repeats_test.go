@@ -143,7 +143,7 @@ func TestCatchUpIsSentOnce(t *testing.T) {
 		within   time.Duration
 		min, max float64 // bytes sent, as a multiple of the missing bytes
 	}{
-		// An hour is long enough for any slow machine. No message is lost in this test, so none needs a resend.
+		// Dropping duplicates for an hour is long enough even on a slow machine. No message is lost in this test, so none needs a resend.
 		"repeats dropped": {time.Hour, 1, 1.2},
 		"switched off":    {-1, 2, 1000},
 	} {
@@ -189,7 +189,7 @@ func TestCatchUpIsSentOnce(t *testing.T) {
 				_, _, _, err := late.GetLeaderID(group)
 				return err == nil
 			})
-			// Watch the term, because a new leader does not know what the previous one sent.
+			// Track the Raft term, and allow more bytes for each new term, because a new leader does not know what the previous one sent.
 			term := func() uint64 {
 				_, term, _, err := late.GetLeaderID(group)
 				if err != nil {

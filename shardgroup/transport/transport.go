@@ -38,7 +38,7 @@ type Transport struct {
 
 	mu       sync.Mutex
 	listener net.Listener // nil before Start
-	// Open connections by direction. Each has a goroutine.
+	// The open connections, keyed by direction (incoming or outgoing). Each connection has a goroutine.
 	open   map[string]map[net.Conn]struct{}
 	closed bool
 }

@@ -303,8 +303,8 @@ func TestSlowCallers(t *testing.T) {
 	}
 }
 
-// The first DNS lookup of a name may take longer than the dial timeout. Later connections do not wait for an unresponsive
-// nameserver.
+// A connection must succeed even if the first DNS lookup of its target takes longer than the dial timeout. Later connections to that
+// target must not wait for an unresponsive nameserver.
 func TestSlowNameserver(t *testing.T) {
 	const timeout = 500 * time.Millisecond
 	a, b := startPeer(t, peerOptions{timeouts: timeouts{dial: timeout}}), startPeer(t, peerOptions{})
@@ -510,7 +510,7 @@ func TestStartFails(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	// The metrics of another transport stay registered.
+	// Closing the transports that failed to start must not unregister the metrics of the running transport.
 	b.value(t, "connections")
 }
 

@@ -9,8 +9,9 @@ import (
 // tcpUserTimeout is TCP_USER_TIMEOUT of linux/tcp.h.
 const tcpUserTimeout = 18
 
-// limitUnacked makes TCP break a connection whose sent data is not acknowledged in time. Keep-alive does not cover this, because
-// it probes only idle connections. After a partition, TCP's own retransmissions are up to two minutes apart.
+// limitUnacked makes TCP break a connection whose sent data is not acknowledged in time. Keep-alive does not cover this, because it
+// probes only idle connections. Without the limit, the connection would wait for TCP's next retransmission after a network
+// partition, and retransmissions are up to two minutes apart.
 func limitUnacked(conn *net.TCPConn, limit time.Duration) error {
 	raw, err := conn.SyscallConn()
 	if err != nil {
