@@ -6,15 +6,15 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Pace postpones compactions that cost much and gain little. Each flushed table has rows from the whole key space, so merging
-// even a small one rewrites the entire level below. The zero value postpones nothing.
+// Pace postpones compactions that cost much and gain little. Each flushed table has rows from the whole key space, so compacting
+// even a small table rewrites the entire level below it. The zero Pace postpones nothing.
 type Pace struct {
-	// Gather is how long a flushed table waits for more tables before they are compacted together. It does not apply while a
-	// compaction is already running. On a busy node, 15 s saves about 4% of the CPU time.
+	// Gather is how long a flushed table waits for more tables before they are compacted together. There is no such wait while a
+	// compaction is already running. On a busy node, a value of 15 s saves about 4% of the CPU time.
 	Gather time.Duration
-	// Rest sets the pause of optional compactions after a tombstone-density compaction (one of a table with many deleted rows).
-	// The pause is that compaction's duration multiplied by Rest. Data that is used as a queue leaves deleted rows in every
-	// table, so without the pause Pebble would rewrite the lowest level once per table.
+	// Rest pauses optional compactions after a tombstone-density compaction, which compacts a table with many deleted rows. The
+	// pause lasts Rest times as long as that compaction took. A key range that is used as a queue leaves deleted rows in every
+	// table, so without the pause Pebble would rewrite the lowest level once for each table.
 	Rest int
 }
 
@@ -23,7 +23,8 @@ const (
 	gatherMax = 6
 	// restMax limits the pause of optional compactions, because deleted rows take up disk space until they are compacted.
 	restMax = 3 * time.Minute
-	// pausedPollInterval is how often the scheduler checks whether a pause is over or a waiting compaction has become required.
+	// pausedPollInterval is how often the scheduler polls while optional compactions are paused. It checks whether the pause is
+	// over, and whether a waiting compaction is no longer optional.
 	pausedPollInterval = time.Second
 	// denseReason is Pebble's name for the compaction of a table with many deleted rows.
 	denseReason = "tombstone-density"

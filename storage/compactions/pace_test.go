@@ -79,8 +79,8 @@ func TestOnlyOptionalCompactionsRest(t *testing.T) {
 	}
 }
 
-// Real Pebble must compact a table of deleted rows, and must report that compaction with the reason that the scheduler looks for
-// (denseReason). The next such compaction must wait.
+// Real Pebble must compact a table of deleted rows, and must give denseReason as the reason, because the scheduler looks for that
+// text. The next compaction of such a table must wait for the pause (Pace.Rest) to end.
 func TestPebbleRestsAfterDeletedRows(t *testing.T) {
 	dense := make(chan struct{}, 100)
 	var others atomic.Int64

@@ -31,12 +31,12 @@ type Scheduler struct {
 	gathered int  // number of flushes during the current Gather delay
 	// resting is the time until which optional compactions are paused.
 	resting  time.Time
-	running  int  // number of compactions that are running or being offered
+	running  int  // number of running compactions, plus any slot that Scheduler.offer is offering to Pebble
 	deferred bool // an optional compaction is waiting for the pause to end
 	granting bool
 	again    bool // the state changed while Scheduler.grant was running, so grant must loop again
 	closed   bool
-	settled  sync.Cond // signalled when granting ends
+	settled  sync.Cond // signalled when Scheduler.grant finishes
 }
 
 var (
@@ -142,10 +142,10 @@ func (s *Scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 		return false, nil
 	}
 	if s.running >= s.db.GetAllowedWithoutPermission() {
-		s.again = true // s.running includes a slot that is being offered, and Pebble may still decline that slot
+		s.again = true // try again later: s.running may include a slot that is only on offer, and that Pebble may still decline
 		return false, nil
 	}
-	if s.rests() { // only Scheduler.offer can find out whether the compaction is optional
+	if s.rests() { // optional compactions are paused, and only Scheduler.offer can find out whether this one is optional
 		s.again = true
 		s.pollTimer.Reset(0)
 		return false, nil

@@ -18,7 +18,7 @@ type store struct {
 	scheduler *Scheduler
 	allowed   atomic.Int64
 	optional  atomic.Bool // whether the waiting compaction is optional
-	answered  func()      // hook that runs after the store has checked for a waiting compaction, before it responds
+	answered  func()      // hook that runs between the store's check for a waiting compaction and its answer to the scheduler
 
 	mu      sync.Mutex
 	waiting int
@@ -122,7 +122,7 @@ func TestMoreBecomeAllowed(t *testing.T) {
 		s.mu.Lock() // Pebble also holds its lock during this call
 		s.scheduler.UpdateGetAllowedWithoutPermission()
 		s.mu.Unlock()
-		<-time.After(pollInterval / 2) // less than the polling interval, so only the notification can have an effect
+		<-time.After(pollInterval / 2) // shorter than the polling interval, so only the call above can have started a compaction
 		synctest.Wait()
 		s.is(t, 4, 1)
 		s.allowed.Store(5) // the scheduler must still be polling
@@ -252,7 +252,7 @@ func TestPebble(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Write about 80 tables. The store has to compact after only a few.
+	// Write about 80 tables, which is far more than the few that trigger a compaction.
 	value := make([]byte, 1000)
 	for i := range 5_000 {
 		if err := db.Set(fmt.Appendf(nil, "%08d", i*7919%5_000), value, pebble.NoSync); err != nil {

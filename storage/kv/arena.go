@@ -2,11 +2,11 @@ package kv
 
 import "sync"
 
-// arena allocates the copies of keys and values that a transaction returns. The first 4 MB go into blocks from the engine's
-// pool, which are reused after the transaction ends, so most transactions allocate nothing for reads. A longer scan allocates
-// further blocks on the heap. The garbage collector frees those, so the scan holds only the memory that its caller keeps.
+// arena allocates the copies of keys and values that a transaction returns. The first 4 MB of copies go into memory blocks from the
+// engine's pool. These blocks are reused after the transaction ends, so most transactions allocate nothing for reads. A longer scan
+// allocates further blocks on the heap. The garbage collector frees those, so the scan holds only the memory that its caller keeps.
 type arena struct {
-	lend     bool   // skip copying, because the store's slices stay valid for the whole transaction
+	lend     bool   // if set, nothing is copied, because the store's slices stay valid for the whole transaction
 	free     []byte // the unused rest of the current block
 	pool     *blockPool
 	borrowed []*[arenaBlockBytes]byte

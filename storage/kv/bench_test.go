@@ -17,8 +17,8 @@ import (
 //
 //	go test ./storage/kv -run '^$' -bench . -benchtime 1x -kv.rows 1000000 -timeout 1h
 //
-// Each reports ns/op for both stores. "x-bbolt" is this package's speed relative to bbolt. The goal is at least 0.5 for reads,
-// and 1.3 to 5 for writes.
+// Each benchmark reports ns/op for both stores. The metric "x-bbolt" is this package's speed divided by bbolt's. The goal for that
+// ratio is at least 0.5 for reads, and 1.3 to 5 for writes.
 
 var benchRows = flag.Int("kv.rows", 20_000, "rows of 1.5 KB in the stores of the benchmarks")
 
@@ -36,8 +36,8 @@ func benchSpread(i, rows int) int {
 	return int(uint64(i%rows) * prime % uint64(rows))
 }
 
-// benchValues are realistic metastore rows: about 1.5 KB of encoded metadata, with names from a small vocabulary and random
-// IDs, times and offsets. They compress by about 3:1. There are enough of them that none repeats within a table block.
+// benchValues are realistic metastore rows, each about 1.5 KB of encoded metadata. Their names come from a small vocabulary, and
+// their IDs, times and offsets are random. They compress by about 3:1. There are enough values that none repeats within a table block.
 var benchValues = func() [][]byte {
 	rng := rand.New(rand.NewPCG(1, 2))
 	values := make([][]byte, 4096)

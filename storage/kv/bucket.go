@@ -14,17 +14,17 @@ type Bucket struct {
 	tx *Tx
 	span
 
-	// The fields row and alive cache the bucket's own row and whether it exists. They are valid while bucketVersion equals
-	// tx.bucketVersion.
+	// These fields cache the bucket's own row, and whether the bucket exists. The cached values are valid as long as b.bucketVersion
+	// equals tx.bucketVersion.
 	row           bucketRow
 	alive         bool
 	bucketVersion uint64
 
-	// fresh is set if this transaction created the bucket and all writes to it went through this handle. In that case no name
-	// greater than b.top can exist, so such a name needs no lookup.
+	// The field fresh is set if this transaction created the bucket, and all writes to the bucket went through this handle. The
+	// bucket then cannot contain a name that sorts after b.top, so such a name needs no lookup.
 	fresh   bool
-	removed uint64 // value of tx.removed when the bucket was created
-	top     []byte // the greatest name written
+	removed uint64 // the transaction's count of removed buckets (tx.removed) when this bucket was created
+	top     []byte // the last in sort order of the names written through this handle
 	used    bool   // the handle was used since the last eviction pass over tx.handles
 }
 
@@ -80,8 +80,8 @@ func (b *Bucket) HeadCursor(prefix []byte) *Cursor {
 
 func (b *Bucket) isRoot() bool { return b == &b.tx.root }
 
-// exists reports whether the bucket still exists, and refreshes the cached b.row. The root bucket always exists. Its cached row
-// needs no refresh, because that row holds only a sequence number.
+// exists reports whether the bucket still exists, and refreshes the cached b.row. The root bucket always exists, and its cached row
+// is not refreshed, because that row holds only a sequence number.
 func (b *Bucket) exists() bool {
 	if b.isRoot() {
 		return true
@@ -98,7 +98,7 @@ func (b *Bucket) reload() {
 	b.fresh = b.fresh && b.removed == b.tx.removed
 }
 
-// child returns the row key of name in this bucket. The result is in a shared buffer, and the next row key overwrites it.
+// child returns the row key for the given name in this bucket. The result is in a shared buffer, so building the next row key overwrites it.
 func (b *Bucket) child(name []byte, end byte) []byte {
 	key := append(b.tx.keyBuf[:0], b.prefix...)
 	key = appendElement(key, name, end)

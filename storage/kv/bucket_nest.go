@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// CreateBucket creates an empty bucket with sequence 0. Nesting is limited only by the length of the path: if the names from
-// the root add up to more than about 4 MiB, it returns ErrKeyTooLarge.
+// CreateBucket creates an empty bucket with sequence 0. Nesting is limited only by the length of the path. If the names on the path
+// from the root add up to more than about 4 MiB, CreateBucket returns ErrKeyTooLarge.
 func (b *Bucket) CreateBucket(name []byte) (*Bucket, error) {
 	if err := b.checkCreate(name); err != nil {
 		return nil, err
@@ -110,8 +110,8 @@ func (b *Bucket) checkNested(name []byte) error {
 	return ErrBucketNotFound
 }
 
-// fewRows is the size up to which a bucket is deleted row by row. A range deletion slows down later reads more than a few
-// point deletions do.
+// fewRows is the largest number of rows for which a bucket is deleted row by row instead of with a range deletion. A range deletion
+// slows down later reads more than a few single-row deletions do.
 const fewRows = 32
 
 // removeSpan deletes a bucket's own row and all rows inside.
@@ -229,7 +229,7 @@ func (tx *Tx) checkMove(s span, parent, to []byte) error {
 	defer tx.freeIterator(it)
 	by := len(to) - len(s.prefix)
 	walk := newWalker(parent)
-	// Start with the bytes that prepareNest and the deletion of the old span will write.
+	// The variable need adds up the bytes that the move will write. Start with those of prepareNest and of deleting the old rows.
 	need := len(to) + bucketRowLen + rowOverhead + 2*len(s.upper) + rowOverhead
 	for rows, ok := 0, it.First(); ok; rows, ok = rows+1, it.Next() {
 		if _, err := walk.step(it.Key()); err != nil {

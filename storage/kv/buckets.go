@@ -10,8 +10,8 @@ import (
 )
 
 // bucketCache caches a namespace's bucket rows, and also the lookups that found no bucket, so that transactions can open the same
-// buckets again without a read. The cache has a version number, and serves only transactions of that version. A commit that
-// changes a bucket row advances the version. The rows that the commit did not change stay cached.
+// buckets again without a read. The cache has a version number, and serves only the transactions that began at the current version.
+// A commit that changes a bucket row advances the version. The rows that the commit did not change stay cached.
 type bucketCache struct {
 	version atomic.Uint64 // odd while a change is being applied
 
@@ -150,7 +150,7 @@ func (c *bucketChanges) dropFrom(rows map[string]bucketLookup) {
 }
 
 // outermost sorts the prefixes, and drops every prefix that starts with another prefix of the list. The result allows a binary
-// search: the only prefix that a row can have is the last one that sorts at or before the row.
+// search for a row key: only the last prefix that sorts at or before the key can match it.
 func outermost(prefixes [][]byte) []string {
 	sorted := make([]string, len(prefixes))
 	for i, prefix := range prefixes {
@@ -268,7 +268,7 @@ func (h *handles) add(b *Bucket) {
 		h.known[h.next].used = false
 		h.next = (h.next + 1) % maxHandles
 	}
-	h.known[h.next].fresh = false // a second handle may now write to the evicted bucket
+	h.known[h.next].fresh = false // the evicted handle may now miss writes, because its bucket can get a second handle
 	h.known[h.next] = b
 	h.next = (h.next + 1) % maxHandles
 }

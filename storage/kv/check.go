@@ -157,7 +157,7 @@ func (c *checker) element(key, value []byte) {
 	row, err := decodeBucketRow(value)
 	if err != nil {
 		c.fault(key, "%w", err)
-		row.nests = true // the real flag is unknown, so avoid follow-up faults
+		row.nests = true // the flag could not be decoded; assume that it is set, so that nested buckets cause no further faults
 	}
 	c.marks = append(c.marks, row.nests)
 }

@@ -15,12 +15,12 @@ type Cursor struct {
 	name   []byte      // name of the current element, even if it has since been deleted
 	kind   elementKind // kind of the current element when the cursor reached it
 
-	// The field it holds the iterator borrowed from the transaction. While it is nil, the next move borrows an iterator and seeks.
+	// This is the iterator that the cursor has borrowed from the transaction. If it is nil, the next move borrows one and seeks.
 	it    rowstore.Iterator
 	slot  int    // index of this cursor in tx.iters.lent or tx.iters.lending
 	onRow bool   // the iterator is positioned on a row of the current element
 	seen  uint64 // value of tx.writes when the iterator was last refreshed
-	own   uint64 // like c.seen, but also advanced by this cursor's own deletions
+	own   uint64 // value of tx.writes at the iterator's last refresh, or after this cursor's own deletions since then
 	dir   int    // direction of the last move: forward, backward, or 0 after First, Last or Seek
 
 	lending bool
@@ -130,7 +130,7 @@ func (c *Cursor) Next() (key, value []byte) {
 		return c.arrive(c.it.Next(), forward, placed)
 	}
 	c.refreshFor(forward)
-	// endBoth sorts after a key's row, and after all rows of a bucket with this name.
+	// With the terminator endBoth, the seek skips the current element, whether that is a key or a bucket with rows inside.
 	return c.arrive(c.it.SeekGE(c.bucket.child(c.name, endBoth)), forward, placed)
 }
 
@@ -177,8 +177,8 @@ func (c *Cursor) sees() bool {
 	return c.it != nil && (c.seen == writes || c.own == writes)
 }
 
-// trusts reports whether the iterator can move in the given direction without a refresh. Rows that this cursor deleted need no
-// refresh as long as the direction stays the same, because the iterator has already passed them.
+// trusts reports whether the iterator can move in the given direction without being refreshed to see new writes. This cursor's own
+// deletions require no refresh as long as the direction stays the same, because the iterator has already passed the deleted rows.
 func (c *Cursor) trusts(dir int) bool {
 	if c.it != nil && c.seen == c.bucket.tx.writes {
 		return true
@@ -214,8 +214,8 @@ func (c *Cursor) refreshFor(dir int) {
 	}
 }
 
-// arrive updates the cursor after its iterator has moved. If the iterator found no row, c.place is set to the last argument.
-// Passing the constant placed there keeps the cursor on its previous element.
+// arrive updates the cursor after its iterator has moved. The last argument says where the cursor is left if the iterator found no
+// row. With the value `placed`, the cursor stays on its previous element.
 func (c *Cursor) arrive(valid bool, dir int, otherwise placement) (key, value []byte) {
 	if !valid {
 		if err := c.it.Error(); err != nil {
@@ -310,8 +310,8 @@ func (c *Cursor) release() {
 type iterators struct {
 	idle    []rowstore.Iterator
 	lent    []*Cursor // ordinary (copying) cursors that hold an iterator
-	lending []*Cursor // cursors from LendingCursor that hold an iterator, which is never taken from them
-	victim  int       // index in the list lent of the last cursor that lost its iterator
+	lending []*Cursor // cursors from LendingCursor that hold an iterator; takeOne never takes theirs away
+	victim  int       // index in the first list above (lent) of the last cursor whose iterator was taken away
 }
 
 const (
@@ -366,8 +366,8 @@ func (its *iterators) holders(c *Cursor) *[]*Cursor {
 	return &its.lent
 }
 
-// takeOne takes the iterator away from one ordinary (copying) cursor. A LendingCursor keeps its iterator, because its caller uses
-// the iterator's memory. So the number of iterators in use may exceed maxLentIterators.
+// takeOne takes the iterator away from one ordinary (copying) cursor. It never takes a LendingCursor's iterator, because the keys
+// and values that such a cursor has returned point into the iterator's memory. So more than maxLentIterators iterators may be in use.
 func (tx *Tx) takeOne() {
 	its := &tx.iters
 	its.victim = (its.victim + 1) % len(its.lent)

@@ -233,8 +233,8 @@ type diffTx struct {
 	touched []string // row keys of the buckets that this transaction has operated on
 }
 
-// loses reports whether moving a bucket would make bbolt lose changes made to it earlier in the same transaction. This package
-// keeps such changes; see TestMoveKeepsChanges.
+// loses reports whether bbolt, when it moves a bucket, would lose the changes that the same transaction has made to that bucket.
+// Package kv keeps such changes; see TestMoveKeepsChanges.
 func (x *diffTx) loses(parent *bucketPair, name []byte) bool {
 	moved := string(appendElement(bytes.Clone(parent.ours.prefix), name, endBucket))
 	return slices.ContainsFunc(x.touched, func(t string) bool { return strings.HasPrefix(t, moved) })

@@ -200,8 +200,8 @@ func (e *Engine) Namespaces() ([]uint64, error) {
 	return ids, nil
 }
 
-// Drop durably removes a namespace and all its contents. It waits for the write transaction to end, and open read transactions
-// keep their snapshots. Handles stay open: they see an empty namespace whose transaction IDs start again.
+// Drop durably removes a namespace and all its contents. It waits for the current write transaction to end. Read transactions that
+// are open keep their snapshots. DB handles stay open, and see an empty namespace whose transaction IDs start again from the beginning.
 func (e *Engine) Drop(namespace uint64) error {
 	if !e.gate.enter() {
 		return ErrDatabaseNotOpen
@@ -348,7 +348,7 @@ func (s *syncer) sync() error {
 type durable struct {
 	sync    func() error  // makes all applied commits durable
 	written atomic.Uint64 // number of commits applied
-	safe    uint64        // value of d.written at the last successful sync; only the running flush uses it
+	safe    uint64        // number of commits that the last successful sync covered; used only by the running flush
 }
 
 // flush returns nil when everything applied before the call is durable.

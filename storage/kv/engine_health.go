@@ -8,8 +8,8 @@ import (
 	"github.com/skerrydb/skerry/storage/paced"
 )
 
-// health tracks the conditions that block writes. A write stall lasts from its begin event to its end event. A flush or
-// compaction failure lasts until the next success. A slow disk lasts while the health check keeps reporting it.
+// health tracks the conditions that block writes. A write stall lasts from Pebble's begin event to its end event. A flush or
+// compaction failure lasts until the next success. The disk counts as slow for as long as Pebble's disk health check keeps reporting it.
 //
 // Pebble retries failed background work immediately and forever, so the field pace adds a backoff.
 type health struct {
@@ -26,8 +26,8 @@ type health struct {
 const (
 	// slowDiskAfter is the duration after which a file operation is reported as slow.
 	slowDiskAfter = 5 * time.Second
-	// slowDiskMemory is how long a slow-disk report stays valid. It is longer than the interval at which the same hanging
-	// operation is reported again.
+	// slowDiskMemory is how long a slow-disk report stays valid. A hanging file operation is reported repeatedly, and this time is
+	// longer than the interval between those reports.
 	slowDiskMemory = 5 * time.Second
 )
 

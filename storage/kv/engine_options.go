@@ -48,12 +48,12 @@ type EngineOptions struct {
 	// Durability decides which commits survive a crash. The default is NoWAL.
 	Durability Durability
 
-	// CacheBytes is the size of the cache of uncompressed blocks, which all namespaces share. The cache shrinks while a third or
-	// fourth memtable exists. The default is 128 MiB.
+	// CacheBytes is the size of the cache of uncompressed table blocks, which all namespaces share. Any memtable beyond the usual
+	// two takes its memory from this cache. The default is 128 MiB.
 	CacheBytes int64
 
-	// MemTableBytes is the size at which a memtable is flushed. Up to four memtables are held when the disk is slow. With NoWAL,
-	// it is also roughly how much data a crash loses. The default is 32 MiB, and the maximum is 2 GiB.
+	// MemTableBytes is the size at which a memtable is flushed. With NoWAL, this size is also roughly how much data a crash loses.
+	// Up to four memtables are held when the disk is slow. The default is 32 MiB, and the maximum is 2 GiB.
 	MemTableBytes int64
 
 	// CompactAfter delays the first compaction after opening, which leaves the CPU to the program's startup. The default is no
@@ -156,7 +156,7 @@ func pebbleOptions(o EngineOptions, fs vfs.FS, events *engineEvents) *pebble.Opt
 		ReadOnly:           o.ReadOnly,
 		ErrorIfNotExists:   o.ReadOnly,
 		DisableWAL:         o.Durability == NoWAL,
-		// Pebble counts its memtables, typically two, against the cache size. Without this extra room, a 64 MB cache would hold nothing.
+		// Pebble counts its memtables, typically two, against the cache size, so add room for them. Otherwise a 64 MB cache would hold nothing.
 		CacheSize:     o.CacheBytes + 2*o.MemTableBytes,
 		MaxOpenFiles:  o.MaxOpenFiles,
 		MemTableSize:  uint64(o.MemTableBytes),
@@ -166,9 +166,9 @@ func pebbleOptions(o EngineOptions, fs vfs.FS, events *engineEvents) *pebble.Opt
 		// Allow four memtables, so that a burst during a flush does not stall every group on the node.
 		MemTableStopWritesThreshold: 4,
 
-		// Reads search every L0 sublevel, so start compacting as soon as there is one. That takes a threshold of 2, because
-		// Pebble counts each sublevel twice. Thresholds of 4, 6 or 8 did not make loading data faster. The threshold for stopping
-		// writes is high, because a write stall stops all groups.
+		// Reads search every L0 sublevel, so start compacting as soon as one sublevel exists. That requires a threshold of 2,
+		// because Pebble counts each sublevel twice. Thresholds of 4, 6 or 8 did not make loading data faster. The threshold for
+		// stopping writes is high, because a write stall stops all groups.
 		L0CompactionThreshold: 2,
 		L0StopWritesThreshold: 40,
 
@@ -194,8 +194,8 @@ func pebbleOptions(o EngineOptions, fs vfs.FS, events *engineEvents) *pebble.Opt
 	p.TargetFileSizes[0] = 16 << 20
 	for i := range p.Levels {
 		l := &p.Levels[i]
-		// Rows range from a few hundred bytes to a few KB. With 16 KB blocks, a scan of 1.5 KB rows takes a third longer, and a cached
-		// point read is no faster. A 512 KB index block gives tables of 16 to 64 MB a single-level index.
+		// Rows range from a few hundred bytes to a few KB. Blocks are 32 KB, because with 16 KB a scan of 1.5 KB rows takes a third
+		// longer, and a cached read of one row is no faster. Index blocks are 512 KB, so that a table of 16 to 64 MB needs only one index level.
 		l.BlockSize = 32 << 10
 		l.IndexBlockSize = 512 << 10
 		// With 10 bits per key, only about 1% of the gets for a missing key have to read a data block. Pebble does not use the Bloom filter
@@ -205,8 +205,8 @@ func pebbleOptions(o EngineOptions, fs vfs.FS, events *engineEvents) *pebble.Opt
 			p.TargetFileSizes[i] = 2 * p.TargetFileSizes[i-1]
 		}
 	}
-	// An ingest must be durable when it returns. Pebble's flushable ingests rely on the write-ahead log for that, and the mode
-	// NoWAL writes none.
+	// An ingest of tables must be durable when it returns. Pebble can queue ingested tables with the memtables (a "flushable
+	// ingest"), but durability then depends on the write-ahead log, and the mode NoWAL writes no such log.
 	p.Experimental.DisableIngestAsFlushable = func() bool { return true }
 	return p
 }

@@ -42,8 +42,8 @@ func (d *fullDisk) wrap(fs vfs.FS) vfs.FS {
 	}))
 }
 
-// TestFullDisk fills the disk for a minute of fake time. Sync and Stalled must report it, reads and commits must continue, and
-// retries must back off. A crash must leave a synced state, and the store must recover once there is space.
+// TestFullDisk keeps the disk full for a minute of fake time. Sync and Stalled must report the problem, reads and commits must
+// continue, and retries must back off. A crash must leave a synced state, and the store must recover once there is space.
 func TestFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var disk fullDisk
@@ -154,8 +154,8 @@ func TestFullDiskRestore(t *testing.T) {
 	}
 }
 
-// TestRestoreCannotFlush runs a restore whose tables can be written while memtables cannot be flushed. It must fail promptly,
-// even if the memtables are full, change nothing, and leave the namespace writable.
+// TestRestoreCannotFlush runs a restore that can write its own tables, but cannot flush the memtables. The restore must fail
+// promptly, even if the memtables are full. It must change nothing, and must leave the namespace writable.
 func TestRestoreCannotFlush(t *testing.T) {
 	for name, filled := range map[string]bool{"some memory": false, "memory full": true} {
 		t.Run(name, func(t *testing.T) {

@@ -8,12 +8,12 @@ import (
 	"sync/atomic"
 )
 
-// heads caches the position of the first live row (the head) of each queue in a namespace. Consuming a queue leaves deleted rows
-// at its start until Pebble compacts them, and every scan would have to skip them all. So the cache remembers the first row that
-// a HeadCursor found. In the same or a newer snapshot, only rows written after that scan can precede the remembered row.
+// heads caches the position of the first live row (the head) of each queue in a namespace. Consuming a queue leaves deleted rows at
+// its start until Pebble compacts them, and every scan would have to skip them all. So the cache remembers the first row that a
+// HeadCursor's scan found. A later scan of the same or a newer snapshot can start at that row, unless a smaller row has been written since.
 type heads struct {
-	// The field applied counts the commits that a new transaction is sure to see. The field begun counts the same commits, but is
-	// incremented before a commit becomes visible.
+	// The fields applied and begun both count commits. The first is incremented after a commit has become visible, so a new
+	// transaction is sure to see that many commits. The second is incremented before the commit becomes visible.
 	applied atomic.Uint64
 
 	mu    sync.Mutex
@@ -25,13 +25,12 @@ type heads struct {
 type head struct {
 	lower, upper []byte
 
-	// The field floor is the key at which a scan may start, or nil if none is known. It is valid in every snapshot that includes
-	// the commit whose number is in the field since: such a snapshot has no row in [lower, floor).
+	// head.floor is the key at which a scan may start, or nil if none is known. head.since is a commit number. A snapshot that
+	// includes that commit has no row in [lower, floor), so head.floor is valid for such a snapshot.
 	floor []byte
 	since uint64
-	// The field sets holds, for each recent commit, the smallest row that the commit wrote in this range. It covers the commits
-	// after the one whose number is in the field known. An entry is dropped when a later commit writes a smaller or equal row, so
-	// the entries ascend by both commit and row.
+	// head.sets holds the smallest row that each recent commit wrote in this range. Recent means that the commit's number is greater
+	// than head.known. An entry is dropped when a later commit writes a smaller or equal row, so the entries ascend by both commit and row.
 	sets  []headSet
 	known uint64
 }
@@ -44,8 +43,8 @@ type headSet struct {
 // maxHeads limits the number of cached heads. When the limit is reached, the cache is cleared.
 const maxHeads = 256
 
-// maxHeadSets limits the length of head.sets. The first row that a scan found can still be cached if up to this many commits
-// happened after the scan's snapshot was taken. maxHeadSets is a variable so that a test can lower it.
+// maxHeadSets limits how many recent commits a head remembers (head.sets). So the result of a scan can be cached even if this many
+// commits have happened since the scan's snapshot was taken. maxHeadSets is a variable so that a test can lower it.
 var maxHeadSets = 64
 
 // all returns the cached heads.
@@ -69,8 +68,8 @@ func holding(list []*head, row []byte) int {
 	return -1
 }
 
-// floor returns the key to which a scan of the queue that starts at the given lower bound may skip, or nil if no such key is
-// known. The scan's snapshot must include the commit with the given number.
+// floor returns a key to which a scan may skip, or nil if no such key is known. The first argument is the lower bound of the scanned
+// queue. The second is the number of a commit that the scan's snapshot includes.
 func (h *heads) floor(lower []byte, at uint64) []byte {
 	list := h.all()
 	i := place(list, lower)
@@ -85,7 +84,8 @@ func (h *heads) floor(lower []byte, at uint64) []byte {
 	return nil
 }
 
-// found records the first row that a scan found in [lower, upper). The scan's snapshot must include the commit with the given number.
+// found records the first row that a scan found in [lower, upper). The last argument is the number of a commit that the scan's
+// snapshot includes.
 func (h *heads) found(lower, upper, row []byte, at uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

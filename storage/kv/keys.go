@@ -36,8 +36,9 @@ const (
 // from the root, plus two bytes per name and one extra byte for each zero byte in a name. The limit keeps a restore of a
 // malicious stream from using more than a few hundred MB of memory.
 //
-// Real programs do not reach the limit. It allows 128 levels of maximum-length names (64 if the names consist of zero bytes), or 350,000
-// levels of 10-byte names. For comparison, one transaction reaches its 4 GiB limit at about 26,000 levels of 10-byte names.
+// Real programs do not reach the limit. It allows 128 nesting levels with names of the maximum length (64 levels if every byte of
+// the names is 0x00), or 350,000 levels with 10-byte names. For comparison, a transaction that creates nested buckets with 10-byte
+// names reaches its 4 GiB size limit at about 26,000 levels.
 const maxHolderBytes = 4 << 20
 
 // elementKind distinguishes keys from nested buckets.
@@ -128,7 +129,7 @@ func cutElement(dst, rest []byte) (name []byte, kind elementKind, tail []byte, e
 
 // span holds the bounds of a bucket. The slices share one allocation and never change.
 type span struct {
-	prefix []byte // the bucket's own row
+	prefix []byte // key of the bucket's own row, which is also the prefix of all rows inside the bucket
 	lower  []byte // at or below the first row inside the bucket
 	upper  []byte // above the last row inside the bucket
 }

@@ -71,7 +71,7 @@ func killedMain() {
 func TestKill(t *testing.T) {
 	slowtest.Skip(t)
 	states := crashStates(t, killCommitsMax)
-	// A kill may come before anything has reached the disk, but that must not happen in every round.
+	// In some rounds the child may be killed before anything has reached the disk. But at least one round must find data.
 	found := false
 	for _, mode := range []Durability{NoWAL, WALNoSync, WALSync} {
 		t.Run(mode.String(), func(t *testing.T) {
@@ -87,7 +87,7 @@ func TestKill(t *testing.T) {
 				must(t, err)
 				for id := range killNamespaces {
 					db := namespaceDB(t, e, uint64(id))
-					// Allow one extra commit, which the child may have applied without its output being read.
+					// Allow one extra commit, because the child may have been killed after applying a commit that the test never saw reported.
 					checkPrefix(t, db, states, synced[id], min(done[id]+1, killCommitsMax))
 					must(t, db.View(func(tx *Tx) error { durable[id] = tx.ID() - firstTxID; return nil }))
 				}

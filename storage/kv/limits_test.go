@@ -49,8 +49,8 @@ func TestTxTooLarge(t *testing.T) {
 	}
 }
 
-// TestMoveTooLarge moves buckets of various sizes while raising the transaction size limit. A move must either succeed
-// completely, or fail, change nothing and leave the transaction usable. Once it fits, it must fit under every higher limit.
+// TestMoveTooLarge moves buckets of various sizes while raising the transaction size limit. A move that succeeds must be complete. A
+// move that fails must change nothing, and must leave the transaction usable. A move that fits under one limit must fit under every higher limit.
 func TestMoveTooLarge(t *testing.T) {
 	for _, keys := range []int{0, 3, fewRows - 1, fewRows, 200} {
 		t.Run(fmt.Sprint(keys), func(t *testing.T) {

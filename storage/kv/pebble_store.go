@@ -87,8 +87,8 @@ func (s pebbleStore) Replace(n rowstore.Namespace, fill func(add func(key, value
 // flushTimeout is how long a restore waits for a write stall to end.
 const flushTimeout = time.Minute
 
-// flushWithTimeout flushes the memtables with a timeout, for callers that hold a lock. During a write stall even starting a flush
-// blocks, and on a full disk it would block forever.
+// flushWithTimeout flushes the memtables, but gives up after a timeout. It is meant for callers that hold a lock. During a write
+// stall, even the call that starts a flush blocks, and on a full disk that call would block forever.
 func (s pebbleStore) flushWithTimeout() error {
 	for deadline := time.Now().Add(flushTimeout); ; time.Sleep(10 * time.Millisecond) {
 		switch stalled, failing := s.events.health.writesWait(); {
@@ -189,7 +189,7 @@ func (v *pebbleView) Iterate(lower, upper []byte) (rowstore.Iterator, error) {
 	return pebbleIterate(v.rows, lower, upper)
 }
 
-// Stable returns false: Pebble's memory is valid until an iterator moves.
+// Stable returns false, because the keys and values that Pebble returns are valid only until the iterator moves.
 func (v *pebbleView) Stable() bool { return false }
 
 // Close releases the snapshot.
@@ -205,9 +205,10 @@ type getter struct {
 	rising int    // score of recent reads in ascending order; see risingMin
 }
 
-// risingMin is the score above which a getter uses its iterator. Each read in ascending key order adds 1 to the score, up to
-// 2*risingMin+1, and any other read subtracts risingMin. Random reads therefore rarely use the iterator. After a long ascending
-// run, the score stays high enough for the next run to use the iterator from its first read.
+// risingMin is the threshold for getter.rising, a score of how ordered the recent reads were. Above the threshold, a getter uses its
+// iterator. Each read in ascending key order adds 1 to the score, up to 2*risingMin+1, and any other read subtracts risingMin.
+// Random reads therefore rarely use the iterator. After a long series of ascending reads, the score stays high enough for the next
+// series to use the iterator from its first read.
 const risingMin = 4
 
 // iterator returns the iterator with which to read key, or nil if a plain Get is better.
@@ -276,7 +277,7 @@ func (w *pebbleWriter) Iterate(lower, upper []byte) (rowstore.Iterator, error) {
 	return pebbleIterate(w.rows, lower, upper)
 }
 
-// Order copies the batch into an indexed one, once.
+// Order copies the batch into an indexed batch. It does nothing if the batch is empty or already indexed.
 func (w *pebbleWriter) Order() (renewed bool, err error) {
 	if w.indexed || w.batch.Empty() {
 		return false, nil

@@ -5,11 +5,12 @@ import (
 	"io"
 )
 
-// Restore atomically and durably replaces the database's contents with a stream written by WriteTo. r must hold nothing after
-// the stream. If the stream is truncated or corrupt, the error wraps ErrCorruptStream and nothing changes.
+// Restore atomically and durably replaces the database's contents with a stream written by WriteTo. The reader must end where the
+// stream ends. If the stream is truncated or corrupt, the error wraps ErrCorruptStream and nothing changes.
 //
 // Restore waits for the current write transaction and blocks the next one. Read transactions keep their snapshots, and other
-// namespaces are not affected. The transaction ID becomes the stream's ID, or the last local ID plus one if that is greater.
+// namespaces are not affected. The database's transaction ID becomes the greater of two values: the ID stored in the stream, and the
+// database's previous ID plus one.
 func (db *DB) Restore(r io.Reader) error { return db.RestoreAfter(r, nil, nil, nil) }
 
 // RestoreAfter is like Restore, but lets the caller inspect one value before the database is replaced. If the stream has the

@@ -8,14 +8,14 @@ import (
 	"io"
 )
 
-// WriteTo writes a database's contents in this stream format, and Restore reads it. Numbers are varints, except where a size
-// in bytes is given; those numbers are big endian.
+// WriteTo writes a database's contents in this stream format, and Restore reads it. A number in parentheses is a field's size in
+// bytes. Numeric fields with such a size are big endian, and all other numbers are varints.
 //
 //	magic(7) version(1) txID(8) rootSequence(8)
-//	  'k' len key len value           a pair in the current bucket
-//	  'b' len name sequence nests(1)  a bucket in the current one, which becomes current
+//	  'k' len key len value           a key and its value in the current bucket
+//	  'b' len name sequence nests(1)  a nested bucket, which becomes the current bucket
 //	  'u'                             back to the parent bucket
-//	'e' records(8) crc32c(4)          counts 'k' and 'b'; the sum is of all bytes before it
+//	'e' records(8) crc32c(4)          the number of 'k' and 'b' records, and a checksum of all bytes before the checksum
 //
 // The names within a bucket are in ascending order. The stream contains no namespace IDs or row keys, so it can be restored
 // into any namespace and survives a change of the row layout.

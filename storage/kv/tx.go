@@ -20,9 +20,10 @@ type Tx struct {
 	id       uint64
 
 	rows   rowstore.View   // the transaction's view of the rows; nil after it has ended
-	writer rowstore.Writer // the same object as rows in a write transaction, otherwise nil
+	writer rowstore.Writer // in a write transaction, the same object as tx.rows; otherwise nil
 
-	// version is the bucketCache version that is valid for this transaction, except for the rows in tx.changed.
+	// version is the version of the bucketCache that matches this transaction's snapshot. The transaction may use cached rows of
+	// that version, except for the rows that it has changed itself (tx.changed).
 	version uint64
 	// These two fields serve the cache of queue heads (see the type heads). tx.commits is a lower bound on the number of commits
 	// that the transaction sees. tx.heads tracks the transaction's writes to the queues.
@@ -35,7 +36,7 @@ type Tx struct {
 	writes        uint64 // incremented on each write
 	bucketVersion uint64 // incremented when a bucket row that a handle may have cached changes
 	changed       bucketChanges
-	removed       uint64 // incremented when a bucket is removed, after which stale handles may exist
+	removed       uint64 // number of buckets removed so far; after a removal, handles of deleted buckets may exist
 
 	arena    arena
 	keyBuf   []byte // reusable buffer for building row keys
@@ -254,8 +255,8 @@ func (tx *Tx) setBucketRow(key []byte, row bucketRow) error {
 	return nil
 }
 
-// addBucketRow writes the row of a new bucket. It invalidates the rows that handles have cached only if the transaction has
-// removed a bucket, because only then can an old handle have the same name as the new bucket.
+// addBucketRow writes the row of a new bucket. If the transaction has removed a bucket earlier, a handle of that bucket may have the
+// same name as the new one. Only in that case does addBucketRow invalidate the rows that handles have cached.
 func (tx *Tx) addBucketRow(key []byte, row bucketRow) error {
 	tx.rowRoom = row.encode()
 	if err := tx.set(key, tx.rowRoom[:]); err != nil {

@@ -6,8 +6,8 @@ import "bytes"
 type Change struct {
 	// Path holds the names from the root bucket to the changed key or bucket.
 	Path [][]byte
-	// Bucket is set if a bucket is created, gets a new sequence, or is dropped with its contents. A small bucket is dropped row by
-	// row, so each of its rows is reported too.
+	// Bucket is true if the change is to a bucket: the bucket is created, gets a new sequence, or is dropped with its contents. A
+	// small bucket is dropped row by row, so each of its rows is reported as a Change too.
 	Bucket bool
 	// Value is the new value of a key.
 	Value []byte
@@ -15,8 +15,8 @@ type Change struct {
 	Gone bool
 }
 
-// Follow registers fn to be called before each later write of the transaction, so fn can still read the old value. fn must not
-// write, and must not retain its argument.
+// Follow registers fn to be called for each later write of the transaction. The call comes before the write, so fn can still read
+// the old value. fn must not write, and must not retain its argument.
 func (tx *Tx) Follow(fn func(Change)) { tx.follower = fn }
 
 // notifyFollower reports a write to the callback that was registered with Follow. It saves and restores the key's bytes, because

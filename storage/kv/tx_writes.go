@@ -9,9 +9,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/batchrepr"
 )
 
-// writeIndex is a hash index that finds the latest write to a row in a transaction's batch. It is updated lazily on reads, at
-// one hash per write, so writes that are never read back cost nothing. It is unordered; iteration uses an indexed batch
-// instead (see pebbleWriter.Order).
+// writeIndex is a hash index that finds the latest write to a row in a transaction's batch. Writes are added to the index only when
+// a read needs it, at the cost of one hash each. So a transaction that does not read after writing pays nothing. The index is
+// unordered; iteration uses Pebble's indexed batch instead (see pebbleWriter.Order).
 type writeIndex struct {
 	slots  []writeSlot // open addressing; the length is a power of two, and at most half the slots are used
 	used   int
@@ -33,8 +33,8 @@ type deletedRange struct {
 
 const (
 	minWriteSlots = 64
-	// maxDeletedRanges limits the range deletions that a read checks. With more, reads use an indexed batch. That is rare, because
-	// small buckets are deleted row by row.
+	// maxDeletedRanges limits how many range deletions a read has to check. If a transaction makes more range deletions, its reads
+	// use Pebble's indexed batch instead. That is rare, because small buckets are deleted row by row.
 	maxDeletedRanges = 16
 )
 
@@ -46,8 +46,8 @@ func (w *writeIndex) update(repr []byte) bool {
 	return len(w.ranges) <= maxDeletedRanges
 }
 
-// find returns the value of the latest write to a row. The result known is false if the batch has not touched the row. If the
-// batch deleted the row, it returns known == true and found == false.
+// find returns the value of the latest write to a row. Its last result (known) is false if the batch has not touched the row. If the
+// batch deleted the row, find returns known == true and found == false.
 func (w *writeIndex) find(repr, key []byte) (value []byte, found, known bool) {
 	slot := w.slot(repr, key, w.hash(key))
 	for i := range w.ranges {

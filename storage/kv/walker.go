@@ -10,8 +10,8 @@ import (
 type walker struct {
 	prefix []byte // row key of the current bucket
 	depths []int  // row key length of each bucket on the current path, root first
-	name   []byte // name of the latest element; it stays valid through the next step
-	spare  []byte // buffer of the previous name, which the next step reuses
+	name   []byte // name of the latest element; its bytes stay valid during the next call of walker.step
+	spare  []byte // buffer that holds the previous name; the next call of walker.step reuses it
 	kind   elementKind
 }
 
@@ -19,8 +19,8 @@ func newWalker(root []byte) *walker {
 	return &walker{prefix: bytes.Clone(root), depths: []int{len(root)}}
 }
 
-// step processes the next row key, and returns how many buckets ended before that row. If the row is a bucket, the walker enters
-// that bucket, even if step returns an error because a key has the same name.
+// step processes the next row key, and returns how many buckets the walker had to leave to reach that row. If the row is a bucket,
+// the walker enters that bucket. It does so even if a key has the same name as the bucket, in which case step also returns an error.
 func (w *walker) step(key []byte) (ended int, err error) {
 	for !bytes.HasPrefix(key, w.prefix) {
 		if len(w.depths) == 1 {

@@ -23,8 +23,8 @@ func newCheckName() string { return "skerry-check-" + rand.Text() }
 func checkAs(ctx context.Context, bucket Bucket, name string) (err error) {
 	ctx = checking(ctx)
 	defer func() {
-		// Always delete the object, even after a failed Put (which may have created it) or a cancelled context. An earlier error takes
-		// precedence, because it is more informative.
+		// Always delete the object, even after a failed Put (which may have created it) or a cancelled context. If an earlier step
+		// failed, return that step's error instead of the deletion's, because it is more informative.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanUpTimeout)
 		defer cancel()
 		if removed := bucket.Delete(ctx, name); err == nil && removed != nil {

@@ -24,8 +24,9 @@ func (f *Folder) makeRoot() error {
 	}
 }
 
-// makeDirectories creates the directories that lead from an existing directory down to the given last one. It syncs each parent
-// before it creates the next level, so a crash can leave a shorter path but never an unreachable object.
+// makeDirectories creates a chain of directories. The first argument is a directory that exists, and the second is the deepest
+// directory to create below it. Each parent is synced before the next level is created. So after a crash the deeper directories may
+// be missing, but no object is left unreachable.
 //
 // It syncs the parent even if the child directory already exists, because a concurrent Put or a crashed process may have created
 // the child without syncing. A cache of synced directories would save these syncs, but it would need a size limit, since each

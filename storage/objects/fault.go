@@ -88,8 +88,8 @@ func statusCause(status int) Cause {
 	return CauseFailing
 }
 
-// refusal reports whether an HTTP status is a permanent failure. The excluded 4xx statuses are about timeouts, load or
-// conflicts, so a retry may succeed.
+// refusal reports whether an HTTP status is a permanent failure. That covers all 3xx and 4xx statuses, except for those about
+// timeouts, load or conflicts, after which a retry may succeed.
 func refusal(status int) bool {
 	switch status {
 	case http.StatusRequestTimeout, http.StatusConflict, http.StatusTooEarly, http.StatusTooManyRequests, 499:

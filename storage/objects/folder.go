@@ -16,7 +16,7 @@ import (
 // possibly a temporary file that listings do not show.
 type Folder struct {
 	root string
-	// known identifies the root directory (device and inode) as of the last successful check; see Folder.present.
+	// The field known holds the identity (device and inode) that the root directory had at the last successful call of Folder.present.
 	known atomic.Pointer[fs.FileInfo]
 	// sync fsyncs a directory. Tests replace it to observe calls and inject failures.
 	sync func(directory string) error
@@ -173,8 +173,9 @@ func missing(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }
 
-// present returns an error if the folder is missing or has been unmounted. It recognizes an unmount by what is left at the path: the mount
-// point, which is empty and has another device or inode than before. A changed directory that is not empty is accepted as a remount.
+// present returns an error if the folder is missing or has been unmounted. After an unmount, the path leads to the bare mount point,
+// which is empty and has a different device or inode than before. If the device or inode has changed but the directory is not empty,
+// the folder counts as remounted and is accepted.
 func (f *Folder) present() error {
 	info, err := os.Stat(f.root)
 	if err != nil || !info.IsDir() {

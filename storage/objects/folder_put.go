@@ -75,9 +75,9 @@ func (f *Folder) putOnce(target string, content []byte, move func(from, to strin
 	return f.sync(filepath.Dir(target))
 }
 
-// Delete implements Bucket. It also removes the object's directory if that is now empty, because each block has its own
-// directory and leftovers would slow down listings. Higher directories stay, because they are few and other writers are about
-// to use them.
+// Delete implements Bucket. It also removes the object's directory if that is now empty, because each block has its own directory
+// and empty directories would slow down listings. The directories above that one are kept, because there are few of them and other
+// writers are about to use them.
 func (f *Folder) Delete(ctx context.Context, name string) error {
 	target, err := f.path(ctx, name)
 	if err != nil {

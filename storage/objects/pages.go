@@ -70,7 +70,8 @@ func yieldPages(ctx context.Context, options ListOptions, fetch pageFunc, yield 
 		if next == "" {
 			return nil
 		}
-		// Detect a cycle of any length by remembering the token of page 1, then of page 2, 4, 8 and so on.
+		// Detect page tokens that repeat in a cycle of any length. Each token is compared with one saved token, which is replaced at
+		// pages 1, 2, 4, 8 and so on.
 		if next == token || next == earlierToken {
 			return fmt.Errorf("%w: the listing repeats the same pages in a loop", ErrUnsupported)
 		}

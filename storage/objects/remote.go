@@ -138,8 +138,8 @@ func (r *remote) GetRange(ctx context.Context, name string, offset, length int64
 	return content, size, err
 }
 
-// getRange may need two requests. If the object is replaced between them, the second response does not match the requested
-// range, and the attempt fails.
+// getRange reads a range of an object. It may need two requests: one for the object's size, and one for the bytes. If the object is
+// replaced between them, the second response does not match the requested range, and the attempt fails.
 func (r *remote) getRange(ctx context.Context, name string, offset, length int64) ([]byte, int64, error) {
 	wanted := Span{offset, length}
 	if offset < 0 && !r.about.Suffixes {

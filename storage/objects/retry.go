@@ -20,8 +20,8 @@ type RetryOptions struct {
 	// FirstWait is the upper bound of the first backoff, and the bound doubles with each retry. Each wait is random between zero
 	// and the bound, so that clients that failed together do not retry together.
 	FirstWait time.Duration
-	// ThrottleLimit is how long an operation is repeated while the store throttles it. Throttled attempts do not count against Attempts. Zero
-	// selects the default, 4 × Attempts × Timeout. With a negative limit, throttling counts like any other failure.
+	// ThrottleLimit is how long an operation keeps being retried while the store throttles it. Throttled attempts do not count
+	// against Attempts. Zero selects the default, 4 × Attempts × Timeout. With a negative limit, throttling counts like any other failure.
 	ThrottleLimit time.Duration
 }
 

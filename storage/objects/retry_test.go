@@ -55,7 +55,7 @@ func listed(ctx context.Context, t *testing.T, bucket objects.Bucket) string {
 	return strings.Join(names, " ")
 }
 
-// A versioned bucket returns empty pages where it has only delete markers. In this test, each page also fails once.
+// A versioned bucket returns empty pages for ranges of names that have only delete markers. In this test, each page also fails once.
 func TestS3ListResumesAtItsToken(t *testing.T) {
 	asked := make(chan string, 100)
 	failed := map[string]bool{}

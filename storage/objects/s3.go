@@ -19,7 +19,7 @@ type S3Options struct {
 	// Endpoint is HOST or HOST:PORT.
 	Endpoint string
 	Bucket   string
-	// Region is looked up if it is empty, which needs an additional permission.
+	// Region is the bucket's region. If it is empty, the client asks S3 for the region, and that request needs an additional permission.
 	Region string
 	// Insecure uses HTTP instead of HTTPS.
 	Insecure bool

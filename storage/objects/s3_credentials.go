@@ -10,8 +10,8 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 )
 
-// s3Credentials returns the first credential source that the options configure. If there is none, it returns a chain that
-// tries the environment, the user's files and the role, in that order.
+// s3Credentials returns the first credential source that the options configure. If there is none, it returns a chain that tries the
+// environment, the user's AWS files, and the IAM role of the pod or machine, in that order.
 func s3Credentials(options S3Options, role *s3Role) *credentials.Credentials {
 	switch {
 	case options.SignatureV2:

@@ -68,7 +68,7 @@ var s3Causes = map[string]Cause{
 	"SlowDownRead": CauseThrottled, "SlowDownWrite": CauseThrottled, // MinIO uses these two codes
 }
 
-// keyErrors are the error codes for credentials that have expired, or that are too new to have propagated.
+// keyErrors are the error codes for credentials that have expired, or that are so new that S3 does not know them yet.
 var keyErrors = map[string]bool{
 	"ExpiredToken": true, "ExpiredTokenException": true, "TokenRefreshRequired": true, "InvalidToken": true, "InvalidAccessKeyId": true,
 }

@@ -69,8 +69,8 @@ func always(fault objectstest.Fault) func(*http.Request) objectstest.Fault {
 	return first(1<<30, fault)
 }
 
-// Every third request fails, cycling through all kinds of fault, and retries must hide that. Conditional puts are exempt,
-// because they are not retried.
+// The proxy fails every third request, with each kind of fault in turn, and retries must hide these failures. The proxy never fails
+// a conditional put, because such puts are not retried.
 func TestFaultyS3IsABucket(t *testing.T) {
 	server := objectstest.StartS3(t)
 	objectstest.Run(t, func(t *testing.T) objects.Bucket {

@@ -22,9 +22,9 @@ const (
 	listHeadBytes = 1 << 10
 )
 
-// s3Validator is a transport that rejects responses that do not look like S3's. The client library treats any 404 as a missing
-// object, any page as an empty listing, and any 200 as success. Callers could then delete data that they wrongly consider
-// unneeded.
+// s3Validator is a transport that rejects responses that do not look like S3's. Without it, the client library would treat any 404
+// as a missing object, any web page as an empty listing, and any 200 as success. Callers could then delete data that they wrongly
+// consider unneeded.
 type s3Validator struct {
 	bucket string
 	next   http.RoundTripper
@@ -97,7 +97,7 @@ func s3ErrorCode(response *http.Response) (string, error) {
 	return said.Code, nil
 }
 
-// rest is a response body whose first bytes were already inspected and are replayed.
+// rest is a response body that has been partly read for inspection. It returns those first bytes again, and then the remaining ones.
 type rest struct {
 	io.Reader
 	io.Closer

@@ -44,9 +44,10 @@ type wantedPage struct {
 
 type wantedPageKey struct{}
 
-// singlePage is a transport that makes the client library fetch exactly one page, at a given page token. The library offers no
-// direct way: its iterator neither takes nor returns a token, and its token-based call takes no context. So the iterator is used,
-// and gets three responses: a fake empty page that points to the wanted token, the real page, and a fake empty last page.
+// singlePage is a transport that makes the client library fetch exactly one page of a listing, at a given page token. The library
+// offers no direct way: its iterator neither takes nor returns a token, and its token-based call takes no context. So listings use
+// the iterator, and this transport gives it three responses: a fake empty page that points to the wanted token, the real page, and a
+// fake empty last page.
 type singlePage struct{ next http.RoundTripper }
 
 func (s singlePage) RoundTrip(request *http.Request) (*http.Response, error) {

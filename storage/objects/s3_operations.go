@@ -63,7 +63,7 @@ func (s *S3) GetRange(ctx context.Context, name string, offset, length int64) ([
 	}
 	answer, err := s.get(ctx, name, wanted)
 	if invalidRange(err) {
-		// The object ends before the range, or is empty.
+		// The range starts past the end of the object, or the object is empty.
 		found, err := s.whole(ctx, name)
 		return []byte{}, found.Size, err
 	}

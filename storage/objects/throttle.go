@@ -10,11 +10,11 @@ import (
 	"time"
 )
 
-// longestThrottledWait caps the backoff for a store that throttles. Retry-After may ask for more.
+// longestThrottledWait caps the backoff for a store that throttles. The wait can still be longer if the store's Retry-After header asks for that.
 const longestThrottledWait = 10 * time.Second
 
-// retryAfter carries the header Retry-After from the transport to the attempt that made the request,
-// because the errors of the clouds' libraries drop it.
+// retryAfter passes the value of a response's Retry-After header from the HTTP transport to the retry logic. It is needed because
+// the errors that the cloud client libraries return do not include that header.
 type retryAfter struct{ wait atomic.Int64 }
 
 type retryAfterKey struct{}

@@ -14,8 +14,8 @@ import (
 const (
 	// tokenTimeout limits requests for credentials, because some libraries do not pass the context to them.
 	tokenTimeout = 10 * time.Second
-	// skewTolerated is the clock skew from which a rejection of the credentials is reported as a wrong clock. Object stores
-	// tolerate 15 minutes of skew, and token issuers tolerate less.
+	// If the store rejects the credentials while the local clock is off by skewTolerated or more, the clock is reported as the
+	// cause. Object stores tolerate 15 minutes of skew, and token issuers tolerate less.
 	skewTolerated = 5 * time.Minute
 )
 

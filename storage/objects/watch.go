@@ -25,7 +25,7 @@ type Watched struct {
 	asked chan struct{}
 
 	mu sync.Mutex
-	// The field began is when the running check started, or zero if none is running. The field ended is when the last check ended.
+	// These are the start time of the running check (zero if none is running), and the end time of the last check.
 	began, ended time.Time
 	fault        error
 	wasSlow      bool
@@ -116,7 +116,7 @@ func (w *Watched) Fault(ctx context.Context) error {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	// If the last check was slow too, its error (a lost connection, for example) is more informative than "slow".
+	// If the last completed check was slow too, return its error (a lost connection, for example), which says more than "slow".
 	if w.wasSlow {
 		return w.fault
 	}

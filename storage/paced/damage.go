@@ -21,7 +21,7 @@ func IsDamage(err error) bool {
 type Damage struct {
 	mu   sync.Mutex
 	path string
-	// The field compaction is set after a compaction failed on corrupt data. The field stalled is set while writes wait for compactions.
+	// d.compaction is set once a compaction has failed on corrupt data. d.stalled is set while writes are waiting for compactions.
 	compaction, stalled bool
 }
 
@@ -49,7 +49,7 @@ func (d *Damage) Stalled(reason string) {
 }
 
 // Check returns an error that names the corrupt file, as long as that file exists. Pebble cannot compact a corrupt file, so new
-// tables may pile up in the levels above it until writes stall forever. Once that has happened, blocksWrites is true.
+// tables may pile up in the levels above it until writes stall forever. The result blocksWrites is true once writes have stalled in this way.
 func (d *Damage) Check(files vfs.FS) (blocksWrites bool, err error) {
 	d.mu.Lock()
 	path, blocksWrites := d.path, d.compaction && d.stalled

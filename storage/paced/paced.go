@@ -56,8 +56,9 @@ func (f *FS) Hurry() { close(f.closed) }
 
 // Create creates a file. If the file is a table and background work is failing, Create first waits for the backoff.
 //
-// Before it creates one of Pebble's marker files, Create syncs the directory. Pebble writes a marker that names its new MANIFEST
-// file without such a sync, so a power loss could keep the marker but lose the MANIFEST (cockroachdb/pebble issue 5825).
+// Before it creates one of Pebble's marker files, Create syncs the directory. One such marker names the new MANIFEST file, but Pebble
+// does not sync the directory between creating the two files. So a power loss could keep the marker but lose the MANIFEST
+// (cockroachdb/pebble issue 5825).
 func (f *FS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if strings.HasPrefix(f.PathBase(name), "marker.") {
 		if err := f.syncDir(f.PathDir(name)); err != nil {

@@ -189,7 +189,8 @@ func (i *iterator) before(key []byte) (found, value []byte) {
 		if found != nil || i.writes == 0 {
 			return found, value
 		}
-		// Prev also returns nil at a page that this transaction emptied, so check whether an earlier row exists.
+		// A nil result does not prove that there is no earlier row: bbolt's Prev also returns nil at a page that this transaction
+		// has emptied. So check the bucket's first row.
 		if first, _ := i.bucket.Cursor().First(); first == nil || bytes.Compare(first, key) >= 0 {
 			return nil, nil
 		}
@@ -212,7 +213,7 @@ func (i *iterator) Key() []byte { return i.key }
 // ValueAndErr returns the value of the current row.
 func (i *iterator) ValueAndErr() ([]byte, error) { return i.value, nil }
 
-// Error always returns nil, because bbolt panics when it reads a corrupt file.
+// Error always returns nil. When bbolt reads a corrupt file, it panics instead of returning an error.
 func (i *iterator) Error() error { return nil }
 
 // Reset changes the iterator's bounds.

@@ -24,9 +24,9 @@ type Store interface {
 	Namespaces() ([]uint64, error)
 	// Drop removes all rows of a namespace, atomically. Sync makes it durable.
 	Drop(Namespace) error
-	// Replace replaces all rows of a namespace. The callback fill supplies the new rows in key order; if it fails, nothing
-	// changes. When the new rows are ready, Replace calls the callback swap with a function apply. The callback must call apply,
-	// which makes the rows visible. The change is durable when Replace returns.
+	// Replace replaces all rows of a namespace. The first callback (fill) supplies the new rows in key order; if it fails, nothing
+	// changes. When the new rows are ready, Replace calls the second callback (swap), and passes it a function that makes the rows
+	// visible. The second callback must call that function. The change is durable when Replace returns.
 	Replace(n Namespace, fill func(add func(key, value []byte) error) error, swap func(apply func() error) error) error
 	// Sync makes all earlier commits durable. It is never called concurrently with itself.
 	Sync() error

@@ -54,8 +54,9 @@ func (key listStart) Do(request *policy.Request) (*http.Response, error) {
 	return request.Next()
 }
 
-// startFrom returns a name at which the listing can start without missing an entry. The name may sort before options.After, because accounts
-// with a hierarchical namespace sort "/" before other characters. There, a listing that starts at "a-b" would miss "a/b".
+// startFrom returns a name at which the listing can start without missing an entry. That name may have to be earlier than
+// options.After, because Azure accounts with a hierarchical namespace sort "/" before other characters. In such an account, a
+// listing that starts at "a-b" would miss "a/b".
 func startFrom(options objects.ListOptions) string {
 	below, within := strings.CutPrefix(options.After, options.Prefix)
 	if low := strings.IndexFunc(below, func(r rune) bool { return r < '/' }); low >= 0 {

@@ -86,7 +86,7 @@ func (s *service) Read(ctx context.Context, name string, wanted objects.Span) (*
 func (s *service) Stat(ctx context.Context, name string) (objects.Attributes, error) {
 	found, err := rest.Attributes(s.call(ctx, rest.Call{Method: http.MethodHead, Path: rest.Path(name)}))
 	if rest.Status(err) != 0 {
-		// A HEAD response has no body with an error code, so get the reason with a one-byte read.
+		// The HEAD request failed, but its response has no body and so no error code. Get the error code with a one-byte read.
 		if why := rest.Done(s.Read(ctx, name, objects.Span{Length: 1})); why != nil && rest.Status(why) != http.StatusRequestedRangeNotSatisfiable {
 			err = why
 		}

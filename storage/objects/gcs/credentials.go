@@ -25,8 +25,8 @@ const scope = "https://www.googleapis.com/auth/cloud-platform"
 
 const credentialsBytesMax = 1 << 20
 
-// token searches for credentials in the same places as Google's clients, and repeats the search on every call. It avoids the
-// library's own search, which probes the metadata server only once: a new pod may not be able to reach that server yet.
+// token searches for credentials in the same places as Google's clients, and repeats the search on every call. It does not use the
+// search in Google's library, because that search probes the metadata server only once, and a new pod may not be able to reach the server yet.
 func (o Options) token(ctx context.Context, client *http.Client) (rest.Token, error) {
 	content := []byte(o.ServiceAccount)
 	if len(content) == 0 {

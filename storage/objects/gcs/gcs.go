@@ -58,7 +58,8 @@ func (s *service) Describe() objects.Description {
 
 func (s *service) objects() string { return "/storage/v1/b" + rest.Segment(s.bucket) + "/o" }
 
-// errUnexplained is a 404 response without a GCS error in JSON. Both a failed download and a proxy can produce it.
+// errUnexplained stands for a 404 response whose body is not a GCS error in JSON. Such a response may come from GCS itself, when a
+// download fails, or from a proxy.
 var errUnexplained = errors.New("status 404 without a GCS error body: is there a proxy, or another service, at the endpoint?")
 
 func (s *service) call(ctx context.Context, call rest.Call) (*http.Response, error) {

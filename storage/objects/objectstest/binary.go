@@ -30,8 +30,8 @@ const (
 var errNotThere = errors.New("the S3 server is not available")
 
 // Binary returns the path of the S3 server's binary. The binary is built once per version and kept in the user's cache directory.
-// Binary skips the test if the source cannot be downloaded, or if the tests run with -short. With both -short and -race, it skips
-// the test only if the binary has not been built yet.
+// Binary skips the test if the source cannot be downloaded. It also skips the test under -short, unless -race is set too and the
+// binary has already been built.
 func Binary(t testing.TB) string {
 	t.Helper()
 	slowtest.Skip(t)

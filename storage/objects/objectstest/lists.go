@@ -61,7 +61,7 @@ func expected(names []string, options objects.ListOptions) []string {
 	return slices.Compact(slices.Sorted(slices.Values(all)))
 }
 
-// listed has names that expose a wrong sort order, because "/" sorts after "-" and before letters.
+// These names reveal a listing that is sorted wrongly. They rely on "/" sorting after "-" and before letters.
 var listed = []string{
 	"a", "a-b", "a-c/c", "ab", "ac/c", "b/a-/x", "b/a/x", "b/a/y", "b/ab/x", "b/b", "b/c",
 	"dlq/10/anonymous/1/meta.pb", "dlq/10/anonymous/2/meta.pb", "dlq/10/t/3/meta.pb", "dlq/9-/x", "dlq/9/anonymous/4/meta.pb", "z",

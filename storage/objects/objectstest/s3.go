@@ -30,9 +30,9 @@ type Server struct {
 
 const startTimeout = 30 * time.Second
 
-// StartS3 starts an S3 server (versitygw) for the duration of a test, or skips the test if none is available; see Binary. The
-// server keeps metadata in a sidecar directory, because not all file systems have extended attributes, and without metadata it
-// ignores conditional puts.
+// StartS3 starts an S3 server (versitygw) for the duration of a test, or skips the test if none is available; see Binary. The server
+// needs a place for object metadata, or else it ignores the conditions of puts. It uses a separate (sidecar) directory for that,
+// because not all file systems have extended attributes.
 func StartS3(t testing.TB) *Server {
 	t.Helper()
 	binary := Binary(t)

@@ -33,7 +33,7 @@ func (m *mock) account(options azure.Options) azure.Options {
 	return options
 }
 
-// With this tenant, Azure's library does not contact any other host to validate the authority.
+// ownAuthority is an Azure tenant ID for which Azure's library contacts no other host to validate the authority (the token issuer).
 const ownAuthority = "adfs"
 
 var identities = map[string]struct {
@@ -100,8 +100,8 @@ func TestTokensComeLateAndAreRenewed(t *testing.T) {
 			}
 			m.issueFor(time.Hour)
 			if strings.HasPrefix(name, "azure") {
-				// Azure's library renews a token before it expires only if the token is at least 30 s old or was rejected. So let
-				// the store reject the token.
+				// Azure's library renews an unexpired token only if the token is at least 30 s old or was rejected. So make the
+				// store reject the token.
 				m.serve(inTurn(xmlError(401, "InvalidAuthenticationInfo", ""), reply(200, "x"), reply(200, "x")))
 			}
 			for range 2 {

@@ -69,8 +69,8 @@ func TestFaultsHaveTheirCauses(t *testing.T) {
 	}
 }
 
-// A response that does not come from the store must be an error, because callers act on "not found", empty listings and
-// successful writes.
+// A response that does not come from the store must give an error. If it were taken for "not found", an empty listing or a
+// successful write, callers would act on that false result.
 func TestOthersAnswersSayNothing(t *testing.T) {
 	m := newMock(t)
 	for kind, answer := range map[string]http.HandlerFunc{

@@ -103,8 +103,8 @@ func Foreign(response *http.Response) error {
 		response.StatusCode, response.Header.Get("Content-Type"))
 }
 
-// Send sends a request. It accepts a 2xx or 404 response only if the response has the header with the given name, which shows
-// that it came from the service. Errors omit the URL, because the URL may contain a signature.
+// Send sends a request. The last argument names a header that shows that a response came from the service. A 2xx or 404 response is
+// accepted only if it has that header. Errors omit the URL, because the URL may contain a signature.
 func Send(client *http.Client, request *http.Request, mark string) (*http.Response, error) {
 	response, err := client.Do(request)
 	if failed, ok := errors.AsType[*url.Error](err); ok {
@@ -138,8 +138,8 @@ func Missing(ctx context.Context, service objects.Service, name string, err erro
 	case err == nil:
 		return objects.ErrNotFound
 	case Status(err) == http.StatusForbidden:
-		// The missing permission is the one for listing. Format the error with %v instead of wrapping it: if the caller found an
-		// *objects.Answer inside, it would name the permission of the original operation instead.
+		// The listing was denied, so name the permission for listing. Format the error with %v instead of wrapping it. If the caller
+		// found an *objects.Answer inside, the caller would report the permission of the original operation as missing.
 		return objects.CauseDenied.Mark(fmt.Errorf("%w: %v; this needs %s", objects.ErrRefused, err, service.Describe().Permissions.List))
 	}
 	return err

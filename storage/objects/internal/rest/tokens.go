@@ -31,7 +31,7 @@ type Token struct {
 type Tokens struct {
 	fetch   func(context.Context) (Token, error)
 	current atomic.Pointer[Token]
-	// turn is a lock whose wait can be cancelled. It is held while a token is fetched, and guards the field failed.
+	// This channel serves as a lock, so that waiting for the lock can be cancelled. It is held while a token is fetched, and guards t.failed.
 	turn   chan struct{}
 	failed time.Time
 }
