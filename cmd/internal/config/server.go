@@ -1,3 +1,11 @@
+// Package config reads the settings of the server commands: defaults, then a YAML file, then flags, each overriding the one before.
+//
+//	settings ─┬─► flags and help
+//	          ├─► YAML in (strict keys, also Pyroscope's; ${ENV} in values)
+//	          └─► YAML out (-print-config; can be fed back)
+//
+// Each command has one table of settings. That table drives the flags, the YAML input and the YAML output, so all three always
+// know the same settings. The commands share the rows that they have in common.
 package config
 
 import (
