@@ -36,7 +36,8 @@ func (s *site) advised() []string {
 	return slices.Compact(slices.Sorted(slices.Values(lines)))
 }
 
-// wantAdviceAccepted waits until doctor advises a certain command, and all commands that it advises succeed.
+// wantAdviceAccepted waits until doctor advises a command that matches the pattern, and until all commands that doctor advises
+// succeed.
 func (s *site) wantAdviceAccepted(pattern string) {
 	s.t.Helper()
 	last := ""

@@ -61,7 +61,8 @@ func (s *site) wantRestored(from ...string) {
 	mustSkerry(s.t, "inspect", "check", "-data-dir", dir)
 }
 
-// slowPins runs a hook once, after a backup has pinned the state of one group and before it pins the next.
+// slowPins runs a hook once in the middle of a backup: after the backup has pinned (frozen for reading) the state of one group, and
+// before it pins the next group's state.
 type slowPins struct {
 	backup.Node
 	first   uint64
@@ -102,7 +103,8 @@ func TestBackupsAreConsistent(t *testing.T) {
 			s.wantRestored(b.Name())
 		}
 	}
-	// If a range moves after one group's state is pinned and before the other's is, it appears in both states or in neither.
+	// Move a range after the backup has pinned one group's state, but before it pins the other group's. Depending on the direction
+	// of the move, the range then appears in both states or in neither.
 	for range 2 {
 		r := must(clusterv1.NewMap(s.layout())).Lookup(clusterv1.BlockPoint("a", objectShard))
 		b, _, err := s.take(s.store("backups"), &slowPins{s.s.admin, 2, true, func() {
@@ -259,7 +261,7 @@ func TestScheduledBackupsToAFolder(t *testing.T) {
 	if written := must(os.ReadDir(place)); len(written) > 0 {
 		t.Errorf("the node wrote %v to its own disk", written)
 	}
-	// A manual backup into the folder confirms that it is now the right one.
+	// A manual backup into the folder tells the cluster that this folder is now the right place for backups.
 	s.says(0, "saved", "backup", "-to", place)
 	s.says(0, "done|nothing to do", "settings", "set", "backup-every=1s")
 	soon(t, "the schedule goes on", func() bool { return s.layout().GetCluster().GetBackup().GetId() != before.GetId() })
@@ -281,7 +283,7 @@ func TestScheduledBackupsToAFolder(t *testing.T) {
 	wantExit(t, 0, "cluster +"+s.layout().GetCluster().GetClusterId(), "backup", "show", place)
 }
 
-// lossyNode performs a number of restore steps, and drops the response to the last one.
+// lossyNode passes on a given number of restore calls, and drops the response to the last of them.
 type lossyNode struct {
 	nodev1.NodeServiceClient
 	left *atomic.Int64

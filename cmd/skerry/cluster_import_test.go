@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/migrate/pyroscopedb/pyroscopedbtest"
 )
 
-// An import continues while a node with leaders is down. The admin API may be at another address than Pyroscope's API.
+// An import continues while a node that was leading groups is down. The admin API may be at another address than Pyroscope's API.
 func TestImportIntoCluster(t *testing.T) {
 	dirs := t.TempDir()
 	nodes, addresses := make([]*process, 3), make([]string, 3)

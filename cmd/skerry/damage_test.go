@@ -31,7 +31,8 @@ func changeStore(dataDir string, group uint64, change func(*kv.DB) error) {
 	must(0, errors.Join(change(must(engine.DB(group))), engine.Close()))
 }
 
-// blockIndexShard makes adding a segment fail, as a bug would. It stores a plain row under the name that the segment's index shard needs.
+// blockIndexShard makes adding a segment fail, as a bug would. To do so, it stores a plain row under the name that the segment's
+// index shard will need, so that the index shard cannot be created.
 func blockIndexShard(t *testing.T, dataDir string, group uint64, segment *metastorev1.BlockMeta) {
 	key := index.KeyOf(parseID(t, segment), "", segment.GetShard())
 	name := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, key.Point), key.Partition)
@@ -146,7 +147,8 @@ func TestBadEntryStopsOnlyItsGroup(t *testing.T) {
 	if !strings.Contains(metrics, `skerry_group_replica_stopped{block="`+bad.GetId()) {
 		t.Error("no metric names the block")
 	}
-	// After a crash a replica may not know that the entry is committed, and waits for a leader that never comes.
+	// After a crash, a replica may not know that the bad log entry is committed. That replica then waits for a leader, but no leader
+	// is ever elected.
 	crashed := s.nodes[(stopped+1)%3]
 	crashed.kill()
 	crashed.start()
@@ -174,7 +176,7 @@ func TestBadEntryStopsOnlyItsGroup(t *testing.T) {
 	s.awaitReady()
 	rebuild(1)
 
-	// The recovery has not copied the bad row, so the cause is gone.
+	// The recovery has not copied the bad row that made adding the block fail, so a retry now succeeds.
 	s.says(0, "", "dlq", "retry", rejected)
 	soon(t, "the block to be added", func() bool {
 		return slices.ContainsFunc(s.blocksOf("a"), func(b *metastorev1.BlockMeta) bool { return b.GetId() == bad.GetId() })

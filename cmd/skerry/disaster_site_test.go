@@ -27,7 +27,8 @@ type site struct {
 	nodes []*process
 	// addr is the address of the node that commands and queries are sent to.
 	addr string
-	// These fields track the acknowledged segments, and the compacted sources whose objects await deletion.
+	// The field segments counts the acknowledged segments. The field compacted lists the source blocks of completed compaction jobs,
+	// whose objects await deletion.
 	segments  int
 	compacted []*metastorev1.BlockMeta
 	// token is the highest job token that a worker has received.

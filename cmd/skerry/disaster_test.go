@@ -22,8 +22,8 @@ func wantExit(t *testing.T, code int, pattern string, args ...string) {
 	}
 }
 
-// moveOn compacts and deletes blocks that an older state of the cluster still lists. It leaves one job whose result is written but
-// not reported.
+// moveOn compacts and deletes blocks, so that an older state of the cluster, such as a backup, lists blocks that no longer exist. It
+// leaves one job whose result is written to the bucket but not reported to the cluster.
 func (s *site) moveOn() (late []*metastorev1.CompactionJobStatusUpdate) {
 	s.push(170)
 	s.compactAll()
@@ -89,7 +89,8 @@ func disasterOfAllDisks(t *testing.T) {
 	wantExit(t, 0, "(?s)does not supersede .* created without -take-over.*compaction is running",
 		s.takingOver("init", "-nodes", s.addresses(), "-restore", s.path("backups"))...)
 
-	// Lose all nodes again. This time a single command does the whole restore, and it is given the node's other port.
+	// Lose all nodes again. This time a single command does the whole restore, and it is given the node's public port instead of the
+	// port of the node API.
 	router.kill()
 	s.lose(0, 1, 2)
 	s.nodes[0].start()
@@ -146,7 +147,7 @@ func disasterOfTwoNodes(t *testing.T) {
 	}
 }
 
-// One group is restored to an older state, while the groups that it exchanges transfers with keep their current state.
+// One group is restored to an older state. The other groups, with which it exchanges transfers of blocks, keep their current state.
 func TestDisasterOfAGroup(t *testing.T) {
 	t.Parallel()
 	for side, tenant := range map[string]string{"stream": "", "tenant": "a"} {
@@ -236,7 +237,7 @@ func TestReplicaThatDiffersIsReplaced(t *testing.T) {
 	before := s.layout().GetGroups()[1].GetReplicas()
 	spoil(0, "partitions")
 	spoil(2, "stream-timeline")
-	for range 2 { // check twice, to detect a wrong replacement of a replica after the first check
+	for range 2 { // the second round would show if the first check had wrongly caused a replica to be replaced
 		s.says(1, "DIFFER", "check", "replicas")
 	}
 	s.says(1, "no majority agrees", "doctor")

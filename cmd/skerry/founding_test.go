@@ -238,8 +238,8 @@ func TestInitReachesNobody(t *testing.T) {
 	}
 }
 
-// A node may take longer to create its replicas than to respond to Hello. If it times out, init must report it as busy, not as
-// unreachable.
+// A node may take longer to create its replicas than to respond to Hello. If the call that creates the replicas times out, skerry
+// init must report the node as busy, not as unreachable.
 func TestInitOfABusyNode(t *testing.T) {
 	busy := routertest.StartWaitingNode(t, nil)
 	busy.Slow = time.Hour

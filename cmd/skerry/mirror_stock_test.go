@@ -110,7 +110,8 @@ func (m *stockMetastore) GetBlockMetadata(ctx context.Context, request *metastor
 	return response, err
 }
 
-// QueryMetadata misses blocks that were made more than a day after the end of the query's range.
+// QueryMetadata imitates a gap in Pyroscope's queries: it omits blocks that were created more than a day after the end of the
+// query's time range.
 func (m *stockMetastore) QueryMetadata(ctx context.Context, request *metastorev1.QueryMetadataRequest) (*metastorev1.QueryMetadataResponse, error) {
 	response, err := m.store.QueryMetadata(ctx, request)
 	if err != nil {

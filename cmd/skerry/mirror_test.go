@@ -129,7 +129,7 @@ func (c *runningCommand) says(text string) {
 	soon(c.t, text, func() bool { return strings.Contains(c.output.String(), text) })
 }
 
-// passes waits for a full pass that began after the call.
+// The method passes waits until the mirror has completed a full pass that began after this method was called.
 func (c *runningCommand) passes() {
 	c.t.Helper()
 	count := func() int { return strings.Count(c.output.String(), "full pass in") }
@@ -220,7 +220,8 @@ func TestMirrorToSkerry(t *testing.T) {
 	s.stock.lookupsLeft.Store(1 << 40)
 	s.stock.leader.Store(1)
 
-	// Queries of the source return neither of these two blocks: the first has an unlisted tenant, and the second has late data.
+	// Queries of the source return neither of the next two blocks. The first belongs to a tenant that the source does not list yet,
+	// and the second has data that arrived days late.
 	s.add(old, s.segment(0, "new"))
 	s.add(old, s.segment(72*time.Hour, "a"))
 	mirror := s.start("mirror")
@@ -228,7 +229,8 @@ func TestMirrorToSkerry(t *testing.T) {
 	s.wantSameIndex()
 	s.start("mirror", "-from", s.skerry.conn.Target(), "-to", s.stock.addresses).exits(1, "-from and -to are swapped")
 
-	// Writers use both sides. Skerry stores their segments, but runs no jobs, dead letter recovery or retention.
+	// Writers add segments to both metastores. Skerry stores the segments that it gets, but runs no compaction jobs, dead letter
+	// recovery or retention.
 	onSkerry := s.fillJob(s.skerry)
 	takenByOld := s.segment(0, "a")
 	letter := s.deadLetter(takenByOld)

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// doctor reports the router's open ports even though the router redirects it to a node.
+// skerry doctor reports the router's open ports, even though the router redirects the command's calls to a node.
 func TestDoctorReportsOpenPorts(t *testing.T) {
 	t.Parallel()
 	offLoopback(t, func(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// A decommissioned node can be configured to rejoin as a new node, as a pod with a persistent volume needs. It must not rejoin
-// after a mere restart of its process.
+// A decommissioned node can be configured to rejoin as a new node. A pod with a persistent volume needs that. But the node must not
+// rejoin after a mere restart of its process.
 func TestRemovedNodeJoinsAgain(t *testing.T) {
 	first := newNode(t, t.TempDir(), 51)
 	first.args[0] = "serve"

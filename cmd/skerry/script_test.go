@@ -15,9 +15,9 @@ func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"skerry": main, "fleet-worker": fleetWorkerMain})
 }
 
-// TestScripts runs the real binary as a child process against fake routers. Each script gets its own router at $ADDR. At $LONE the
-// directory does not respond, $OLD has no cluster commands, $WELL has no findings, and $HOSTILE has tenant names with shell
-// metacharacters.
+// TestScripts runs the real binary as a child process against fake routers. Each script gets its own router at $ADDR. Further
+// variables hold the addresses of special routers: at $LONE the directory does not respond, $OLD does not serve the cluster
+// commands, $WELL gives skerry doctor no findings, and $HOSTILE has tenant names with shell metacharacters.
 func TestScripts(t *testing.T) {
 	slowtest.Skip(t)
 	testscript.Run(t, testscript.Params{

@@ -110,8 +110,8 @@ func blocksIn(t *testing.T, s *serverProcess, like *metastorev1.BlockMeta, block
 	return answer.GetBlocks()
 }
 
-// An import copies every block, including real ones, unchanged and exactly once. It reports damaged rows, and keeps pending
-// deletions without adding any. A second import changes nothing.
+// An import copies every block, including blocks from a real Pyroscope, unchanged and exactly once. It reports damaged rows. It
+// carries over the source's pending deletions, and creates no further ones. A second import changes nothing.
 func TestImport(t *testing.T) {
 	s := startServe(t, t.TempDir())
 	real := readBlocks(t, "../../proto/testdata/blocks/*.pb")
@@ -230,8 +230,8 @@ func TestImport(t *testing.T) {
 	}
 }
 
-// Blocks that were in jobs of the old metastore are planned again. Its workers' reports about those jobs are ignored, whatever
-// their names and tokens.
+// Blocks that were in compaction jobs of the old metastore are planned again. If workers of the old metastore report on those jobs,
+// the reports are ignored, whatever job names and tokens they carry.
 func TestImportForgetsJobs(t *testing.T) {
 	s := startServe(t, t.TempDir())
 	var segments []*metastorev1.BlockMeta
@@ -289,7 +289,7 @@ func TestImportForgetsJobs(t *testing.T) {
 	}
 }
 
-// An import can be repeated after it, or the server, was killed in the middle.
+// An import can be repeated after the import command or the server was killed halfway through.
 func TestImportSurvivesKills(t *testing.T) {
 	dir := t.TempDir()
 	var blocks []*metastorev1.BlockMeta

@@ -181,8 +181,8 @@ func TestRebuildLeavesTheDeletedAlone(t *testing.T) {
 	}
 }
 
-// liveBlocks returns the i-th copy of the real blocks. Each level of each copy gets its own shards, so that no block looks like the
-// result of compacting another.
+// liveBlocks returns copy number i of the blocks from a real Pyroscope. Each combination of copy and compaction level gets its own
+// shard numbers, so that no block looks like the result of compacting another.
 func liveBlocks(t *testing.T, i uint32) []*metastorev1.BlockMeta {
 	t.Helper()
 	blocks := readBlocks(t, *blockFiles)

@@ -39,7 +39,7 @@ func (s *serverProcess) await(what string, met func() bool) {
 	}
 }
 
-// A mistyped period removes nothing. Retention waits for an approval, and then removes only what was approved.
+// A mistyped retention period removes nothing. Retention waits for an approval, and then removes only what was approved.
 func TestServeAsksBeforeRetentionLeaps(t *testing.T) {
 	dir := t.TempDir()
 	args := []string{"-groups", "1", "-metastore.index.cleanup-interval", "1s", "-retention-period"}
@@ -56,8 +56,8 @@ func TestServeAsksBeforeRetentionLeaps(t *testing.T) {
 	if left := s.blocksHeld(); before == 0 || left != before {
 		t.Fatalf("%d blocks of %d are left", left, before)
 	}
-	// The cluster takes over its bucket some time after a client has added a block. Wait for the take-over before restarting, because the
-	// cluster remembers the take-over across a restart, but not that a client has added a block.
+	// The cluster takes over its bucket some time after a client has added a block. Wait for the take-over before restarting: a
+	// completed take-over survives a restart, but the cluster forgets that a client has added a block.
 	eventuallySaid(t, "WARNING: objects: objects-unset", "doctor", "-addr", address)
 	s.stop()
 

@@ -17,8 +17,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// livingMetastore simulates the metastore that is being replaced. It accepts blocks, but fails some attempts. It recovers dead
-// letters as Pyroscope does, by adding and then deleting them.
+// livingMetastore simulates the metastore that is being replaced. It accepts blocks, but fails some attempts to add one. It recovers
+// a dead letter as Pyroscope does: it adds the block, and then deletes the dead letter.
 type livingMetastore struct {
 	bucket objects.Bucket
 

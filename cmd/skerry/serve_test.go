@@ -185,7 +185,8 @@ func TestServeHTTP(t *testing.T) {
 	}
 }
 
-// Each of these starts must fail with one line on standard error and exit code 1, and must change nothing.
+// Each case starts a server that must refuse to run. The server must write one line to standard error, exit with code 1, and change
+// nothing.
 func TestServeRefusals(t *testing.T) {
 	running := t.TempDir()
 	s := startServe(t, running)

@@ -95,7 +95,7 @@ func TestInspect(t *testing.T) {
 	s.stop()
 }
 
-// findShard returns the group and the bucket that hold the first segments.
+// findShard returns the group, and the path of the bucket within that group's store, that hold the first index shard of segments.
 func findShard(t *testing.T, tree string) (group, bucket string) {
 	t.Helper()
 	for line := range strings.Lines(tree) {
