@@ -20,8 +20,8 @@ func ignoreDamage(err error) error {
 	return err
 }
 
-// add sends the source's blocks to the cluster. The parameter "there" says that the cluster already has some of them. In that
-// case add first looks up which are missing, because a lookup costs less than a Raft log entry that changes nothing.
+// add sends the source's blocks to the cluster. If the boolean parameter is true, the cluster already has some of these blocks. In
+// that case add first looks up which blocks are missing, because a lookup costs less than a Raft log entry that changes nothing.
 func (i *Import) add(ctx context.Context, there bool) error {
 	progress, mu := i.step("add", i.report.Source.Blocks), sync.Mutex{}
 	report := &i.report.Blocks

@@ -19,7 +19,7 @@ type list struct {
 	place  pyroscopedb.Place
 	tenant string
 	ids    []string
-	// blocks holds the encoded metadata, and sums holds its checksums.
+	// The field blocks holds the encoded metadata of each block, and the field sums holds each block's checksum.
 	blocks [][]byte
 	sums   []uint64
 }

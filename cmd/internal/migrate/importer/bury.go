@@ -56,9 +56,10 @@ func (i *Import) importTombstones(ctx context.Context) error {
 	return nil
 }
 
-// settled returns an error while blocks are in transfer to their tenants' groups. Those groups do not know the blocks yet, so
-// they could accept a tombstone for the blocks' objects. A block cancels such a tombstone when it arrives. But if the tombstone
-// delay has passed by then, the block's object has already been deleted.
+// settled returns an error while blocks are still being transferred to their tenants' groups. Tombstones must not be imported until
+// then: a tenant's group does not know those blocks yet, so it could accept a tombstone that covers their objects. When such a block
+// arrives, the group cancels the tombstone. But if the tombstone's deletion delay has passed by then, the block's object has already
+// been deleted.
 func (i *Import) settled(ctx context.Context, request *adminv1.TransferStatusRequest, options ...grpc.CallOption) (*adminv1.TransferStatusResponse, error) {
 	answer, err := i.cluster.Admin.TransferStatus(ctx, request, options...)
 	if err != nil {
@@ -72,9 +73,9 @@ func (i *Import) settled(ctx context.Context, request *adminv1.TransferStatusReq
 	return answer, silent(answer.GetGroups())
 }
 
-// unsafe returns the reason why a shard tombstone must not be imported, or "". Such a tombstone deletes all of the shard's
-// objects up to the end of its partition. The cluster itself protects the blocks that it has indexed. But a damaged row of the
-// source also stands for a block, and only the importer knows about those rows.
+// unsafe returns the reason why a shard tombstone must not be imported, or "". Such a tombstone deletes all of the shard's objects
+// up to the end of its partition. The cluster itself protects the objects of blocks that it has indexed. But a damaged row of the
+// source also stands for a block whose object must stay, and only the importer knows about damaged rows.
 func (i *Import) unsafe(shard *metastorev1.ShardTombstone) string {
 	if shard == nil {
 		return ""

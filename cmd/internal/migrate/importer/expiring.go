@@ -106,7 +106,7 @@ func (i *Import) countExpired(ctx context.Context, periods *nodev1.RetentionPeri
 		if ctx.Err() != nil {
 			break
 		}
-		if err == nil { // the survey has reported the damage
+		if err == nil { // skip a damaged shard: the import's first step has already reported it
 			blocks += i.expiredIn(shard, e)
 			progress.add(1)
 		}
@@ -124,7 +124,7 @@ func (i *Import) expiredIn(shard *pyroscopedb.Shard, e expiry) (blocks uint64) {
 		ended := time.UnixMilli(max(block.GetMaxTime(), closed.UnixMilli()))
 		tenants := []string{block.TenantName()}
 		if block.TenantName() == "" && len(block.GetDatasets()) > 0 {
-			tenants = nil // a segment stays as long as any of its tenants keeps data
+			tenants = nil // a segment is kept until the data of all its tenants has expired
 			for _, dataset := range block.GetDatasets() {
 				tenants = append(tenants, block.StringAt(dataset.GetTenant()))
 			}

@@ -149,7 +149,8 @@ func (i *Import) paused(ctx context.Context) error {
 		return err
 	}
 	if n := len(i.report.PausedBefore); n > 0 {
-		// The importer cannot tell whether an operator or a killed import paused these groups.
+		// These groups were already paused. The importer cannot tell whether an operator paused them, or an earlier import that was
+		// killed.
 		i.options.Note(fmt.Sprintf("compaction stays paused in %d groups, as it was before the import: "+
 			"if an interrupted import paused it, run: skerry compaction resume", n))
 	}

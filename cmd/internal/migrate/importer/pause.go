@@ -27,7 +27,7 @@ func (i *Import) pause(ctx context.Context) error {
 			running = append(running, group.GetGroupId())
 		}
 	}
-	i.report.PausedHere = running // set first, because a failed call may still have paused them
+	i.report.PausedHere = running // set before the call, which may pause these groups even if it returns an error
 	return i.control(ctx, nodev1.ControlCompactionRequest_ACTION_PAUSE, "pause compaction")
 }
 

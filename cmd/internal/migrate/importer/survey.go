@@ -23,11 +23,11 @@ type buried struct {
 	id ulid.ULID
 }
 
-// survey holds the facts about the whole source that later steps need.
+// survey holds the facts that the import's first step collects about the whole source, for use by the later steps.
 type survey struct {
 	// buried holds the blocks that have a tombstone.
 	buried map[buried]struct{}
-	// oldest is the start of the oldest partition in which each tenant and shard has rows, including damaged rows.
+	// oldest maps each tenant and shard to the start time of the oldest partition in which it has rows, including damaged rows.
 	oldest map[owner]time.Time
 	// unknown is set if a BoltDB bucket has a damaged name, so that its content could not be read.
 	unknown bool

@@ -107,8 +107,8 @@ func (i *Import) compareList(ctx context.Context, l *list) (tally, error) {
 }
 
 // checkBefore reports whether the cluster already has some of the source's blocks. Unless Options.Merge is set, it fails if the
-// cluster has any other blocks. Those may have been compacted from the blocks of an earlier import, and importing the same blocks
-// again would duplicate the data.
+// cluster has blocks that the source does not have. Such blocks may be compaction results of blocks from an earlier import, so
+// importing the source again would duplicate their data.
 func (i *Import) checkBefore(ctx context.Context) (bool, error) {
 	held, err := i.blocksHeld(ctx)
 	if err != nil || held == 0 {

@@ -15,16 +15,16 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Outcome is the result of sending one query to both sides.
+// Outcome is the result of sending the same query to both metastores, the source and the target.
 type Outcome string
 
 // These are the outcomes, from best to worst. A query gets the worst outcome of its blocks.
 const (
 	// Equal responses have the same blocks, datasets and label values.
 	Equal Outcome = "equal"
-	// Lagging responses differ in blocks that one index had and the other did not, until the mirror copied the change.
+	// Lagging means that the responses differed only because the mirror had not yet copied a change from one index to the other.
 	Lagging Outcome = "lag"
-	// Late responses differ in data that arrived more than a day late. Pyroscope's queries miss such data.
+	// Late means that the responses differ in data that arrived more than a day late. Pyroscope's queries miss such data.
 	Late Outcome = "late_data"
 	// Different responses differ in any other way.
 	Different Outcome = "different"
@@ -34,7 +34,8 @@ const (
 var Outcomes = []Outcome{Equal, Lagging, Late, Different}
 
 const (
-	// lateAfter is how far outside a query's time range Pyroscope looks for blocks, going by the timestamp in their ids.
+	// lateAfter is how far outside a query's time range Pyroscope looks for blocks. Pyroscope compares the range with the timestamp
+	// in each block's id.
 	lateAfter = 24 * time.Hour
 	// latenciesKept is the number of recent queries from which percentiles are computed.
 	latenciesKept = 10_000
@@ -230,7 +231,8 @@ func labelValues(ctx context.Context, side *Side, request *metastorev1.QueryMeta
 	return slices.Compact(sets), err
 }
 
-// explain reconciles the blocks that only one side has listed, and repeats the query. A difference that disappears was only lag.
+// explain classifies a difference between the two metastores' responses. It runs the mirror's copying step for the blocks that only
+// one metastore has listed, and then repeats the query. If the difference disappears, the mirror was only lagging.
 func (c *comparison) explain(ctx context.Context, request *metastorev1.QueryMetadataRequest, only blocks) (Outcome, string, error) {
 	m, differing := c.mirror, suspects{}
 	for id, block := range only {

@@ -28,11 +28,12 @@ const (
 	rejectionsNoted = 20
 )
 
-// suspects are the ids of blocks about which the two sides may disagree.
+// suspects holds the ids of blocks that may be in only one of the two metastores, or may differ between them.
 type suspects map[place][]string
 
-// reconcile looks the suspects up on both sides, and makes the target agree with the source. The parameter segments lists segment
-// ids that the source is known to have. They are saved in the state object first, in one write instead of one write per shard.
+// reconcile looks the given blocks up in both metastores, and makes the target agree with the source. The last parameter lists ids
+// of segments that the source is known to have. reconcile first saves these ids in the mirror's state object, which takes one write
+// instead of one write per shard.
 func (m *Mirror) reconcile(ctx context.Context, all suspects, segments []string) error {
 	if len(all) == 0 {
 		return nil
@@ -107,7 +108,8 @@ func (m *Mirror) add(ctx context.Context, at place, all []*metastorev1.BlockMeta
 	if len(all) == 0 {
 		return nil
 	}
-	// Record the source's activity before the add, because the add may take effect even if it returns an error.
+	// Record that the source has received new blocks. Do so before adding them to the target, because that call may take effect even
+	// if it returns an error.
 	m.noteActivity(all)
 	send := m.addToStock
 	if m.toSkerry() {

@@ -15,8 +15,9 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Finish takes over from a running mirror, and follows the source until its clients have left. Then it verifies the target and
-// makes it the bucket's owner. It returns the operator's next step. It can be run again after an error.
+// Finish takes over from a running mirror, and keeps copying until the source's clients have left. Then it verifies the target and
+// makes the target the bucket's owner. It returns a text that tells the operator what to do next. It can be run again after an
+// error.
 func (m *Mirror) Finish(ctx context.Context) (next string, err error) {
 	if err := m.start(ctx, true); err != nil {
 		return "", err
@@ -53,7 +54,8 @@ func (m *Mirror) activity() (segment, result time.Time) {
 	return m.lastSegment, m.lastResult
 }
 
-// awaitQuiet waits until the source has had no new block for Options.Quiet. Only time that successful passes have covered counts.
+// awaitQuiet waits until the source has had no new block for Options.Quiet. The quiet period counts only up to the start of the last
+// successful pass over the newest blocks, because the mirror does not know what has happened since.
 func (m *Mirror) awaitQuiet(ctx context.Context, since time.Time) error {
 	var noted time.Time
 	for {
@@ -89,8 +91,9 @@ func (m *Mirror) verify(ctx context.Context) (time.Time, error) {
 		}
 		started, before := time.Now(), m.Totals()
 		if m.toSkerry() {
-			// Add the segments of all dead letters now. Otherwise the old metastore could recover one after the pass, and Skerry
-			// could miss its segment, which may be of any age.
+			// Add the segments of all dead letters to Skerry now. Otherwise the old metastore could recover a dead letter after this
+			// pass. Skerry could then miss that segment, because the final scan of the bucket covers only recent segments, and a
+			// dead letter may be of any age.
 			if err := m.addObjects(ctx, blockobject.DeadLetterPrefix, blockobject.ParseDeadLetter, time.Time{}); err != nil {
 				return time.Time{}, err
 			}
@@ -101,8 +104,9 @@ func (m *Mirror) verify(ctx context.Context) (time.Time, error) {
 		if rejected := m.Totals().Rejected - before.Rejected; rejected > 0 {
 			return time.Time{}, fmt.Errorf("%s did not accept some blocks of the source, as listed above: fix the cause, and run the command again", m.target)
 		}
-		// New segments in Pyroscope's metastore do not count as a change, because it may recover dead letters until it stops. New
-		// segments in Skerry do count, because Skerry recovers no dead letters during a mirror.
+		// New segments in Pyroscope's metastore do not count as a change of the source, because that metastore may recover dead
+		// letters until it stops. If Skerry is the source, new segments do count, because Skerry recovers no dead letters during a
+		// mirror.
 		segment, result := m.activity()
 		if result.Before(started) && (m.toSkerry() || segment.Before(started)) {
 			return started, nil
@@ -121,8 +125,9 @@ func (m *Mirror) awaitStop(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			// Backdate the time by half of Options.Quiet. That leaves one half for a writer that is slow to write its dead
-			// letter, and the other half for clock skew.
+			// Record a verification time that is earlier than the start of the pass by half of Options.Quiet. That splits the quiet
+			// period into two margins: one half for a writer that is slow to write its dead letter, and the other half for clock
+			// skew.
 			if err := m.setVerified(ctx, started.Add(-m.options.Quiet/2)); err != nil {
 				return err
 			}
@@ -167,8 +172,8 @@ func (m *Mirror) watchStop(ctx context.Context) (bool, error) {
 	return true, ctx.Err()
 }
 
-// addObjects lists the objects below a prefix. Each name refers to a segment, which addObjects adds to Skerry. It reads each
-// segment's metadata from the footer of the segment's object. Segments whose id is older than the given time are skipped.
+// addObjects adds to Skerry the segments that the object names below a prefix refer to. It reads each segment's metadata from the
+// footer of the segment's own object. It skips a segment if the timestamp in its id is before the parameter "since".
 func (m *Mirror) addObjects(ctx context.Context, prefix string, parse func(string) (blockobject.Location, bool), since time.Time) error {
 	wanted := suspects{}
 	for entry, err := range m.options.Bucket.List(ctx, objects.ListOptions{Prefix: prefix}) {

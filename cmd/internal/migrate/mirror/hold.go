@@ -67,7 +67,8 @@ func (m *Mirror) stopCompaction(ctx context.Context) error {
 			if job.GetInProgress() && time.Since(started) < m.options.Quiet {
 				continue
 			}
-			// The job may have ended meanwhile. If the call fails for another reason, the job is listed again.
+			// Tolerate an error here for a while: the job may have ended meanwhile. If it has not, the next poll lists the job
+			// again.
 			err = m.control(ctx, &adminv1.ControlCompactionRequest{Action: nodev1.ControlCompactionRequest_ACTION_CANCEL_JOB, Job: job.GetName()})
 			if err != nil && time.Since(started) > m.options.Quiet+m.skerry.timeout {
 				return err

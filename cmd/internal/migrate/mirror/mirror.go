@@ -24,7 +24,7 @@ type Options struct {
 	FullInterval time.Duration
 	// Rate limits how many blocks per second a full pass reads from the source. 0 means no limit.
 	Rate float64
-	// Quiet is how long a metastore must be inactive before the mirror assumes that its clients have left.
+	// Quiet is how long a metastore must be inactive before the mirror assumes that the metastore's clients have left.
 	Quiet time.Duration
 	// Compare is the pause between two queries that are sent to both sides. 0 sends none.
 	Compare time.Duration
@@ -43,13 +43,13 @@ type Mirror struct {
 	metrics       *metrics
 	comparison    *comparison
 
-	// copying is locked while blocks are looked up and copied. Otherwise one pass could add a segment just after another pass has
-	// found that the segment was compacted, and has dropped it from the mirror's state.
+	// copying is locked while blocks are looked up and copied. Without the lock, one pass could find that the source has compacted a
+	// segment and drop the segment from the mirror's state, just before another pass adds that segment to the target.
 	copying sync.Mutex
 
 	mu     sync.Mutex
 	totals Totals
-	// lastSegment and lastResult are when the mirror last copied a segment and a compaction result.
+	// lastSegment is when the mirror last copied a segment, and lastResult is when it last copied a compaction result.
 	lastSegment, lastResult time.Time
 	// current is the start time of the last successful pass over the newest blocks.
 	current time.Time

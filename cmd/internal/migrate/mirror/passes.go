@@ -14,12 +14,14 @@ import (
 )
 
 const (
-	// recentOverlap is how far a pass over the newest blocks reaches back before the start of the previous pass. The overlap is
-	// needed because a profile's timestamp is the start of its collection, typically 15 s before the profile arrives.
+	// recentOverlap is how far each pass over the newest blocks overlaps the previous one: its time range starts this long before
+	// the previous pass began. The overlap is needed because a profile's timestamp is the start of its collection, typically 15 s
+	// before the profile arrives.
 	recentOverlap = 45 * time.Second
-	// recentMax limits how far such a pass reaches back after failures. A full pass copies the rest.
+	// recentMax limits how far into the past a pass over the newest blocks reaches after earlier passes have failed. A full pass
+	// copies anything older.
 	recentMax = 10 * time.Minute
-	// recentAhead allows for writers whose clocks are ahead.
+	// recentAhead is how far into the future a pass over the newest blocks reaches, to allow for writers whose clocks are ahead.
 	recentAhead = 10 * time.Minute
 	// tenantsMaxAge is how long passes over the newest blocks cache the list of tenants. Pyroscope scans its whole index to build
 	// that list.
@@ -42,8 +44,8 @@ type window struct {
 	from, to int64
 }
 
-// sync makes the target agree with the source within a window. It splits the window if a response is too large. The callback
-// listed is called for each block that the source returns.
+// sync makes the target agree with the source within a window. It splits the window if a response is too large. It calls the given
+// callback for each block that the source returns.
 func (m *Mirror) sync(ctx context.Context, w window, listed func(*metastorev1.BlockMeta)) error {
 	request := &metastorev1.QueryMetadataRequest{TenantId: w.tenants, StartTime: w.from, EndTime: w.to, Query: "{}"}
 	inSource, err := m.source.query(ctx, request)
@@ -97,8 +99,8 @@ func (w window) halves() (first, second window, divisible bool) {
 	return first, second, w.span() > uint64(minWindow.Milliseconds())
 }
 
-// allTenants lists the tenants of both sides. Pyroscope lists a tenant only after its first compaction, and Skerry as soon as
-// one segment has data of it.
+// allTenants lists the tenants of both metastores. Pyroscope lists a tenant only after the tenant's first compaction, whereas Skerry
+// lists a tenant as soon as one segment has its data.
 func (m *Mirror) allTenants(ctx context.Context) ([]string, error) {
 	inSource, err := m.source.listTenants(ctx)
 	if err != nil {
@@ -206,7 +208,8 @@ func (p *fullPass) progress(format string, args ...any) {
 	}
 }
 
-// pace enforces Options.Rate. It sleeps until enough time has passed since the given start for the given number of blocks.
+// pace enforces Options.Rate. It sleeps until the given number of blocks, divided by the time since the given start, is within that
+// rate.
 func (p *fullPass) pace(ctx context.Context, since time.Time, blocks int) error {
 	if p.mirror.options.Rate == 0 {
 		return ctx.Err()
@@ -214,7 +217,8 @@ func (p *fullPass) pace(ctx context.Context, since time.Time, blocks int) error 
 	return sleep(ctx, time.Duration(float64(blocks)/p.mirror.options.Rate*float64(time.Second))-time.Since(since))
 }
 
-// dataRange returns the time window in which either side has data of a tenant. If neither has any, from is greater than to.
+// dataRange returns the time window in which either metastore has data of a tenant. If neither has any, the window is empty: its
+// start is after its end.
 func (m *Mirror) dataRange(ctx context.Context, tenant string) (window, error) {
 	w := window{tenants: []string{tenant}, from: math.MaxInt64, to: math.MinInt64}
 	for _, side := range []*Side{m.source, m.target} {

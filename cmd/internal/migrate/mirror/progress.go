@@ -10,7 +10,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// progressBytes is how much of the state object is read for the progress. It covers everything before the list of segments.
+// progressBytes is how many bytes of the state object ReadProgress reads. That covers all fields before the list of segments.
 const progressBytes = 4 << 10
 
 // Progress is what a mirror stores about itself for the status page.

@@ -64,8 +64,8 @@ func (f failover) Invoke(ctx context.Context, method string, request, response a
 		if code == codes.Unavailable || code == codes.DeadlineExceeded {
 			f.preferred.CompareAndSwap(replica, (replica+1)%int64(len(f.conns)))
 		}
-		// AddBlock is not retried here, because Pyroscope queues a block for compaction twice if it is added twice. A later pass
-		// looks the block up, and adds it again only if it is missing.
+		// AddBlock is not retried here, because Pyroscope queues a block for compaction twice if the block is added twice. Instead,
+		// a later pass looks the block up, and adds it again only if it is missing.
 		again := (code == codes.Unavailable || code == codes.Aborted) && !strings.HasSuffix(method, "/AddBlock")
 		if !again || time.Since(started) > f.timeout {
 			return &callError{side: f.name, method: method[strings.LastIndex(method, "/")+1:], status: status.Convert(err)}
@@ -105,7 +105,8 @@ func (s *Side) stopped(ctx context.Context) bool {
 		limited, cancel := context.WithTimeout(ctx, s.timeout)
 		_, err := raftnode.NewRaftNodeServiceClient(conn).NodeInfo(limited, &raftnode.NodeInfoRequest{})
 		cancel()
-		// A replica answers NodeInfo without asking the other replicas, so these codes can only mean that the connection failed.
+		// A replica answers NodeInfo without asking the other replicas, so Unavailable and DeadlineExceeded can only mean that the
+		// connection failed.
 		code := status.Code(err)
 		if code != codes.Unavailable && code != codes.DeadlineExceeded {
 			return false

@@ -116,7 +116,7 @@ func (m *Mirror) begin(ctx context.Context, cluster string, earlierOwner []byte)
 		err = m.awaitHold(ctx, record.ID)
 	}
 	if err == nil || isFatal(err) {
-		return err // after a fatal error, the records belong to another mirror
+		return err // undo nothing after a fatal error: the state object and the owner record belong to another mirror
 	}
 	undo, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()

@@ -51,8 +51,8 @@ type stateRecord struct {
 	Writes    uint64 `json:"writes"`
 	// CommitIndex is the highest Raft index that Pyroscope's metastore has reported.
 	CommitIndex uint64 `json:"commit_index"`
-	// Verified is the time that "skerry mirror finish" records once the target has all blocks of the source. No segment created
-	// after this time was compacted.
+	// Verified is a time that "skerry mirror finish" records once the target has all blocks of the source. The source has not
+	// compacted any segment that was created after this time.
 	Verified time.Time `json:"verified,omitzero"`
 	// Finished is set when a switch back to Pyroscope's metastore is complete.
 	Finished bool     `json:"finished,omitempty"`

@@ -124,7 +124,8 @@ func (d *DB) view(fn func(*bbolt.Tx) error) error {
 	return guarded(func() error { return d.bolt.View(fn) })
 }
 
-// callerPanic wraps a panic in the caller's callback, so that the function guarded does not mistake it for file corruption.
+// callerPanic wraps a panic in the caller's callback, so that guarded(), which recovers panics, does not mistake it for file
+// corruption.
 type callerPanic struct{ value any }
 
 // shielded wraps a callback, so that its panics propagate instead of being reported as file corruption.

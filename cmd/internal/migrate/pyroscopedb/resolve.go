@@ -14,10 +14,11 @@ var errRow = errors.New("damaged row")
 // creator, then each dataset's tenant, name and labels. It is not safe for concurrent use.
 type resolver struct {
 	table *stringTable
-	// first maps each index in the shard's string table to the lowest index that holds the same string. The two differ only in a
-	// damaged table, because an intact one has no duplicates.
+	// The field first maps each index in the shard's string table to the lowest index that holds the same string. The two indexes
+	// differ only in a damaged table, because an intact table has no duplicates.
 	first []int32
-	// own maps an index from r.first to the index in the current block's string table, or to 0 if the block has not used the string yet.
+	// The field own maps a string's lowest index in the shard's table (see r.first) to its index in the current block's table. The
+	// entry is 0 if the block has not used the string yet.
 	own  []int32
 	used []int32
 }

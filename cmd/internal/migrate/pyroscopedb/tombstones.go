@@ -16,8 +16,8 @@ import (
 // the job's plan holds the only copy.
 const planTombstones protowire.Number = 6
 
-// Tombstones yields all pending tombstones, including those attached to jobs. Each is either a block tombstone or a shard
-// tombstone; a row with both is yielded as two. For a damaged row it yields a *DamageError, and continues.
+// Tombstones yields all pending tombstones, including those attached to jobs. Each result is either a block tombstone or a shard
+// tombstone, so a row that holds both kinds gives two results. For a damaged row it yields a *DamageError, and continues.
 func (d *DB) Tombstones() iter.Seq2[*metastorev1.Tombstones, error] {
 	return func(yield func(*metastorev1.Tombstones, error) bool) {
 		yield = shielded(yield)

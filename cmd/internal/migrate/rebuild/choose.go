@@ -13,15 +13,15 @@ type suspect struct {
 	parts []part
 }
 
-// part is a subset of a block's profiles that are all held by the same set of other blocks.
+// part is a subset of one block's profiles. All profiles in a part have copies in exactly the same other blocks.
 type part struct {
 	profiles int
 	in       []*object
 }
 
-// madeOfOthers reports whether all of a block's profiles are also in other blocks, some of which have a lower level. The next
-// compaction job over those other blocks may produce a block with this block's id. So this block must not be removed. It also
-// must not count as a copy that allows removing the other blocks.
+// madeOfOthers reports whether the suspect appears to be compacted from other blocks: all its profiles are also in other blocks, and
+// some of those have a lower level. The next compaction job over those blocks may produce a block with the suspect's id, so the
+// suspect must not be removed. Nor may it count as a copy that allows removing the other blocks.
 func (s *suspect) madeOfOthers() bool {
 	lower := false
 	for _, p := range s.parts {
@@ -33,7 +33,8 @@ func (s *suspect) madeOfOthers() bool {
 	return lower
 }
 
-// share returns the number of the block's profiles, how many of them are also in blocks that are not marked as gone, and those blocks.
+// share returns three results: the number of the block's profiles, how many of these profiles have a copy in another block, and the
+// blocks that hold those copies. Blocks that are marked as gone do not count.
 func (s *suspect) share(gone map[*object]bool) (profiles, elsewhere int, in []*object) {
 	holders := map[*object]bool{}
 	for _, p := range s.parts {
@@ -51,9 +52,11 @@ func (s *suspect) share(gone map[*object]bool) (profiles, elsewhere int, in []*o
 
 // choose marks duplicate blocks as gone, one at a time, until no remaining block is fully contained in others.
 //
-// Blocks that hold unique profiles must stay. Each time, choose drops the block that has the largest fraction of its profiles in
-// such blocks. So if two series of jobs compacted the same segments, all results of one series are dropped. Keeping some results
-// of each series would leave duplicates wherever the two meet. In a tie, the earlier suspect is dropped.
+// A block must stay if it holds a profile that no other block has. In each step, choose drops the block that has the largest
+// fraction of its profiles in blocks that must stay. In a tie, it drops the suspect that comes first in the list.
+//
+// As a result, if two series of jobs compacted the same segments, all results of one series are dropped. Keeping some results of
+// each series would leave duplicate profiles wherever a result of one series borders on a result of the other.
 func choose(suspects []*suspect, gone map[*object]bool) {
 	byObject := map[*object]*suspect{}
 	for _, s := range suspects {
@@ -91,8 +94,8 @@ func choose(suspects []*suspect, gone map[*object]bool) {
 			return
 		}
 		gone[suspects[best].object] = true
-		// Blocks that shared profiles with the dropped block may now hold the only copy of them. That changes the scores of all
-		// blocks that share profiles with those blocks.
+		// A neighbour of the dropped block (a block that shared profiles with it) may now hold the only copy of those profiles. That
+		// changes the score of every block that shares profiles with such a neighbour.
 		changed := map[*suspect]bool{}
 		for _, near := range suspects[best].neighbours(byObject) {
 			stays[near.object] = near.alone(gone)

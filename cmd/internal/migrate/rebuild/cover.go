@@ -60,7 +60,7 @@ func (c cover) coversDataset(o *object, dataset *metastorev1.Dataset) bool {
 	return false
 }
 
-// over yields the datasets of higher-level blocks that cover one dataset of a block.
+// The method over takes one dataset of a block, and yields the datasets of higher-level blocks that cover it.
 func (c cover) over(o *object, dataset *metastorev1.Dataset) iter.Seq[span] {
 	return func(yield func(span) bool) {
 		made := o.location.ID.Time()
@@ -78,8 +78,9 @@ func (c cover) over(o *object, dataset *metastorev1.Dataset) iter.Seq[span] {
 	}
 }
 
-// sourceOf returns the block that appears to be the oldest compaction source of the given block, or nil. Such a source has the
-// same timestamp in its id, is one level lower, and has a dataset whose time range lies within that of the given block's dataset.
+// sourceOf returns the block that appears to be the oldest compaction source of the given block, or nil. Such a source has the same
+// timestamp in its id as the given block, and is one level lower. It also has a dataset whose time range lies within the time range
+// of the same dataset in the given block.
 func (c cover) sourceOf(o *object) *object {
 	if o.block.CompactionLevel == 0 {
 		return nil

@@ -20,13 +20,14 @@ type Leftover struct {
 	Bytes        uint64
 }
 
-// findLeftovers gives the verdict Superfluous to the objects that are proven leftovers, and reports them. The earlier verdicts
-// only select the candidates. Those verdicts prove nothing, because they rely on time ranges, and on blocks that are not in the
-// index.
+// findLeftovers gives the verdict Superfluous to the objects that are proven leftovers, and reports them. The verdicts that the
+// objects already have only select the candidates. Those verdicts are no proof that an object can be deleted, because they rely on
+// time ranges, and on blocks that are not in the index.
 func (r *run) findLeftovers(ctx context.Context, all []*object, found []*judged) error {
 	p := &proof{run: r, indexed: newCover(filter(all, func(o *object) bool { return o.indexed })), keepReasons: map[*object]string{}}
 	var candidates []*judged
-	// Compare the datasets of each name in time order, so that the profile ids of each indexed block are read only once.
+	// Group the candidates' datasets by tenant and name. Each group is then compared in time order, so that the profile ids of each
+	// indexed block are read only once.
 	datasets := map[datasetKey][]span{}
 	for _, j := range found {
 		if j.indexed || j.verdict != Compacted && j.verdict != Unfinished && j.verdict != Repeated {
@@ -106,8 +107,8 @@ func (p *proof) examine(ctx context.Context, datasets []span) error {
 	return nil
 }
 
-// compare returns the reason why a candidate dataset's object must stay, or "" if the holders (the indexed datasets that overlap
-// it in time) have all its profiles. The map known caches the holders' profile ids.
+// compare returns the reason why the object of a candidate dataset must stay. It returns "" if all of the dataset's profiles are in
+// the holders, which are the indexed datasets that overlap it in time. The parameter "known" caches the holders' profile ids.
 func (p *proof) compare(ctx context.Context, candidate span, holders []span, known map[*metastorev1.Dataset][]profileids.ID) (string, error) {
 	own, err := p.profiles(ctx, candidate.of, candidate.dataset)
 	if err != nil {

@@ -22,7 +22,7 @@ import (
 
 // Index is the part of a cluster's API that looks up and adds blocks.
 type Index interface {
-	// Lookup returns those of the given blocks that are indexed, in any order. tenant is empty for segments. It is called with at
+	// Lookup returns those of the given blocks that are indexed, in any order. The tenant is empty for segments. Callers pass at
 	// most LookupMax ids.
 	Lookup(ctx context.Context, tenant string, shard uint32, ids []string) ([]*metastorev1.BlockMeta, error)
 	// Add adds a block, unless the block is already indexed or has a tombstone.
@@ -95,14 +95,14 @@ const (
 	// Repeated objects hold only profiles that are also in other indexed or missing blocks, because another job compacted the
 	// same data.
 	Repeated Verdict = "repeated"
-	// Overlapping objects share some of their profiles with other blocks. An unindexed object is skipped if it shares most of
-	// them, and the operator must decide.
+	// Overlapping objects share some of their profiles with other blocks. If an unindexed object shares most of its profiles, it is
+	// not added, and the operator must decide whether to add it.
 	Overlapping Verdict = "overlapping"
 	// Young objects are skipped, because their writers may still add them.
 	Young Verdict = "young"
 	// Gone objects were deleted during the run.
 	Gone Verdict = "gone"
-	// Tombstoned objects are due for deletion: the cluster has a tombstone for them, or ignored their add.
+	// Tombstoned objects are due for deletion: the cluster has a tombstone for them, or has ignored the request to add them.
 	Tombstoned Verdict = "tombstoned"
 	// Quarantined objects are skipped, because an earlier attempt to add them made a replica stop.
 	Quarantined Verdict = "quarantined"
@@ -215,9 +215,9 @@ type object struct {
 	// block is the metadata from the index or, for an unindexed object, from its footer. It is nil if there is none.
 	block   *metastorev1.BlockMeta
 	indexed bool
-	// These fields are used after a restore. The holders are the higher-level blocks that contain this block's profiles. The flag
-	// succeeded means that the holders contain all of its profiles, so they are its successors. The flag unfinished marks the
-	// result of a failed job.
+	// These fields are used after a restore. The field holders lists the higher-level blocks that contain profiles of this block.
+	// The field succeeded is true if those blocks together contain all its profiles, and so are its successors. The field unfinished
+	// is true if this block is the result of a failed job.
 	holders               []*object
 	succeeded, unfinished bool
 	// judged is set once the object has a verdict.
