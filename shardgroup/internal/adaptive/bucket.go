@@ -15,7 +15,7 @@ import (
 const (
 	rulesName = "adaptive_placement/placement_rules.binpb"
 	statsName = "adaptive_placement/placement_stats.binpb"
-	// maxObjectBytes is far above the size that the limits on rates and rules allow.
+	// maxObjectBytes is far above the largest size that a placement object can reach, given the limits on the number of rates and rules.
 	maxObjectBytes = 256 << 20
 	readTimeout    = 30 * time.Second
 )

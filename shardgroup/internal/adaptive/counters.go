@@ -21,8 +21,8 @@ const (
 	// about 30 MB, not counting the names.
 	maxCounters       = 100_000
 	maxTenantCounters = maxCounters / 4
-	// maxNameBytes limits the size of one counter's names, and maxNamesBytes the total for all counters. The names that Pyroscope
-	// generates are shorter than 1 KiB.
+	// maxNameBytes limits the combined size of the tenant, dataset and owner names of one counter. maxNamesBytes limits the total size
+	// of these names in all counters. The names that Pyroscope generates are shorter than 1 KiB.
 	maxNameBytes, maxNamesBytes = 2 << 10, 32 << 20
 	// A counter is dropped once it has been idle for forgetAfter. If there is no room for a new counter, the shorter giveWayAfter applies.
 	forgetAfter, giveWayAfter = 15 * time.Minute, time.Minute
@@ -31,7 +31,8 @@ const (
 	// oldAfter is the age beyond which a segment is not counted. Such a segment is being restored, or its writer's clock is wrong, so
 	// it says nothing about the current load.
 	oldAfter = 5 * time.Minute
-	// pageCounters and pageBytes limit one page. The last counter of a page may exceed the byte limit.
+	// pageCounters and pageBytes limit one page of counters that is sent to the manager. The last counter may take the page over the
+	// byte limit.
 	pageCounters, pageBytes = 10_000, 2 << 20
 )
 
@@ -47,7 +48,7 @@ type Counters struct {
 
 	mu       sync.Mutex
 	counters map[adaptive.Key]*counter
-	// order has the counters, sorted by number.
+	// order lists the counters, sorted by the sequence number that each got when it was created.
 	order   []*counter
 	tenants map[string]int
 	names   int // total size of all names, in bytes
@@ -70,8 +71,8 @@ func NewCounters(process string, now func() time.Time, metrics *Metrics) *Counte
 	}
 }
 
-// Sample holds the names and sizes that are counted for a block. It does not keep the decoded block in memory, because the queues of
-// pending AddBlock calls account only for a block's encoded size.
+// Sample holds the dataset names and sizes that are counted for a block. It does not refer to the decoded block, which would keep that
+// block in memory: the queues of pending AddBlock calls account only for a block's encoded size.
 type Sample struct {
 	shard    uint32
 	owner    string
@@ -83,8 +84,8 @@ type sampled struct {
 	bytes        uint64
 }
 
-// Sample returns the data to count if the block turns out to be new, or nil if there is none. Only segments are counted, because
-// compacted blocks do not come from distributors.
+// Sample extracts from a block the data that Count needs if the block turns out to be new. It returns nil if there is nothing to
+// count. Only segments are counted, because compacted blocks do not come from distributors.
 func (c *Counters) Sample(block *metastorev1.BlockMeta) *Sample {
 	if c == nil || block.GetCompactionLevel() != 0 || block.GetShard() == 0 {
 		return nil

@@ -149,8 +149,8 @@ func TestCountersPages(t *testing.T) {
 	}
 }
 
-// An unlimited number of names neither exhausts memory nor locks out new services forever. A counter that is dropped and created again
-// gets a new number.
+// However many dataset names arrive, the counters do not exhaust memory, and new services are not locked out forever. A counter that
+// is dropped and created again gets a new sequence number.
 func TestCountersAreBounded(t *testing.T) {
 	c, clock := newTestCounters("p")
 	c.max, c.maxTenant = 8, 3

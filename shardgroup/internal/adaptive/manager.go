@@ -40,7 +40,7 @@ type Manager struct {
 	node    string
 	log     *zap.Logger
 	metrics *Metrics
-	// clock is a monotonic clock. since is the time at which the manager started.
+	// The field clock reads a monotonic clock. The field since is the time at which the manager started.
 	clock func() planner.Time
 	since planner.Time
 
@@ -49,7 +49,7 @@ type Manager struct {
 	stats      *adaptive.Statistics
 	ruler      *adaptive.Ruler // nil until the bucket has been read
 	created    planner.Time    // created_at of the objects; never decreases, even if the nodes' clocks differ
-	dropped    [2]uint64       // numbers of dropped rates and dropped rules that were already added to the metric
+	dropped    [2]uint64       // how many dropped rates and how many dropped rules the metric already includes
 	lastLogged string          // text of the last logged error
 	sampled    planner.Time    // when a counter last grew; 0 for never
 

@@ -607,8 +607,8 @@ func TestGatheringIsWholeOrNothing(t *testing.T) {
 	}
 }
 
-// pagedCluster implements only the methods that the Cluster interface had in the first release. Implementations in other programs may
-// do the same.
+// pagedCluster implements only the methods that the Cluster interface had in the first release. Other programs that implement the
+// interface may also have only these methods.
 type pagedCluster struct {
 	pages map[uint64]*nodev1.PlacementSamplesResponse
 }

@@ -80,7 +80,7 @@ func (m *Metrics) Watch(counters *Counters) { m.counters.Store(counters) }
 func (m *Metrics) show(manager *Manager) { m.manager.Store(manager) }
 func (m *Metrics) hide(manager *Manager) { m.manager.CompareAndSwap(manager, nil) }
 
-// state collects the gauges at scrape time, so that no series of an earlier manager remain.
+// state computes the gauges at scrape time, so that their series disappear when a manager stops.
 type state struct{ *Metrics }
 
 func (s state) Describe(descs chan<- *prometheus.Desc) {

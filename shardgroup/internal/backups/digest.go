@@ -12,7 +12,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// digestPiece is the number of bytes that a digest reads between two pauses.
+// digestPiece is the number of bytes that a digest computation reads between two pauses.
 const digestPiece = 256 << 10
 
 // digest is the state of the node's current or most recent digest computation.
@@ -25,7 +25,8 @@ type digest struct {
 	state *nodev1.DigestReplicaResponse
 }
 
-// Replica is the part of a Raft replica that a digest needs: it signals when a mark entry is applied, and handles read errors.
+// Replica is the part of a Raft replica that a digest computation needs. It handles read errors, and signals when it has applied a
+// mark entry: the log entry at which all replicas compute their digests.
 type Replica interface {
 	AwaitMark(mark []byte, reached func(index uint64, state *kv.Tx)) error
 	CheckRead(error) error
@@ -82,7 +83,7 @@ func (s *Scans) sum(d *digest, replica Replica, state *kv.Tx) {
 		}
 		rest()
 		return d.life.Err()
-	}, func(err error) { _ = replica.CheckRead(err) }) // the error is dropped because the digest will differ anyway
+	}, func(err error) { _ = replica.CheckRead(err) }) // the result is ignored, because a read error makes the digest differ anyway
 	rest()
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -18,7 +18,7 @@ func (b *Backups) RestoreGroup(ctx context.Context, request *nodev1.RestoreGroup
 }
 
 func (b *Backups) restoreGroup(ctx context.Context, request *nodev1.RestoreGroupRequest, progress *raftlogv1.RestoreProgress) error {
-	if b.options.Disk.RoomForBlocks() != nil { // not retryable: a step sent through another replica would fill this disk too
+	if b.options.Disk.RoomForBlocks() != nil { // not retryable: retrying through another replica would still write to this disk
 		return fmt.Errorf("%w: the disk is almost full: free some space, or use a larger disk", fault.ErrUnwanted)
 	}
 	g, err := b.options.Groups.Data(request.GetGroupId())

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// pinTimeout limits the time for groups to confirm their leaders. pinsAtOnce limits how many groups do so in parallel.
+	// pinTimeout limits how long Pin waits for groups to confirm their leaders. pinsAtOnce limits how many groups it pins in parallel.
 	pinTimeout = 3 * time.Second
 	pinsAtOnce = 64
 )
@@ -76,7 +76,7 @@ func (b *Backups) pin(ctx context.Context, request *nodev1.PinRequest, group, re
 		return nil, err
 	}
 	if log := b.options.Host.Log(); log != nil && request.GetStale() {
-		last, _ := log.Last(group, replica) // the state is useful even without a log
+		last, _ := log.Last(group, replica) // ignore the error: the pinned state is useful even without a Raft log
 		pinned.Unapplied = last - min(last, pinned.GetApplied())
 	}
 	pinned.LagUnknown = group != clusterv1.DirectoryGroup // the directory's log time does not lag

@@ -63,7 +63,7 @@ func (s *Scans) Close() {
 func (s *Scans) worked(ctx context.Context, kind string, bytes int, took time.Duration) {
 	s.metrics.bytes.WithLabelValues(kind).Add(float64(bytes))
 	s.metrics.seconds.WithLabelValues(kind).Add(took.Seconds())
-	// Cap the duration, because work that took longer than the cap was mostly waiting for something else.
+	// Cap the duration from which the pause is computed. Work that took longer than the cap was mostly waiting for something else.
 	loops.Pause(ctx, time.Duration(s.rest()*float64(min(took, 100*time.Millisecond))))
 }
 

@@ -32,7 +32,8 @@ type session struct {
 	reading *tables
 }
 
-// Keep starts or renews a session. If hold is true, the node pauses the delivery of transfers for at most holdMax.
+// Keep starts or renews a backup session. If the parameter hold is true, the node pauses the delivery of block transfers between
+// groups, for at most holdMax.
 func (s *Scans) Keep(id string, hold bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -32,12 +32,12 @@ type tables struct {
 	marks bool
 	next  func() (*raftlogv1.Saved, error, bool)
 	stop  func()
-	// ahead is the first item of the next table.
+	// The field ahead is an item that has already been read, and will be the first item of the next table.
 	ahead *raftlogv1.Saved
 	// err is the error that ended the scan. It is kept so that a failed scan does not look complete.
 	err error
 
-	// made counts the tables produced so far. table is the latest table, or nil after the end of the scan.
+	// The field made counts the tables produced so far. The field table is the latest one, or nil after the end of the scan.
 	made    uint64
 	table   *nodev1.Table
 	encoded []byte
@@ -87,8 +87,9 @@ func (t *tables) advance() (err error) {
 	return nil
 }
 
-// period returns the time period of an item; all items of one table have the same period. It is the partition for index rows, and the
-// hour of the last change for rows of replaced blocks. The tables of past periods do not change, so backups share them.
+// period returns the time period of an item; all items of one table have the same period. The period of an index row is its partition.
+// The period of a row about a replaced block is the hour in which the row last changed. The tables of past periods do not change, so
+// backups share them.
 func period(item *raftlogv1.Saved) uint64 {
 	if row := item.GetReplaced(); row != nil {
 		return uint64(row.GetChangedAt() / int64(time.Hour))

@@ -25,7 +25,7 @@ const (
 	Tolerance = 10 * time.Second
 	// freshness is how long a clock comparison stays valid. It is long enough to cover periods in which the directory has no leader.
 	freshness = time.Minute
-	// slowest is the longest heartbeat round trip that is precise enough to compare clocks.
+	// slowest is the longest round trip that a heartbeat may take and still be used to compare clocks. A longer one is too imprecise.
 	slowest = 2 * time.Second
 	// Slew limits how fast steady time is corrected towards the majority's clock: by at most 1/Slew of the elapsed time. So a clock
 	// jump that lasts only seconds has almost no effect.
@@ -36,9 +36,9 @@ const (
 type Clock struct {
 	// The function now returns the current time. Differences between its results are accurate even if the wall clock jumps.
 	now func() time.Time
-	// off returns an offset that is added to the wall clock, for tests.
+	// The function off returns an offset that is added to the wall clock, for tests.
 	off func() time.Duration
-	// alone reports whether the cluster has no other node.
+	// The function alone reports whether the cluster has no other node.
 	alone   func() bool
 	started time.Time
 
@@ -98,7 +98,7 @@ func (c *Clock) Compare(sent time.Time, answer *nodev1.ClockReference) {
 	defer c.mu.Unlock()
 	c.follow(now) // advance steady time using the previous comparison
 	c.run(now)
-	defer c.learn(now, answer.GetRunning()) // deferred, so that it uses the result of this comparison
+	defer c.learn(now, answer.GetRunning()) // deferred, so that learn sees the result of the current clock comparison
 	if answer == nil {
 		c.reference, c.outcome, c.compared = 0, nobody, reading{at: now}
 		return
@@ -237,8 +237,8 @@ func (c *Clock) follow(now time.Time) int64 {
 	return next
 }
 
-// goal returns the time towards which steady time is corrected: the majority's clock. If each node used its own clock instead, log
-// time would jump at each change of leader by the skew between the two nodes.
+// goal returns the time towards which steady time is corrected: the majority's clock. If each node used its own clock instead, every
+// change of leader would make log time jump by the clock skew between the old and the new leader.
 func (c *Clock) goal(now time.Time) (int64, bool) {
 	switch verdict, ahead := c.judge(now); verdict {
 	case nodev1.ClockReport_VERDICT_AGREES, nodev1.ClockReport_VERDICT_WRONG:

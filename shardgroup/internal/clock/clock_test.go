@@ -183,7 +183,7 @@ func TestLogTimeNeitherJumpsNorStops(t *testing.T) {
 	}
 }
 
-// If log time is ahead of the clocks, which could happen in the first release, it continues from its current value.
+// The first release could leave log time ahead of the wall clocks. Such a log time continues from its current value.
 func TestLogTimeGoesOnFromWhereItIs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(1)

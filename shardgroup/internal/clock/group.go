@@ -2,14 +2,15 @@ package clock
 
 import "time"
 
-// Group provides a group's log time, which is stamped on entries and used for planning. Data groups take it from running time. The
-// directory takes it from steady time, because people read the timestamps in its records. If the timestamp of the group's last entry
-// is later than that time, log time continues from the timestamp.
+// Group provides a group's log time, which is stamped on entries and used for planning. The log time of a data group follows running
+// time. The log time of the directory follows steady time, because people read the timestamps in its records. (The package comment
+// explains both.) If the group's last entry has a later timestamp than the time being followed, log time continues from that
+// timestamp.
 type Group struct {
 	clock     *Clock
 	directory bool
 
-	// The clock's lock guards the rest.
+	// The mutex of the Clock guards the remaining fields.
 
 	// led is true while the replica knows a leader.
 	led bool
@@ -18,7 +19,7 @@ type Group struct {
 	// wasLed is true if the replica has ever lost a leader. The field lag is the value of Clock.Lag when that last happened.
 	wasLed bool
 	lag    time.Duration
-	// nanos is the log time that was last computed. The field passed is the value of the elapsed-time counter at that moment.
+	// The field nanos is the log time that was last computed. The field passed is the elapsed time as measured at that computation.
 	nanos  int64
 	passed time.Duration
 }
@@ -48,8 +49,8 @@ func (g *Group) Led(led bool) {
 	}
 }
 
-// Lag returns how far the group's log time was behind the wall clock when the replica last knew a leader. Unlike Clock.Lag, it
-// excludes the time since then. known is false if the replica has had no leader since it started.
+// Lag returns how far the group's log time was behind the wall clock when the replica last knew a leader. Unlike Clock.Lag, it does
+// not grow while the replica has no leader. The second result is false if the replica has had no leader since it started.
 func (g *Group) Lag() (lag time.Duration, known bool) {
 	c := g.clock
 	c.mu.Lock()

@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// stepsMax bounds the steps that a clock remembers.
+// stepsMax limits the number of wall clock jumps that a Clock remembers.
 const stepsMax = 64
 
 // step is a jump of the wall clock relative to the monotonic clock.
 type step struct {
-	// The wall clock when the step was noticed, in Unix nanoseconds.
+	// The field landed is the wall clock time at which the jump was noticed, in Unix nanoseconds.
 	landed int64
 	// offset is the value of Clock.offset after the step.
 	offset time.Duration
@@ -28,14 +28,14 @@ func (c *Clock) noticeStep(now time.Time) time.Duration {
 	if (offset - c.steps[len(c.steps)-1].offset).Abs() <= Tolerance {
 		return offset
 	}
-	// If a forward jump is only partly undone, record what remains under the time of the original jump. It must not look like a new
-	// jump, because the original jump may have been approved long ago.
+	// If a forward jump is only partly undone, record the remaining offset with the timestamp of the original jump. The remainder must
+	// not look like a new jump, because the original jump may have been approved long ago.
 	landed := c.wall(now)
 	if cut := slices.IndexFunc(c.steps, func(s step) bool { return s.offset > offset }); cut >= 0 {
 		landed, c.steps = min(landed, c.steps[cut].landed), c.steps[:cut]
 	}
 	if len(c.steps) == stepsMax {
-		// Drop an old step. That is safe, because it can only make a later jump appear larger.
+		// Forget an old jump. That is safe, because forgetting it can only make a later jump appear larger.
 		c.steps = slices.Delete(c.steps, 1, 2)
 	}
 	c.steps = append(c.steps, step{landed: landed, offset: offset})

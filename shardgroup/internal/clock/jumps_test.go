@@ -42,7 +42,7 @@ func TestJumpsAreMeasured(t *testing.T) {
 		want("a small step back after an approved jump", approved, 0)
 		set(0)
 
-		// Real time passes the time to which the clock once jumped. That old jump was undone, and must not hide a new jump.
+		// Wait until real time is past the time to which the clock jumped earlier. That jump was undone, and must not hide a new jump.
 		time.Sleep(40 * day)
 		right = set(0)
 		for i := range 3 * stepsMax {

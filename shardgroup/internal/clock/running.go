@@ -9,7 +9,7 @@ const CatchUp = 100
 // timestamps of those groups' last entries, and pauses while none of the node's data groups has a leader. So neither downtime nor a
 // wrong wall clock at startup advances it.
 type running struct {
-	// Unix nanoseconds; 0 until the node learns of a log time.
+	// nanos is the running time in Unix nanoseconds. It is 0 until the node learns the log time of some data group.
 	nanos int64
 	// led is the number of the node's data replicas that know a leader.
 	led int
@@ -48,8 +48,8 @@ func (c *Clock) learn(now time.Time, reached int64) {
 	}
 }
 
-// Lag returns how far the log time of data groups is behind the wall clock. Adding the lag to a log time converts it to the wall clock
-// time that lies equally far in the past.
+// Lag returns how far the log time of data groups is behind the wall clock. Adding the lag to a log time gives a wall clock time of
+// the same age: a log time from an hour ago becomes the wall clock time of an hour ago.
 func (c *Clock) Lag() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -31,8 +31,8 @@ func NewAddressBook(self *clusterv1.Node, setAddress func(nodeID, address string
 	return &addressBook{self: self.GetNodeId(), setAddress: setAddress, nodes: map[string]*clusterv1.Node{self.GetNodeId(): self}}
 }
 
-// Learn records addresses that other nodes report. It ignores an address if the node is known to have restarted since, or if the
-// directory has cleared the address and the node has not restarted since.
+// Learn records addresses that other nodes report. It ignores a node's address in two cases: the address is from before the node's
+// last known restart, or the directory has cleared the address and the node has not restarted since.
 func (b *addressBook) Learn(nodes ...*clusterv1.Node) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -45,7 +45,8 @@ func (b *addressBook) Learn(nodes ...*clusterv1.Node) {
 	}
 }
 
-// Follow records the addresses in the directory's map. They override addresses from Learn that have the same boot count.
+// Follow records the addresses in the directory's map. If Learn has recorded other addresses for the same node and the same boot
+// count, the map's addresses win.
 func (b *addressBook) Follow(nodes []*clusterv1.Node) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

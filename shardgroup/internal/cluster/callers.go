@@ -27,8 +27,8 @@ import (
 // such calls arrive. That includes the discovery calls listed in the variable introductions, because an idle router makes no other
 // calls.
 
-// introductions are the calls with which processes discover each other. They may name only the cluster, or nothing. Their
-// responses identify the responding node.
+// introductions lists the calls with which processes discover each other. Such a call need not carry its target's node id, nor even a
+// cluster id. The response identifies the responding node.
 var introductions = map[string]bool{
 	nodev1.NodeService_Hello_FullMethodName: true, nodev1.NodeService_Join_FullMethodName: true, nodev1.NodeService_Found_FullMethodName: true,
 	nodev1.NodeService_RangeMap_FullMethodName: true, nodev1.NodeService_WatchMap_FullMethodName: true,
@@ -79,7 +79,7 @@ func (c *Callers) check(ctx context.Context, method string) error {
 		return nil
 	}
 	is := nodev1.Names{ClusterID: c.cluster.ClusterID(), NodeID: c.cluster.ID()}
-	if is.Answer(ctx) != nil { // fails if the caller has disconnected, which gRPC would report as an internal error
+	if is.Answer(ctx) != nil { // sending the ids fails if the caller has disconnected; gRPC would report an internal error
 		return status.Error(codes.Canceled, "the caller has disconnected")
 	}
 	called := nodev1.CalledNames(ctx)
@@ -94,7 +94,7 @@ func (c *Callers) check(ctx context.Context, method string) error {
 	host := callerHost(ctx)
 	if c.cluster.Supports(clusterv1.FeatureNamedCalls) {
 		if introductions[method] || method == nodev1.NodeService_GroupStatus_FullMethodName {
-			return nil // allowed without names: the response identifies the node
+			return nil // the call need not carry its target's ids, because the response identifies this node
 		}
 		c.misdirected.WithLabelValues("nameless").Inc()
 		c.Nameless.note(host, time.Now())

@@ -37,8 +37,8 @@ type Options struct {
 	Record *clusterv1.Node
 	// SetAddress is called when the Raft address of a node changes.
 	SetAddress func(nodeID, address string)
-	// Peers returns a client for whichever node is at an address. NamedPeers, if not nil, returns a client that names its target
-	// node.
+	// Peers returns a client for whichever node is at an address. NamedPeers, if not nil, returns a client whose calls carry the
+	// cluster id and node id of the intended target.
 	Peers      func(address string) (nodev1.NodeServiceClient, error)
 	NamedPeers func(address string, meant nodev1.Names, demanded bool) (nodev1.NodeServiceClient, error)
 }
@@ -86,8 +86,8 @@ func (c *Cluster) FirstMap() *clusterv1.RangeMap {
 }
 
 // Begin loads or creates the cluster's first map if this node bootstraps the cluster, and completes a bootstrap that a crash
-// interrupted. The parameter own is the map in the node's replica of the directory. The function first builds the map of a new
-// cluster, and is nil if the node does not bootstrap one.
+// interrupted. The first argument is the map in the node's replica of the directory. The second is a function that builds the map of a
+// new cluster, or nil if the node does not bootstrap one.
 func (c *Cluster) Begin(own *clusterv1.RangeMap, first func() (*clusterv1.RangeMap, error)) error {
 	stored, err := loadFounding(c.options.DataDir)
 	if err != nil {
@@ -226,7 +226,7 @@ func (c *Cluster) EnterFormat(data uint32) error {
 	return c.raiseFormat(data)
 }
 
-// Entered reports whether the data directory is marked with the given data format, so that older releases refuse it.
+// Entered reports whether the data directory is marked with the given data format. That mark makes older releases refuse the directory.
 func (c *Cluster) Entered(data uint32) bool {
 	c.mu.RLock()
 	defer c.mu.RUnlock()

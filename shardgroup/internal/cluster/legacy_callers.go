@@ -11,14 +11,14 @@ import (
 // data format 2, which refuses these calls, is not activated too early.
 
 const (
-	// NamelessPatience is how long a caller that sent no names is remembered. Routers of the first release send Hello every five
-	// seconds to the node whose map they watch, even when they are idle.
+	// NamelessPatience is how long a node remembers a caller that did not send its target's ids. Routers of the first release send
+	// Hello every five seconds to the node whose map they watch, even when they are idle.
 	NamelessPatience = 30 * time.Second
 	namelessMax      = 64
 )
 
-// namelessCallers remembers the hosts that recently sent calls without names. The zero value is ready, and is safe for
-// concurrent use.
+// namelessCallers remembers the hosts that recently sent calls without the target's ids. The zero value is ready to use, and is safe
+// for concurrent use.
 type namelessCallers struct {
 	mu   sync.Mutex
 	last map[string]time.Time
@@ -35,7 +35,8 @@ func (c *namelessCallers) note(host string, now time.Time) {
 	}
 }
 
-// Lately returns, sorted, the hosts that sent calls without names within the last NamelessPatience. It forgets all other hosts.
+// Lately returns the sorted list of hosts that sent calls without the target's ids within the last NamelessPatience. It forgets all
+// other hosts.
 func (c *namelessCallers) Lately(now time.Time) []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -40,7 +40,7 @@ func (f *mapFeed) known() *clusterv1.Map {
 	return m
 }
 
-// Version is 0 without a map.
+// Version returns the version of the node's map, or 0 if the node has no map.
 func (f *mapFeed) Version() uint64 {
 	if m := f.known(); m != nil {
 		return m.Version()

@@ -8,8 +8,8 @@ import (
 )
 
 // Outlived returns an error if a process may no longer run as the node that it claims to be: either the node was removed, or the
-// process runs on a copy of the node's data directory. The map may be stale, because removals and boot counts are never reverted once
-// committed.
+// process runs on a copy of the node's data directory. It is safe to pass a stale map, because removals and boot counts are never
+// reverted once committed.
 func Outlived(m *clusterv1.Map, came *clusterv1.Node) error {
 	if m == nil {
 		return nil

@@ -52,8 +52,8 @@ func backlog(v statemachine.View, now planner.Time, config compaction.Config) ([
 	return waiting, err
 }
 
-// addTimes sets the time since which a level's work has been due, and counts the level's jobs with an expired lease as waiting. It
-// skips a scan if the level's totals show that there is nothing to find.
+// addTimes fills in when a compaction level's work became due, and counts the level's jobs with an expired lease as waiting. It does
+// not scan a table if the level's totals show that there is nothing to find.
 func addTimes(v statemachine.View, level *nodev1.LevelBacklog, now planner.Time, config compaction.Config) (err error) {
 	n := level.GetLevel()
 	if level.GetJobsWaiting() > 0 {

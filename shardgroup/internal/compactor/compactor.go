@@ -27,7 +27,7 @@ import (
 
 // Relays deliver the results of jobs to the groups of their tenants.
 type Relays interface {
-	// Wake is called when a group's outboxes may have grown.
+	// Wake is called when new blocks may be waiting in a group's outboxes for transfer to other groups.
 	Wake(groupID uint64)
 }
 

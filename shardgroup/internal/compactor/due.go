@@ -7,8 +7,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// maxDueJobs limits the due jobs that one response counts, because counting a job reads a row. If a group reports this many, the
-// router offers it all of the worker's free slots.
+// maxDueJobs limits how many due jobs a group counts for one response, because counting each job costs a row read. If a group reports
+// this many, the router offers that group all of the worker's free slots.
 const maxDueJobs = 16
 
 // describe adds the group's remaining work to a response, in the form that the request asks for.

@@ -17,9 +17,9 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// removeEmptySegments removes segments whose tenants have all been deleted. Workers produce no result from such segments, so they
-// would be scheduled again forever. The candidates are the sources of jobs that ended without a result. If the removal fails, it is
-// tried again when the next such job ends.
+// removeEmptySegments removes segments whose tenants have all been deleted. Workers produce no result from such segments, so jobs for
+// them would be scheduled again forever. The candidates are the source segments of jobs that ended without a result. If the removal
+// fails, it is tried again when the next such job ends.
 func (p *polls) removeEmptySegments(ctx context.Context, ended []schedule.Completion) {
 	for shard, ids := range withoutResult(ended) {
 		removed, err := p.removeEmptySegmentsOf(ctx, shard, ids)
@@ -73,7 +73,7 @@ func (p *polls) removeEmptySegmentsOf(ctx context.Context, shard uint32, names [
 	}
 	removal := &raftlogv1.RemoveBlocks{Shard: shard}
 	for _, name := range names {
-		// Keep an entry that never had datasets, because nothing is known about the content of its object.
+		// Keep a segment that was added without any datasets, because nothing is known about the content of its object.
 		if left, known := seen[name]; known && left == 0 && added[name] > 0 {
 			removal.Blocks = append(removal.Blocks, name)
 		}

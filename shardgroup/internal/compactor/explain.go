@@ -84,8 +84,8 @@ func (d *describer) keys(level uint32) error {
 	return nil
 }
 
-// batches lists the blocks that were returned to the queue after their jobs failed. It uses the same format as the method keys. How
-// long these blocks have waited is unknown.
+// batches lists the blocks that were returned to the queue after their jobs failed. Its rows have the same format as the rows of
+// describer.keys. How long these blocks have waited is unknown.
 func (d *describer) batches(level uint32) error {
 	for batch, err := range d.view.Returned(level) {
 		if err != nil || !d.room(len(d.out.GetKeys())) {

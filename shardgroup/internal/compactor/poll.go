@@ -26,15 +26,15 @@ const (
 	// maxWaitingPolls limits the polls of one group that wait for their turn; further polls are refused. A poll takes a few
 	// milliseconds, so a full queue drains before the workers time out.
 	maxWaitingPolls = 512
-	// maxPollUpdates and MaxPollBytes limit the reports and the size of a poll, which must fit into one Raft entry. A worker typically
-	// reports a few dozen jobs, with a few kilobytes of metadata for each result.
+	// maxPollUpdates limits the number of job reports in a poll, and MaxPollBytes the poll's size, because a poll must fit into one
+	// Raft entry. A worker typically reports a few dozen jobs, with a few kilobytes of metadata for each result.
 	maxPollUpdates = 16 << 10
 	MaxPollBytes   = 64 << 20
-	// maxDecisions is how often a poll's decision may be refused before the poll fails.
+	// maxDecisions is how many times the state machine may refuse a poll's decision before the poll fails.
 	maxDecisions = 4
 	// Jobs are assigned only if at least assignWithin remains until the caller's deadline. In a busy group this minimum rises to twice
-	// the duration of the last proposal, but never above assignWithinMax. A router always allows that much time when it makes a new
-	// offer of a worker's slots.
+	// the duration of the last proposal, but never above assignWithinMax. Whenever a router makes a new offer of a worker's free
+	// slots, it gives the group at least assignWithinMax to respond.
 	assignWithin, assignWithinMax = 300 * time.Millisecond, time.Second
 )
 
@@ -119,7 +119,7 @@ func (p *polls) assignCreated(ctx context.Context, first decision) {
 		return
 	}
 	if deadline, limited := ctx.Deadline(); limited {
-		// The first response must reach the caller even if the second proposal hangs.
+		// Stop before the caller's deadline, so that the response with the first decision arrives even if the second proposal hangs.
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-assignWithin))
 		defer cancel()
@@ -210,7 +210,8 @@ func (p *polls) tooLateToAssign(ctx context.Context) bool {
 
 // decide plans a poll from the replica's current state.
 func (p *polls) decide(asked schedule.Request) (decision, error) {
-	// Epoch is non-zero only after this replica has applied its own leadership claim, and thus all decisions of earlier leaders.
+	// The leader epoch is non-zero only after this replica has applied the entry with which it claimed the leadership. By then it has
+	// also applied all decisions of earlier leaders.
 	d := decision{epoch: p.group.Epoch(), response: &nodev1.PollCompactionResponse{}}
 	if d.epoch == 0 {
 		return d, groups.ErrNotLeading

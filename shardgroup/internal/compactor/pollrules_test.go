@@ -26,7 +26,8 @@ func TestNoTombstonesByADoubtedClock(t *testing.T) {
 	}
 }
 
-// A busy group assigns jobs only if more time remains until the caller's deadline. But one slow decision must not stop assignments forever.
+// The slower a group's last decision was, the more time must remain until the caller's deadline for the group to assign jobs. But one
+// slow decision must not stop assignments forever.
 func TestTimeToAssignFollowsTheGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const ms = time.Millisecond

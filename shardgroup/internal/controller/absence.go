@@ -7,8 +7,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Silent returns how long each silent node has been silent, in nanoseconds. Every heartbeat response includes this map, so that the
-// next leader of the directory does not restart the repair timers.
+// Silent returns, for each node that has stopped reporting, how long it has been silent, in nanoseconds. Every heartbeat response
+// includes these durations, so that the next leader of the directory does not restart the repair timers from zero.
 func (c *Controller) Silent() map[string]int64 {
 	now, within := c.now(), c.placement().AliveWithin
 	c.mu.Lock()

@@ -84,8 +84,7 @@ func directoryChange(a placement.Action) *raftlogv1.DirectoryChange {
 	}
 }
 
-// refresh reads a group's membership, so that the next plan need not wait for
-// its leader's report.
+// refresh reads a group's membership, so that the next plan need not wait for a report from the group's leader.
 func (c *Controller) refresh(ctx context.Context, client Node, leader string, groupID uint64) error {
 	answer, err := client.GroupMembership(ctx, &nodev1.GroupMembershipRequest{GroupId: groupID})
 	if err != nil {

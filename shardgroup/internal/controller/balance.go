@@ -14,7 +14,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
 
-// unmeasuredTimeout is how long load measurements may fail before replicas and leaders are balanced without fresh weights.
+// unmeasuredTimeout is how long load measurements may keep failing. After that, the controller balances replicas and leaders even
+// though the groups' weights are not fresh.
 const unmeasuredTimeout = 10 * time.Minute
 
 // balancer evens out the load and size of the groups. It has its own loop, so that measuring and planning do not delay repairs.
@@ -22,16 +23,17 @@ type balancer struct {
 	*Controller
 	due chan struct{}
 
-	// piloting guards pilot, and is also held while a plan is computed.
+	// The mutex piloting guards the field pilot, and is also held while a plan is computed.
 	piloting sync.Mutex
 	pilot    placement.Pilot
-	// unmeasured is the error of the last load survey, or nil. The field measured is the last time at which there was no such error.
+	// The field unmeasured is the error of the last load survey, or nil. The field measured is when the balancer last ran without such
+	// an error.
 	unmeasured error
 	measured   time.Time
 
 	weighing sync.Mutex
 	weights  map[uint64]placement.Weight
-	// steadyAt is the map version at which the weights were stable, or 0 if they were not stable.
+	// steadyAt is the map version at which the groups' weights were last computed, if they were stable then. Otherwise it is 0.
 	steadyAt uint64
 
 	shown shownPlans

@@ -75,7 +75,8 @@ func (c *Controller) PlanRebalance(ctx context.Context, goal *clusterv1.Rebalanc
 	return &nodev1.PlanRebalanceResponse{Plan: plan}, nil
 }
 
-// checkGoal refuses a goal that spreads the streams over more groups than the cluster will have, including the groups that the request adds.
+// checkGoal refuses a rebalance goal that would spread the streams over more groups than the cluster will have. The groups that the
+// request adds are included in the count.
 func checkGoal(goal *clusterv1.RebalanceGoal, ranges placement.Ranges, added int) error {
 	groups := max(len(ranges.Groups)+added, ranges.WantedGroups())
 	if int(goal.GetStreamGroups()) > groups {
@@ -208,7 +209,8 @@ func rateText(bytesPerSecond uint64) string {
 	return fmt.Sprintf("%.1f MiB/s", float64(bytesPerSecond)/(1<<20))
 }
 
-// besideRebalance appends a warning to the steps of a change that moves ranges, if a rebalance is in progress.
+// besideRebalance adds a warning if a rebalance is in progress. The argument is the list of steps that the operator is shown for a
+// change that moves ranges.
 func (o *operating) besideRebalance(steps []string) []string {
 	if r := o.picture.Rebalance; r.Open() {
 		return append(steps, fmt.Sprintf("rebalance %d has not ended: it will skip the moves that this change makes unnecessary", r.GetId()))

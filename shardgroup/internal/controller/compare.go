@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// digestBeats is the number of heartbeats without progress after which a replica's digest is abandoned. The replica may have
-	// skipped the mark entry by installing a snapshot.
+	// digestBeats is how many heartbeat intervals a replica's digest may make no progress before it is abandoned. By installing a
+	// snapshot, the replica may have skipped the mark entry: the log entry at which the digest is to be computed.
 	digestBeats = 30
 	// compareAgainBeats is the number of heartbeats after which a failed comparison is retried.
 	compareAgainBeats = 30
@@ -41,8 +41,8 @@ func (c *Controller) compareReplicas(ctx context.Context) {
 	}
 }
 
-// nextComparison returns the fully replicated group whose comparison is most overdue, or nil. If a replica that differs from its group
-// is due for replacement, it takes that action instead and returns nil.
+// nextComparison returns the fully replicated group whose comparison is most overdue, or nil. But if a replica whose state differs
+// from the rest of its group is due for replacement, nextComparison takes the replacement step instead, and returns nil.
 func (c *Controller) nextComparison(ctx context.Context, notBefore map[uint64]time.Time) (p placement.Picture, next *clusterv1.Group) {
 	p, _, err := c.picture()
 	if err != nil {
@@ -98,8 +98,8 @@ func (c *Controller) compare(ctx context.Context, group *clusterv1.Group, round 
 	return err
 }
 
-// digests makes all voters wait for a mark entry, and has the last voter propose that entry. It then polls the voters until all
-// digests are done.
+// digests makes all voters wait for a mark entry, which is the log entry at which they compute their digests. It has the last voter
+// propose that entry, and then polls the voters until all digests are done.
 func (c *Controller) digests(ctx context.Context, group *clusterv1.Group) ([]*nodev1.DigestReplicaResponse, error) {
 	voters, mark := group.Voters(), raft.NewRequestID()
 	answers, advanced := make([]*nodev1.DigestReplicaResponse, len(voters)), make([]time.Time, len(voters))

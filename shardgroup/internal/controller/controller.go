@@ -28,7 +28,8 @@ import (
 
 const (
 	controlInterval = time.Second
-	// controlPause is the wait after a step was taken. It is shorter than controlInterval, because the next step may already be possible.
+	// controlPause is how long the controller waits after it has taken a step. It is shorter than controlInterval, because the next
+	// step may already be possible.
 	controlPause = 100 * time.Millisecond
 	// stepTimeout limits one call to a node or to the directory.
 	stepTimeout = 2 * time.Second
@@ -74,7 +75,7 @@ type Options struct {
 	SilentBefore map[string]time.Duration
 }
 
-// Placement is adaptive placement, whose manager runs beside the controller.
+// Placement is the manager of adaptive placement, which runs alongside the controller.
 type Placement interface {
 	Findings() []*nodev1.Finding
 }
@@ -168,7 +169,7 @@ func (c *Controller) Run(ctx context.Context) {
 		}
 		wait = controlInterval
 		if c.step(ctx) {
-			loops.Wake(c.balancer.due) // the balancer's weights are valid for one map version only
+			loops.Wake(c.balancer.due) // wake the balancer, because the groups' weights are valid for one map version only
 			wait = controlPause
 		}
 	}
@@ -392,7 +393,8 @@ func (c *Controller) taken(action placement.Action, err error) bool {
 	return c.count(action.Kind.String(), fmt.Sprint(action.Group, action.Replica, action.Node), action.String(), err)
 }
 
-// count counts and logs a step, and reports whether it succeeded. The parameter subject distinguishes steps of the same kind.
+// count records a step in the metrics and the log, and reports whether it succeeded. The parameter subject distinguishes steps of the
+// same kind.
 func (c *Controller) count(kind, subject, action string, err error) bool {
 	if err == nil {
 		c.options.Steps.WithLabelValues(kind, "ok").Inc()

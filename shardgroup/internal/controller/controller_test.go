@@ -83,8 +83,8 @@ func TestHandoversSettle(t *testing.T) {
 	})
 }
 
-// Range copies are slow, so neither short steps nor a transfer of the directory's leadership may wait for them. Each node runs only a
-// few copies at a time.
+// Range copies are slow. Short steps must not wait for a copy, and neither must a transfer of the directory's leadership. Each node
+// runs only a few copies at a time.
 func TestLastingStepsHoldUpNothing(t *testing.T) {
 	c := &Controller{running: map[work]underway{}, wake: make(chan struct{}, 1)}
 	ctx, cancel := context.WithCancel(t.Context())

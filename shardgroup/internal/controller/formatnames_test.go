@@ -13,7 +13,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// Routers of an older release do not block the activation of a data format if they appear only in a dead node's last report.
+// A router of an older release does not block the activation of a data format if only a dead node's last report mentions that router.
 func TestOldReportsKeepNoFormat(t *testing.T) {
 	now := planner.Time(time.Hour)
 	heard := func(silent time.Duration) error {

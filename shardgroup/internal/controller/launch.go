@@ -16,15 +16,15 @@ type pace struct {
 
 var (
 	brief = &pace{stepTimeout, 64, 16}
-	// The class lasting is for the disk-heavy steps that copy or remove a range. Its timeout also covers the directory change and the
-	// short step that follow a copy.
+	// lasting holds the limits for the disk-heavy steps that copy or remove a range. The timeout also covers the two calls that follow
+	// a completed copy: a directory change and a short step.
 	lasting = &pace{copyTimeout + 2*stepTimeout, 16, 2}
 )
 
 // work identifies a group or an operation. At most one step is in flight for each work value.
 type work struct {
 	group, operation uint64
-	// beside marks a step that may run concurrently with the operation's other step.
+	// The flag beside marks a step that may run while another step of the same operation is in flight.
 	beside bool
 }
 
@@ -37,8 +37,8 @@ type underway struct {
 // launch runs a step in the background, so that a hung node delays only its own groups. If the step is already in flight, or would
 // exceed the limits of its class (see pace), it is left to the next plan.
 //
-// A step on the directory group starts only when no step of the class brief is in flight, because transferring the directory's
-// leadership would end this controller. Steps of the class lasting are not waited for, because the next controller continues them.
+// A step on the directory group starts only when no short step (class brief) is in flight, because transferring the directory's
+// leadership would end this controller. It does not wait for long steps (class lasting), because the next controller continues those.
 func (c *Controller) launch(ctx context.Context, p *pace, w work, nodeID string, take func(context.Context) bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -76,8 +76,8 @@ func emptying(picture placement.Picture, operations []*clusterv1.Operation, id u
 		return &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_StartMove{
 			StartMove: &raftlogv1.StartMove{RangeId: r.GetRangeId(), Epoch: r.GetEpoch(), GroupId: target}}}
 	}
-	// Keep the group until it has handed over its stray tombstones, if the data format supports that. If the leader's report still
-	// lists ranges or moves, the report is too old to show whether any strays are left.
+	// If the data format supports handing over stray tombstones (those outside the group's ranges), keep the group until it has handed
+	// over all of them. A leader's report that still lists ranges or moves is too old to show whether any are left.
 	r := leading(picture)[id]
 	if picture.Map.GetCluster().Supports(clusterv1.FeatureStrayHandover) && (r.GetStrays() || len(r.GetRanges())+len(r.GetMoves()) > 0) {
 		return nil

@@ -10,8 +10,8 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// ledger holds the controller's in-memory state of unfinished moves. A new leader rebuilds that state: it learns the progress from its
-// next call, and repeats the settle step.
+// ledger holds the controller's in-memory state of unfinished moves. A new leader of the directory rebuilds that state. It learns a
+// move's progress from its next call to the groups, and repeats the step that tells the range's final owner to serve the range.
 type ledger struct {
 	mu    sync.Mutex
 	moves map[uint64]*remembered
@@ -21,8 +21,8 @@ type remembered struct {
 	progress *clusterv1.MoveProgress
 	// settled is the move's outcome, once the group that owns the range has applied it.
 	settled clusterv1.Operation_State
-	// held is set if the move is paused and the range is known to accept writes. That is known if no copying has been done since the
-	// pause took effect.
+	// held is set if the move is paused and the range is known to accept writes. The controller knows that if nothing has been copied
+	// since the pause took effect.
 	held bool
 	// failure is the error of the last step, or empty if that step succeeded.
 	failure string
@@ -70,7 +70,7 @@ func (l *ledger) isHeld(move *clusterv1.Operation) bool {
 	return known != nil && known.held
 }
 
-// waited adds the time for which writes were blocked after the copy was complete.
+// waited updates a move's progress with the time for which writes were blocked after the copy was complete.
 func (l *ledger) waited(move *clusterv1.Operation, pause time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -146,7 +146,7 @@ func (r *remembered) describe(move *clusterv1.Operation) *clusterv1.MoveProgress
 		progress = proto.CloneOf(r.progress)
 	}
 	if state := move.GetState(); state != clusterv1.Operation_STATE_RUNNING {
-		progress.Waits = "" // that reason applied to the copy, which is over
+		progress.Waits = "" // the copy is over, so its reason for waiting no longer applies
 		progress.Phase = "handing over"
 		if r.settled == state {
 			progress.Phase = "removing the other copy"

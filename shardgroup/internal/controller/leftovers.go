@@ -29,7 +29,7 @@ func leading(p placement.Picture) map[uint64]*nodev1.GroupReplica {
 func (c *Controller) clearLeftovers(ctx context.Context, picture placement.Picture, operations []*clusterv1.Operation) {
 	for group, report := range leading(picture) {
 		for _, move := range report.GetMoves() {
-			// Skip moves that are running or have just ended, because the report may predate the end.
+			// Skip moves that are running or have just ended, because the group's report may be from before the move ended.
 			if slices.ContainsFunc(operations, func(op *clusterv1.Operation) bool {
 				return op.GetOperationId() == move.GetOperationId() && (!op.Ended() || int64(picture.Now)-op.GetEndedAt() < int64(c.placement().AliveWithin))
 			}) {

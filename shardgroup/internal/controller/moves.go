@@ -47,7 +47,7 @@ func (c *Controller) move(ctx context.Context, picture placement.Picture, all []
 		first := m.ledger.took(operation, err)
 		id := fmt.Sprint(operation.GetOperationId())
 		if err == nil && !m.urgent && operation.GetState() == clusterv1.Operation_STATE_RUNNING {
-			if m.waits != "" { // log only a copy that is blocked, not every slice that succeeded
+			if m.waits != "" { // log only if the copy is blocked, not after every successful copy call
 				c.count("operation", id, "operation "+id, errors.New(m.waits))
 			}
 			return true
@@ -105,8 +105,9 @@ func (m *mover) next() (dueStep, bool) {
 	case m.ledger.isSettled(m.operation):
 		return dueStep{work{operation: id}, lasting, other, m.tidy}, true
 	default:
-		// A cancelled move is settled at once, even if a copy call is still running. A completed move is normally settled by the step
-		// that finished the copy, so it reaches this case only if that step failed.
+		// Settle the move: tell the range's final owner to serve the range. For a cancelled move that happens at once, even if a copy
+		// call is still running. A completed move is normally settled by the step that finished the copy, so it reaches this case only
+		// if that step failed.
 		beside := m.operation.GetState() == clusterv1.Operation_STATE_GIVEN_UP
 		return dueStep{work{operation: id, beside: beside}, brief, owner, m.settle}, true
 	}
@@ -151,7 +152,8 @@ func movingGroups(operations []*clusterv1.Operation) map[uint64]bool {
 }
 
 // copy asks the source group's leader to copy the next slice of the range. Once all rows are copied, the range is unavailable to
-// clients. So this method then also decides and settles the move, without waiting for another step.
+// clients. So, without waiting for another step, this method then also records the move's outcome in the directory, and tells the
+// range's final owner to serve the range.
 func (m *mover) copy(ctx context.Context) error {
 	picture, _, err := m.look()
 	if err != nil {
@@ -204,8 +206,8 @@ func (m *mover) copy(ctx context.Context) error {
 	return nil
 }
 
-// rest returns how long the copy must pause, as a multiple of its working time. It takes the highest value that any node of the given
-// groups requests, because every replica has to apply the move's writes.
+// rest returns how long the copy must pause, as a multiple of its working time. Each node requests a pause in its report. The result
+// is the longest such pause among the nodes of the given groups, because every replica has to apply the move's writes.
 func (m *mover) rest(p placement.Picture, groups ...uint64) (rest float64) {
 	for _, group := range groups {
 		for _, id := range replicasOf(p, group, m.aliveWithin) {

@@ -29,15 +29,16 @@ type moving struct {
 	index   uint64
 	nodes   map[string]placement.NodeView
 
-	// These fields script the groups: the calls needed to copy the range, the source's refusal if any, and the number of purge steps.
+	// These fields script the groups. They set how many calls it takes to copy the range, the source's refusal (if any), and how many
+	// purge steps are needed.
 	copies  int
 	refusal string
 	purges  int
 	// cancelled makes an operator cancel the move during the first call.
 	cancelled bool
 
-	// calls counts all calls. The field failAt is the number of the first call that fails or loses its response, and the field failing
-	// is how many calls in a row do so.
+	// The field calls counts all calls so far. The field failAt is the number of the first call that fails or loses its response, and
+	// the field failing is how many calls in a row do so.
 	calls, failAt, failing int
 	lost                   bool
 	// done lists the steps that were carried out, without repeats.
@@ -306,8 +307,8 @@ func TestMovesEnd(t *testing.T) {
 	}
 }
 
-// A paused move needs one more copy call, because the previous call may have left the range fenced. If the copy was complete, the move
-// is decided. Otherwise no step is due until the move is resumed.
+// A paused move needs one more copy call, because the previous call may have left the range fenced (refusing writes). If the copy
+// turns out to be complete, the move's outcome is recorded. Otherwise no step is due until the move is resumed.
 func TestPausedMovesAreHeld(t *testing.T) {
 	pause := func(w *moving, paused bool) {
 		w.mustChange(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_PauseMove{PauseMove: &raftlogv1.PauseMove{OperationId: 1, Paused: paused}}})

@@ -32,7 +32,7 @@ func (m *mover) ask(ctx context.Context, group uint64, step raftlogv1.MoveStep_S
 	return err
 }
 
-// makeWay removes the leftovers that caused a step to be refused. It reports whether they are completely gone.
+// makeWay removes data that an ended move left in a group, and that caused a step to be refused. It reports whether all of it is gone.
 func (m *mover) makeWay(ctx context.Context, group uint64, outcome *raftlogv1.MoveOutcome) (free bool, err error) {
 	left, err := m.leftover(group, outcome)
 	if left == nil || err != nil {
@@ -45,8 +45,8 @@ func (m *mover) makeWay(ctx context.Context, group uint64, outcome *raftlogv1.Mo
 	return !more && err == nil, err
 }
 
-// leftover returns the other move that blocked a step in the given group. It returns nil unless that move has ended and the group does
-// not own the move's range.
+// leftover returns the other move that blocked a step in the given group. It returns that move only if the move has ended and left its
+// range with a different group. Otherwise it returns nil.
 func (m *mover) leftover(group uint64, outcome *raftlogv1.MoveOutcome) (*clusterv1.Operation, error) {
 	picture, operations, err := m.look()
 	if err != nil {
@@ -71,7 +71,7 @@ func (m *mover) leftover(group uint64, outcome *raftlogv1.MoveOutcome) (*cluster
 	return op, nil
 }
 
-// purge removes a group's data of a range that the group has left. It reports whether data remains because the time ran out.
+// purge removes the data that a group still holds of a range that it does not own. It reports whether data remains because time ran out.
 func (m *mover) purge(ctx context.Context, group uint64, operation *clusterv1.Operation) (more bool, err error) {
 	for began := time.Now(); time.Since(began) < copyTimeout; {
 		sent := time.Now()

@@ -162,7 +162,7 @@ func (o *operating) setNodeState(ctx context.Context, want *raftlogv1.SetNodeSta
 		return nil, fmt.Errorf("%w: %s (-force if you know better)", fault.ErrUnwise, strings.Join(verdict.Obstacles, "; "))
 	}
 	return o.change(ctx, verdict.Steps, &raftlogv1.DirectoryChange{
-		// The safety check used this map version, and a later change may invalidate it.
+		// The safety check was made at this map version, and a later change of the map may invalidate the check.
 		ExpectedMapVersion: o.picture.Map.GetCluster().GetMapVersion(),
 		Change:             &raftlogv1.DirectoryChange_SetNodeState{SetNodeState: want},
 	})
@@ -183,7 +183,7 @@ func (o *operating) createGroups(ctx context.Context, want *nodev1.CreateGroupsA
 		if o.request.GetDryRun() {
 			continue
 		}
-		// Derive a request id for each group that is the same if the request is repeated.
+		// Derive a separate request id for each group. The ids are deterministic, so a repeated request gets the same ones.
 		id := append([]byte(nil), o.request.GetRequestId()...)
 		id[0], id[1] = id[0]^byte(i), id[1]^byte(i>>8)
 		outcome, changed, err := Change(ctx, o.Controller.group, id, &raftlogv1.DirectoryChange{

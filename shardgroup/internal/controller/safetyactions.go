@@ -24,7 +24,7 @@ func (o *operating) safeguard(ctx context.Context) (*nodev1.OperateResponse, err
 		return o.recoverGroups(ctx, action.RecoverGroups)
 	case *nodev1.OperateRequest_RecordBackup:
 		// If a backup schedule is set, record only scheduled backups, so that a manual backup cannot hide that scheduled ones are
-		// failing. Requests for manual backups name an actor, and requests from the schedule do not.
+		// failing. A backup is manual if its request has the Actor field set.
 		if cluster := o.picture.Map.GetCluster(); cluster.GetSettings().GetBackupTo() != "" && o.request.GetActor() != "" {
 			return &nodev1.OperateResponse{MapVersion: cluster.GetMapVersion()}, nil
 		}
@@ -115,8 +115,9 @@ func (o *operating) halfRestored(id uint64) bool {
 	return r.Loading() && slices.Contains(r.GetGroupIds(), id)
 }
 
-// staysForRestore reports whether a placement action must wait until a restore has finished. The restoring process calls the initial
-// replicas of the restored groups, so these replicas must not move. In a new cluster, the same holds for the directory's replicas.
+// staysForRestore reports whether a placement action must wait until a restore has finished. The process that runs the restore calls
+// the initial replicas of the restored groups, so these replicas must not move. If the backup is being restored into a new cluster,
+// the directory's replicas must not move either.
 func staysForRestore(cluster *clusterv1.Cluster, a placement.Action) bool {
 	r := cluster.GetRestoration()
 	return r.Loading() && a.Kind != placement.TransferLeader && (r.GetClusterId() != cluster.GetClusterId() || slices.Contains(r.GetGroupIds(), a.Group))

@@ -50,7 +50,7 @@ func (c *Controller) survey(ctx context.Context, p placement.Picture, timeout ti
 	if err != nil {
 		return survey, err
 	}
-	// Ask each group's leader for the sizes, because a leader's ranges match the map.
+	// Ask each group's leader for the data sizes, because the ranges that the leader knows match those in the map.
 	leaders, blocks := map[uint64]string{}, uint64(0)
 	for _, g := range placement.Judge(p, c.placement()).Groups {
 		for _, r := range g.Replicas {
@@ -77,7 +77,8 @@ func (c *Controller) survey(ctx context.Context, p placement.Picture, timeout ti
 	return survey, err
 }
 
-// hotTenants returns the first point of each tenant whose load exceeds a quarter of the mean load of a group.
+// hotTenants returns the tenants whose load exceeds a quarter of the mean load per group. Each tenant is represented by its first
+// position in the hash space.
 func hotTenants(samples []*nodev1.LoadSample, groups int) (hot []uint64) {
 	by, all := map[uint64]float64{}, 0.0
 	for _, s := range samples {

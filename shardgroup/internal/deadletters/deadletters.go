@@ -1,4 +1,4 @@
-// Package deadletters connects the recovery of package dlq with a node's groups, and serves operators' calls about dead letters.
+// Package deadletters runs dead letter recovery (package dlq) for a node's groups, and serves operators' calls about dead letters.
 package deadletters
 
 import (
@@ -35,7 +35,7 @@ type Options struct {
 	Clock   *clock.Clock
 	Disk    groups.Disk
 	Bucket  *owner.Bucket
-	// Registerer gets the metrics of the recovery, which exist only once a store is attached.
+	// Registerer is where the recovery's metrics are registered. These metrics exist only once an object store is attached.
 	Registerer prometheus.Registerer
 }
 
@@ -73,8 +73,8 @@ func (l *DeadLetters) Attach(bucket objects.Bucket, interval time.Duration) erro
 	d := &store{folders: dlq.Folders{Bucket: bucket}, interval: interval}
 	if interval > 0 {
 		var err error
-		// Tombstones expire by log time, which may run faster than the wall clock. So shorten the delay by the most that log time can
-		// gain (see clock.Slew).
+		// Tombstones expire by log time, which may run faster than the wall clock. So shorten the tombstone delay by the maximum
+		// amount that log time can gain on the wall clock (see clock.Slew).
 		delay := l.options.TombstoneDelay
 		delay -= delay / clock.Slew
 		d.recovery, err = dlq.New(bucket, recoveryCluster{l.options}, dlq.Options{
@@ -98,7 +98,7 @@ func (l *DeadLetters) Run(ctx context.Context) {
 	var following sync.WaitGroup
 	defer following.Wait()
 	if d.guard != nil {
-		// Read the owner record now. Otherwise the first sweep might find it unread, and be skipped.
+		// Read the owner record now. The first sweep for dead letters would be skipped if the record had not been read yet.
 		d.guard.Check(ctx)
 		interval := owner.MaxInterval
 		if d.interval > 0 {

@@ -36,8 +36,9 @@ func (l *DeadLetters) Lead(ctx context.Context, g *raft.Replica) {
 // quarantineTimeout limits one attempt to quarantine a block. quarantinePause is the delay before the next attempt.
 const quarantineTimeout, quarantinePause = 30 * time.Second, 2 * time.Second
 
-// Quarantine records in the bucket that adding a block has stopped a replica. This keeps the block from being added again, and
-// stopping the group again, after the group is recovered. Quarantine retries in the background until it succeeds or the context ends.
+// Quarantine records in the bucket that adding a block has stopped a replica. Without that record, the block would be added again
+// after the group is recovered, and would stop the group again. Quarantine retries in the background until it succeeds or the context
+// ends.
 func (l *DeadLetters) Quarantine(life context.Context, block *metastorev1.BlockMeta, reason error) {
 	go func() { // the goroutine uses only the bucket, so Close need not wait for it
 		select {

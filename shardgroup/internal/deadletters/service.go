@@ -71,7 +71,7 @@ func (l *DeadLetters) GetDLQStatus(ctx context.Context, _ *nodev1.GetDLQStatusRe
 // bucketTimeout is shorter than a router's timeout for a status call, so that the router learns about a hanging bucket.
 const bucketTimeout = 1500 * time.Millisecond
 
-// examine calls the method look with a timeout. If the bucket fails, it reports the cause in the format of objects.Report.
+// examine calls store.look with a timeout. If the bucket fails, it reports the cause in the format of objects.Report.
 func (d *store) examine(ctx context.Context, bucket *objects.Watched, response *nodev1.GetDLQStatusResponse) {
 	ctx, cancel := context.WithTimeoutCause(ctx, bucketTimeout, objects.CauseSlow.Mark(fmt.Errorf("no answer within %s", bucketTimeout)))
 	defer cancel()
@@ -108,7 +108,7 @@ func (d *store) look(ctx context.Context, response *nodev1.GetDLQStatusResponse)
 	return err
 }
 
-// lettersLooked limits the entries that are listed to find the oldest entry or to count rejected entries.
+// lettersLooked limits how many dead letters are listed in order to find the oldest one, or to count the rejected ones.
 const lettersLooked = 1000
 
 // oldest returns the earliest write time among the first lettersLooked queued entries, or 0 if the queue is empty.

@@ -28,7 +28,8 @@ import (
 )
 
 const (
-	// confirmAfter is the delay between a worker's report and the check in the bucket. By default, workers keep deleting for up to 15 s.
+	// confirmAfter is the delay between a worker's report of a deletion and the check that the objects are gone from the bucket. By
+	// default, a worker may still be deleting for up to 15 s after its report.
 	confirmAfter = 30 * time.Second
 	// A batch ends once it has confirmBatch tombstones that workers have reported, or once confirmRows rows were read. Rows with the
 	// same timestamp always stay in one batch.
@@ -39,14 +40,15 @@ const (
 	unconfirmedMax = 100
 )
 
-// confirmer checks in the bucket that the objects of deleted tenants are gone. It checks a tombstone once each time a worker reports
-// it. A tombstone that fails the check is kept, so that it is handed to a worker and checked again.
+// confirmer checks in the bucket that the objects of deleted tenants are gone. Each time a worker reports a tombstone as done, the
+// confirmer checks that tombstone once. A tombstone that fails the check is kept, so that it is handed to a worker again and then
+// rechecked.
 type confirmer struct {
 	groups groups.Groups
 	group  *raft.Replica
 	checks *prometheus.CounterVec
 	log    *zap.Logger
-	// from is the log time at which the next batch starts. Tombstones that started to wait earlier have been checked.
+	// The field from is the log time at which the next batch starts. Tombstones that began waiting before that time have been checked.
 	from int64
 	// unconfirmed has the failed checks, by tombstone name.
 	unconfirmed map[string]*nodev1.UndeletedObjects
@@ -201,7 +203,7 @@ func (c *confirmer) propose(ctx context.Context, command *raftlogv1.ConfirmDelet
 }
 
 // findObjects returns the tombstone's blocks whose objects are gone, and the name of one remaining object, if any. Both results are
-// valid even if err is not nil. It takes one request for each block, or one listing for the tombstone of a partition.
+// valid even if err is not nil. The check costs one bucket request per block, or a single listing if the tombstone covers a partition.
 func findObjects(ctx context.Context, bucket objects.Bucket, t *raftlogv1.Tombstone) (gone []string, left string, err error) {
 	if len(t.GetBlocks()) == 0 {
 		left, err = findInPartition(ctx, bucket, t)

@@ -25,7 +25,8 @@ type Options struct {
 	Cluster *cluster.Cluster
 	Clock   *clock.Clock
 	Bucket  *owner.Bucket
-	// Interval is the time between scans for tombstones that belong to other groups or that need a check in the bucket.
+	// Interval is the time between two scans of the tombstones. The scans look for tombstones that belong to other groups, and for
+	// deletions that must be confirmed in the bucket.
 	Interval time.Duration
 }
 
@@ -34,7 +35,8 @@ type Deletions struct {
 	options        Options
 	log            *zap.Logger
 	checks, strays *prometheus.CounterVec
-	// undeleted maps a group id to a *nodev1.UndeletedObjects, for each led group that has a failed check.
+	// undeleted maps a group id to a *nodev1.UndeletedObjects. It has an entry for each group that the node leads and in which the
+	// check of a deletion has failed.
 	undeleted sync.Map
 }
 

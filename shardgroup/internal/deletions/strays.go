@@ -52,7 +52,7 @@ func (d *Deletions) sendStrays(ctx context.Context, g *raft.Replica) {
 // the other owners.
 func (d *Deletions) sendStraysOnce(ctx context.Context, g *raft.Replica, m *clusterv1.Map) error {
 	var first error
-	failed := map[uint64]bool{g.GroupID: true} // skip this group too: the map may assign it ranges that it has not received yet
+	failed := map[uint64]bool{g.GroupID: true} // skip this group too: the map may already assign ranges to it that it has not received yet
 	for query := (statemachine.ReadStrays{Max: straysAtOnce}); ; {
 		answer, err := g.ReadStale(query)
 		strays, _ := answer.([]*raftlogv1.Tombstone)
@@ -79,8 +79,8 @@ func (d *Deletions) sendStraysOnce(ctx context.Context, g *raft.Replica, m *clus
 	}
 }
 
-// sendStray imports a tombstone into the owning group, through any of its voters. If the blocks are in the owner's index, the owner
-// ignores the tombstone. That is correct, because the blocks get a new tombstone when they leave that index.
+// sendStray imports a tombstone into the owning group, through any of its voters. The owner ignores the tombstone if the blocks that
+// it names are in the owner's index. That is correct, because the blocks get a new tombstone when they leave that index.
 func (d *Deletions) sendStray(ctx context.Context, from uint64, owner *clusterv1.Range, t *raftlogv1.Tombstone) error {
 	request := &nodev1.ImportTombstonesRequest{
 		GroupId: owner.GetGroupId(), Range: &clusterv1.RangeRef{Keyspace: owner.GetKeyspace(), Lo: owner.GetLo(), Hi: owner.GetHi(), Epoch: owner.GetEpoch()},

@@ -33,7 +33,7 @@ func (d *Deletions) deleteTenant(ctx context.Context, request *nodev1.DeleteTena
 	if err := groups.CheckRanges(request.GetRanges()); err != nil {
 		return nil, err
 	}
-	// A cutoff in the future would reject the tenant's new data until that time.
+	// Refuse a cutoff in the future, because the group would then reject the tenant's new data until the cutoff has passed.
 	if latest := uint64(d.options.Clock.Time().Add(clockSkew).UnixMilli()); request.GetUntil() > latest {
 		return nil, fmt.Errorf("%w: the deletion's cutoff %d is later than the limit %d: check the router's clock", fault.ErrBadRequest, request.GetUntil(), latest)
 	}

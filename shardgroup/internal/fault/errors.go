@@ -127,8 +127,7 @@ func ToStatus(err error, groupID uint64) error {
 	return status.Error(codes.Internal, err.Error())
 }
 
-// routeCode is ABORTED where the router must look for another owner, and
-// UNAVAILABLE where the same call may be repeated.
+// routeCode returns ABORTED if the router must look for another owner of the range, and UNAVAILABLE if it may repeat the same call.
 func routeCode(reason clusterv1.RouteError_Reason) codes.Code {
 	switch reason {
 	case clusterv1.RouteError_REASON_NOT_OWNER, clusterv1.RouteError_REASON_STALE_EPOCH:

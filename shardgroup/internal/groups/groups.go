@@ -92,12 +92,12 @@ func (hosted) StillLeads(ctx context.Context, g *raft.Replica, epoch uint64) (le
 	return leads, err
 }
 
-// NotLeader is the status error of a call that only a group's leader serves.
+// NotLeader returns the status error with which a node that does not lead a group refuses a call that only the leader can serve.
 func NotLeader(all Groups, groupID uint64) error {
 	return fault.ToStatus(all.WithLeader(fmt.Errorf("%w: this node does not lead group %d", fault.ErrNotReady, groupID), groupID), groupID)
 }
 
-// CheckRanges requires valid spans that do not overlap, because data in two spans would be returned twice.
+// CheckRanges returns an error if a span is invalid or if spans overlap. Data that lies in two spans would be returned twice.
 func CheckRanges(ranges []*clusterv1.RangeRef) error {
 	sorted := slices.Clone(ranges)
 	for _, ref := range sorted {

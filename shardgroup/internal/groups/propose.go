@@ -50,7 +50,7 @@ func Propose(ctx context.Context, g *raft.Replica, command Command) (*raftlogv1.
 	return result, nil
 }
 
-// Refusal returns the error that a result's status stands for, and nil if the command took effect, now or earlier.
+// Refusal converts the status of a command's result into an error. It returns nil if the command took effect, now or in an earlier attempt.
 func Refusal(result *raftlogv1.Result) error {
 	switch result.GetStatus() {
 	case raftlogv1.Result_STATUS_OK, raftlogv1.Result_STATUS_ALREADY:

@@ -19,8 +19,8 @@ const (
 )
 
 const (
-	// The baseline p99 is computed from a sample of calls. The sample has at most usualCalls calls, with at least usualEach between
-	// two of them. While it has fewer than usualLeast calls, the baseline is unknown.
+	// The baseline p99 is computed from a sample of calls. The sample holds at most usualCalls calls, which are taken at least
+	// usualEach apart. While the sample has fewer than usualLeast calls, the baseline is unknown.
 	usualCalls, usualLeast = 1000, 20
 	usualEach              = 10 * time.Millisecond
 	// A call counts as slow if it takes slowBy times as long as the baseline p99.
@@ -73,7 +73,8 @@ func (b *Brake) Took(call Call, began, ended time.Time) {
 	if l.bound > 0 && took > l.bound {
 		l.slow++
 	}
-	// If calls stay slow even at the longest pause, moves are not the cause. Those latencies are then added to the baseline too.
+	// Calls made during a move normally stay out of the baseline. But if calls stay slow even at the longest pause, moves are not the
+	// cause, so their latencies are added to the baseline too.
 	if (!b.moving || b.rest == restMost || l.bound == 0) && ended.Sub(l.noted) >= usualEach {
 		if len(l.usual) < usualCalls {
 			l.usual = append(l.usual, 0)

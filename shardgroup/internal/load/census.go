@@ -18,10 +18,10 @@ const (
 	// shardsAtOnce is the number of index shards read in one transaction. After each transaction, the count pauses for as long as the
 	// transaction took.
 	shardsAtOnce = 256
-	// pointsMost limits the points that are counted separately in a range. Beyond that, neighbouring points are merged.
+	// pointsMost limits how many points (positions in the hash space) of a range are counted separately. Beyond that, neighbours are merged.
 	pointsMost = 1 << 17
 	// A range is recounted when its group's block count has changed by the fraction 1/driftOneIn, or when the last count is older than
-	// countLasts. Recounting runs for at most the fraction 1/busyOneIn of the time.
+	// countLasts. The Census spends at most the fraction 1/busyOneIn of its time on recounting.
 	driftOneIn, busyOneIn = 50, 50
 	countLasts            = time.Hour
 	// countKept is how long a count is cached after its last request.
@@ -45,7 +45,7 @@ type Census struct {
 	// ranges is keyed by range id. A range gets a new id when its bounds or its group change.
 	ranges map[uint64]*counted
 	due    []*counted
-	// rests is the time before which no range is recounted.
+	// The field rests is the earliest time at which the next recount of any range may start.
 	rests time.Time
 }
 
@@ -96,8 +96,8 @@ func (c *Census) Samples(ctx context.Context, request *nodev1.MeasureLoadRequest
 		coarse := coarsener{grain: float64(request.GetGrain())}
 		for _, p := range known.points {
 			weight := float64(p.blocks)
-			// Do not merge the points of hot tenants or of streams: query load is divided among points by their block counts, and
-			// every query reads all streams.
+			// Give each point (position in the hash space) of a hot tenant or of a stream its own sample. Query load is divided among
+			// points by their block counts, and every query reads all streams.
 			_, exact := slices.BinarySearch(hot, clusterv1.TenantStart(p.at))
 			if (exact || r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM) && len(coarse.samples) < exactMost {
 				weight = math.Inf(1)
@@ -120,8 +120,8 @@ func (c *Census) Bytes(r *clusterv1.Range) (bytes uint64) {
 	return bytes
 }
 
-// exactMost limits how many points of a range get a sample of their own. Further points are merged into samples of the size that the
-// request asks for.
+// exactMost limits how many points (positions in the hash space) of a range get a sample of their own. Further points are merged into
+// samples of the requested size.
 const exactMost = 4096
 
 // want schedules a count of a range unless the cached count is still valid. It returns a channel that is closed after the count, or
@@ -158,7 +158,7 @@ func (c *Census) Run(ctx context.Context) {
 				known.points, known.blocks, known.at = points, blocks, time.Now()
 			}
 			close(known.done)
-			known.done, c.rests = nil, began.Add(busyOneIn*time.Since(began)/2) // halved because half of the elapsed time was pauses
+			known.done, c.rests = nil, began.Add(busyOneIn*time.Since(began)/2) // halved, because the count was pausing for half of the elapsed time
 			c.mu.Unlock()
 		}
 	}
@@ -208,7 +208,7 @@ func (c *Census) count(ctx context.Context, r *clusterv1.Range) (points []point,
 	return nil, 0, ctx.Err()
 }
 
-// withUnindexed adds a range's unindexed blocks to the points of its index shards.
+// withUnindexed takes the sizes of a range's index shards, listed by position in the hash space, and adds the range's unindexed blocks.
 func withUnindexed(ctx context.Context, v statemachine.View, r *clusterv1.Range, indexed []point) (all []point, err error) {
 	if r.GetKeyspace() != clusterv1.Keyspace_KEYSPACE_TENANT {
 		return indexed, nil
@@ -231,7 +231,8 @@ func withUnindexed(ctx context.Context, v statemachine.View, r *clusterv1.Range,
 	return all, nil
 }
 
-// tally adds an index shard's size to the sorted points. If there are too many points, it merges small neighbours.
+// tally adds an index shard's size to a list that is sorted by position in the hash space. If the list gets too long, it merges
+// neighbouring entries that are small.
 func tally(points []point, p point) []point {
 	if n := len(points); n > 0 && points[n-1].at == p.at {
 		points[n-1].blocks, points[n-1].bytes = points[n-1].blocks+p.blocks, points[n-1].bytes+p.bytes

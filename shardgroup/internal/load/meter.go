@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// spansMost limits the spans that are counted separately. Beyond that, lightly loaded spans are merged if their first points have
-	// the same high bits.
+	// spansMost limits how many spans of the hash space are counted separately. Beyond that, lightly loaded spans are merged if their
+	// start positions have the same high bits.
 	spansMost  = 1 << 15
 	coarseMask = 1<<(64-12) - 1
 	// A span is dropped once its decaying count of calls falls below this threshold.
@@ -27,8 +27,8 @@ const (
 type Meter struct {
 	mu    sync.Mutex
 	spans map[span]sums
-	// The field at is the time of the last Fade. The field seconds is the length of time that the sums covered then; it decays at the
-	// same rate as the sums.
+	// The field at is the time of the last Fade. The field seconds is the length of the period that the sums covered at that moment.
+	// That length decays at the same rate as the sums.
 	at      time.Time
 	seconds float64
 }
@@ -77,9 +77,9 @@ type Effort [clusterv1.Keyspace_KEYSPACE_STREAM + 1]float64
 // Add counts work, in any unit.
 func (e *Effort) Add(keyspace clusterv1.Keyspace, work uint64) { e[keyspace] += float64(work) }
 
-// Read counts a read that covered the given spans, which must be valid, and took the given time. The time is divided among the
-// keyspaces in proportion to the effort, and within a keyspace in proportion to the width of the spans. A tenant's load is therefore
-// the same whether or not its group also owns streams.
+// Read counts a read that covered the given spans and took the given time. The spans must be valid. The read's time is divided between
+// the tenant and stream keyspaces in proportion to the given Effort, and within a keyspace in proportion to the width of the spans. So
+// a tenant's load is the same whether or not its group also owns streams.
 func (m *Meter) Read(spans []*clusterv1.RangeRef, effort *Effort, worked time.Duration) {
 	width := func(ref *clusterv1.RangeRef) float64 { return float64(ref.GetHi()-1-ref.GetLo()) + 1 }
 	var widths Effort

@@ -52,7 +52,8 @@ func TestReadsCountWhereTheyWorked(t *testing.T) {
 	}
 }
 
-// With any number of tenants, memory and samples are bounded, no load is lost, and a hot tenant that appears late is still found.
+// However many tenants there are, the memory and the number of samples stay bounded, and no load goes uncounted. A hot tenant that
+// appears late is still found.
 func TestManyTenants(t *testing.T) {
 	m := NewMeter(time.Unix(1, 0))
 	for i := range 4 * spansMost {

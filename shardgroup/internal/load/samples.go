@@ -6,7 +6,7 @@ import (
 )
 
 // coarsener merges consecutive samples as long as their combined weight does not exceed the field grain. Heavy samples are therefore
-// never merged, and the result has at most 2 * total weight / grain samples.
+// never merged, and the number of resulting samples is at most 2 * (total weight) / grain.
 type coarsener struct {
 	grain   float64
 	samples []*nodev1.LoadSample

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// confirmTimeout limits all calls of one confirmation pass, and askTimeout each call.
+	// confirmTimeout limits the total time of one pass that confirms the removal of replicas. askTimeout limits each call within the pass.
 	confirmTimeout  = 3 * time.Second
 	askTimeout      = time.Second
 	confirmParallel = 8

@@ -35,13 +35,15 @@ type reporter struct {
 
 	mu     sync.Mutex
 	leader string // the node that accepted the last report
-	behind int    // consecutive responses that named a newer map version
-	// silent lists the silent nodes according to the leader's last response. silentAt is when that response arrived.
+	behind int    // how many responses in a row named a newer map version than this node has
+	// The field silent holds the nodes that had stopped reporting, according to the leader's last response. The field silentAt is when
+	// that response arrived.
 	silent   map[string]int64
 	silentAt time.Time
 }
 
-// silencesLast is how long a node trusts the leader's list of silent nodes. It is limited because those nodes may come back.
+// silencesLast is how long a node trusts the leader's list of nodes that have stopped reporting. The list expires because those nodes
+// may come back.
 const silencesLast = time.Minute
 
 // Silences returns, by node id, how long nodes had been silent at the last response from the directory's leader.

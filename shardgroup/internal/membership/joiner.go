@@ -129,7 +129,8 @@ func (j *joiner) hello(ctx context.Context, self *clusterv1.Node, addresses []st
 			}
 			if own != "" && slices.Contains(answer.GetPredecessors(), own) {
 				err = j.cluster.MarkSuperseded(answer.GetClusterId())
-				// Stop at once: other addresses may hang, and this node must not acknowledge adds while it waits for them.
+				// Cancel the other Hello calls at once. They may hang, and this superseded node must not go on acknowledging AddBlock
+				// calls while it waits for them.
 				cancel()
 			}
 			if isRefusal(err) {
@@ -153,9 +154,10 @@ func (j *joiner) hello(ctx context.Context, self *clusterv1.Node, addresses []st
 // askAround checks, before any replica starts, whether the data directory is an outdated copy. A replica on an old copy would have
 // forgotten its acknowledgements and votes.
 //
-// This start is not registered yet. So if the cluster already knows the current boot count, a node must have started from another copy
-// of the directory. To detect that, the check sends the previous boot count. It sends no addresses, because other nodes must not learn
-// them yet. Nodes that do not respond quickly are ignored, because they may all be down when a whole cluster starts.
+// The current start of the node is not registered yet. So if the cluster already knows the current boot count, a node must have
+// started from another copy of the data directory. To detect that, the check sends the previous boot count. It does not send this
+// node's addresses, because other nodes must not learn them yet. Nodes that do not respond quickly are ignored, because they may all
+// be down when a whole cluster starts.
 func (j *joiner) askAround(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, askAroundTimeout)
 	defer cancel()

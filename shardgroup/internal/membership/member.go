@@ -85,11 +85,11 @@ type common struct {
 	background sync.WaitGroup
 	life       context.Context
 
-	// kick wakes the reconciler.
+	// The channel kick wakes the reconciler, which starts and removes replicas.
 	kick chan struct{}
-	// beat triggers an immediate heartbeat.
+	// The channel beat triggers an immediate heartbeat.
 	beat chan struct{}
-	// quick is the number of reports that are still to be sent at the shorter interval.
+	// The counter quick is the number of reports that are still to be sent at a shortened heartbeat interval (see quickReports).
 	quick atomic.Int32
 	// The channel applied is signalled when the local directory replica has applied an entry.
 	applied chan struct{}
@@ -128,8 +128,8 @@ func (m *Member) Start() error {
 			return err
 		}
 	}
-	// Store the new boot count only after the check above has passed. Otherwise, starting an old copy of the data directory repeatedly
-	// would raise its boot count above the original's.
+	// Store the new boot count only after the check above has passed. Otherwise, repeated attempts to start an old copy of the data
+	// directory would raise the copy's boot count above the original's.
 	if err := cluster.WriteBoots(m.options.DataDir, m.cluster.Record.GetBoots()); err != nil {
 		return err
 	}
@@ -145,7 +145,7 @@ func (m *Member) Start() error {
 // Close waits for the member's goroutines. The context that was passed to New must have ended.
 func (m *Member) Close() {
 	m.closed.Store(true)
-	func() { // wait for a join in progress; later joins see closed and fail
+	func() { // wait for a join in progress; later joins fail because m.closed is set
 		m.joining.Lock()
 		defer m.joining.Unlock()
 	}()
@@ -212,7 +212,7 @@ func (m *Member) Found(ctx context.Context, first *clusterv1.RangeMap) error {
 	}, nil)
 }
 
-// Admit registers a start of a node through the local replica of the directory.
+// Admit records in the directory that a node has started. It uses the local replica of the directory.
 func (m *Member) Admit(ctx context.Context, request *nodev1.JoinRequest) (*clusterv1.Map, error) {
 	return m.registrar.admitNode(ctx, request)
 }

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// If another cluster replaced this one, its nodes would appear at addresses where no node of this cluster responds. To notice that
-// soon, a node sends Hello to a sample of those addresses more often than to the others.
+// If another cluster has replaced this one, the new cluster's nodes will be at addresses where no node of this cluster responds. To
+// notice that soon, a node sends Hello to a sample of those addresses more often than to the other addresses.
 const (
 	missedInterval = 2 * time.Second
 	missedPerRound = 8
@@ -35,7 +35,7 @@ func (m *missedAddresses) note(address string, missed bool) {
 	m.set[address] = true
 }
 
-// among returns the missed addresses that are still in the list that the given function returns, and forgets the others.
+// among returns the missed addresses that are still known, and forgets the others. The given function lists the known addresses.
 func (m *missedAddresses) among(ctx context.Context, known func(context.Context) []string) []string {
 	m.mu.Lock()
 	none := len(m.set) == 0

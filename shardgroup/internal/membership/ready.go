@@ -118,8 +118,8 @@ func (m *Member) judge() error {
 	return nil
 }
 
-// checkTakenOver keeps a replacement node unready until the replicas of the replaced node have been recreated. A rolling restart
-// continues as soon as this node is ready, and a group that still lacks a voter would then lose its quorum.
+// checkTakenOver keeps a replacement node unready until the replicas of the replaced node have been recreated. A rolling restart stops
+// the next node as soon as this node is ready, and a group that still lacks a voter would then lose its quorum.
 func (m *Member) checkTakenOver() error {
 	known := m.cluster.Map()
 	self := known.Node(m.cluster.ID())

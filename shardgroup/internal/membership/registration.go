@@ -21,10 +21,10 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// registrar registers the starts of nodes. It works only on a node with a directory replica.
+// registrar records in the directory each start of a node. It works only on a node with a directory replica.
 type registrar struct{ *common }
 
-// admitNode registers a start of a node through the local replica of the directory.
+// admitNode records in the directory that a node has started. It uses the local replica of the directory.
 func (r *registrar) admitNode(ctx context.Context, request *nodev1.JoinRequest) (*clusterv1.Map, error) {
 	g := r.host.Replica(clusterv1.DirectoryGroup)
 	if g == nil {
@@ -112,8 +112,9 @@ func (r *registrar) registration(ctx context.Context, m *clusterv1.Map, came *cl
 			continue
 		}
 		if !admits {
-			// Suggest sending the command to the directory leader's address. After nodes have swapped addresses, other routers cannot
-			// find the nodes through the map, but the router in the leader's own process still works.
+			// The error below advises the operator to run commands, and points these at the address of the directory's leader. After
+			// nodes have swapped addresses, other routers cannot find the nodes through the map, but the router in the leader's own
+			// process still works.
 			at := ""
 			if leader := r.cluster.Book.API(r.LeaderNode(clusterv1.DirectoryGroup)); leader != "" {
 				at = " -addr " + leader

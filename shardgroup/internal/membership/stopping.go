@@ -41,7 +41,7 @@ func (m *Member) AwaitStop(ctx context.Context) error {
 	}
 }
 
-// answeredStop handles the leader's response to a request to stop.
+// answeredStop handles the response of the directory's leader to this node's request for permission to stop.
 func (c *common) answeredStop(obstacle string) {
 	if obstacle == "" {
 		// The leader now counts this node as stopping, and the next report must not contradict that.

@@ -37,7 +37,7 @@ type CopyOptions struct {
 	CheckBytes int
 	// FollowEach is how often changed rows are sent while the bulk copy and the digest check run. With 0, they are sent only afterwards.
 	FollowEach time.Duration
-	// The source is fenced once a round of changes has at most FenceRows rows.
+	// The source is fenced (refuses writes to the range) once one round of sending changed rows has at most FenceRows rows.
 	FenceRows int
 	// FenceTimeout limits how long the source may be fenced while the last rows are sent.
 	FenceTimeout time.Duration
@@ -66,20 +66,21 @@ type Copier struct {
 	source, target Group
 	origin         Source
 
-	// begun is set once both groups have accepted the current copy number, which is stored in the field step.
+	// begun is set once both groups have accepted the number that identifies the current copy attempt. The field step holds that number.
 	begun bool
 	step  *raftlogv1.MoveStep
-	// received is the latest of this copier's copy numbers that the target is known to have accepted.
+	// The field received is the last copy number that this copier has sent and that the target group is known to have accepted.
 	received uint64
 	// fenced is set while the source may be refusing writes.
 	fenced bool
 	// watch tracks changes to the rows that have been sent, in this copy or earlier copies. It is nil if nothing has been sent.
 	watch *statemachine.Watch
 	state *statemachine.RangeState
-	// Two positions, as row names: how far the bulk copy has been sent, and how far the digests have matched.
+	// These are two positions in the range, given as row names. The bulk copy has been sent up to the first, and the digests of source
+	// and target have matched up to the second.
 	after, same    []byte
 	whole, checked bool
-	// rounds counts the rounds of changes sent since the check finished.
+	// The field rounds counts how many times changed rows were sent since the digest check finished.
 	rounds int
 	// unsent has the changed rows that the target may not have yet.
 	unsent []*raftlogv1.MovedRow
@@ -92,9 +93,10 @@ type Copier struct {
 	pace Pace
 	// The duration of the last piece of work, and the pause that is due before the next piece.
 	worked, owed time.Duration
-	// free is the number of rows that may be sent without a pause. It makes up for rows that clients may have added to the remaining work.
+	// The field free is the number of rows that may be sent without a pause. This allowance makes up for the rows that clients may
+	// have added to the range, which increase the remaining work.
 	free int
-	// The time at which Run was called, and the last time at which the target had all changes.
+	// The field called is when Run was called. The field followed is the last time at which the target had received all changed rows.
 	called, followed time.Time
 }
 
@@ -177,8 +179,9 @@ func (c *Copier) run(ctx context.Context) (_ Outcome, err error) {
 	}
 }
 
-// few reports whether the last round of changed rows was small enough that the source can now be fenced while the remaining rows are
-// sent. The row threshold grows if changes keep coming, but the round must always take much less time than FenceTimeout.
+// few reports whether the last round of changed rows was small enough to fence the source, which blocks writes while the remaining
+// rows are sent. The threshold on the number of rows grows if changes keep coming, but the round must always take much less time than
+// FenceTimeout.
 func (c *Copier) few(rows int, took time.Duration) bool {
 	c.rounds++
 	if took > c.options.FenceTimeout/4 {
@@ -191,7 +194,7 @@ func (c *Copier) few(rows int, took time.Duration) bool {
 // fenceRounds is the number of rounds after which the row threshold for fencing doubles.
 const fenceRounds = 8
 
-// number returns a copy number that is higher than both the given number and this copier's last one.
+// number returns a number for a new copy attempt. It is higher than both the given number and this copier's previous one.
 func (c *Copier) number(known uint64) uint64 {
 	return max(uint64(c.options.Now().UnixNano()), c.step.GetCopy()+1, known+1)
 }
@@ -202,7 +205,7 @@ func (c *Copier) Hold(ctx context.Context) (Outcome, error) {
 	return c.open(ctx, 0)
 }
 
-// open starts a copy at the source, with a number higher than all known numbers.
+// open starts a copy attempt at the source group, and gives it a higher number than all known attempts.
 func (c *Copier) open(ctx context.Context, known uint64) (Outcome, error) {
 	for ctx.Err() == nil {
 		c.step = &raftlogv1.MoveStep{
@@ -221,7 +224,7 @@ func (c *Copier) open(ctx context.Context, known uint64) (Outcome, error) {
 			continue
 		}
 		c.fenced = false
-		if opened.GetRefusal() != "" { // the move was decided
+		if opened.GetRefusal() != "" { // the move's outcome has already been decided
 			return Outcome{}, errors.New(opened.GetRefusal())
 		}
 		return Outcome{}, nil
@@ -258,7 +261,7 @@ func (c *Copier) begin(ctx context.Context) (Outcome, error) {
 	return Outcome{}, ctx.Err()
 }
 
-// outrun reports whether a copy was refused because a copy with a higher number has started.
+// outrun reports whether a copy attempt was refused because another attempt with a higher number has started.
 func outrun(opened *nodev1.StepMoveResponse, step *raftlogv1.MoveStep) bool {
 	present := opened.GetOutcome().GetMove()
 	return opened.GetRefusal() != "" && present.GetState() != raftlogv1.Move_STATE_LEAVING && present.GetCopy() > step.GetCopy()
@@ -373,9 +376,9 @@ func (c *Copier) fence(ctx context.Context) error {
 	return err
 }
 
-// reopen lifts the fence by starting a new copy, which keeps the progress made so far. The source may turn out to be sealed, if SEAL
-// was applied but its response was lost. reopen retries until the source responds. If the leadership ends first, the next leader lifts
-// the fence.
+// reopen makes the fenced source accept writes again. It does so by starting a new copy attempt, which keeps the progress made so far.
+// The source may turn out to be sealed, if SEAL was applied but its response was lost. reopen retries until the source responds. If
+// the leadership ends first, the next leader lifts the fence.
 func (c *Copier) reopen(cause error) (Outcome, error) {
 	for c.begun = false; c.fenced && c.life.Err() == nil; c.options.Pause(c.life, reopenPause) {
 		if outcome, _ := c.begin(c.life); outcome.Sealed {

@@ -158,7 +158,7 @@ func TestOtherDrivers(t *testing.T) {
 	}
 }
 
-// The copier picks a number above any that the target has received, even in another move.
+// The copier picks a copy number above any that the target has received, even during another move.
 func TestTargetReceivedHigher(t *testing.T) {
 	p := newPair(t)
 	step := p.step(receive, uint64(time.Now().Add(time.Hour).UnixNano()))
@@ -317,7 +317,7 @@ func TestSteadyWrites(t *testing.T) {
 // A range that is too large to be compared within one call is compared in several.
 func TestLargeRangesAreCompared(t *testing.T) {
 	p := newPair(t)
-	p.changing = open // add blocks only at OPEN, or every call would have many changes to send
+	p.changing = open // add blocks only at the OPEN step; otherwise every call would have many changes to send
 	p.options.CheckBytes = 6000
 	read := 0
 	p.reading = func() error {

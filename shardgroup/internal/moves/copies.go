@@ -19,7 +19,7 @@ import (
 // paused.
 const copyIdleTimeout = time.Minute
 
-// copies copies ranges of a group to other groups while the node leads it.
+// copies holds the copiers that send a group's ranges to other groups while the node leads that group.
 type copies struct {
 	moves *Moves
 	group *raft.Replica
@@ -39,7 +39,7 @@ type copied struct {
 	idle *time.Timer
 }
 
-// run lets ranges be copied until the leadership ends.
+// run enables the copying of the group's ranges, and disables it again when the leadership ends.
 func (c *copies) run(ctx context.Context) {
 	c.mu.Lock()
 	c.tenure = ctx

@@ -32,7 +32,7 @@ func (m *metrics) collectors() []prometheus.Collector {
 	return []prometheus.Collector{m.rows, m.bytes, m.rest}
 }
 
-// went counts the data that one call has copied. If the copy restarted during the call, the count starts from zero.
+// went adds to the metrics the data that one call has copied. If the copy restarted during the call, the progress is counted from zero.
 func (m *metrics) went(before, after *clusterv1.MoveProgress) {
 	if after.GetBytes() < before.GetBytes() {
 		before = nil

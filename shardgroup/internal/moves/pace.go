@@ -21,7 +21,7 @@ type Pace struct {
 func (c *Copier) SetPace(p Pace) {
 	c.pace = p
 	if c.options.FollowEach == 0 {
-		c.pace.Rest = min(p.Rest, 1) // keep pauses short: changes accumulate until the bulk copy ends, and too many would restart the copy
+		c.pace.Rest = min(p.Rest, 1) // keep pauses short: changed rows pile up until the bulk copy ends, and too many force a restart
 	}
 }
 
@@ -29,8 +29,8 @@ const (
 	// While clients are active, the size of a piece of work is divided by gentleParts, because a client's call may have to wait for a
 	// whole piece.
 	gentleParts = 8
-	// If a small piece takes longer than gentleWork, most of that time was spent waiting for Raft. Clients' calls then wait for Raft
-	// just as long, so larger pieces do no harm.
+	// If a small piece of work takes longer than gentleWork, most of that time was spent waiting for Raft. Clients' calls then wait
+	// for Raft just as long, so larger pieces would not slow them down further.
 	gentleWork = 8 * time.Millisecond
 	// manyRows is about the number of rows in a full-size piece.
 	manyRows = 1000

@@ -30,7 +30,8 @@ func newTimed(t *testing.T) *timed {
 	return p
 }
 
-// copy runs the copy, cycling through the paces call by call. It returns the bytes sent and the number of calls.
+// copy runs the copy to its end. Each call of Run uses the next of the given paces, in a cycle. It returns the bytes sent and the
+// number of calls.
 func (p *timed) copy(paces ...moves.Pace) (bytes uint64, calls int) {
 	p.t.Helper()
 	c := p.copier()

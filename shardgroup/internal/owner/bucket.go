@@ -67,7 +67,7 @@ func (b *Bucket) LeftAlone() bool {
 	return cluster == nil || !cluster.TakenOver() || b.guard.Load().Report().GetOwner() != ""
 }
 
-// CheckOwner refuses an operator's change to the dead letters of another cluster.
+// CheckOwner returns an error if another cluster owns the bucket, so that an operator cannot change that cluster's dead letters from here.
 func (b *Bucket) CheckOwner() error {
 	if other := b.guard.Load().Report().GetOwner(); other != "" {
 		return status.Errorf(codes.FailedPrecondition,

@@ -179,7 +179,7 @@ func (g *Guard) Check(ctx context.Context) {
 	}
 	err = g.claim(ctx, newRecord(cluster, "", "clients add blocks"))
 	if err != nil && !errors.Is(err, objects.ErrExists) {
-		// A bucket without an owner blocks nothing, so this is not an error. The bucket's metrics count the failure.
+		// A failed claim is not an error, because a bucket without an owner blocks nothing. The bucket's metrics count the failure.
 		g.log.Debug("claiming the bucket failed", zap.Error(err))
 		return
 	}
@@ -262,7 +262,7 @@ func (g *Guard) refresh(ctx context.Context) (*record, error) {
 	case err == nil:
 		g.owner, g.readAt = found, started
 	case errors.Is(err, errDamaged):
-		// The record has been modified, so the cached copy is outdated.
+		// The record in the bucket is damaged, so it has changed since it was cached, and the cached copy is outdated.
 		g.owner, g.readAt = nil, time.Time{}
 	}
 	return found, err

@@ -5,7 +5,8 @@
 //
 // The record is not a lock. Each node reads it periodically, and trusts a read for a limited time (the lease). So the old owner may
 // keep acting for that long after an operator has replaced it. That is harmless: a tombstone waits much longer than a lease before it
-// is handed to a worker. So the results of the job that made the tombstone are in the bucket when the new owner catches up.
+// is handed to a worker. So by the time the old owner deletes a job's source blocks, the job's results are already in the bucket,
+// where the new owner finds them when it catches up with the bucket.
 package owner
 
 import (
@@ -35,8 +36,8 @@ type record struct {
 	Reason string `json:"reason,omitempty"`
 	// Predecessors lists the clusters that the owner has superseded.
 	Predecessors []string `json:"predecessors,omitempty"`
-	// Mirror is set by `skerry mirror`, which reserves the bucket for Pyroscope's metastore. ClusterID is then an id that no cluster
-	// has, so that older releases also leave the bucket alone.
+	// Mirror is set by `skerry mirror`, which reserves the bucket for Pyroscope's metastore. ClusterID is then set to an id that
+	// belongs to no real cluster, so that older releases also leave the bucket alone.
 	Mirror bool `json:"mirror,omitempty"`
 }
 

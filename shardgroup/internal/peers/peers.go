@@ -1,4 +1,4 @@
-// Package peers is the one way in which a node calls a group or a node, whether that is in this process or in another.
+// Package peers is the only way in which a node calls a group or a node, whether the target is in this process or in another.
 package peers
 
 import (
@@ -38,7 +38,8 @@ type Peers interface {
 	Node(nodeID string) (Node, error)
 	// Holders returns the ids of the nodes through which a group can be called: first this node if it runs a replica, then the other voters.
 	Holders(groupID uint64) []string
-	// ForGroup returns one of a group's holders: the first at attempt 0, and the next one at each further attempt.
+	// ForGroup returns a node through which a group can be called. Attempt 0 gets the first node of Holders, and each further attempt
+	// the next.
 	ForGroup(groupID uint64, attempt int) (Node, error)
 }
 

@@ -117,9 +117,9 @@ func (v View) OldestKeys(level uint32) iter.Seq2[compaction.Key, error] {
 	return Listed(Settled(v, v.Queue.Oldest(level), ownerOfKey), planKey)
 }
 
-// FullKeys lists the queue keys that have at least blocksMin blocks. The table has an index only for the fixed threshold queue.Full.
-// For segments, blocksMin may be higher than that. Keys below blocksMin are then simply skipped, which is cheap because a group has
-// few keys for segments.
+// FullKeys lists the compaction queue's keys that have at least blocksMin blocks. The table has an index only for the fixed threshold
+// queue.Full. For segments, blocksMin may be higher than that threshold. Keys with fewer than blocksMin blocks are then skipped during
+// the scan, which is cheap because a group has few keys for segments.
 func (v View) FullKeys(level uint32, blocksMin int, from planner.Time) iter.Seq2[compaction.Key, error] {
 	if level >= queue.Levels || blocksMin < queue.Full[level] || level > 0 && blocksMin != queue.Full[level] {
 		return Failing[compaction.Key](fmt.Errorf("level %d: the queue has no index of keys with at least %d blocks", level, blocksMin))
@@ -326,7 +326,7 @@ func (v View) WorkerJob(name string) (*metastorev1.CompactionJob, error) {
 		if err != nil {
 			return nil, err
 		}
-		// Skip a tombstone that was added again after the job was created, because its delay has restarted.
+		// Skip a tombstone that was added again after the job was created, because the delay before its objects may be deleted has restarted.
 		if held != nil && held.GetJob() == name {
 			out.Tombstones = append(out.Tombstones, WorkerTombstone(held))
 		}

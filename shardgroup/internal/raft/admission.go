@@ -54,7 +54,8 @@ func (i *inventory) raftDir() string { return filepath.Join(i.dataDir, "raft") }
 
 // replicaState is what the log, the store and the map say about a replica before it starts.
 type replicaState struct {
-	// Replica ids: the one in the map, the one recorded in the store (0 for none), the last one removed, and the one being removed.
+	// These are replica ids of the group: the id in the map, the id recorded in the store (0 for none), the id of the last replica
+	// that was removed from this node, and the id of the replica that is being removed.
 	replicaID, recorded, removed, removing uint64
 	// Whether the Raft log knows the replica.
 	logged bool
@@ -240,7 +241,7 @@ func (i *inventory) mismatch(groupID uint64, what error) error {
 	return fault.Unusable(i.dataDir, i.nodeID, "group %d: %w", groupID, what)
 }
 
-// readID returns the replica id that a bucket has for a group, 0 for none.
+// readID returns the replica id that the named bucket of the store holds for a group, or 0 if it holds none.
 func readID(local *kv.DB, name []byte, groupID uint64) (uint64, error) {
 	var replicaID uint64
 	err := local.View(func(tx *kv.Tx) error {

@@ -35,7 +35,7 @@ func TestHalvesOfAReplica(t *testing.T) {
 	}
 }
 
-// The record of a replica is durable before its log may exist.
+// The store durably records a replica before the replica's Raft log may be created.
 func TestReplicaRecordIsDurable(t *testing.T) {
 	dir := t.TempDir()
 	for round, want := range []uint64{0, 7} {

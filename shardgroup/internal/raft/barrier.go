@@ -21,8 +21,8 @@ import (
 // A read may only join a round that starts after the read arrived. A round that is already running may have fetched a commit index
 // that does not include a write which the reader already knows of.
 type barrier struct {
-	// ask runs a round for a number of reads. It returns a request that is ready
-	// for local reads.
+	// The function ask runs one ReadIndex round on behalf of the given number of reads. It returns dragonboat's completed request,
+	// with which the reads can query the local replica.
 	ask func(reads int) (*dragonboat.RequestState, error)
 
 	mu      sync.Mutex
@@ -32,7 +32,7 @@ type barrier struct {
 	done    sync.WaitGroup
 }
 
-// round is one confirmation of the leader, for any number of reads.
+// round is one ReadIndex round: a single confirmation of the leadership, shared by any number of reads.
 type round struct {
 	reads int // number of reads that joined; guarded by the barrier's lock until the round starts
 	ended chan struct{}

@@ -22,8 +22,8 @@ const (
 	maxEntryCommands = 1024
 	maxEntryBytes    = 1 << 20
 	// maxEntriesInFlight is 1 because a group's throughput is limited by the number of entries, not by their size, so fuller entries
-	// are better. Measured with 16 callers: an entry carries 7 blocks if one is in flight, and 4 blocks if two are, and the first case
-	// adds 50% more blocks per second. Waiting 0.2 to 1 ms for more commands did not raise the throughput either.
+	// are better. With 16 callers, an entry was measured to carry 7 blocks with one entry in flight, and 4 blocks with two in flight.
+	// One entry in flight added 50% more blocks per second. Waiting 0.2 to 1 ms for more commands did not raise the throughput either.
 	maxEntriesInFlight = 1
 )
 

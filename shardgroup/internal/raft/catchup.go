@@ -84,7 +84,7 @@ func (h *Host) identify(ctx context.Context, g *Replica, record *clusterv1.Group
 	case g.GroupID == clusterv1.DirectoryGroup:
 		return h.bootstrapDirectory(ctx, g)
 	case !slices.ContainsFunc(record.FoundersOrReplicas(), func(r *clusterv1.Replica) bool { return r.GetReplicaId() == g.ID }):
-		// Only the group's initial members may initialize it; a replica that joined later lacks the information.
+		// Only the group's initial members may initialize it; a replica that joined later lacks the information that is needed for that.
 		return fmt.Errorf("%w: group %d has no identity yet", fault.ErrNotReady, g.GroupID)
 	}
 	init := &raftlogv1.InitGroup{ClusterId: clusterID, GroupId: g.GroupID}

@@ -98,8 +98,8 @@ func checkLogOf(log *raftlog.Log, raftDir string, groupID, replicaID uint64) err
 	return err
 }
 
-// A snapshot file of dragonboat is a header, blocks that each end in a CRC-32, and a tail. The header holds a length (8 bytes,
-// little endian), a raftpb.SnapshotHeader of that length, and its CRC-32 or zeros.
+// A dragonboat snapshot file consists of a header, blocks that each end in a CRC-32, and a tail. The header has three parts: a length
+// (8 bytes, little endian), a raftpb.SnapshotHeader of that length, and either the CRC-32 of that SnapshotHeader or zeros.
 const (
 	snapshotVersion     = 2
 	snapshotHeaderBytes = 1 << 10

@@ -11,11 +11,11 @@ import (
 // durableWait is how long outgoing messages wait for the leader's log to be synced. After that they are dropped, and Raft resends them.
 const durableWait = time.Second
 
-// durableIndexes tracks how far each group's log is on disk, so that no message announces a later entry as committed.
+// durableIndexes tracks how far each group's log is on disk, so that no message announces an entry as committed before it is on disk.
 //
-// Dragonboat sends entries before it saves them, and the only voter of a group commits them at once. If that voter
-// crashed before the sync, its learners would have applied entries that it has lost. Their logs would differ from its
-// log for ever, and the group would stop as soon as one of them became a voter.
+// Dragonboat sends entries before it saves them, and the only voter of a group commits them at once. If that voter crashed before the
+// sync, its learners would have applied entries that the voter has lost. Their logs would differ from the voter's log forever, and the
+// group would stop as soon as one of the learners became a voter.
 //
 // With several voters, messages never have to wait: a commit then needs a follower's response, which the leader reads only after its own sync.
 type durableIndexes struct {
@@ -40,7 +40,7 @@ func (d *durableIndexes) saved(updates []raftpb.Update) {
 		if at.replica != u.ReplicaID {
 			at = durableIndex{replica: u.ReplicaID}
 		}
-		// New entries may replace a longer tail, so the index can go down.
+		// New entries may overwrite a longer run of entries at the end of the log, so the last index can decrease.
 		if len(u.EntriesToSave) > 0 {
 			at.index = u.EntriesToSave[len(u.EntriesToSave)-1].Index
 		}

@@ -36,8 +36,8 @@ var ErrStopped = errors.New("the replica has stopped")
 type failure struct {
 	groupID, replicaID uint64
 	cause              error
-	// The field entry is the index of the entry that failed, or 0 if this node's data is at fault. The field block is the block that
-	// the failing command adds, if any.
+	// The field entry is the index of the Raft entry that could not be applied, or 0 if this node's data is at fault. If the failing
+	// command adds a block, the field block holds that block.
 	entry uint64
 	block *metastorev1.BlockMeta
 	// running is true if the replica keeps running, and only some reads fail.
@@ -212,9 +212,9 @@ func (h *Host) damage() (blocksWrites bool, err error) {
 	return blocksWrites, err
 }
 
-// beforeFormat is called before a replica applies the first command of a data format. If the node cannot switch to that format, it
-// makes the process exit instead of stopping the replica. Neither the entry nor the replica's data is at fault then, so no block may
-// be quarantined, and the replica must not be replaced.
+// beforeFormat is called before a replica applies the first command of a data format. If the node cannot switch to that format,
+// beforeFormat makes the process exit instead of stopping the replica. Neither the entry nor the replica's data is at fault then, so
+// no block may be quarantined, and the replica must not be replaced.
 func (h *Host) beforeFormat(format uint32) error {
 	if err := h.options.Cluster.EnterFormat(format); err != nil {
 		return h.fatal(fmt.Errorf("%w: %w", errFormat, err))

@@ -77,7 +77,7 @@ func TestPanicInABatch(t *testing.T) {
 		t.Fatal(err)
 	}
 	m := &machine{Machine: statemachine.NewData(db, h.cache), host: h, replica: h.newReplica(2, 7)}
-	m.BeforeFormat(func(uint32) error { panic("a bug") }) // only the mark command needs a later format, so only it panics
+	m.BeforeFormat(func(uint32) error { panic("a bug") }) // only KIND_MARK needs a newer data format, so only that command panics
 	var batch []dbsm.Entry
 	for i, kind := range []raftlogv1.Kind{raftlogv1.Kind_KIND_ADD_BLOCK, raftlogv1.Kind_KIND_MARK, raftlogv1.Kind_KIND_ADD_BLOCK} {
 		encoded, err := (&raftlogv1.Entry{Commands: []*raftlogv1.Command{{Kind: kind}}}).MarshalVT()

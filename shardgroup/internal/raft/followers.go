@@ -52,9 +52,9 @@ func (f *followers) answered(replicaID, term uint64, now time.Time) {
 	}
 }
 
-// silent returns the members that have never responded in this term, or whose last response is older than the timeout. It maps each to
-// the length of its silence in nanoseconds. The timeout does not apply to learners, because dragonboat sends them no heartbeats while
-// reads are being confirmed.
+// silent returns the members that have never responded in this term, or whose last response is older than the timeout. It maps each
+// member to the length of its silence in nanoseconds. The timeout does not apply to learners, because dragonboat sends learners no
+// heartbeats while it is confirming linearizable reads.
 func (f *followers) silent(leaderID, term uint64, members *nodev1.Membership, timeout time.Duration, now time.Time) map[uint64]int64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -163,8 +163,8 @@ func (h *Host) openRaft(deployment uint64) (raft *dragonboat.NodeHost, err error
 // earlier if a write waits for it or L0 is half full.
 const CompactAfter = 3 * time.Second
 
-// CompactPace makes the state store compact the tables of several flushes together. A busy node flushes every few seconds for snapshot
-// records, and compacting after each flush would rewrite the next LSM level every time.
+// CompactPace makes the state store wait for several flushes, and then compact their tables together. A busy node flushes every few
+// seconds in order to make snapshot records. Compacting after each flush would rewrite the next LSM level every time.
 var CompactPace = compactions.Pace{Gather: 15 * time.Second, Rest: 20}
 
 // raftQueueBytes limits the bytes of entries in each connection's send queue and in each replica's receive queue. A queue may exceed
@@ -179,8 +179,8 @@ func applyWorkers() uint64 { return uint64(max(4, runtime.GOMAXPROCS(0))) }
 
 func (h *Host) raftHostConfig(deployment uint64) config.NodeHostConfig {
 	logDB := config.GetSmallMemLogDBConfig()
-	// One worker steps all groups and syncs their writes together, so an additional group costs no additional sync. Shards and
-	// ExecShards are part of the data directory's format.
+	// A single dragonboat worker runs Raft for all groups and syncs their writes together, so an additional group costs no additional
+	// sync. The settings Shards and ExecShards are part of the data directory's format.
 	logDB.Shards = 1
 	h.raftLog.Factory = raftlog.NewFactory(CompactAfter, h.log.Named("raft"), h.options.Registerer).
 		Telling(h.options.Disk.Synced).Journaling(h.options.Cluster.Journaling)
@@ -235,7 +235,7 @@ func (h *Host) Log() *raftlog.Log { return h.raftLog.log.Load() }
 // GivenUp returns the error with which a running replica recently refused a snapshot, or nil.
 func (h *Host) GivenUp(groupID uint64) error { return h.refusals.givenUp(groupID) }
 
-// ShortDisk marks the disk as low in a report if a group's snapshot did not fit, so that the node is given no more groups.
+// ShortDisk marks the disk as low on space in the given report if a group's snapshot did not fit. The node is then given no more groups.
 func (h *Host) ShortDisk(report *nodev1.DiskReport) *nodev1.DiskReport {
 	return h.refusals.shortDisk(report)
 }
@@ -287,8 +287,8 @@ func (h *Host) add(g *Replica) bool {
 	return true
 }
 
-// runs reports whether the node runs a replica of the group. If dragonboat has stopped the replica because it left its group,
-// runs cleans up after it.
+// runs reports whether the node runs a replica of the group. If dragonboat has stopped the replica because the replica left its group,
+// this method also cleans up after the replica.
 func (h *Host) runs(groupID uint64) bool {
 	g := h.Replica(groupID)
 	if g == nil {

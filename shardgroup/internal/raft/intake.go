@@ -30,10 +30,10 @@ type intake struct {
 
 type received struct {
 	snapshot    uint64 // Raft index of the snapshot
-	bytes, next uint64 // bytes received so far, and the count at which free space is checked next
+	bytes, next uint64 // bytes received so far, and the byte count at which free space is checked next
 }
 
-// commitsPastLogMax is how many heartbeats in a row must have a commit index past the end of the log to prove that entries were lost.
+// If commitsPastLogMax heartbeats in a row have a commit index past the end of the log, that proves that the log has lost entries.
 const commitsPastLogMax = 3
 
 func newIntake(h *Host) *intake {
@@ -128,10 +128,11 @@ func (i *intake) noteAnswer(message *raftpb.Message, now time.Time) {
 	}
 }
 
-// remind repeats a TimeoutNow message, with which a leader hands over to this replica, until the group has another leader or the
-// handover times out. Dragonboat sends the message only once, and ignores it while committed entries are not yet applied, which is
-// normal under load. Without the repeats, the group would refuse writes for an election timeout, and then keep its old leader.
-// Repeating is safe: Raft tolerates duplicate messages, and once the replica campaigns, the repeats have a stale term.
+// remind repeats a TimeoutNow message, with which a leader hands its leadership to this replica. The repeats end when the group has
+// another leader or the handover times out. Dragonboat sends the message only once, and the receiving replica ignores it while
+// committed entries are not yet applied, which is normal under load. Without the repeats, the group would refuse writes for an
+// election timeout, and then keep its old leader. Repeating is safe: Raft tolerates duplicate messages, and once the replica
+// campaigns, the repeats have a stale term.
 func (i *intake) remind(next raftio.MessageHandler, batch raftpb.MessageBatch, call raftpb.Message) {
 	g := i.host.Replica(call.ShardID)
 	if g == nil || g.ID != call.To {

@@ -65,8 +65,8 @@ func (l guardedLog) SaveRaftState(updates []raftpb.Update, worker uint64) error 
 	return l.host.fatal(err)
 }
 
-// IterateEntries implements raftio.ILogDB. Dragonboat survives an error in only one case: when it is reading entries for a follower,
-// and they are older than the snapshot record. It then sends the follower a snapshot instead.
+// IterateEntries implements raftio.ILogDB. Dragonboat survives an error from this method in only one case: it is reading entries for a
+// follower, and these entries are older than the snapshot record. Dragonboat then sends the follower a snapshot instead.
 func (l guardedLog) IterateEntries(entries []raftpb.Entry, size, groupID, replicaID, low, high, maxSize uint64) ([]raftpb.Entry, uint64, error) {
 	entries, size, err := l.Log.IterateEntries(entries, size, groupID, replicaID, low, high, maxSize)
 	if err == nil {

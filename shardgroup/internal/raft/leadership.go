@@ -15,15 +15,15 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// leadership tracks the leader of a group. When this replica becomes the leader, it claims a new leader epoch through the log
-// before it starts any leader task. A tenure is the time for which it leads in one term.
+// leadership tracks the leader of a group. When this replica becomes the leader, it claims a new leader epoch through the log before
+// it starts any leader task. A tenure is the period during which this replica leads in one Raft term.
 type leadership struct {
 	replicaID uint64
-	// claimTerm proposes the claim of a term and returns the epoch it got.
+	// claimTerm proposes this replica's claim to be the leader of a Raft term, and returns the resulting leader epoch.
 	claimTerm func(ctx context.Context, term uint64) (uint64, error)
 	// duties runs the leader's tasks under the claimed epoch, until leadership is lost. It may be nil.
 	duties func(ctx context.Context, epoch uint64)
-	// The callback led, if not nil, reports whether the group has a leader.
+	// The callback led, if not nil, is told whether the group has a leader.
 	led     func(bool)
 	metrics *groupMetrics
 	log     *zap.Logger
@@ -133,8 +133,7 @@ func (l *leadership) tenure(ctx context.Context, term uint64) {
 	}
 }
 
-// publish makes the epoch visible, unless the tenure ended meanwhile: then it
-// reports false.
+// publish makes the leader epoch visible and returns true. If the tenure has already ended, it returns false instead.
 func (l *leadership) publish(ctx context.Context, epoch uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -130,7 +130,7 @@ func (r *machine) applySingly(entries []dbsm.Entry, batchErr error) {
 	for i := range entries {
 		entries[i].Result = dbsm.Result{}
 	}
-	committed, err := r.lastApplied() // part of the batch may be committed: a batch with a mark takes two transactions
+	committed, err := r.lastApplied() // part of the batch may be committed: a KIND_MARK entry splits a batch into two transactions
 	if err != nil {
 		r.stop(failure{cause: err})
 		return
@@ -199,7 +199,7 @@ func (r *machine) Lookup(query any) (any, error) {
 	return r.Machine.Lookup(query)
 }
 
-// Sync makes the data of a received snapshot durable. For other snapshot records see writeOuts.
+// Sync makes the data of a snapshot from another node durable. For the snapshot records that the replica makes itself, see writeOuts.
 func (r *machine) Sync() error {
 	applied, err := r.lastApplied()
 	if err != nil {

@@ -51,7 +51,7 @@ type readMetrics struct {
 	readRounds    *prometheus.CounterVec
 	groupReads    *prometheus.CounterVec
 	lookupTimes   *prometheus.HistogramVec
-	// In the order of nodev1.CostItems.
+	// queryCost has one counter for each item of nodev1.CostItems, in the same order.
 	queryCost []*prometheus.CounterVec
 }
 

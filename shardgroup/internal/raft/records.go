@@ -18,13 +18,14 @@ import (
 // A snapshot record marks the index up to which the store has flushed a group's entries. A restart reads the log from that index. The
 // record holds no data, but costs a flush of the store, which all groups share. So records are made in rounds: each round covers all
 // groups that have applied enough since their last record. That bounds the total log that a restart reads, regardless of the number of
-// groups. Dragonboat's automatic records would not, because they count each group's entries separately.
+// groups. Dragonboat's automatic snapshot records would not give that bound, because they count each group's entries separately.
 const (
 	// DefaultRecordWork is how much work the node's groups apply between two rounds of snapshot records. Work is measured as the bytes
 	// of the entries, plus entryWork for each entry.
 	DefaultRecordWork = 64 << 20
 	entryWork         = 4 << 10
-	// A group skips a round if it has applied less than 1/recordPart of a round's work since its last record.
+	// A group makes no snapshot record in a round if it has applied too little since its last record: less than 1/recordPart of the
+	// work that triggers a round.
 	recordPart = 64
 	// roundsKept is the number of rounds whose entries stay in the log for lagging followers. A follower that needs older entries gets
 	// a full snapshot.
@@ -35,8 +36,8 @@ const (
 	// recordTimeout limits the making of one record. lastRecordTimeout is how long a round in progress may continue at shutdown.
 	recordTimeout     = time.Minute
 	lastRecordTimeout = 5 * time.Second
-	// writeOutInterval is how often the store is flushed when there are no rounds. The store's files must be recent so that a log that
-	// lost entries can be detected, and so that they are useful for inspection after a crash.
+	// writeOutInterval is how often the store is flushed while there are no rounds of snapshot records. The store's files must be
+	// recent for two reasons: to detect that the Raft log has lost entries, and to be useful for inspection after a crash.
 	writeOutInterval = 3 * time.Minute
 )
 
@@ -66,7 +67,7 @@ func (r *records) applied(work int64) {
 type lastRecords struct {
 	// work is the work applied since the group's last record.
 	work atomic.Int64
-	// doneSkipping is true once the group has skipped as many rounds as it may for an unavailable member.
+	// doneSkipping is true once the group has skipped the maximum number of rounds while one of its members is unavailable.
 	doneSkipping bool
 	// indexes has the Raft indexes of the last records, oldest first.
 	indexes []uint64
@@ -122,8 +123,8 @@ func (h *Host) RecordRound(ctx context.Context) {
 	h.metrics.recording.Observe(time.Since(began).Seconds())
 }
 
-// recall counts the work that the log already held at startup. The store had applied those entries before, so the apply path did
-// not count them.
+// recall counts the entries that the Raft log already held at startup towards the next round of snapshot records. The store had
+// applied those entries before the start, so the apply path did not count them.
 func (h *Host) recall(g *Replica) {
 	work, err := h.raftLog.unrecorded(g.GroupID, g.ID)
 	if err != nil {
@@ -136,9 +137,9 @@ func (h *Host) recall(g *Replica) {
 	}
 }
 
-// waits reports whether the group skips a round because a member is unavailable. Once the group has skipped as many rounds as it may,
-// it does not skip again until all members are back. Otherwise its records would stay far apart, and the log, which reaches back
-// roundsKept records, would grow accordingly.
+// waits reports whether the group skips a round of snapshot records because a member is unavailable. Once the group has skipped the
+// maximum number of rounds, it does not skip again until all members are back. Otherwise its records would stay far apart, and the log
+// would grow, because it keeps the entries of the last roundsKept records.
 func (r *lastRecords) waits(away, maySkip bool) bool {
 	r.doneSkipping = away && (r.doneSkipping || !maySkip)
 	return away && !r.doneSkipping

@@ -37,7 +37,7 @@ const (
 
 	// roomStep is the number of snapshot bytes between two checks of the free space.
 	roomStep = 16 << 20
-	// Once tableStep bytes of a snapshot are restored, their disk usage is extrapolated to the rest.
+	// Once tableStep bytes of a snapshot are restored, the disk space that they take is used to estimate the space for the rest.
 	tableStep = 8 * roomStep
 	// Before a snapshot is restored, the restored data is assumed to take 1/restoredPart of the snapshot's size, because the store
 	// compresses it.
@@ -89,8 +89,8 @@ func (r *refusals) taken(groupID uint64) {
 	delete(r.groups, groupID)
 }
 
-// givenUp returns the error with which the group recently refused a snapshot, or nil. If no new snapshot arrives soon after the
-// pause, the replica has caught up in another way, and the refusal expires.
+// givenUp returns the error with which the group recently refused a snapshot, or nil. A refusal expires if no new snapshot arrives
+// soon after the retry delay has ended, because the replica must then have caught up in another way.
 func (r *refusals) givenUp(groupID uint64) error {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -177,7 +177,7 @@ func (f *fitting) check() error {
 	if f.read < tableStep {
 		rest = min(rest, roomStep)
 	} else {
-		// Assume that the rest takes no more disk space than its own size, because some of the space used so far may belong to other files.
+		// Cap the estimate at the size of the rest of the snapshot, because other files may account for some of the disk space used so far.
 		rest = uint64(float64(rest) * min(1, float64(took)/float64(f.read)))
 	}
 	if free >= kept && free-kept >= rest {

@@ -13,8 +13,8 @@ import (
 // batches, but a large message delays the heartbeats of all groups on its connection.
 const raftConnections = 2
 
-// groupNames limits the number of per-group aliases of an address, because dragonboat never frees the memory for an alias. Groups
-// whose ids are equal modulo groupNames share an alias.
+// groupNames limits how many aliases a node's address gets (see registry.named), because dragonboat never frees the memory for an
+// alias. Each group has its own alias, except that groups whose ids are equal modulo groupNames share one.
 const groupNames = 1024
 
 // registry resolves replicas to addresses for dragonboat. Group members are identified by node id and not by address, so that

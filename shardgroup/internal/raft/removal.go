@@ -121,6 +121,6 @@ func (e eraser) EraseStore(groupID uint64) error {
 	if err := e.host.engine.Drop(groupID); err != nil {
 		return fmt.Errorf("remove the data of group %d: %w", groupID, err)
 	}
-	// If this file came back after a crash, the next replica of the group would be refused.
+	// Remove the file durably: if it reappeared after a crash, the group's next replica on this node would not be allowed to start.
 	return durable.Remove(e.host.raftDir(), syncedFile(groupID))
 }

@@ -40,7 +40,7 @@ const (
 	// maxInMemoryLog limits the bytes of unapplied entries that a replica keeps in memory. It must exceed the largest entry, which
 	// is one block of metastorev1.MaxBlockBytes.
 	maxInMemoryLog = 128 << 20
-	// compactionOverhead is how many entries from before a received snapshot the log keeps.
+	// compactionOverhead is how many entries the log keeps from before the index of a snapshot that the replica has received.
 	compactionOverhead = 4096
 )
 
@@ -76,7 +76,7 @@ type Replica struct {
 	log atomic.Pointer[dragonboat.ReadonlyLogReader]
 	// machine is the state machine, or nil before the replica runs.
 	machine atomic.Pointer[statemachine.Machine]
-	// updated is the index of the last entry of the last completed update, or 0 before the first update.
+	// The field updated is the index of the last entry in the state machine's last completed Update call, or 0 before the first call.
 	updated atomic.Uint64
 	// commitsPastLog counts the consecutive heartbeats whose commit index was past the end of the log; see intake.
 	commitsPastLog atomic.Int32
@@ -145,9 +145,9 @@ var errGivenUp = fmt.Errorf("%w: the replica stopped because it cannot load its 
 // startReplica starts the replica in dragonboat. The group's initial members start with the initial membership. All other
 // replicas join, and learn the membership from the log. A restarted replica reads it from its own log.
 //
-// A replica that joined did so as a learner. Dragonboat must be given the role that the replica had at the start of its log, and
-// panics if a learner's log is started as a voter. So the replica is started as a learner first, and restarted as a voter if the
-// start of its log shows that role.
+// A replica that joined an existing group did so as a learner. Dragonboat must be given the role that the replica had at the start of
+// its log, and panics if a learner's log is started as a voter. So the replica is first started as a learner. If the start of its log
+// shows that it was a voter, it is restarted as a voter.
 func (h *Host) startReplica(g *Replica, record *clusterv1.Group, db *kv.DB) error {
 	members := map[uint64]dragonboat.Target{}
 	for _, founder := range record.FoundersOrReplicas() {

@@ -44,8 +44,8 @@ func (w *writeOuts) upTo(groupID, replicaID, applied uint64) error {
 	return writeSynced(w.raftDir, groupID, applied)
 }
 
-// writeOut flushes the store, unless the last flush already covered the entry. The records of one round arrive here one after
-// another, and each needless flush would add a table to compact.
+// writeOut flushes the store, unless the last flush already covered the given entry. That check matters because the snapshot records
+// of one round arrive here one after another, and each needless flush would add a table that the store must compact.
 func (w *writeOuts) writeOut(of raftio.NodeInfo, entry uint64) error {
 	w.writing.Lock()
 	defer w.writing.Unlock()

@@ -33,7 +33,7 @@ type limits struct {
 	mu      sync.Mutex
 	entered int
 	tenants map[string]int      // admitted reads by tenant
-	asked   map[tenantGroup]int // admitted queries by tenant and group, because one query reads in every group that has part of its data
+	asked   map[tenantGroup]int // admitted queries by tenant and group; one client query reads from every group that has some of its data
 }
 
 type tenantGroup struct {
@@ -162,10 +162,10 @@ type growing struct {
 }
 
 const (
-	// Each reservation of memory adds a quarter of the amount reserved so far, but at least leastGrowth and at most mostGrowth.
+	// Each further reservation for a response adds a quarter of the amount reserved so far, but at least leastGrowth and at most mostGrowth.
 	leastGrowth, mostGrowth = 2 << 10, 4 << 20
-	// quartersPerByte/4 bytes of memory are needed for each byte of a response. That includes the overhead per block, assuming blocks
-	// of 300 bytes.
+	// Each byte of a response needs quartersPerByte/4 bytes of memory. That includes the overhead per block, assuming that a block's
+	// metadata takes 300 bytes.
 	quartersPerByte = 7
 )
 

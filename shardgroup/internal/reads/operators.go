@@ -32,7 +32,7 @@ func (r *Reads) ForOperator(ctx context.Context, groupID uint64, query func(cont
 	return answer, fault.ToStatus(err, groupID)
 }
 
-// Inspect is ForOperator with a function that looks at the group's current state.
+// Inspect is like ForOperator, but instead of a query it runs the given function on the group's current state.
 func (r *Reads) Inspect(ctx context.Context, groupID uint64, fn func(context.Context, statemachine.View) error) error {
 	_, err := r.ForOperator(ctx, groupID, func(ctx context.Context) statemachine.Query {
 		return statemachine.Inspect{Fn: func(v statemachine.View) error {

@@ -16,7 +16,8 @@ import (
 type reading struct {
 	group  uint64
 	ranges []*clusterv1.RangeRef
-	// The field who is the tenant and kind of query that the read is charged to. A read for several tenants is charged to the first.
+	// The field who names the tenant and the kind of query to which the read is charged. A read for several tenants is charged to the
+	// first of them.
 	who readKind
 	// effort collects the work of a client query, which counts as load on its ranges. It is nil for other reads.
 	effort *load.Effort

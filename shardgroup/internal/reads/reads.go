@@ -19,7 +19,7 @@ type Options struct {
 	MaxReads, MaxQueuedReads int
 	MaxAnswersBytes          int64
 	QueryTimeout             time.Duration
-	// Overrides has the limits of single tenants. It is nil without a file.
+	// Overrides holds the per-tenant limits. It is nil if no overrides file is configured.
 	Overrides *overrides.File
 
 	Groups groups.Groups

@@ -44,7 +44,7 @@ func (t *tenure) ackAll(groups []ackGroup, gentleFor time.Duration) error {
 	for _, g := range groups {
 		err := inParts(t.ctx, t.node.turns, gentleFor-time.Since(began), g.Acks, first, overdue, func(part []*raftlogv1.TransferAck) error {
 			err := t.ack(g.Ref, part)
-			if errors.Is(err, fault.ErrRefused) { // a refusal affects only this part, so continue with the others
+			if errors.Is(err, fault.ErrRefused) { // a refusal affects only this subset of the acks, so continue with the rest
 				errs, err = append(errs, err), nil
 			}
 			return err
@@ -58,7 +58,8 @@ func firstAcks(limit int) func([]*raftlogv1.TransferAck) []*raftlogv1.TransferAc
 	return func(acks []*raftlogv1.TransferAck) []*raftlogv1.TransferAck { return acks[:min(len(acks), limit)] }
 }
 
-// ack proposes acks. After a conflict it splits them in halves, so that a refused ack does not block the others.
+// ack proposes acks as one command. After a conflict it splits the acks into two halves and retries each half, so that one refused ack
+// does not block the others.
 func (t *tenure) ack(ref *clusterv1.RangeRef, acks []*raftlogv1.TransferAck) error {
 	command := groups.Command{Kind: raftlogv1.Kind_KIND_ACK_TRANSFERS, Range: ref, Payload: &raftlogv1.AckTransfers{Acks: acks}}
 	result, err := t.node.options.Groups.Propose(t.ctx, t.group, command)

@@ -25,7 +25,7 @@ const (
 	// The outboxes are checked every outboxInterval even without a notification. Empty outboxes are checked only every outboxIdle,
 	// because a completed job wakes the relay.
 	outboxInterval, outboxIdle = time.Second, 5 * time.Second
-	// outboxPause is the shortest wait between two plans. It applies when a plan could scan only a part of the outboxes.
+	// outboxPause is the shortest wait between two delivery plans. It applies when the last plan could scan only a part of the outboxes.
 	outboxPause = 10 * time.Millisecond
 	// After each plan the relay pauses, so that work arriving meanwhile is planned together. The pause is the plan's duration
 	// multiplied by outboxRest.
@@ -44,7 +44,7 @@ const (
 )
 
 // relay delivers the transfers in a group's outboxes while this replica leads the group. It needs no leader epoch: several relays of
-// one group can safely run at once, because destinations recognize repeats by their numbers.
+// one group can safely run at once, because a destination group recognizes a repeated transfer by its sequence number.
 type relay struct {
 	node    *Relays
 	group   *raft.Replica
@@ -76,9 +76,10 @@ func (r *relay) waitReason(stream uint32, tenant string) string {
 // sizes limits the work of a relay. While a group applies one of the relay's commands, its AddBlock calls have to wait. So a command
 // should take at most a few milliseconds, unless deliveries are overdue.
 type sizes struct {
-	// batchTransfers and batchBytes limit a batch. planAcks limits the acks of one plan.
+	// batchTransfers and batchBytes limit the number and the total size of the transfers in a batch. planAcks limits the acks of one plan.
 	batchTransfers, batchBytes, planAcks int
-	// The field part limits one command that accepts transfers. overduePart is used instead when the batch is overdue.
+	// The field part limits the size of one command that delivers a part of a batch. The field overduePart applies instead when the
+	// batch is overdue.
 	part, overduePart partSize
 	partAcks          int
 }
@@ -87,8 +88,9 @@ var (
 	// indexedSizes applies to data formats older than 9. In those, each (stream, tenant) pair has its own index shard and queue, and
 	// each ack changes four rows.
 	indexedSizes = sizes{512, 1 << 20, 1024, partSize{32, 256 << 10}, partSize{512, 1 << 20}, 128}
-	// bundledSizes applies once the outbox stores its transfers in bundles. The sizes are larger because a plan always reads whole
-	// bundles and an ack rewrites them, so it is best if one batch takes all transfers for its range.
+	// bundledSizes applies to the data formats in which the outbox stores its transfers in bundles. These sizes are larger because a
+	// plan always reads whole bundles, and an ack rewrites whole bundles. So it is best if one batch takes all transfers for its
+	// destination range.
 	bundledSizes = sizes{8192, 8 << 20, 32 << 10, partSize{128, 256 << 10}, partSize{2048, 2 << 20}, 2048}
 )
 
@@ -158,7 +160,7 @@ type tenure struct {
 	mu    sync.Mutex
 	loop  *delivery.Loop
 	hints delivery.Hints
-	// attempts counts the failures by group, so that each retry goes to another replica.
+	// attempts counts the failed deliveries by destination group, so that each retry goes to another replica.
 	attempts map[uint64]int
 }
 
@@ -178,8 +180,8 @@ func (t *tenure) take(back func()) {
 	}
 }
 
-// step makes one plan, and starts its batches and acks. It returns the time until the next plan if nothing happens, and the minimum
-// pause before the next plan.
+// step makes one delivery plan, and starts its batches and acks. It returns two durations: how long to wait for the next plan if
+// nothing wakes the relay, and the minimum pause before the next plan in any case.
 func (t *tenure) step() (wait, rest time.Duration) {
 	m := t.node.options.Cluster.Map()
 	if m == nil {
@@ -191,8 +193,8 @@ func (t *tenure) step() (wait, rest time.Duration) {
 	var acks []ackGroup
 	now := time.Now()
 	err := t.group.Inspect(func(v statemachine.View) (err error) {
-		// Check whether a backup has paused deliveries only after the snapshot is taken. That way, every transfer that is sent was
-		// created before the pause began.
+		// A backup may have paused deliveries. Check for that only here, after the snapshot of the state was taken. That way, every
+		// transfer that is sent was created before the pause began.
 		if t.node.options.Backups.Held() || len(v.Ranges) == 0 && m.Proto().GetCluster().GetRestoration().Loading() {
 			plan.Again = now.Add(10 * outboxPause)
 			return nil
@@ -236,7 +238,7 @@ func (t *tenure) step() (wait, rest time.Duration) {
 	return nextLook(plan, now), rest
 }
 
-// nextLook returns the time until the next plan if nothing happens.
+// nextLook returns how long to wait for the next delivery plan if nothing wakes the relay earlier.
 func nextLook(plan delivery.Plan, now time.Time) time.Duration {
 	switch wait := plan.Again.Sub(now); {
 	case plan.Empty:

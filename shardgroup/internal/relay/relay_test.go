@@ -14,7 +14,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/delivery"
 )
 
-// On a retry, a damaged block makes its batch invalid, so that the transfer is then sent alone and blocks no others.
+// When a batch is retried, a damaged block makes the batch count as invalid. The transfer with that block is then sent alone, so that
+// it blocks no other transfers.
 func TestDamagedBlocksAreInvalid(t *testing.T) {
 	transfers := []*raftlogv1.OutgoingTransfer{{Blocks: []*metastorev1.BlockMeta{metastorev1.EncodedBlock([]byte{0x12, 1, 'a'})}}}
 	if err := readable(&raftlogv1.AcceptTransfers{Transfers: transfers}); err != nil {
@@ -87,7 +88,7 @@ func TestTurns(t *testing.T) {
 	})
 }
 
-// A slow group gets the remaining items in one command, and a failure stops the sending.
+// If a group is slow to accept small commands, the remaining items are sent in one command. A failure stops the sending.
 func TestPartsEndWithPatience(t *testing.T) {
 	failure := errors.New("failure")
 	for _, test := range []struct {

@@ -12,8 +12,8 @@ import (
 const (
 	// turnMax limits how long one command holds a turn, so that a slow group cannot delay other commands for long.
 	turnMax = 20 * time.Millisecond
-	// overdueAfter is the age at which a transfer counts as overdue. Deliveries are then falling behind, so they no longer give
-	// priority to AddBlock calls.
+	// overdueAfter is the age at which a transfer counts as overdue. Deliveries are then falling behind, so the relay stops holding
+	// them back in favour of AddBlock calls.
 	overdueAfter = 2 * time.Second
 )
 
@@ -43,8 +43,8 @@ func (t turns) take(ctx context.Context) (end func()) {
 	}
 }
 
-// inParts sends items in order, and stops at the first error. For the initial period gentleFor, it sends small parts and waits for a
-// turn before each. After that it sends larger parts without waiting, so that slow groups lose little throughput.
+// inParts sends items in order, and stops at the first error. Until the duration gentleFor has passed, it sends small parts and waits
+// for a turn before each. After that it sends larger parts without waiting, so that slow groups lose little throughput.
 func inParts[T any](ctx context.Context, turns turns, gentleFor time.Duration, items []T, first, overdue func([]T) []T, send func([]T) error) error {
 	for began := time.Now(); len(items) > 0; {
 		var part []T

@@ -51,8 +51,9 @@ func (s *Sweeper) explain(ctx context.Context, v statemachine.View, groupID uint
 		response.Keep = append(response.Keep, verdict(k.Row, k.Reason))
 	}
 	response.Truncated = len(plan.Remove) > limit || len(plan.Keep) > limit
-	// Report the periods only from data format 8 on. An import uses them to conclude that expired data will not be removed without an
-	// approval. In earlier formats that is not guaranteed, because an older node could become the leader and remove the data.
+	// Report the retention periods only from data format 8 on. An import takes reported periods as a promise that expired data will
+	// not be removed without an approval. Earlier formats cannot keep that promise, because a node of an older release could become
+	// the leader and remove the data.
 	if config.Record != nil && s.options.Cluster.Supports(clusterv1.FeatureStandingApprovals) {
 		response.Periods, err = s.describePeriods(limit)
 	}

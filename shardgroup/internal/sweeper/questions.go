@@ -24,8 +24,9 @@ import (
 // askedTenantsMax limits the tenants that are named in one request for approval.
 const askedTenantsMax = 5
 
-// retentionConfig returns the configuration for a group's sweeps, without the current periods. From data format 2 on, large deletions
-// need an approval. A group that has a retention record is already in that format, even if this node's map is out of date.
+// retentionConfig returns the configuration for a group's sweeps, without the current retention periods. From data format 2 on, large
+// deletions need an operator's approval. A group that has stored a retention record (its retention progress) is already in that
+// format, even if this node's map is too old to show it.
 func (s *Sweeper) retentionConfig(v statemachine.View) retention.Config {
 	config := s.options.Retention
 	if !s.options.Cluster.Supports(clusterv1.FeatureRetentionApprovals) && v.Retention.GetRevision() == 0 {
@@ -37,12 +38,13 @@ func (s *Sweeper) retentionConfig(v statemachine.View) retention.Config {
 		config.Record.Standing = append(config.Record.Standing, planApproval(a))
 	}
 	if undone := v.Retention.GetUndone(); undone != 0 {
-		config.Record.Undone = planner.Time(undone).Add(s.options.Clock.Lag()) // retention compares it with the wall clock
+		config.Record.Undone = planner.Time(undone).Add(s.options.Clock.Lag()) // convert the log time, because retention uses the wall clock
 	}
 	for _, a := range v.Retention.GetApprovals() {
 		config.Record.Approvals = append(config.Record.Approvals, planApproval(a))
 	}
-	// With a longer sweep interval, more data normally expires between two sweeps, so allow that much more without an approval.
+	// Data that expired more than Leap ago needs an approval. Expired data normally waits up to one interval for the next sweep, so
+	// add the interval to that limit.
 	config.Leap += max(0, s.options.Interval)
 	return config
 }
@@ -53,7 +55,8 @@ func planApproval(a *raftlogv1.RetentionApproval) retention.Approval {
 
 // pass is a series of sweeps that together cover all index shards of a group.
 type pass struct {
-	// The applied index and the revision of the retention record, both as of the pass's first sweep.
+	// The field applied is the group's applied index, and the field record is the revision of its retention record. Both are as of the
+	// pass's first sweep.
 	applied, record uint64
 	// broken is set if expired data could not be removed, or if the retention record changed during the pass. A broken pass is not
 	// recorded.
@@ -61,7 +64,8 @@ type pass struct {
 	questions []retention.Question
 }
 
-// follow adds a sweep to the pass. If the sweep completes the pass, follow returns the mark that records the pass, and otherwise nil.
+// follow adds a sweep to the pass. If that sweep completes the pass, follow returns a RetentionMark that records the pass. Otherwise
+// it returns nil.
 func (p *pass) follow(plan retention.Plan, after retention.Place, v sweepBasis) *raftlogv1.RetentionMark {
 	if after == (retention.Place{}) {
 		*p = pass{applied: v.applied, record: v.record}
@@ -77,7 +81,8 @@ func (p *pass) follow(plan retention.Plan, after retention.Place, v sweepBasis) 
 	}
 	mark := &raftlogv1.RetentionMark{At: int64(plan.Now), Seen: p.applied}
 	if len(p.questions) > 0 {
-		// An approval is pending, so do not advance Seen. Data that had already expired when it arrived must still look new to the next pass.
+		// An approval is pending, so do not advance Seen, the last Raft entry that a pass has covered. Data that was already expired
+		// when it was added must still look newly added to the next pass.
 		mark.Seen = v.seen
 	}
 	if v.remembersApprovals {
@@ -159,14 +164,14 @@ func questionsOf(group uint64, asked []retention.Question) []*nodev1.RetentionQu
 	return all
 }
 
-// preview returns the data that a group's retention would keep without the approval, but remove with it.
+// preview returns the data that the given approval would let a group's retention remove, and that would otherwise be kept.
 func (s *Sweeper) preview(ctx context.Context, v statemachine.View, groupID uint64, approval retention.Approval) ([]*nodev1.RetentionQuestion, error) {
 	config := s.retentionConfig(v)
 	open, err := s.asked(ctx, v, config, approval.Period)
 	if err != nil || open.Shards == 0 {
 		return nil, err
 	}
-	// Allow for clock skew, because the operator may have got the request for approval from another node.
+	// Allow for clock skew, because the request that the operator is approving may have been computed by another node.
 	if approval.Until > open.Until.Add(clock.Tolerance) {
 		return nil, fmt.Errorf("%w: retention needs approval only for data up to %v, not %v", fault.ErrBadRequest, open.Until, approval.Until)
 	}

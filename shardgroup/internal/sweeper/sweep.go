@@ -143,8 +143,8 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 			return nil // the group owns no ranges, so any data that it has is being moved
 		}
 		config := s.node.retentionConfig(v)
-		// Read the clock again, and use the earlier of the two times. If the clock had jumped ahead and was set back just now, the
-		// config no longer shows the jump, but the first reading still includes it.
+		// Read the clock again, and use the earlier of the two readings. The clock may have jumped ahead and been set back just now.
+		// In that case config.Record no longer reports the jump, although the first reading was taken while the clock was ahead.
 		again, err := s.clock.Trusted()
 		if err != nil {
 			return err
@@ -180,8 +180,8 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 	return plan.Next, nil
 }
 
-// held reports whether retention must wait because a mirror is running. The bucket's owner record says so. If the node cannot read
-// that record, it waits only in groups whose compaction is paused, because a mirror always pauses compaction.
+// held reports whether retention must wait because a mirror is running, which the bucket's owner record shows. If the node cannot read
+// that record, retention waits only in groups whose compaction is paused, because a mirror always pauses compaction.
 func (s *groupSweeper) held() (held bool, err error) {
 	bucket := s.node.options.Bucket
 	if !bucket.Unread() {
@@ -228,7 +228,7 @@ func (v yieldingView) Rows(after retention.Place) iter.Seq2[retention.Row, error
 	}
 }
 
-// remove proposes the removals. Its result superseded is true if another leader has claimed the group; that leader then does the sweeping.
+// remove proposes the removals. It returns true if another leader has claimed the group; that leader then does the sweeping.
 func (s *groupSweeper) remove(ctx context.Context, epoch uint64, remove []retention.Removal, on sweepBasis, mark *raftlogv1.RetentionMark,
 ) (superseded bool, err error) {
 	outcome := &raftlogv1.RetentionOutcome{}

@@ -49,7 +49,7 @@ func (s *Sweeper) undoRetention(ctx context.Context, request *nodev1.UndoRetenti
 			all.Oldest = part.GetOldest()
 		}
 		all.IndexShards += part.GetIndexShards()
-		all.Late = part.GetLate() // not summed, because these tombstones remain and every command counts them again
+		all.Late = part.GetLate() // not summed: what is too late to undo stays in the group, so every command counts it again
 		if !part.GetMore() {
 			return all, nil
 		}

@@ -14,8 +14,8 @@ import (
 // indexedPerSweep limits the (tenant, shard) pairs whose blocks one sweep adds to the index. Later sweeps take the rest.
 const indexedPerSweep = 10_000
 
-// indexOld indexes the unindexed blocks that are old enough to expire, because retention looks only at index shards. Such blocks exist
-// only if data arrived late or compaction has been stopped for hours.
+// indexOld adds to the index those unindexed blocks that are old enough to expire, because retention looks only at index shards.
+// Unindexed blocks are that old only if data arrived late or compaction has been stopped for hours.
 func (s *groupSweeper) indexOld(ctx context.Context, now time.Time) error {
 	newest := now.Add(-retention.PartitionDuration - s.node.options.Retention.Grace).Unix()
 	var pairs []*raftlogv1.TenantShard

@@ -9,7 +9,7 @@ import (
 type diskBound struct {
 	processorTime func() time.Duration // returns the CPU time of the process
 	begun         time.Time
-	used          time.Duration // CPU time of the process at the time in the field begun
+	used          time.Duration // CPU time that the process had used at the moment stored in the field begun
 	extra         int
 }
 

@@ -39,13 +39,13 @@ const (
 	leastTurn = 500 * time.Microsecond
 	// Writes count as active for this long after the last write.
 	writing = 50 * time.Millisecond
-	// A long read works for one slice of time before it yields. The slice is 1/slicePart of the time that the last yield took, so that
-	// the read makes progress even in a busy process. It is at least leastSlice and at most longestSlice.
+	// A long read yields the CPU after each time slice. The slice is 1/slicePart of the time that the last yield took, so that the
+	// read makes progress even in a busy process. A slice lasts at least leastSlice and at most longestSlice.
 	leastSlice, longestSlice = 250 * time.Microsecond, 2500 * time.Microsecond
 	slicePart                = 4
-	// savedMost limits the credit that a tenant builds up while it uses less time than other tenants.
+	// savedMost limits the scheduling credit that a tenant builds up while its reads use less time than those of other tenants.
 	savedMost = 100 * time.Millisecond
-	// The oldest waiting read gets one out of this many turns.
+	// One in every oldestEach turns goes to the oldest waiting read.
 	oldestEach = 8
 )
 
@@ -75,8 +75,8 @@ type Turns struct {
 	waiting [kinds][]*Read
 	hurry   atomic.Bool        // set while a short read waits for a slot that a long read holds
 	tenants map[string]*tenant // the tenants that have reads in progress
-	// level is the most time that any tenant had used when one of its turns started. A tenant that becomes active is treated as having
-	// used this much, so that it is neither ahead of the others nor behind them.
+	// The field level is the highest total read time that any tenant had used at the start of one of its turns. A tenant that becomes
+	// active is treated as having used this much time, so that it is neither ahead of the other tenants nor behind them.
 	level time.Duration
 }
 
@@ -198,7 +198,7 @@ func (r *Read) Err() error {
 	return nil
 }
 
-// Await is AwaitTurn if the context is a Read, and the context's Err otherwise.
+// Await calls AwaitTurn if the context is a Read. Otherwise it returns the context's error, if any.
 func Await(ctx context.Context) error {
 	if r, ok := ctx.(*Read); ok {
 		return r.AwaitTurn()
@@ -303,7 +303,7 @@ func (r *Read) wait() error {
 	}
 	r.begun = r.turns.now() // time spent waiting for a CPU does not count as work
 	if r.kind == long {
-		r.yield(0) // otherwise long reads that pass turns to each other would monopolize the CPU
+		r.yield(0) // without this yield, long reads that pass turns to each other would monopolize the CPU
 	}
 	return nil
 }

@@ -34,7 +34,7 @@ type Options struct {
 	Brake     *load.Brake
 }
 
-// Writes serves the adds of the node API.
+// Writes serves the AddBlock calls of the node API.
 type Writes struct {
 	options Options
 	serving atomic.Bool
@@ -55,8 +55,8 @@ func (w *Writes) AddBlock(ctx context.Context, request *nodev1.AddBlockRequest) 
 	return w.AddCheckedBlock(ctx, request, block)
 }
 
-// AddCheckedBlock is AddBlock for a router in the same process, which has decoded and
-// checked the block of the request as AddBlock would: it is valid and within limits.
+// AddCheckedBlock is like AddBlock, but for a router in the same process. The router must already have decoded the request's block,
+// and checked as AddBlock would that the block is valid and within the limits.
 func (w *Writes) AddCheckedBlock(ctx context.Context, request *nodev1.AddBlockRequest, block *metastorev1.BlockMeta) (*nodev1.AddBlockResponse, error) {
 	began := time.Now()
 	added, err := w.ProposeBlock(ctx, request, w.options.Placement.Counting(block))
