@@ -26,33 +26,37 @@ type Code uint8
 const (
 	// Unknown is the zero value: no reason was given.
 	Unknown Code = iota
-	// BatchFull means that the job has Have blocks, the maximum for its level.
+	// BatchFull means that the job has the maximum number of blocks for its level. Have is that number.
 	BatchFull
-	// BatchAged means that the job has Have blocks, and that the oldest has waited too long, since time At.
+	// BatchAged means that the job's oldest block has waited too long. At is when that block was queued, and Have is the job's
+	// number of blocks.
 	BatchAged
-	// SpanClosed means that the job has only Have blocks, because the next block was created too long before or after them.
+	// SpanClosed means that the job is not full, because the next queued block was created too long before or after the job's
+	// blocks. Have is the job's number of blocks.
 	SpanClosed
-	// ReturnedDue means that the job retries Have blocks of a failed job. Want is the number of this attempt.
+	// ReturnedDue means that the job retries blocks of a failed job. Have is the number of blocks, and Want is the attempt number.
 	ReturnedDue
-	// CleanupDue means that the job has no blocks, and only deletes the objects of Have tombstones.
+	// CleanupDue means that the job has no blocks, and only deletes the objects of tombstones. Have is the number of tombstones.
 	CleanupDue
 	// NothingDue means that no queue is old enough or long enough for a job.
 	NothingDue
-	// WaitingForBlocks means that the queue has Have blocks and a full job needs Want. The queue is due at time At at the latest.
+	// WaitingForBlocks means that the queue has too few blocks for a full job. Have is the number of queued blocks, and Want is the
+	// number in a full job. At is the time at which the queue becomes due anyway.
 	WaitingForBlocks
 	// WaitingForPoll means that the work is due, and goes to the next worker that polls.
 	WaitingForPoll
-	// BackingOff means that the blocks come from a failed job. Attempt number Have starts at time At.
+	// BackingOff means that the blocks come from a failed job and wait for a retry. At is the time of the retry, and Have is its
+	// attempt number.
 	BackingOff
-	// Abandoned means that the blocks were in Have failed jobs, and are not retried until an operator intervenes.
+	// Abandoned means that the blocks are not retried until an operator intervenes. Have is the number of failed jobs that they were in.
 	Abandoned
-	// OutboxFull means that the outbox of shard Have has no room for new transfers.
+	// OutboxFull means that a stream's outbox has no room for new transfers. Have is the stream's shard number.
 	OutboxFull
 	// CapacityUsed means that all free slots of the poll are filled. Want is the number of slots.
 	CapacityUsed
-	// JobQueueFull means that the job queue is full: Have jobs exist, and the limit is Want.
+	// JobQueueFull means that the job queue is full. Have is the number of existing jobs, and Want is the limit.
 	JobQueueFull
-	// SkipLimit means that the plan stopped searching after it had skipped Have rows.
+	// SkipLimit means that the plan stopped searching because it had skipped too many rows. Have is the number of skipped rows.
 	SkipLimit
 	// Paused means that an operator has paused compaction.
 	Paused
@@ -66,12 +70,12 @@ const (
 	AssignedAgain
 	// LeaseHeld means that a worker holds the job's lease until time At.
 	LeaseHeld
-	// FailuresExhausted means that the job has failed Have times, and the limit is Want. The job will be given up at time At,
-	// unless its worker reports before then.
+	// FailuresExhausted means that the job has failed too often. Have is its failure count, and Want is the limit. At is the time
+	// at which the job will be given up, unless its worker reports before then.
 	FailuresExhausted
 	// Renewed means that the job's worker reported progress, so the lease now lasts until time At.
 	Renewed
-	// Completed means that the job's worker reported success, with Have source blocks and Want new blocks.
+	// Completed means that the job's worker reported success. Have is the number of source blocks, and Want is the number of new blocks.
 	Completed
 	// CompletedEmpty means that the job's worker reported success without new blocks.
 	CompletedEmpty
@@ -89,7 +93,8 @@ const (
 	BadResult
 	// RepeatedUpdate means that the request has more than one update for the job.
 	RepeatedUpdate
-	// GivenUp means that the job was removed after Have failures. Its blocks are retried from time At.
+	// GivenUp means that the job was removed because it failed too often. Have is its failure count, and At is the earliest time at
+	// which its blocks are retried.
 	GivenUp
 	// Evicted is like GivenUp, but the job was removed early because the job queue is full.
 	Evicted
@@ -97,39 +102,41 @@ const (
 
 // Codes of package retention.
 const (
-	// Expired means that all data ends before time At, which is the cutoff for the retention period For.
+	// Expired means that all data of the index shard ends before the retention cutoff. At is the cutoff, and For is the retention period.
 	Expired Code = iota + 80
 	// NothingLive means that all segments of the index shard were compacted, and that its partition closed at time At.
 	NothingLive
-	// KeptForEver means that the tenant Name has no retention period.
+	// KeptForEver means that a tenant has no retention period. Name is the tenant.
 	KeptForEver
 	// PeriodInDoubt means that a tenant's retention period is unknown. Name explains why.
 	PeriodInDoubt
 	// PartitionOpen means that the partition is too recent, and cannot be removed before time At.
 	PartitionOpen
-	// RecentData means that the tenant Name has data up to time At, which is still within its retention period For.
+	// RecentData means that a tenant has data that is still within its retention period. Name is the tenant, At is the end of its
+	// data, and For is the period.
 	RecentData
-	// OlderPartition means that an older partition of the same tenant and shard still has live blocks. It starts at time At.
+	// OlderPartition means that an older partition of the same tenant and shard still has live blocks. At is the start of that partition.
 	OlderPartition
 	// BudgetUsed means that the sweep has reached its limit on removals, blocks or rows read, and leaves the rest to the next sweep.
 	BudgetUsed
-	// SweepsStoodStill means that data past the retention period For needs approval, because the last sweep (at time At) was too
-	// long ago.
+	// SweepsStoodStill means that removing expired data needs approval, because the last sweep was too long ago. At is the time of
+	// that sweep, and For is the retention period.
 	SweepsStoodStill
-	// PeriodShortened means that data past the retention period For needs approval, because the period seems to have been
-	// shortened. The evidence is that the last sweep (at time At) kept the data, although it would have removed it under the
+	// PeriodShortened means that removing expired data needs approval, because the retention period seems to have been shortened:
+	// the last sweep kept data that it would have removed under the current period. At is the time of that sweep, and For is the
 	// current period.
 	PeriodShortened
-	// RemovalUndone means that data past the retention period For needs approval, because an operator undid removals at time At.
+	// RemovalUndone means that removing expired data needs approval, because an operator undid earlier removals. At is the time of
+	// the undo, and For is the retention period.
 	RemovalUndone
-	// ArrivedExpired means that data needs approval, because it was already past the retention period For when it arrived. At is
-	// the time of the last sweep before its arrival, or 0 if there has been no sweep.
+	// ArrivedExpired means that removing data needs approval, because the data had already expired when it arrived. For is the
+	// retention period. At is the time of the last sweep before the data arrived, or 0 if there has been no sweep.
 	ArrivedExpired
-	// PeriodShort means that expired data needs approval, because its retention period For is shorter than a partition and was
-	// never approved.
+	// PeriodShort means that removing expired data needs approval, because the retention period is shorter than a partition and was
+	// never approved. For is the period.
 	PeriodShort
-	// ClockJumped means that data past the retention period For needs approval, because the wall clock jumped ahead by Have
-	// nanoseconds.
+	// ClockJumped means that removing expired data needs approval, because the wall clock jumped ahead. Have is the size of the
+	// jump in nanoseconds, and For is the retention period.
 	ClockJumped
 )
 

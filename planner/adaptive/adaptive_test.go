@@ -123,7 +123,7 @@ func TestShardsAreBounded(t *testing.T) {
 	}
 }
 
-// Every branch of the choice between fingerprint and round-robin, in order.
+// TestBalance covers, in order, every branch of the choice between fingerprint and round-robin balancing.
 func TestBalance(t *testing.T) {
 	const fingerprint, robin = adaptiveplacement.LoadBalancing_LOAD_BALANCING_FINGERPRINT, adaptiveplacement.LoadBalancing_LOAD_BALANCING_ROUND_ROBIN
 	dynamic := Limits{UnitBytes: 100, LoadBalancing: Dynamic}
@@ -172,8 +172,8 @@ func feed(s *Statistics, flows map[Key]float64, from planner.Time, updates int) 
 	return built, now
 }
 
-// TestStatistics covers ordering, rounding, shard 0, and equal dataset names in two tenants. It also checks that the published
-// deviation is too small by a factor of the update interval in seconds, as in Pyroscope.
+// TestStatistics covers ordering, rounding, shard 0, and equal dataset names in two tenants. It also checks that Skerry imitates
+// Pyroscope in publishing the true deviation divided by the update interval in seconds.
 func TestStatistics(t *testing.T) {
 	flows := map[Key]float64{
 		{"b", "x", 2, "w2"}: 3000, {"b", "x", 1, "w1"}: 1000, {"a", "x", 2, "w2"}: 500, {"a", "a", 2, "w1"}: 500, {"a", "a", 0, "w1"}: 900,
@@ -261,7 +261,7 @@ func TestSumOfSources(t *testing.T) {
 	}
 }
 
-// Rates without samples expire. The limits on rates hold, and dropped samples are counted.
+// A byte rate expires if it gets no samples. The number of tracked rates stays within its limits, and dropped samples are counted.
 func TestStatisticsAreBounded(t *testing.T) {
 	config := Defaults()
 	config.MaxRates = 8
@@ -280,7 +280,7 @@ func TestStatisticsAreBounded(t *testing.T) {
 	if s.Len() != 8 || s.Dropped() != 32 {
 		t.Errorf("%d rates, %d samples were left out", s.Len(), s.Dropped())
 	}
-	// At the limit, idle rates are evicted and active ones are kept.
+	// Once the maximum number of rates is tracked, idle rates are evicted and active ones are kept.
 	now = now.Add(61 * time.Second)
 	add("0", "x")
 	s.Build(now, now)
@@ -314,8 +314,8 @@ func TestStatisticsResume(t *testing.T) {
 			built, now = feed(next, flows, now, 1)
 			for i, d := range built.Datasets {
 				for j, usage := range d.Usage {
-					// The usage may dip by 4%: the rate taken over from the previous manager is dropped when it has decayed to
-					// 1/32 of its value.
+					// The reported usage may dip by 4%, because the rate inherited from the previous manager is dropped once it has
+					// decayed to 1/32 of its initial value.
 					if was := last.Datasets[i].Usage[j]; float64(usage) < 0.96*float64(was)-1 || usage > was+1 {
 						t.Fatalf("%s: dataset %d: %v, was %v", mode, i, d.Usage, last.Datasets[i].Usage)
 					}
@@ -365,7 +365,7 @@ func line(rules *adaptiveplacement.PlacementRules) string {
 	return out
 }
 
-// TestRules checks the content of rules, which datasets keep theirs, and for how long.
+// TestRules checks the content of the rules, which datasets keep their rules, and for how long.
 func TestRules(t *testing.T) {
 	limits := DefaultLimits()
 	limits.UnitBytes = 100
@@ -427,7 +427,8 @@ func TestRulesResume(t *testing.T) {
 	}
 }
 
-// At the limit on rules, existing rules take priority, and the datasets that have been absent longest are dropped first.
+// Once the maximum number of rules is reached, existing rules take priority over new ones. The rules of the datasets that have been
+// absent from the statistics longest are dropped first.
 func TestRulesAreBounded(t *testing.T) {
 	config := Defaults()
 	config.MaxRules = 3

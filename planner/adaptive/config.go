@@ -36,8 +36,8 @@ const (
 type Config struct {
 	// Window is the half-life of the smoothed rates.
 	Window time.Duration
-	// A byte rate expires after StatsRetention without new samples. A dataset's rule expires once the dataset has been absent
-	// from the statistics for RulesRetention.
+	// StatsRetention is how long a byte rate is tracked after its last sample. RulesRetention is how long a dataset's rule is kept
+	// after the dataset last appeared in the statistics.
 	StatsRetention, RulesRetention time.Duration
 	Deviation                      Deviation
 	// MaxRates and MaxRules limit the number of tracked rates and of rules.
@@ -101,7 +101,8 @@ type Limits struct {
 	// UnitBytes is how many bytes per second of one dataset a single shard should receive. If it is 0, a dataset always gets the
 	// minimum number of shards.
 	UnitBytes uint64
-	// If a dataset grows twice within BurstWindow, that counts as a burst, and the dataset gets more shards than it needs now.
+	// BurstWindow defines a burst: two increases of a dataset's shard count within this time. In a burst, the dataset gets more
+	// shards than it currently needs.
 	BurstWindow time.Duration
 	// DecayWindow delays shrinking. A dataset keeps the highest shard count that it needed in the current and the previous window.
 	DecayWindow   time.Duration
@@ -154,8 +155,8 @@ type Override struct {
 	LoadBalancing                       *Balancing
 }
 
-// With returns the limits with a tenant's overrides applied. It raises TenantShards to at least IngestionTenantShards. Otherwise
-// the rules would give Pyroscope's distributors fewer shards than they use.
+// With returns the limits with a tenant's overrides applied. It raises TenantShards to at least IngestionTenantShards, so that the
+// rules never allow fewer shards than Pyroscope's distributors already use for the tenant.
 func (l Limits) With(o Override) Limits {
 	set(&l.TenantShards, o.TenantShards)
 	set(&l.MinDatasetShards, o.MinDatasetShards)

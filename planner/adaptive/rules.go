@@ -28,8 +28,8 @@ type ruled struct {
 
 // NewRuler returns a Ruler that continues from the given earlier rules, which may be nil. Malformed rules are skipped.
 //
-// An inherited rule keeps its shard count for at least one decay window after the rules were created. The countdown to its expiry
-// restarts now, because no Ruler was running that could have renewed the rule.
+// An inherited rule keeps its shard count for at least one decay window (Limits.DecayWindow) after the earlier rules were created.
+// Its expiry timer restarts now, because the rule could not be renewed while no Ruler was running.
 func NewRuler(config Config, before *adaptiveplacement.PlacementRules, now planner.Time) *Ruler {
 	r := &Ruler{config: config, datasets: map[dataset]*ruled{}}
 	created := min(planner.Time(before.GetCreatedAt()), now)
@@ -97,8 +97,8 @@ func (d *ruled) decide(stats *adaptiveplacement.DatasetStats, now planner.Time, 
 	d.balancing = balance(d.balancing, stats, d.datasetShards, limits)
 }
 
-// absent returns the sorted datasets that have a rule but are not in the statistics. If MaxRules is exceeded, it drops those that
-// have been absent longest.
+// absent returns, sorted, the datasets that have a rule but are not in the statistics. If there are more than MaxRules rules, it
+// drops the rules of the datasets that have been absent longest.
 func (r *Ruler) absent(seen map[dataset]bool) []dataset {
 	var names []dataset
 	for name := range r.datasets {
@@ -144,19 +144,19 @@ const maxMultiplier = 16
 // When it rises repeatedly, as during the rollout of a service, extra shards are added in advance, so that the dataset is not
 // redistributed at each step. The zero value is ready to use.
 type allocation struct {
-	// shards is the last result of observe.
+	// shards is the shard count that the method observe last returned.
 	shards uint64
 	// multiplier amplifies growth during a burst.
 	multiplier uint64
 	burst      planner.Time // time of the last increase
-	// previousMin and currentMin are lower bounds for the result: the highest shard count needed in the previous and in the
-	// current decay window.
+	// previousMin is the highest shard count that the dataset needed in the previous decay window, and currentMin is the same for
+	// the current window. Both are lower bounds for the dataset's shard count.
 	previousMin, currentMin uint64
 	decay                   planner.Time // start of the current decay window
 }
 
-// resume continues from an earlier shard count. It records the count as the last result, because otherwise the first observation
-// would count as growth, and the second as a burst.
+// resume returns an allocation that starts at an earlier shard count. If it started at zero, the first call of observe would look
+// like growth, and the second call like a burst.
 func resume(shards uint64, since planner.Time) allocation {
 	shards = min(shards, MaxShards)
 	return allocation{shards: shards, currentMin: shards, decay: since}
@@ -187,7 +187,7 @@ func (a *allocation) grow(target uint64, now planner.Time, limits Limits) uint64
 	return min(target, MaxShards)
 }
 
-// needed returns the number of shards required for a usage, if each shard takes unit bytes per second.
+// needed returns the number of shards required for a usage. The parameter unit is the bytes per second that one shard takes.
 func needed(usage, unit uint64) uint64 {
 	if unit == 0 {
 		return 1
@@ -209,9 +209,9 @@ func total(usages []uint64) uint64 {
 
 // Skewed reports whether fingerprint balancing loads a dataset's shards so unevenly that round-robin is better.
 //
-// The parameter shards is the number of shards that the dataset should have. If the dataset uses far more or far fewer, it is
-// still being redistributed and its usages mean little, so the result is false. The result is also false if no shard has a high
-// usage, because round-robin makes queries and compaction more expensive.
+// The parameter shards is the number of shards that the dataset should have. If the dataset uses far more or far fewer shards, it
+// is still being redistributed. Its per-shard usages then mean little, so the result is false. The result is also false if no shard
+// has a high usage: round-robin makes queries and compaction more expensive, so it is used only to relieve a busy shard.
 func Skewed(usages []uint64, deviation float64, shards, unit uint64) bool {
 	if len(usages) < 2 || shards == 0 {
 		return false

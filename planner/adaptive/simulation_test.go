@@ -25,7 +25,7 @@ type world struct {
 	flows map[dataset]float64
 	// In a skewed dataset, one series has half of all bytes.
 	skewed map[dataset]bool
-	// pulled is the time up to which the current manager has read each node's counters.
+	// pulled holds, for each node, the time up to which the current manager has read the node's byte counters.
 	pulled map[string]planner.Time
 	waits  map[string]map[Key]float64
 
@@ -34,7 +34,7 @@ type world struct {
 	// lastStats and lastRules are the objects in the bucket.
 	lastStats Built
 	lastRules *adaptiveplacement.PlacementRules
-	// moves counts the changes of any dataset's number of shards.
+	// moves counts how often a dataset's shard count has changed, over all datasets.
 	moves int
 }
 
@@ -48,7 +48,7 @@ func newWorld(seed uint64, mode Deviation) *world {
 	w.config.Deviation = mode
 	for i := range 3 + w.random.IntN(6) {
 		name := dataset{fmt.Sprintf("tenant-%d", w.random.IntN(3)), fmt.Sprintf("service-%d", i)}
-		// Avoid rates so close to a whole number of units that rounding would decide the result.
+		// Avoid byte rates close to a multiple of UnitBytes, because rounding would then decide the number of shards.
 		units := math.Floor(math.Exp(w.random.Float64()*3.5) - 1)
 		w.flows[name] = (units + 0.05 + 0.9*w.random.Float64()) * float64(w.limits.UnitBytes)
 		w.skewed[name] = w.random.IntN(3) == 0

@@ -33,9 +33,9 @@ func (d dataset) compare(other dataset) int {
 	return cmp.Or(strings.Compare(d.tenant, other.tenant), strings.Compare(d.name, other.name))
 }
 
-// source is a key together with the node that counted its bytes. Each node needs its own moving average, because nodes are polled
-// at different times, and a shared average would drop samples that arrive out of order. The averages are linear, so their sum is
-// the key's total rate.
+// source is a Key together with the node that counted bytes for that Key. Each node needs its own moving average: nodes are polled
+// at different times, and a shared average would drop the samples that arrive out of order. Moving averages are linear, so the sum
+// of the nodes' averages is the Key's total rate.
 type source struct {
 	by string
 	Key
@@ -88,7 +88,7 @@ func (s *Statistics) Add(by string, key Key, bytes uint64, from, to planner.Time
 	f.add(float64(bytes), from, s.config.Window)
 }
 
-// follow returns the rate of a source, and creates it if needed. It returns nil if a limit on rates is reached.
+// follow returns the tracked rate of a source, and creates it if needed. It returns nil if too many rates are tracked already.
 func (s *Statistics) follow(of source, now planner.Time) *followed {
 	f := s.rates[of]
 	if f == nil {
@@ -199,7 +199,7 @@ type owned struct {
 	owner string
 }
 
-// dataset adds one dataset, given all of its keys, and returns it with its usages.
+// dataset adds one dataset to the statistics, given all keys of that dataset. It returns the new entry and the per-shard usages.
 func (b *builder) dataset(keys []Key, sums map[Key]float64) (*adaptiveplacement.DatasetStats, []float64) {
 	tenant := keys[0].Tenant
 	if n := len(b.stats.Tenants); n == 0 || b.stats.Tenants[n-1].GetTenantId() != tenant {
@@ -235,12 +235,12 @@ func whole(v float64) uint64 {
 // Samples less than resolution apart are merged.
 const resolution = time.Second
 
-// rate is an exponentially weighted moving average per second. The zero value is ready to use.
+// rate is an exponentially weighted moving average of an amount per second. The zero value is ready to use.
 type rate struct {
 	last planner.Time
-	// mean is the rate per second as of the timestamp in the field last.
+	// mean is the average amount per second, as of the time r.last.
 	mean float64
-	// sum is the total of the samples taken at or after that timestamp. They are not part of mean yet.
+	// sum is the total of the samples taken at or after the time r.last. These samples are not part of r.mean yet.
 	sum float64
 }
 

@@ -40,11 +40,11 @@ type Config struct {
 	Levels []Level
 	// SpanMax is the largest difference between the creation times of a job's blocks. The times come from the block ids.
 	SpanMax time.Duration
-	// TombstoneDelay is how old a tombstone must be before a worker gets it. The delay must exceed both the longest query and the
-	// time for which writers retry an add.
+	// TombstoneDelay is how old a tombstone must be before a worker gets it. The delay must be longer than any query runs, and
+	// longer than writers keep retrying an AddBlock call.
 	TombstoneDelay time.Duration
-	// TombstoneRide is how long a due tombstone waits to be attached to a compaction job. After that it gets a job without
-	// blocks. Such jobs are avoided because workers log an error for each of them.
+	// TombstoneRide is how long a due tombstone waits to be attached to a compaction job. After that time, the tombstone gets a job
+	// of its own, which has no blocks. That is a last resort, because workers log an error for each job without blocks.
 	TombstoneRide time.Duration
 	// TombstonesMax is the maximum number of tombstones attached to one job. With 0, no objects are deleted.
 	TombstonesMax int
@@ -52,7 +52,8 @@ type Config struct {
 	TombstoneLevels uint32
 	// JobsMax limits the number of existing jobs, in any state. 0 means no limit.
 	JobsMax int
-	// SkipsMax is how many rows one plan may skip per level because their stream's outbox is full. It is at least 1.
+	// SkipsMax is how many queues and batches of failed jobs one plan may skip per level because their stream's outbox is full. It
+	// is at least 1.
 	SkipsMax int
 	// SegmentBytesMax limits the total size of the source objects of a level-0 job. A job always has at least one source. 0 means
 	// no limit. With a limit, the view must implement SizeView.

@@ -11,11 +11,11 @@ type Due struct {
 	// Level is the level of the source blocks. Jobs that only delete objects use len(Config.Levels), so that they sort last.
 	Level uint32
 	Jobs  int
-	// Oldest is when the oldest of this work was queued. It is undefined if Jobs is 0.
+	// Oldest is the earliest time at which the work of any of these jobs was queued. It is undefined if Jobs is 0.
 	Oldest planner.Time
 }
 
-// Add adds jobs to the count. queued is when their work was queued.
+// Add increases the number of due jobs. The second argument is the time at which the work of the added jobs was queued.
 func (d *Due) Add(jobs int, queued planner.Time) {
 	if d.Jobs == 0 || queued < d.Oldest {
 		d.Oldest = queued
@@ -23,9 +23,9 @@ func (d *Due) Add(jobs int, queued planner.Time) {
 	d.Jobs += jobs
 }
 
-// CountDue counts the jobs that Make could create at one level, up to limit. It reads the summaries of the queues and the batches
-// of failed jobs, but no blocks. The count is therefore an estimate if a queue has enough blocks for several jobs. It is zero
-// only if Make would create no job.
+// CountDue counts the jobs that Make could create at one level, up to the given limit. It reads only the queues' summaries and the
+// batches of failed jobs, not the queued blocks. The count is therefore an estimate if a queue has enough blocks for several jobs.
+// It is zero only if Make would create no job.
 func CountDue(view View, config Config, now planner.Time, level uint32, limit int) (Due, error) {
 	m := maker{view: view, config: config, now: now, jobsMax: limit, outboxFull: map[uint32]bool{}}
 	due := Due{Level: level}
@@ -61,8 +61,8 @@ func CountDue(view View, config Config, now planner.Time, level uint32, limit in
 	return due, nil
 }
 
-// dueKeys lists the queues of a level that are due: first those older than AgeMax, then the remaining full ones. The whole list
-// is thus sorted by the time of each queue's oldest block.
+// dueKeys lists the due queues of a level. It first lists the queues whose oldest block has waited longer than AgeMax, and then the
+// other queues that have enough blocks for a job. The whole list is thus sorted by the time of each queue's oldest block.
 func (m *maker) dueKeys(level uint32) iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) {
 		cutoff, queued := m.now.Add(-m.rules.AgeMax), false

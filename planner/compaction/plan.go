@@ -71,7 +71,7 @@ type maker struct {
 	rules Level
 	// returned holds the batches of failed jobs that are due for a retry, oldest first.
 	returned []Batch
-	// open holds the queues that have already yielded a job and are still due.
+	// open holds the queues from which this plan has already taken a job, and whose remaining blocks are still due.
 	open openKeys
 	// skipped counts the rows skipped because of a full outbox. outboxFull caches View.OutboxFull by shard.
 	skipped    int
@@ -148,7 +148,7 @@ func (m *maker) skip() (last bool) {
 	return true
 }
 
-// visit plans all pending work that is older than key, and then a job for key itself.
+// visit plans a job for the given queue. Before that, it plans jobs for all pending work that is older than this queue.
 func (m *maker) visit(key Key) (more bool, err error) {
 	if err := m.drain(&key); err != nil || m.full() {
 		return false, err
@@ -163,8 +163,8 @@ func (m *maker) visit(key Key) (more bool, err error) {
 	return true, m.take(openKey{Key: key})
 }
 
-// drain plans jobs for the partly consumed queues and the batches of failed jobs that are older than the given key. If the key is
-// nil, it plans jobs for all of them.
+// drain plans jobs for two kinds of pending work: partly consumed queues, and batches of failed jobs. It takes only the work that
+// is older than the given key, or all of it if the key is nil.
 func (m *maker) drain(until *Key) error {
 	for !m.full() {
 		batchFirst := len(m.returned) > 0 && (len(m.open) == 0 || m.returned[0].NotBefore <= m.open[0].Oldest)
@@ -232,8 +232,8 @@ func (m *maker) take(key openKey) error {
 
 func (m *maker) aged(oldest planner.Time) bool { return oldest.Add(m.rules.AgeMax) < m.now }
 
-// batch reads the blocks of one job, and also returns the next queued block, if any. The result closed is true if that block was
-// left out because the creation times of the job's blocks would then be more than SpanMax apart.
+// batch reads the blocks of one job, and also returns the next queued block, if any. The boolean result is true if that next block
+// was left out of the job because of SpanMax, the limit on how far apart the creation times of a job's blocks may be.
 func (m *maker) batch(key openKey) (batch []Place, next *Place, closed bool, err error) {
 	var span span
 	var bytes uint64
@@ -289,7 +289,7 @@ type openKey struct {
 	after Place
 }
 
-// openKeys is a heap in the order of View.OldestKeys.
+// openKeys is a heap of partly consumed queues, in the order of View.OldestKeys.
 type openKeys []openKey
 
 func (o openKeys) Len() int           { return len(o) }

@@ -11,17 +11,16 @@ import (
 // sorted table can serve it with one seek, and one step per row. A list that fails yields the error as its last element. A View
 // is used by one goroutine only.
 type View interface {
-	// OldestKeys lists the keys of a level that have blocks queued, by the time of
-	// their oldest block, then shard, then tenant.
+	// OldestKeys lists the non-empty queues of a level. They are sorted by the time of their oldest block, then by shard, then by tenant.
 	OldestKeys(level uint32) iter.Seq2[Key, error]
-	// FullKeys lists the keys that have at least blocksMin blocks and whose oldest block was queued at or after the given time.
-	// The order is that of OldestKeys. An implementation that keeps an index for one fixed threshold must return an error if
-	// blocksMin differs from that threshold.
+	// FullKeys lists the queues that have at least blocksMin blocks and whose oldest block was queued at or after the given time.
+	// The order is that of OldestKeys. An implementation may support only one fixed value of blocksMin, for which it keeps an
+	// index. It must then return an error for any other value.
 	FullKeys(level uint32, blocksMin int, from planner.Time) iter.Seq2[Key, error]
-	// Blocks lists the queued blocks of a key in arrival order (by time, then id), starting after the given place. The zero Place
+	// Blocks lists the blocks of one queue in arrival order (by time, then id), starting after the given Place. The zero Place
 	// starts at the beginning.
 	Blocks(level uint32, tenant string, shard uint32, after Place) iter.Seq2[Place, error]
-	// Returned lists the batches that failed jobs of a level have returned, sorted by NotBefore, then by the first block's id.
+	// Returned lists the batches of blocks from failed jobs of one level. They are sorted by NotBefore, then by the first block's id.
 	Returned(level uint32) iter.Seq2[Batch, error]
 	// OutboxFull reports whether a stream's outbox has no room for more transfers.
 	OutboxFull(shard uint32) (bool, error)

@@ -11,11 +11,11 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// compactionLate is how long blocks may be due before that is reported. Workers normally take them within seconds.
+// compactionLate is how long blocks may be due for compaction before doctor reports them. Workers normally take due blocks within seconds.
 const compactionLate = 15 * time.Minute
 
-// examineCompaction reports groups whose due blocks no worker takes. It also reports groups whose compaction is paused, for
-// example by an interrupted import.
+// examineCompaction reports groups with blocks that are due for compaction but that no worker takes. It also reports groups whose
+// compaction is paused, for example by an interrupted import.
 func (d *review) examineCompaction() {
 	answer := d.Compaction
 	var paused, late []uint64
@@ -50,7 +50,7 @@ func (d *review) examineCompaction() {
 	})
 }
 
-// backlogged describes the compaction level of a group that has been due the longest.
+// backlogged describes a group's worst compaction backlog: the level whose blocks have been due the longest.
 type backlogged struct {
 	level *nodev1.LevelBacklog
 	waits time.Duration
@@ -76,7 +76,7 @@ func (b backlogged) String() string {
 const (
 	// lettersLate is the age at which a dead letter is reported. Recovery normally takes seconds.
 	lettersLate = 15 * time.Minute
-	// lettersStuck is how long the number of dead letters may fail to decrease before that is reported.
+	// lettersStuck is how long a backlog of dead letters may go without shrinking before doctor reports it.
 	lettersStuck = 5 * time.Minute
 )
 
@@ -136,8 +136,8 @@ func (d *review) examineObjects(nodes []*adminv1.NodeDLQ) {
 	d.find(finding)
 }
 
-// lettersLeftAlone returns the finding for a bucket that the cluster has not taken over. The finding is a warning if the bucket
-// has old dead letters, because these show that no other metastore recovers them either.
+// lettersLeftAlone returns the finding for a bucket whose dead letters this cluster leaves to another metastore. The finding is a
+// warning if some dead letters are old, because that shows that the other metastore does not recover them either.
 func lettersLeftAlone(status *nodev1.GetDLQStatusResponse) *nodev1.Finding {
 	finding := &nodev1.Finding{
 		Severity: info, Code: "dead-letters-left", Subject: "objects",
@@ -227,7 +227,7 @@ func (d *review) examineOutboxes(group *adminv1.GroupTransfers, now int64) {
 	})
 }
 
-// age formats the time between at and now, both in Unix nanoseconds. It returns "" if at is 0.
+// age formats the time that has passed since an event. Both arguments are Unix nanoseconds. It returns "" if the event's time is 0.
 func age(now, at int64) string {
 	if at == 0 {
 		return ""

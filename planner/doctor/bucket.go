@@ -44,7 +44,7 @@ func (d *diagnosis) bucket() {
 	}
 }
 
-// mirrored reports whether a node has seen that skerry mirror has reserved the bucket.
+// mirrored reports whether any live node has found the bucket reserved by the command `skerry mirror`.
 func (d *review) mirrored() bool {
 	for _, n := range d.State.GetNodes() {
 		if n.GetAlive() && n.GetReport().GetBucket().GetMirror() {

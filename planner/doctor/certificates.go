@@ -7,8 +7,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// A certificate that expires within shortlyAfter is mentioned even if its renewal is not due yet. It may be a short-lived test
-// certificate that nothing renews.
+// shortlyAfter is the remaining lifetime below which a certificate is reported even if its renewal is not due yet. Such a
+// certificate may be a short-lived test certificate that nothing renews.
 const shortlyAfter = 7 * 24 * time.Hour
 
 // certificates reports expired and expiring certificates. It uses the cluster's time, because a node's own clock may be wrong.

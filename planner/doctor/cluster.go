@@ -28,7 +28,7 @@ func (d *diagnosis) operations(all []*clusterv1.Operation) {
 	}
 }
 
-// move reports a range move that is paused or blocked. A long duration alone is normal, because a move copies data.
+// move reports a range move that is paused or blocked. A move that merely takes long is not reported, because copying data takes time.
 func (d *diagnosis) move(o *clusterv1.Operation, lasting time.Duration) {
 	subject := fmt.Sprintf("operation %d", o.GetOperationId())
 	what := fmt.Sprintf("a move from group %d to group %d", o.GetGroupId(), o.GetAfter()[0].GetGroupId())
@@ -84,7 +84,8 @@ func (d *diagnosis) formats() {
 	}
 }
 
-// namelessCallers returns the hosts of old routers, which are rejected from data format 2 on.
+// namelessCallers returns the hosts of old routers, whose calls carry no cluster and node ids. Such calls are rejected in data
+// format 2 and later.
 func (d *diagnosis) namelessCallers() []string {
 	var hosts []string
 	for _, node := range d.Nodes {
@@ -113,7 +114,8 @@ func (d *diagnosis) leaders() {
 			high = &d.Nodes[i]
 		}
 	}
-	// Tolerate a difference of twice the weight of the heaviest leader. Add 1 for the directory's leader, which balancing never moves.
+	// Two nodes may differ in leader weight by twice the weight of the heaviest leader, plus 1. The extra 1 allows for the
+	// directory's leader, which balancing never moves.
 	usual, counted := 5, "a group with streams counts twice"
 	for _, weight := range d.picture.Weights {
 		usual, counted = max(usual, 5+2*weight.Leader), "groups are weighted by their rate of added blocks"

@@ -23,8 +23,8 @@ const (
 	stuckAfter     = 10 * time.Minute
 )
 
-// Diagnose returns the findings about a cluster, most severe first, then by code and subject. operations are the directory's
-// operations; finished ones are ignored.
+// Diagnose returns the findings about a cluster, sorted by severity (highest first), then by code and subject. The second argument
+// lists the directory's operations; finished operations are ignored.
 func Diagnose(p placement.Picture, operations []*clusterv1.Operation, c placement.Config) []*nodev1.Finding {
 	if p.Map.GetCluster() == nil {
 		return nil

@@ -34,7 +34,7 @@ func (d *diagnosis) disk(n placement.NodeHealth) {
 	}
 }
 
-// halted lists the groups that have lost their quorum because of full disks, where the given node's disk is one of those disks.
+// halted lists the groups that have lost their quorum because the given node's disk is full, alone or together with other disks.
 func (d *diagnosis) halted(node string) []uint64 {
 	var groups []uint64
 	for _, g := range d.Groups {

@@ -12,8 +12,8 @@ import (
 // beyondQuorum reports whether a group would lack a majority even if all full disks had free space again.
 func beyondQuorum(g placement.GroupHealth) bool { return g.Alive+waitForSpace(g) < g.Quorum }
 
-// recovery returns the command that recovers all groups without a majority, or "" if there are none. The command must list all
-// such groups, because skerry recover rejects a subset.
+// recovery returns the `skerry recover` command for the groups that have lost their majority, or "" if there are none. The command
+// must list all such groups, because it is rejected if it lists only some.
 func (d *diagnosis) recovery() string {
 	var lost []string
 	for _, g := range d.Groups {
@@ -31,9 +31,9 @@ func (d *diagnosis) recovery() string {
 	return "skerry recover " + strings.Join(lost, " ")
 }
 
-// replacement returns advice for a stopped node whose data is lost. The usual advice is skerry replace, which rebuilds the node's
-// replicas from the other replicas. But if a group has no majority without the node, that command is rejected, and forcing it
-// would lose data.
+// replacement returns advice for a stopped node whose data is lost. The usual advice is `skerry replace`, which rebuilds the node's
+// replicas from the other replicas. The advice differs if a group has no majority without the node: the command is then rejected,
+// and forcing it would lose data.
 func (d *diagnosis) replacement(node string) string {
 	remaining := slices.ContainsFunc(d.Nodes, func(n placement.NodeHealth) bool { return n.ID != node && !d.row(n.ID).Gone() })
 	if !remaining {
@@ -51,14 +51,14 @@ func (d *diagnosis) replacement(node string) string {
 	switch {
 	case len(needing) == 0:
 		return start + node
-	case !begun: // these groups hold no data
+	case !begun: // the groups that lack a majority are still being created, so forcing loses no data
 		return start + node + " -force"
 	}
 	return "first restore the quorum of its groups: start their other nodes, or follow the advice of the finding no-quorum"
 }
 
-// decommission returns advice for removing a node. It starts with adding a node, because the command is rejected if no other node
-// can take the replicas.
+// decommission returns advice for removing a node. The advice is to add a new node first, because the removal is rejected if no
+// other node can take the replicas.
 func decommission(node string) string {
 	return "add a node in its place, then: skerry decommission " + node
 }

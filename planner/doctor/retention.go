@@ -76,7 +76,7 @@ func (d *diagnosis) unanswered(questions []*nodev1.RetentionQuestion) {
 	}
 }
 
-// undeleted reports objects of deleted tenants that still exist, or cannot be checked, although a worker reported them as deleted.
+// undeleted reports deleted tenants' objects that a worker claims to have deleted, if they still exist or cannot be checked.
 func (d *diagnosis) undeleted(groups []*nodev1.UndeletedObjects) {
 	const consequence = "data of a deleted tenant may remain in the bucket; the tombstones stay, and workers get them again"
 	for _, u := range groups {
@@ -90,8 +90,8 @@ func (d *diagnosis) undeleted(groups []*nodev1.UndeletedObjects) {
 	}
 }
 
-// periods returns a key that is equal for nodes with the same retention settings: a description for operators, a NUL byte, and
-// the settings' digest.
+// periods returns a string by which nodes with the same retention settings are grouped. It consists of a description of the
+// settings for operators, a NUL byte, and the settings' digest.
 func periods(r *nodev1.RetentionReport) string {
 	return fmt.Sprintf("%s, %s with a period of their own\x00%x", days(r.GetDefaultPeriod()), count(int(r.GetTenants()), "tenant"), r.GetDigest())
 }

@@ -21,10 +21,10 @@ type Survey struct {
 	StatusFailure *Failure
 	State         *nodev1.ClusterStateResponse
 	StateFailure  *Failure
-	// OpenPorts names the settings of the router's ports that need no credentials.
+	// OpenPorts lists the router's ports that need no credentials. Each port is identified by the name of its setting.
 	OpenPorts   []string
 	DeadLetters *adminv1.GetDLQStatusResponse
-	// BucketFaults holds, by node id, those errors in DeadLetters that the bucket caused.
+	// BucketFaults holds, by node id, the bucket errors that the response in the field DeadLetters contains.
 	BucketFaults map[string]BucketFault
 	Transfers    *adminv1.TransferStatusResponse
 	Compaction   *adminv1.CompactionStatusResponse
@@ -35,7 +35,7 @@ type Survey struct {
 // Failure describes a call to the router that failed.
 type Failure struct {
 	Cause string
-	// NoCluster is the router's message if none of the nodes that it reaches belongs to a cluster.
+	// NoCluster is the router's error message if the router reaches only nodes that belong to no cluster.
 	NoCluster string
 	// Unimplemented means that the router's release does not have the call.
 	Unimplemented bool
@@ -43,7 +43,7 @@ type Failure struct {
 	ClientRemedy string
 }
 
-// LaterLook repeats the first two calls of a survey. The responses are nil if one of the calls failed.
+// LaterLook holds the responses from repeating the first two calls of a survey. Both responses are nil if either call failed.
 type LaterLook struct {
 	After  time.Duration
 	Status *adminv1.StatusResponse
@@ -240,8 +240,8 @@ type copyOfMap struct {
 	version uint64
 }
 
-// behind returns the copies of the cluster map that are outdated. It compares their versions at the latest check with the version
-// that the directory had at the first check.
+// behind returns the copies of the cluster map that are outdated. A copy is outdated if, at the latest check, its version was still
+// below the version that the directory had at the first check.
 func (s Survey) behind() []copyOfMap {
 	status, state, want := s.Status, s.State, s.State.GetMap().GetCluster().GetMapVersion()
 	if s.Later != nil {

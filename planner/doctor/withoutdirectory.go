@@ -11,8 +11,9 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// WithoutDirectory returns the findings of a router that cannot reach the directory's leader; reason says why it cannot. The
-// router has called each node in the map directly, and statuses holds the responses in the map's order.
+// WithoutDirectory returns the findings of a router that cannot reach the directory's leader. The parameter reason says why it
+// cannot. The router has instead called each node in the cluster map directly. The parameter statuses holds the nodes' responses,
+// in the order of the nodes in the map.
 func WithoutDirectory(m *clusterv1.Map, statuses []*adminv1.NodeStatus, reason string) (findings []*nodev1.Finding) {
 	alive, full, led := map[string]bool{}, map[string]bool{}, map[uint64]bool{}
 	disks := map[string]*nodev1.DiskReport{}
@@ -106,8 +107,8 @@ func directoryFinding(m *clusterv1.Map, alive, full map[string]bool, reason stri
 	}
 }
 
-// directoryRecovery returns the advice for a directory whose missing voters are permanently lost. It is empty while a majority of
-// the voters responds, because skerry recover is rejected then.
+// directoryRecovery returns advice on how to recover the directory if its unreachable voters are permanently lost. It returns ""
+// while a majority of the voters responds, because `skerry recover` is rejected in that case.
 func directoryRecovery(m *clusterv1.Map, alive map[string]bool) string {
 	voters, answering := m.Group(clusterv1.DirectoryGroup).Voters(), 0
 	for _, voter := range voters {
@@ -159,7 +160,7 @@ func members(m *clusterv1.Map, group *clusterv1.Group, alive, full map[string]bo
 	return up, strings.Join(steps, "; ")
 }
 
-// whereIs returns a node's address for use in a message. The address is unknown if another node has taken it over.
+// whereIs returns a node's address for use in a message. A node has no known address once another node has taken its address over.
 func whereIs(node *clusterv1.Node) string {
 	if address := node.GetApiAddress(); address != "" {
 		return address

@@ -15,8 +15,9 @@ import (
 )
 
 const (
-	// ageTolerance is the largest age difference at which work of one level counts as equally urgent. Without it, the workers of
-	// all routers would queue at the group with the oldest block, and switch groups at nearly every poll.
+	// ageTolerance is how much the due work of two groups may differ in age and still count as equally urgent, at the same
+	// compaction level. Without this tolerance, every router would send its workers to the one group with the oldest block, and
+	// that group would change at nearly every poll.
 	ageTolerance = 5 * time.Second
 	// Work of lower levels goes first, which could starve a group that only has work of higher levels. Such a group becomes
 	// overdue after waiting for overdueAfter. A fraction 1/overdueShare of all slots is reserved for overdue groups.
@@ -39,15 +40,15 @@ type Group struct {
 	Due []Work
 	// Offered is the number of slots that other polls in flight are offering to the group.
 	Offered int
-	// WaitingSince is the time since which the group has had due work without getting an offer.
+	// WaitingSince is when the group started to wait: since then it has had due work, but no offer of slots.
 	WaitingSince time.Time
 }
 
 // Poll is a worker's request for jobs.
 type Poll struct {
 	Slots int
-	// ReportsTo is the group that gets the worker's reports, or 0. An offer to this group can share a Raft entry with the
-	// reports.
+	// ReportsTo is the group that receives the job reports of this poll, or 0. If the same group is offered slots, it can write the
+	// reports and the new assignments in one Raft entry.
 	ReportsTo uint64
 	// Seed is a random number that spreads polls over equally urgent groups.
 	Seed uint64
@@ -79,7 +80,8 @@ func Choose(groups []Group, poll Poll, now time.Time) []Offer {
 			offers[i].Slots += slots
 		}
 	}
-	// The seed randomly rounds the reserved share up or down, so that workers with few slots also serve overdue groups.
+	// A fraction of the slots is reserved for overdue groups. Round their number up or down at random, so that workers with few
+	// slots also serve overdue groups.
 	reserved := (poll.Slots + int(poll.Seed%overdueShare)) / overdueShare
 	late := overdue(groups, queue[0].Level, now)
 	for _, group := range late[:min(len(late), reserved)] {
@@ -97,7 +99,8 @@ func Choose(groups []Group, poll Poll, now time.Time) []Offer {
 	return offers
 }
 
-// candidate is due work that no other poll's offer covers. Its Oldest time is shifted by up to ageTolerance.
+// candidate is due work for which no other poll is offering slots already. Its Oldest time is shifted by up to ageTolerance, so
+// that polls spread over equally urgent groups.
 type candidate struct {
 	Work
 	group uint64
@@ -126,8 +129,9 @@ func byUrgency(groups []Group, poll Poll) []candidate {
 	return queue
 }
 
-// overdue lists the groups that have waited too long because all their work is above the given level, longest wait first. Groups
-// with work at that level are left out: within a level the oldest work goes first, so they will get their turn anyway.
+// overdue lists the groups that have waited too long for an offer and that only have work above the given compaction level. The
+// group with the longest wait comes first. Groups with work at the given level are left out: within a level the oldest work goes
+// first, so they will get their turn anyway.
 func overdue(groups []Group, level uint32, now time.Time) []Group {
 	var late []Group
 	for _, group := range groups {

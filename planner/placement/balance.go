@@ -13,9 +13,13 @@ import (
 // balancer evens out replicas and leaders across the nodes, when there is no more urgent work.
 type balancer struct{ *world }
 
-// gain measures how much a move improves the balance. Each field is the decrease of a sum of squares. In order of importance, the
-// squared values are the group's replicas per zone, the stream replicas per node, and the weight per node. Balancing terminates
-// because each move lowers one of the sums without changing a more important one.
+// gain measures how much a replica move improves the balance. Each field says how much the move lowers one sum of squares. The
+// fields are in order of importance:
+//   - zones: the squares of the group's replica count in each zone.
+//   - streams: the squares of each node's count of stream group replicas.
+//   - load: the squares of each node's weight.
+//
+// Balancing terminates because each move lowers one of these sums without changing a more important one.
 type gain struct{ zones, streams, load int }
 
 func (a gain) exceeds(b gain) bool {
@@ -75,7 +79,8 @@ func (w balancer) bestMove() (best move) {
 		for _, r := range g.rows {
 			mostLoad, mostStreams = max(mostLoad, r.node.load), max(mostStreams, r.node.streams)
 		}
-		// An upper bound on the gain lets the search skip nearly all groups and nodes of a balanced cluster.
+		// This function checks whether an upper bound on a move's gain beats the best move so far. In a balanced cluster, that
+		// check lets the search skip nearly all groups and nodes.
 		promises := func(inZone, streams, load int) bool {
 			bound := gain{max(0, fullest-inZone-1), yes(g.streams) * (mostStreams - streams - 1), w.weightGain(g, g.replicaWeight(), mostLoad, load)}
 			return bound.exceeds(best.gain)
@@ -106,8 +111,9 @@ func (w balancer) bestMove() (best move) {
 // weightGain returns how much the balance improves if the given weight moves between two nodes: half of the decrease in the sum
 // of squared node weights.
 //
-// Measured weights are noisy. When they are in use, a move counts as a gain only if the target node ends up 10% lighter than the
-// source node was before. Moving the directory then never counts as a gain, because its weight is too small.
+// Measured weights are noisy. So if they are in use, a move counts as a gain only if the target node's new weight is at least 10% below the
+// source node's old weight. Moving a replica or the leader of the directory group then never counts as a gain, because that group
+// weighs too little.
 func (w *world) weightGain(g *group, weight, from, to int) int {
 	by := from - to - weight
 	if len(w.Weights) > 0 && (by <= from/10 || g.id == DirectoryGroup) {
@@ -116,7 +122,7 @@ func (w *world) weightGain(g *group, weight, from, to int) int {
 	return weight * by
 }
 
-// emptiest returns the smallest number of a group's replicas in any zone that can take more replicas.
+// emptiest returns the number of a group's replicas in its emptiest zone. Only zones that can take more replicas are considered.
 func (w *world) emptiest(in map[string]int) int {
 	least, open := math.MaxInt, 0
 	for zone, count := range in {
@@ -159,8 +165,8 @@ func (w balancer) calm() bool {
 	return true
 }
 
-// displaced returns the replica that would be removed if node n got a new replica of the group. It returns nil if the new replica
-// itself would be removed.
+// displaced returns the replica that the planner would remove after adding a replica of the group on node n. It returns nil if the
+// planner would remove the added replica itself.
 func (g *group) displaced(n *node) *replica {
 	added := &replica{id: ^uint64(0), node: n, nodeID: n.id, report: &nodev1.GroupReplica{}}
 	n.hold(g, 1)
@@ -253,8 +259,9 @@ func (w balancer) transferred(g *group) bool {
 	return slices.ContainsFunc(w.actions, func(a Action) bool { return a.Group == g.id && a.Kind == TransferLeader })
 }
 
-// balanceLeaders spreads leaders over the nodes that may lead. Balancing terminates, because each leader transfer either spreads
-// the leaders of stream groups more evenly, or leaves that spread unchanged and evens out the nodes' leader weights.
+// balanceLeaders spreads leaders over the nodes that may lead. Balancing terminates, because each leader transfer improves one of
+// two things. Either it spreads the leaders of stream groups more evenly, or it evens out the nodes' leader weights without
+// changing the spread of those leaders.
 func (w balancer) balanceLeaders() {
 	if w.settings.GetLeaderBalanceOff() || !w.settled || w.Unsteady {
 		return

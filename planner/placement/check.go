@@ -198,7 +198,7 @@ func (v *verdict) retire(w, after *world, n *node) {
 			nowhere[why] = append(nowhere[why], g.id)
 		case !v.changeable(g, r, lost) || then >= now:
 		case !lost && g.id == DirectoryGroup && w.settings.GetDirectoryReplicas() == 0 && then >= max(3, Factor(w.settings, 0)):
-			// The directory may lose voters here: its extra voters were added automatically, and not at the operator's request.
+			// Reducing the directory's voters is acceptable here, because its extra voters were added automatically and not by an operator.
 			v.step("the directory has %d voters instead of %d, until there are more nodes again", then, now)
 		default:
 			fewer[[2]int{now, then}] = append(fewer[[2]int{now, then}], g.id)
@@ -222,8 +222,9 @@ func (v *verdict) retire(w, after *world, n *node) {
 	v.step("then it is REMOVED, and can never rejoin")
 }
 
-// intended returns advice for groups that would be left with only the given number of voters: add a node, or lower the replica
-// setting to that number. The settings accept only odd numbers, so for an even number the only advice is to add a node.
+// intended returns advice for groups that would be left with only the given number of voters. The advice is to add a node, or to
+// lower the configured number of replicas to match. The settings accept only odd numbers, so for an even number of voters the only
+// advice is to add a node.
 func intended(groups []uint64, voters int) string {
 	const add = "; first add a node that takes its place"
 	if voters < 3 || voters%2 == 0 {

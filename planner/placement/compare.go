@@ -9,8 +9,8 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// ComparisonDue reports whether a group's replicas should be compared now. A comparison is due on schedule, on an operator's
-// request, and after the replicas that differed have been removed.
+// ComparisonDue reports whether a group's replicas should be compared now. A comparison is due on schedule and on an operator's
+// request. If the last comparison found differing replicas, another is due once those replicas have been removed.
 func ComparisonDue(p Picture, g *clusterv1.Group) bool {
 	cluster, last := p.Map.GetCluster(), g.GetComparison()
 	if !cluster.Supports(clusterv1.FeatureComparisons) || cluster.GetRestoration().Loading() {

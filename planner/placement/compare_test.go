@@ -10,8 +10,8 @@ import (
 )
 
 func TestDifferences(t *testing.T) {
-	// In a key, each word describes one replica, and its characters are the digests of the tables x and y. "-" is an empty table,
-	// and "?" an unreadable one.
+	// Each map key has one word per replica. The word's two characters are that replica's digests of the tables x and y. "-" stands
+	// for an empty table, and "?" for an unreadable table.
 	for held, want := range map[string]string{
 		"11":             "majority ",
 		"11 11 11":       "majority ",

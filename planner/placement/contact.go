@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// judgeContact marks the replicas that run but do not respond to their leader. It relies on the leader's report. The report of
-// the follower's node cannot show the problem, because reports do not travel over Raft's connections. Leaders of older releases
-// do not report silent followers.
+// judgeContact marks the replicas that run but do not respond to their leader. It relies on what the leader's node reports to the
+// controller. The follower's node cannot reveal the problem, because its reports to the controller do not use Raft's connections.
+// Leaders that run older releases do not report silent followers.
 func (w *world) judgeContact(g *group) {
 	leader := g.leading()
 	if leader == nil {
@@ -20,7 +20,7 @@ func (w *world) judgeContact(g *group) {
 		if r == nil || !r.member() || !r.runs() {
 			continue
 		}
-		// The leader's report may date from before the follower's node came back, so count only the silence since it came back.
+		// The follower's node may have come back after the leader wrote its report. Count only the silence after the node's return.
 		r.silent, r.silence = true, time.Duration(nanoseconds)
 		if since := w.Nodes[r.nodeID].HeardSince; since != 0 {
 			r.silence = min(r.silence, w.Now.Sub(since))

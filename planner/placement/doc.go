@@ -14,7 +14,7 @@
 // members are unknown or it has no quorum. No step reduces the number of failures that a group survives, unless an operator's
 // request leaves no alternative.
 //
-// Balancing always terminates. A move starts only if the rule that later picks the voter to remove would pick an old replica, and
-// not the new one. Each optional move either improves the spread over zones, or leaves it unchanged and improves the spread over
-// nodes.
+// Balancing always terminates. A move adds a replica and later removes one, and it starts only if the planner would then remove an
+// old replica, not the added one. Each move for balance either improves the spread over zones, or improves the spread over nodes
+// without changing the spread over zones.
 package placement

@@ -12,9 +12,9 @@ func compare[T cmp.Ordered](a, b T) int { return cmp.Compare(a, b) }
 // goal returns the number of voters that a group should have: its replication factor, or fewer if there are not enough nodes. If
 // the parameter soon is true, nodes that may become eligible again count too.
 //
-// A group never grows to an even number of voters. For example, four voters survive no more failures than three, and one of them
-// fails more often. But a shrinking group keeps two voters rather than one, because a second copy of the data is better than
-// none.
+// A group never grows to an even number of voters. For example, four voters survive no more failures than three, and with four it
+// is more likely that some voter fails. But a shrinking group keeps two voters rather than one, because a second copy of the data
+// is better than none.
 func (w *world) goal(g *group, soon bool) int {
 	most := w.most(g, soon)
 	voters, _ := g.count()
@@ -24,7 +24,7 @@ func (w *world) goal(g *group, soon bool) int {
 	return most - 1
 }
 
-// most returns the number of replicas that the nodes can hold, at most the replication factor.
+// most returns how many replicas of the group the available nodes can hold. The result never exceeds the replication factor.
 func (w *world) most(g *group, soon bool) int {
 	usable := w.eligible
 	if soon {
@@ -131,8 +131,8 @@ func (w *world) target(g *group) *node {
 	return best(w.nodes, zones(g.kept()), order, func(n *node) bool { return n.eligible() && !g.occupied(n.id) })
 }
 
-// best chooses among the allowed nodes. It prefers the zone with the fewest replicas, then a disk that is not slow, and then
-// follows the given order.
+// best chooses the node for a new replica. It prefers nodes in the zone with the fewest replicas, and then nodes whose disk is not
+// slow. The given comparison function breaks the remaining ties.
 func best(nodes []*node, zones map[string]int, order func(a, b *node) int, allowed func(*node) bool) *node {
 	var chosen *node
 	for _, n := range nodes {
@@ -179,8 +179,8 @@ func (w *world) noTarget(g *group) string {
 }
 
 // ChooseNodes picks the nodes for a new group. It returns the largest odd number of nodes that the replication factor and the
-// cluster allow, spread over zones first and then over nodes. To place a further group, pass a map that includes this one. It
-// fails if no node can take a replica.
+// cluster allow. Spreading replicas over zones takes priority over spreading them over nodes. It fails if no node can take a
+// replica. To place several groups, add each group to the cluster map before choosing nodes for the next.
 func ChooseNodes(p Picture, c Config) ([]string, error) {
 	w := newWorld(p, c)
 	if w == nil {

@@ -20,7 +20,7 @@ type group struct {
 	replicas map[uint64]*replica
 	// members is the newest reported Raft membership, or nil if none was reported.
 	members *nodev1.Membership
-	// leader is the replica id reported with the highest term, or 0 if unknown.
+	// leader is the leader's replica id according to the report with the highest Raft term, or 0 if it is unknown.
 	leader uint64
 	// initialised is set once any replica reports that the group has been initialised.
 	initialised bool
@@ -28,8 +28,8 @@ type group struct {
 	streams bool
 	// small is set if the group has so few blocks that copying it is quick.
 	small bool
-	// arriving is the replica that is replacing another one: the newest replica of a group that has more replicas than it should.
-	// Otherwise it is nil.
+	// arriving is the group's newest replica if the group has more replicas than it should, and nil otherwise. That replica is
+	// about to replace another one.
 	arriving *replica
 	// moving is set while a range moves into or out of the group.
 	moving bool
@@ -226,8 +226,9 @@ func (g *group) setArriving(r *replica) {
 	g.arriving = r
 }
 
-// crowding returns the number of stream replicas and the total weight on a replica's node. It leaves out the new replicas of
-// other groups that have not chosen a replica to remove yet. If this group has no streams, the first result is 0.
+// crowding returns the number of stream group replicas and the total weight on a replica's node. The counts leave out replicas that
+// other groups have just added for a move, until those groups have decided which replica to remove. If this group has no streams,
+// the first result is 0.
 func (g *group) crowding(r *replica) (streams, load int) {
 	streams, load = r.node.streams-r.node.arrivingStreams, r.node.load-r.node.arrivingLoad
 	if r == g.arriving {

@@ -10,8 +10,8 @@ import (
 	"github.com/skerrydb/skerry/planner/placement/drawing"
 )
 
-// large builds a cluster in which each group is on three consecutive nodes. The function words returns a node's attributes in the
-// syntax of package drawing.
+// large builds a cluster in which each group is on three consecutive nodes. The last argument is a function that returns a node's
+// attributes in the syntax of package drawing.
 func large(t testing.TB, nodes, groups int, words func(node int) string) placement.Picture {
 	t.Helper()
 	var lines []string
@@ -58,7 +58,7 @@ func TestPlansOfLargeClusters(t *testing.T) {
 	}
 }
 
-// A note that explains why no node can take a replica lists only a few nodes, not hundreds.
+// When no node can take a replica, the planner's note about it lists only a few of the nodes, not hundreds.
 func TestFewUnfitNodesAreNamed(t *testing.T) {
 	p := large(t, 40, 1, func(i int) string {
 		if i == 0 {

@@ -29,18 +29,19 @@ type node struct {
 	seasoned bool
 	// slow is set if the disk is much slower than most others. The node then gets leaders and replicas only as a last resort.
 	slow bool
-	// replicas counts the replicas that stay on the node, and load is their total weight. leads is the weight of its leaders.
+	// replicas counts the replicas that stay on the node. The field `load` is the total weight of these replicas, and the field
+	// `leads` is the total weight of the node's leaders.
 	replicas, load, leads int
 	// streams counts the node's replicas of stream groups, and streamLeads counts the leaders among them.
 	streams, streamLeads int
-	// arrivingLoad and arrivingStreams are the parts of load and streams that come from replica moves in progress.
+	// arrivingLoad and arrivingStreams say how much of n.load and n.streams comes from replicas that are still moving to the node.
 	arrivingLoad, arrivingStreams int
 }
 
 func newNode(row *clusterv1.Node, p Picture, c Config, repairAfter time.Duration, replaced bool) *node {
 	n := &node{id: row.GetNodeId(), state: row.StateOrUp(), zone: row.GetZone()}
 	if n.zone == "" {
-		// A node without a zone gets a zone of its own. No real zone name contains this byte.
+		// A node without a zone gets a zone of its own. The NUL prefix avoids a clash with real zone names, which never contain that byte.
 		n.zone = "\x00" + n.id
 	}
 	view, heard := p.Nodes[n.id]

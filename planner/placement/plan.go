@@ -47,7 +47,7 @@ type world struct {
 	eligible, hopeful int
 	// refusing lists the nodes that remain in the cluster but cannot take new replicas.
 	refusing []*node
-	// open holds the zones that have a node to which replicas may move for balance.
+	// open holds the zones that can receive replicas during balancing, because at least one of their nodes accepts such moves.
 	open map[string]bool
 
 	actions []Action

@@ -27,8 +27,8 @@ func JudgeRanges(p Picture, c Config, operations []*clusterv1.Operation) Ranges 
 		return out
 	}
 	for _, n := range w.nodes {
-		// A node can take a quarter of its free space: half is kept in reserve, and copied data is temporarily stored twice, in
-		// the Raft log and in the store.
+		// A node can take range data up to a quarter of its free disk space. Half of the free space is kept in reserve. The other
+		// half must hold the copied data twice for a while: in the Raft log and in the store.
 		if disk := n.report.GetDisk(); disk.GetTotalBytes() > 0 {
 			out.Room[n.id] = disk.GetFreeBytes() / 4
 		}
@@ -75,8 +75,8 @@ func (g *group) unfit() string {
 	return ""
 }
 
-// closed returns the reason why the group must not receive ranges, or "" if it may. A group must not receive ranges if it is less
-// healthy than a group that has the given number of voters, all alive and with good disks.
+// closed returns the reason why the group must not receive ranges, or "" if it may. To receive ranges, a group needs at least the
+// given number of live voters. In addition, no voter's disk may be short of space, and the majority of the disks must not be slow.
 func (g *group) closed(most int) string {
 	voters, alive := g.count()
 	slow := 0

@@ -185,7 +185,7 @@ func (s *cluster) mayRemove(r *raft, a placement.Action) error {
 	if alive := s.live(left, 8); alive <= len(rest.Voters)/2 {
 		return fmt.Errorf("%d of %d voters would be alive", alive, len(rest.Voters))
 	}
-	// Count the nodes that have been usable for long enough that the planner could have added a replica there first.
+	// Count the nodes that have been usable for so long that the planner could have added a replacement there before this removal.
 	usable := 0
 	for _, n := range s.m.Nodes {
 		if at := s.machines[n.NodeId]; n.State == up && at.alive && s.round-at.since > 60 && at.disk.Level < 2 && at.disk.Health < 2 && !at.stop {

@@ -25,7 +25,7 @@ func Spreading(p Picture, c Config) (left, blocked string) {
 		changing += yes(!steady || slices.ContainsFunc(g.rows, func(r *replica) bool { return r.role != voterRole && !r.failed() }))
 		electing += yes(g.leading() == nil || g.members == nil)
 	}
-	// Plan with all waiting times turned off, because a step that is only delayed by one of them is still remaining work.
+	// Make a plan with all waiting times turned off, so that a step that is merely delayed still counts as remaining work.
 	unsteady := p.Unsteady
 	p.Unsteady, c.Settle, c.Seasoned = false, 0, 0
 	actions, _ := Plan(p, c)

@@ -244,7 +244,7 @@ func (w stepper) dismiss(g *group) bool {
 	r := w.surplus(g)
 	switch {
 	case r == nil:
-	case !r.voter && r.alive() && w.Unsteady: // wait: an earlier controller may have added the learner based on weights that this one lacks
+	case !r.voter && r.alive() && w.Unsteady: // keep the learner: an earlier controller may have added it based on weights not measured here yet
 	case !r.voter:
 		w.setRole(g, r, leavingRole, "it is not needed any more")
 		g.decideMove(r)
@@ -259,9 +259,9 @@ func (w stepper) dismiss(g *group) bool {
 	return false
 }
 
-// dismissFailed starts to remove a replica that has stopped permanently or is damaged, so that the group gets a new one, on the
-// same node if necessary. If a second replica of the group fails in the same node process, it is not removed this way, because a
-// bad disk or a faulty release would also break the next one.
+// dismissFailed starts to remove a replica that has stopped permanently or is damaged, so that the group gets a new replica, on the
+// same node if necessary. It does that only for the group's first failure in a node's process. After a repeated failure it leaves
+// the replica alone, because a bad disk or a faulty release would break the next replica too.
 func (w stepper) dismissFailed(g *group) bool {
 	for _, r := range g.rows {
 		failure := r.report.GetFailure()
@@ -322,8 +322,8 @@ func (g *group) troubled() []*replica {
 	return out
 }
 
-// surplus returns the replica to remove if the group has more than its goal, and nil otherwise. If that replica is a learner,
-// there is no need to wait for it to catch up.
+// surplus returns the replica to remove if the group has more replicas than it should, and nil otherwise. The result may be a
+// learner, which can then be removed without waiting for it to catch up.
 func (w *world) surplus(g *group) *replica {
 	kept, goal := g.kept(), w.goal(g, false)
 	if len(kept) <= goal {
@@ -338,7 +338,8 @@ func (w *world) surplus(g *group) *replica {
 }
 
 // movable reports whether balancing may move the group's replicas. In a two-node cluster, a group with a single voter must stay
-// where it is. Halfway through a move it would have two voters, and the function goal would then keep both.
+// where it is. Halfway through a move the group would have two voters. The move would never finish, because the planner keeps two
+// voters rather than one (see world.goal).
 func (w *world) movable(g *group) bool { return w.most(g, false) != 2 || w.goal(g, false) == 2 }
 
 // worst returns the replica that should be removed first. That is a damaged replica, or else the one whose removal gives the best
@@ -346,7 +347,7 @@ func (w *world) movable(g *group) bool { return w.most(g, false) != 2 || w.goal(
 // function both to decide whether to start a move and to choose the replica to remove at its end.
 func (g *group) worst(kept []*replica) *replica {
 	in := zones(kept)
-	// Avoid removing the directory's leader, because a new controller starts no changes for a while.
+	// Avoid removing the directory's leader. The controller runs there, and a new controller would start no changes for a while.
 	controls := func(r *replica) int { return yes(g.id == DirectoryGroup && r.id == g.leader) }
 	return slices.MinFunc(kept, func(a, b *replica) int {
 		streamsA, loadA := g.crowding(a)

@@ -37,8 +37,8 @@ func StopObstacle(p Picture, c Config, id string) string {
 	return fmt.Sprintf("%s would lose the quorum: %s", named(groups), strings.Join(slices.Compact(reasons), ", "))
 }
 
-// missingWithout describes a group's unavailable voters, if the group needs the voter on the given node for its quorum. Otherwise
-// it returns nil.
+// missingWithout checks whether the group needs the voter on the given node for its quorum. If so, it describes each of the group's
+// other voters that is unavailable. Otherwise it returns nil.
 func (w *world) missingWithout(g *group, id string) (missing []string) {
 	voters := g.voters()
 	if len(voters) < 3 || !slices.ContainsFunc(voters, func(r *replica) bool { return r.nodeID == id && r.runs() }) {

@@ -16,30 +16,30 @@ import (
 type Record struct {
 	// At is the time of the last complete pass that removed all expired data, or 0 if there has been none.
 	At planner.Time
-	// Seen is a Raft log index. The last pass saw all index shards created up to that entry.
+	// Seen is a Raft log index. The last pass examined every index shard that was created at or before that log entry.
 	Seen      uint64
 	Approvals []Approval
 	// Undone is when an operator undid removals after the last pass, or 0 if there was no undo.
 	Undone planner.Time
 	// Jump is how far the wall clock has jumped ahead of the monotonic clock since the last pass.
 	Jump time.Duration
-	// Standing lists the earlier approvals of very short retention periods, which stay valid across passes; see Plan.Standing.
+	// Standing lists the earlier approvals of very short retention periods. These approvals stay valid across passes; see Plan.Standing.
 	Standing []Approval
 }
 
 const (
 	// jumpMax is the largest jump of the clock that needs no approval. Time daemons correct clocks by small steps.
 	jumpMax = 10 * time.Minute
-	// At a group's first pass, data that expired less than firstPassSlack ago is removed without an approval. This serves
-	// clusters that upgrade from data format 1: they have no record of a pass, but do have data that expired since their last
-	// sweep.
+	// firstPassSlack applies to a group's first retention pass: data that expired less than this long ago is removed without an
+	// approval. That is meant for clusters that upgrade from data format 1. They have no record of an earlier pass, but some of
+	// their data will have expired since their last sweep.
 	firstPassSlack = time.Hour
 	// standingMax bounds Plan.Standing.
 	standingMax = 100
 )
 
-// Approval permits the removal of data that has the given retention period and that ends no later than the time Until. An empty
-// Tenant means all tenants.
+// Approval is an operator's permission to remove expired data. It covers the data whose retention period equals Period and whose
+// end is no later than Until. An empty Tenant means all tenants.
 type Approval struct {
 	Period time.Duration
 	Until  planner.Time
@@ -51,7 +51,7 @@ type Approval struct {
 type Question struct {
 	Period time.Duration
 	Until  planner.Time
-	// Tenants is sorted by name. Segments count for every tenant that has data in them.
+	// Tenants lists the affected tenants, sorted by name. For segments, it includes every tenant that has data in them.
 	Tenants []string
 	// Shards, Blocks and Bytes measure the affected data that this sweep saw.
 	Shards, Blocks, Bytes uint64
@@ -63,7 +63,7 @@ type Question struct {
 type claim struct {
 	tenant string
 	period time.Duration
-	// ended is the end of the data, or the time when its partition closed, whichever is later.
+	// ended is the later of two times: the end of the tenant's data, and the end of the partition plus Config.Grace.
 	ended planner.Time
 }
 
@@ -76,12 +76,12 @@ func (s *sweep) lastPassUnreliable() bool {
 	return r != nil && (r.Undone != 0 || r.Jump > jumpMax || r.At != 0 && r.At.Add(s.config.Leap) < s.Now)
 }
 
-// confirmed reports whether the clock can be trusted after a complete sweep. It can if an operator gave an approval. It also can
-// if some partition is too recent to expire, because partition times come from the writers' clocks, which then agree with this
-// clock.
+// confirmed reports whether this node's clock can be trusted after a complete sweep. Either of two things confirms the clock:
+//   - An operator has given an approval.
+//   - Some partition is too recent to expire. Partition times come from the writers' clocks, so those clocks agree with this one.
 //
-// Only an approval counts for a day after an operator has undone removals, because index shards may still be coming back. Only an
-// approval counts after a clock jump too, because the writers' clocks may have jumped as well.
+// A recent partition is not enough for a day after an operator has undone removals, because the removed index shards may still be
+// coming back. Nor is it enough after a clock jump, because the writers' clocks may have jumped as well.
 func (s *sweep) confirmed() bool {
 	r := s.config.Record
 	if len(r.Approvals) > 0 {
@@ -90,8 +90,8 @@ func (s *sweep) confirmed() bool {
 	return r.Jump <= jumpMax && s.Stopped.Code == planner.PartitionOpen && (r.Undone == 0 || r.Undone.Add(s.config.Leap) < s.Now)
 }
 
-// needsApproval returns the reason why a removal needs an approval, or Unknown if it needs none. If the index shard could not be
-// removed before an older partition, the parameter waited is the time when that partition expired.
+// needsApproval returns the reason why a removal needs an approval, or Unknown if it needs none. An index shard may have had to
+// wait for the removal of an older partition. In that case, the last argument is the time at which the older partition expired.
 func (s *sweep) needsApproval(row Row, c claim, waited planner.Time) planner.Reason {
 	r := s.config.Record
 	if r == nil {
@@ -120,7 +120,8 @@ func (c claim) matches(a Approval) bool {
 	return a.Period == c.period && (a.Tenant == "" || a.Tenant == c.tenant)
 }
 
-// standing returns the approvals of retention periods that are shorter than a partition and still configured, the newest last.
+// standing returns the approvals that stay valid across passes, the newest last. These are the approvals of retention periods that
+// are shorter than a partition and are still configured.
 func (s *sweep) standing() []Approval {
 	r, periods := s.config.Record, s.config.Periods
 	if r == nil {

@@ -12,7 +12,7 @@ import (
 // Config holds the settings of a sweep; see Defaults.
 type Config struct {
 	Periods Periods
-	// Grace is how long a partition is kept beyond its end plus the retention period, to allow for late blocks.
+	// Grace is extra time for blocks that arrive late. A partition is kept for at least its retention period plus Grace after it ends.
 	Grace time.Duration
 	// EmptyAfter applies to index shards whose segments have all been compacted. Such a shard is removed once its partition has
 	// been over for EmptyAfter plus Grace. If EmptyAfter is 0, the shard is kept as if it still held its data.
@@ -29,7 +29,7 @@ type Config struct {
 	Explain bool
 	// Record is the progress of retention. If it is nil, the sweep never requires an approval.
 	Record *Record
-	// Leap is how long ago data may have expired and still be removed without an approval.
+	// Leap limits removals without an approval: data that expired more than Leap ago needs one.
 	Leap time.Duration
 }
 
@@ -80,8 +80,9 @@ type Plan struct {
 	// Doubtful means that the clock may be wrong: too much time seems to have passed since the last pass, and neither an approval
 	// nor recent data confirms the time. A pass that includes this sweep must not be recorded as the last pass.
 	Doubtful bool
-	// Standing lists the approved retention periods that are shorter than a partition; it is stored in the next Record. Such a
-	// short period needs an approval only once. It needs a new one if it is removed from the settings and configured again later.
+	// Standing lists the approvals of retention periods that are shorter than a partition. The list is stored in the next Record,
+	// so such a short period needs an approval only once. The period needs a new approval if it is removed from the settings and
+	// later configured again.
 	Standing []Approval
 }
 
@@ -156,17 +157,18 @@ type chain struct {
 
 // progress is the state of one chain (the partitions of a tenant and data shard) during a sweep.
 type progress struct {
-	// stuck is set if the sweep keeps a partition with live blocks, which prevents the removal of all newer ones. The next field
-	// holds the start time of that partition.
+	// stuck is set if the sweep keeps a partition with live blocks, which prevents the removal of all newer partitions of the
+	// chain. The field `at` holds the start time of the kept partition.
 	stuck bool
 	at    planner.Time
-	// asks is the reason why that partition needs an approval, if it does.
+	// asks is the reason why the removal of the kept partition needs an approval, if it needs one.
 	asks planner.Reason
 	// due is the latest expiry time among the partitions removed so far.
 	due planner.Time
 }
 
-// horizon returns the latest cutoff of any retention period. Partitions that close after it are all kept.
+// horizon returns the most recent cutoff time, which is that of the shortest retention period. A partition cannot have expired if
+// its end plus Config.Grace is after that time.
 func (s *sweep) horizon() (last planner.Time, some bool) {
 	shortest := s.config.Periods.Shortest()
 	if empty := s.config.EmptyAfter; empty > 0 && (shortest == 0 || empty < shortest) {
@@ -230,9 +232,9 @@ func (s *sweep) judge(row Row) error {
 	return nil
 }
 
-// before returns the state of a chain, which says whether a partition must wait for an older one to be removed. The partitions
-// that this sweep has seen are tracked in s.chains. For partitions before the sweep's starting position, the method queries the
-// view once per chain.
+// before returns the state of a chain (the partitions of one tenant and data shard). The state says whether the given partition
+// must wait for an older one to be removed. s.chains covers the partitions that this sweep has seen. The sweep may have started
+// after some older partitions, so the method also queries the view, once per chain.
 func (s *sweep) before(link chain, partition planner.Time) (progress, error) {
 	known, asked := s.chains[link]
 	if asked {

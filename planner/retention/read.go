@@ -74,9 +74,9 @@ type TenantEnd struct {
 // PartitionDuration is the length of a partition. It must never change.
 const PartitionDuration = 6 * time.Hour
 
-// TombstoneName returns the name of an index shard's tombstone. The name is unique. Tombstones of segments differ from those of
-// tenants because they use the empty tenant name, which no tenant can have. Compaction tombstones are named after their jobs, and
-// job names contain no space, whereas this name does.
+// TombstoneName returns the name of an index shard's tombstone. The name is unique. For an index shard of segments it contains an
+// empty tenant name, which no real tenant can have. It also cannot clash with the name of a compaction tombstone: those are named
+// after their jobs, and job names contain no space, whereas this name does.
 func TombstoneName(place Place) string {
 	start := time.Unix(0, int64(place.Partition)).UTC().Format("2006-01-02 15:04:05")
 	return fmt.Sprintf("%s (%v)-T%s-S%d", start, PartitionDuration, place.Tenant, place.Shard)

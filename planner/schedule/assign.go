@@ -62,8 +62,8 @@ func (p *poll) assignExpired(level uint32) error {
 	return nil
 }
 
-// assignClass reassigns the jobs with an expired lease that share one failure count. It picks the lowest count that any job has,
-// starting from the given count. It returns the failure count at which the next call should start.
+// assignClass reassigns the expired jobs of one class, meaning jobs with the same failure count. It picks the class with the lowest
+// count that is at least the given count. It returns the failure count at which the next call should start.
 func (p *poll) assignClass(level, failures uint32) (next uint32, err error) {
 	class, found := failures, false
 	for job, err := range p.view.Jobs(level, InProgress, failures) {
@@ -137,7 +137,7 @@ func (p *poll) giveUp() error {
 	return nil
 }
 
-// overdueJobs returns at most limit jobs that have failed too often and whose lease expired more than GiveUpAfter ago.
+// overdueJobs returns jobs that have failed too often and whose lease expired more than GiveUpAfter ago, up to the given limit.
 func (p *poll) overdueJobs(level uint32, status Status, limit int) ([]Job, error) {
 	var found []Job
 	for failures := p.config.FailuresMax; failures <= FailuresCap && len(found) < limit; failures++ {
@@ -157,8 +157,8 @@ type failedJobs struct {
 	jobs     []Job
 }
 
-// failedClass returns at most limit jobs whose lease expired before the given time. All of them share one failure count: the
-// lowest that any job has, starting from the given count.
+// failedClass returns jobs whose lease expired before the given time, up to the given limit. All returned jobs have the same
+// failure count: the lowest existing count that is at least the given count.
 func (p *poll) failedClass(level uint32, status Status, failures uint32, before planner.Time, limit int) (failedJobs, error) {
 	class := failedJobs{failures: FailuresCap}
 	any := false
@@ -179,8 +179,8 @@ func (p *poll) failedClass(level uint32, status Status, failures uint32, before 
 	return class, nil
 }
 
-// evictable returns at most limit jobs that may be evicted from a full job queue: those that have failed too often and whose
-// lease has expired. They are sorted by most failures, then oldest lease, then lowest level, then name.
+// evictable returns jobs that may be evicted from a full job queue, up to the given limit. These are the jobs that have failed too
+// often and whose lease has expired. They are sorted by most failures, then oldest lease, then lowest level, then name.
 func (p *poll) evictable(limit int) ([]Job, error) {
 	if p.config.FailuresMax == 0 || limit <= 0 {
 		return nil, nil

@@ -23,8 +23,8 @@ import (
 	"github.com/skerrydb/skerry/planner/compaction"
 )
 
-// FailuresCap is the highest failure count that is recorded. It must be small, because jobs are sorted by failure count, and an
-// assignment needs one seek for each count that occurs.
+// FailuresCap is the highest failure count that is recorded for a job. It must be small, because the job table is sorted by failure
+// count, and assigning jobs takes one seek for each distinct count.
 const FailuresCap = 16
 
 // Config holds the scheduler's settings; see Defaults.

@@ -71,8 +71,8 @@ type Completion struct {
 	// are both empty if the worker found nothing to do.
 	Sources   []string
 	NewBlocks []*metastorev1.BlockMeta
-	// Return holds the planned source blocks that were not replaced, and will be retried. The state machine leaves out blocks
-	// that are no longer in the index.
+	// Return holds the job's source blocks that the result did not replace. These blocks will be retried, except for any that the
+	// state machine no longer finds in the index.
 	Return []compaction.Batch
 	// Missing lists the source blocks whose objects are known to be missing. They are removed from the index.
 	Missing []string
@@ -94,7 +94,7 @@ type GiveUp struct {
 	Was Ref
 	// Return holds the source blocks to retry, as in Completion.
 	Return []compaction.Batch
-	// Tombstones names the tombstones that are detached from the job. Their waiting time restarts at the decision's Now.
+	// Tombstones names the tombstones that are detached from the job. Their waiting time restarts at Decision.Now.
 	Tombstones []string
 	// Reason has the code GivenUp, Evicted or BadResult.
 	Reason planner.Reason
@@ -109,7 +109,7 @@ type Report struct {
 func (j Job) ref() Ref { return Ref{Name: j.Name, Level: j.Level, Revision: j.Revision} }
 
 // Answer builds the response that the worker gets after the decision is applied. It lists the renewed leases first, then each new
-// assignment with its job. It does not mention completed jobs. The function job looks up a job's details by name.
+// assignment with its job. It does not mention completed jobs. The argument is a function that looks up a job's details by name.
 func (d Decision) Answer(job func(name string) (*metastorev1.CompactionJob, error)) (*metastorev1.PollCompactionJobsResponse, error) {
 	answer := &metastorev1.PollCompactionJobsResponse{}
 	for _, grant := range d.Renew {

@@ -7,10 +7,10 @@ import (
 	"github.com/skerrydb/skerry/planner/compaction"
 )
 
-// CountDue counts the work that polls would get now, lowest level first, and leaves out levels without any. It stops at
-// limit jobs in total, which bounds the rows that it reads.
+// CountDue counts the jobs that polls would get now. It returns one entry for each level that has such jobs, lowest level first. It
+// stops counting when the total reaches the given limit, which bounds the rows that it reads.
 //
-// The result is empty only if a poll with free slots would change nothing. Routers offer no slots to such a group.
+// The result is empty only if a poll with free slots would change nothing. Routers offer no slots to a group with an empty result.
 func CountDue(view View, config Config, now planner.Time, limit int) ([]compaction.Due, error) {
 	if config.Paused {
 		return nil, nil
@@ -49,9 +49,9 @@ func (p *poll) roomToCreate(limit int) (int, error) {
 	return free + len(evictable), err
 }
 
-// countExisting counts the existing jobs of one level that a poll would assign or give up, and adds them to the given Due until
-// its count reaches limit. It runs the real steps of a poll and discards the decision, so that the count always agrees with a
-// poll.
+// countExisting counts the existing jobs of one level that a poll would assign or give up. It adds them to the given Due, and stops
+// when the total reaches the given limit. It runs the real steps of a poll and discards the decision, so that the count always
+// agrees with what a poll would do.
 func (p poll) countExisting(due *compaction.Due, limit int) error {
 	if int(due.Level) >= len(p.config.Compaction.Levels) {
 		return nil

@@ -10,7 +10,8 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// reports handles each status update. A bad update never fails the poll, because the worker would then lose its other leases.
+// reports handles each status update. A bad update never fails the whole poll, because a failed poll would cost the worker its
+// leases on its other jobs.
 func (p *poll) reports(updates []Update) error {
 	seen := map[string]bool{}
 	for _, update := range updates {
@@ -26,8 +27,8 @@ func (p *poll) reports(updates []Update) error {
 		p.Reports = append(p.Reports, Report{update.Name, reason})
 		switch reason.Code {
 		case planner.UnknownJob, planner.StaleToken, planner.NotLeased, planner.BadStatus:
-			// The worker will drop the job, which frees a slot. But a worker that reported success has already included that slot
-			// in its capacity.
+			// The report was rejected, so the worker will drop the job and have one more free slot. Do not count that slot after a
+			// success report, because the worker has then already included it in its capacity.
 			if update.Status != metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS {
 				p.Slots++
 			}

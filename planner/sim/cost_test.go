@@ -27,8 +27,8 @@ var shapes = []shape{
 	{"a block for each tenant", 1, 1},
 }
 
-// queued builds tables with n queued blocks, and with the maximum number of failed jobs, leases and tombstones. All work is due
-// at the returned time. One second after the simulation's start time, only a little of it is due.
+// queued builds tables with n queued blocks, and with the maximum number of failed jobs, leases and tombstones. It also returns a
+// time at which all of this work is due. By contrast, little of the work is due one second after the simulation starts.
 func queued(n int, s shape) (*Tables, schedule.Config, planner.Time) {
 	config := schedule.Defaults()
 	config.Compaction.JobsMax = 0

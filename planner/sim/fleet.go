@@ -164,9 +164,9 @@ type fate uint8
 
 const (
 	fine    fate = iota
-	dropped      // decided by a leader that was deposed
-	lost         // applied, but the response is lost
-	delayed      // applied later, if its preconditions still hold
+	dropped      // the poll is decided by a deposed leader, and never applied
+	lost         // the decision is applied, but the response is lost
+	delayed      // the decision is applied later, if its preconditions still hold
 )
 
 func (f *fleet) fate() fate {

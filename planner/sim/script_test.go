@@ -121,7 +121,7 @@ func (s *script) run(commands []string) string {
 
 func (s *script) command(word string, a arguments, updates [][]string) error {
 	switch word {
-	case "at": // time of day
+	case "at": // sets the current time, given as a time of day
 		s.tables.Now = a.moment("0", s.tables.Now)
 	case "config": // jobs=, failures=, attempts=, skips=, paused=
 		s.config.Compaction.JobsMax = a.number("jobs", s.config.Compaction.JobsMax)
@@ -142,15 +142,15 @@ func (s *script) command(word string, a arguments, updates [][]string) error {
 		now := s.tables.Now
 		s.tables = NewTables(levels)
 		s.tables.Now = now
-	case "add": // names of blocks; tenant=, shard=, level=, created=
+	case "add": // queues the named blocks; options: tenant=, shard=, level=, created=
 		return s.add(a)
-	case "tombstone": // names; tenant=, shard=
+	case "tombstone": // adds the named tombstones; options: tenant=, shard=
 		for _, name := range a.plain {
 			s.tables.AddTombstone(name, a.text("tenant", ""), uint32(a.number("shard", 1)))
 		}
-	case "outbox": // shard, full or free
+	case "outbox": // takes a shard number, and the word "full" or "free"
 		s.tables.Full[uint32(a.number("0", 0))] = a.plain[1] == "full"
-	case "plan": // number of jobs
+	case "plan": // takes the maximum number of jobs to plan
 		plan, err := compaction.Make(s.tables, s.config.Compaction, s.tables.Now, a.number("0", 0))
 		if err != nil {
 			return err
@@ -159,7 +159,7 @@ func (s *script) command(word string, a arguments, updates [][]string) error {
 			s.created(job)
 		}
 		s.printf("stopped: %v", plan.Stopped)
-	case "poll": // capacity; the indented lines below it are the reports
+	case "poll": // takes the worker's capacity; the indented lines that follow are the worker's reports
 		return s.poll(a, updates)
 	case "apply":
 		if err := s.tables.Apply(s.last); err != nil {

@@ -215,7 +215,8 @@ func (t *Tables) Add(id, tenant string, shard, level uint32) (added bool) {
 	return true
 }
 
-// reorder calls change, which modifies a queue, and updates the sorted key tables. It deletes the queue if it becomes empty.
+// reorder runs the given function, which modifies a queue, and then updates the sorted lists of queues. It deletes the queue if it
+// has become empty.
 func (t *Tables) reorder(row *queue, change func()) {
 	level := row.key.Level
 	if row.key.Blocks > 0 {

@@ -44,7 +44,7 @@ func (w *witness) added(id string, level uint32) {
 	}
 }
 
-// applied records and checks an applied decision. jobs is the number of jobs that existed before it.
+// applied records and checks an applied decision. The second argument is the number of jobs that existed before the decision.
 func (w *witness) applied(d schedule.Decision, jobs int) error {
 	for _, grant := range d.Renew {
 		if held := w.grants[grant.Was.Name]; held.token != grant.Token {
@@ -224,7 +224,7 @@ func (w *witness) priorities(d schedule.Decision, changed map[string]bool) error
 	return nil
 }
 
-// noneBelow checks that the decision did not create this job while leaving due work of a lower level without a job.
+// noneBelow checks the order of job creation: a decision may create the given job only if it leaves no due work at a lower level.
 func (w *witness) noneBelow(d schedule.Decision, job compaction.Job) error {
 	if len(job.Sources) == 0 {
 		return nil
@@ -235,7 +235,7 @@ func (w *witness) noneBelow(d schedule.Decision, job compaction.Job) error {
 	return nil
 }
 
-// due looks for work that is due, but for which the decision creates no job. It considers only the levels under the given level.
+// due looks for due work that the decision leaves without a job. It considers only compaction levels lower than the given one.
 func (w *witness) due(d schedule.Decision, below int) (what string, due bool) {
 	taken := map[string]bool{}
 	for _, job := range d.Create {

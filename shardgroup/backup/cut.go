@@ -17,7 +17,7 @@ import (
 
 const (
 	pinTimeout = 5 * time.Second
-	// sessionRenewal is well below the two minutes after which nodes end an idle session.
+	// sessionRenewal is how often a backup renews its session on the nodes. Nodes end a session that has been idle for two minutes.
 	sessionRenewal = 30 * time.Second
 )
 
@@ -27,8 +27,8 @@ var errRetryable = errors.New("the backup is incomplete")
 // Cut is a consistent set of snapshots, one for each group. The nodes keep ("pin") these states until Close is called.
 type Cut struct {
 	Map *clusterv1.RangeMap
-	// Lost lists the groups that are being recovered. For each of them the cut uses the replica that has applied the most Raft
-	// entries, even if that replica lacks the latest ones.
+	// Lost lists the groups that are being recovered. For each such group, the cut uses the replica that has applied the most Raft
+	// entries, even if that replica lacks the group's latest entries.
 	Lost []uint64
 	// States has the pinned state of each group, by group id. A lost group may have none.
 	States map[uint64]*nodev1.PinnedGroup
@@ -37,8 +37,8 @@ type Cut struct {
 	// Unread explains, by node id, why a voter of a lost group returned no state.
 	Unread map[string]string
 
-	// owned holds, for each group, the ranges for which the group's state is authoritative. saved holds those of them that go
-	// into the backup.
+	// owned holds, for each group, the ranges for which the group's state is authoritative. The field `saved` holds the subset of
+	// these ranges that goes into the backup.
 	owned, saved map[uint64][]*clusterv1.RangeRef
 
 	// unreadable holds the replicas that the cut must skip. unpinned holds the voters of lost groups whose state could not be pinned.
@@ -233,8 +233,9 @@ func (c *Cut) tile() error {
 	return nil
 }
 
-// claims splits a keyspace at every range boundary in the map or in a pinned state. For each piece it returns the first point and the
-// pinned range with the highest epoch, or nil if no state covers the piece.
+// claims splits a keyspace at every range boundary that occurs in the cluster map or in a pinned state. For each piece it returns
+// the start position and the owning range. That is the pinned range with the highest epoch, or nil if no pinned state covers the
+// piece.
 func (c *Cut) claims(keyspace clusterv1.Keyspace, named []*clusterv1.Range) (starts []uint64, owners []*clusterv1.Range) {
 	var held []*clusterv1.Range
 	for _, state := range c.States {

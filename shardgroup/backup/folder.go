@@ -10,14 +10,14 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// folderLag is how long a network file system may hide what another machine has written.
+// folderLag is how long it may take until one machine's write to a network file system is visible on another machine.
 const folderLag = 2 * time.Minute
 
 // checkFolder returns an error if scheduled backups go to a folder that this machine does not see.
 //
 // If a volume is not mounted or not shared, its path leads to the machine's own disk instead. To detect that, the check requires
-// that the folder exists, and that it contains the last backup that the cluster has recorded for it, or a later one. After
-// switching to a new volume, an operator makes the check pass by taking a manual backup to it.
+// the folder to exist. The folder must also contain the last backup that the cluster recorded there, or a later backup. After
+// switching to a new volume, an operator makes the check pass by taking a manual backup to that volume.
 func (p Places) checkFolder(ctx context.Context, cluster *clusterv1.Cluster) error {
 	place, last := cluster.GetSettings().GetBackupTo(), cluster.GetBackup()
 	if place == "" {
@@ -43,7 +43,7 @@ func (p Places) checkFolder(ctx context.Context, cluster *clusterv1.Cluster) err
 	if err != nil {
 		return err
 	}
-	// Use the list of recent ids first, because it still names a backup that an operator has removed in the meantime.
+	// Check the list of recent backup ids first, because that list still names the last backup even if an operator has removed it.
 	recent, err := store.recent(ctx, cluster.GetClusterId())
 	if err != nil || slices.ContainsFunc(recent, func(id string) bool { return id >= last.GetId() }) {
 		return err

@@ -108,8 +108,8 @@ func (s Store) List(ctx context.Context) ([]Entry, error) {
 	return all, nil
 }
 
-// Find returns the backup with the given id. If id is empty, it returns the newest backup, provided that all backups belong to
-// one cluster or to older clusters that it has replaced.
+// Find returns the backup with the given id. If id is empty, it returns the newest backup. In that case, all backups in the store
+// must come from one cluster, or from that cluster and older clusters that it has replaced.
 func (s Store) Find(ctx context.Context, id string) (Entry, error) {
 	all, err := s.List(ctx)
 	if err != nil {
@@ -163,9 +163,9 @@ func (s Store) withoutPredecessors(ctx context.Context, entries []Entry) []Entry
 	return current
 }
 
-// succeeds reports whether b's cluster has replaced another cluster, given that cluster's newest backup. Having been restored
-// from the other cluster counts as replacing it only if the other cluster has made no backup since. Otherwise both clusters may
-// be in use.
+// succeeds reports whether b's cluster has replaced the cluster of the argument, which must be that other cluster's newest backup.
+// A restored cluster counts as replacing its original only if the original has made no backup since the restore. If the original
+// has made one, both clusters may be in use.
 func (b Backup) succeeds(old Backup) bool {
 	cluster := b.GetMap().GetCluster()
 	if cluster.Supersedes(old.Cluster()) {

@@ -27,8 +27,8 @@ const (
 	idMargin = 48 * time.Hour
 )
 
-// WrittenAt returns the wall-clock time at which a replica's last entry was written. If it is unknown how far the replica's log
-// time lagged behind the wall clock, the real time may be later than the result.
+// WrittenAt returns the wall-clock time at which a replica's last Raft entry was written: its log time, plus the lag of log time
+// behind the wall clock. If that lag is unknown, the entry may have been written later than the result says.
 func WrittenAt(g *nodev1.PinnedGroup) int64 { return g.GetMarks().GetLogTime() + g.GetLag() }
 
 // Restoration returns the record that the directory keeps while the given groups are restored from this backup.
@@ -37,10 +37,10 @@ func (b Backup) Restoration(groups []uint64, reason string) *clusterv1.Restorati
 		State: clusterv1.Restoration_STATE_LOADING, BackupId: b.GetId(), Place: b.Store.Place, ClusterId: b.Cluster(),
 		TakenAt: b.GetTakenAt(), GroupIds: groups, Reason: reason,
 	}
-	// A backup made by a recovery may come from replicas that were behind, so the time of its data can be uncertain. Both times
-	// below guide the later catch-up with the bucket. Since is then chosen early, so that the catch-up reads more of the bucket.
-	// TakenAt is chosen late, because otherwise the catch-up could mistake newer data for the source of a compacted block in the
-	// backup.
+	// A backup made during a recovery may come from replicas that were behind, so it can be uncertain how recent its data is. After
+	// the restore, a catch-up adds the missing blocks from the bucket, guided by r.Since and r.TakenAt. If in doubt, choose an
+	// early r.Since, so that the catch-up reads more of the bucket. But choose a late r.TakenAt. Otherwise the catch-up could
+	// mistake newer data for a source of one of the backup's compacted blocks.
 	earliest := r.TakenAt
 	for _, part := range b.GetParts() {
 		g := part.GetGroup()
@@ -56,8 +56,9 @@ func (b Backup) Restoration(groups []uint64, reason string) *clusterv1.Restorati
 	for _, t := range b.Tables() {
 		since = min(since, cmp.Or(int64(t.GetOldestWaiting()), since))
 	}
-	// A backup of only some groups lacks the compaction queues of the other groups. Those groups may compact blocks of any age
-	// and send them to a lost group. So r.Since stays 0, and the catch-up covers blocks of every age.
+	// A backup of only some groups lacks the compaction queues of the other groups. Those other groups may compact blocks of any
+	// age and send the results to a lost group. For such a backup r.Since therefore stays 0, so that the catch-up from the bucket
+	// covers blocks of every age.
 	if len(b.GetMissing()) == 0 && b.GetKind() != nodev1.Manifest_KIND_GROUPS {
 		r.Since = max(0, time.UnixMilli(since).Add(-idMargin).UnixNano())
 	}
@@ -99,11 +100,11 @@ type feed struct {
 	// items and bytes describe the step that is being filled.
 	items []*raftlogv1.Saved
 	bytes int
-	// position counts the items of earlier steps. blocks counts all blocks so far, including those of the current step.
+	// position counts the items in earlier steps. The field `blocks` counts all blocks so far, including those in the current step.
 	position, blocks uint64
 }
 
-// feedOf returns nil for an item of a group that is not restored.
+// feedOf returns the feed of the group that gets the item, or nil if that group is not being restored.
 func (l *loader) feedOf(item *raftlogv1.Saved) *feed {
 	return l.feeds[l.target.Lookup(item.GetKeyspace(), item.Point()).GetGroupId()]
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// The holder renews its lock by rewriting the object. If renewals fail, it gives up (lockLost) well before other writers consider the
-// lock stale (lockStale).
+// The holder of a lock renews it by rewriting the lock object. If renewals keep failing, the holder gives up after lockLost. That
+// is well before lockStale, the age at which other writers consider the lock stale.
 const (
 	lockRenewal = 5 * time.Second
 	lockLost    = 30 * time.Second
@@ -82,8 +82,9 @@ func (s Store) locked(ctx context.Context, cluster string, progress Progress, do
 // which is read by name, and then waits until the listing shows its own lock. If that wait times out, any competitor has had time
 // to overwrite "holder" as well. Only the writer whose name is in "holder" at the end proceeds.
 //
-// Older releases write neither "holder" nor "recent", so their locks and manifests can only be found by listing. If objects
-// appear in listings in the order in which they were written, they are visible once this writer's own lock is.
+// Older releases write neither the "holder" nor the "recent" object, so their locks and manifests can only be found by listing.
+// Waiting for this writer's own lock covers them too, provided that objects appear in listings in the order in which they were
+// written.
 func (s Store) tryLock(ctx context.Context, cluster, own string) (alone bool, err error) {
 	if err := s.Bucket.Put(ctx, locksOf(cluster)+own, []byte("\n")); err != nil {
 		return false, fmt.Errorf("write to %s: %w", s.Place, err)
@@ -133,9 +134,9 @@ func (s Store) awaitListed(ctx context.Context, cluster, own string) (map[string
 	}
 }
 
-// takenBy reports whether another writer's lock exists and is being renewed, and deletes that lock if it is stale. It measures
-// that lock's age against the caller's own lock, so it uses only the object store's timestamps. It reads both locks by name,
-// because a listing may not show a recent renewal or release.
+// takenBy reports whether another writer's lock exists and is being renewed, and deletes that lock if it is stale. To find that
+// lock's age, it compares the lock's timestamp with that of the caller's own lock, so only the object store's clock is involved. It
+// reads both locks by name, because a listing may not show a recent renewal or release.
 func (s Store) takenBy(ctx context.Context, cluster, other, own string) (bool, error) {
 	if other == "" || other == own {
 		return false, nil

@@ -23,21 +23,22 @@ type pair struct {
 	tenant string
 }
 
-// mark is the position of a transfer in the sequence of its pair.
+// mark is the position of a transfer in the sequence of transfers from one stream to one tenant.
 type mark struct{ incarnation, number uint64 }
 
 func (m mark) less(other mark) bool {
 	return cmp.Or(cmp.Compare(m.incarnation, other.incarnation), cmp.Compare(m.number, other.number)) < 0
 }
 
-// sides holds how far a pair's transfers have progressed. The stream's group records the last transfer that it has issued and the
-// last that it has finished. The tenant's group records the last transfer that it has accepted.
+// sides holds the progress of the transfers from one stream to one tenant, as the sender and the receiver record it. The stream's
+// group records the last transfer that it has issued, and the last that it has finished. The tenant's group records the last
+// transfer that it has accepted.
 type sides struct {
 	finished, accepted, issued mark
 	deletedUntil               uint64
 }
 
-// marks holds all marks of a backup. It takes about 150 bytes of memory for each pair.
+// marks holds all transfer marks of a backup. It takes about 150 bytes of memory for each pair of stream and tenant.
 type marks map[pair]sides
 
 func (b Backup) marks(ctx context.Context) (marks, error) {

@@ -25,8 +25,8 @@ func (s Store) Remove(ctx context.Context, e Entry, progress Progress) error {
 
 func keepAll(Backup) bool { return true }
 
-// prune removes the cluster's oldest scheduled backups until keep of them remain. It always keeps b, even if clock skew makes other
-// backups look newer.
+// prune removes the cluster's oldest scheduled backups until only the given number remain. It always keeps the backup b, even if
+// clock skew makes other backups look newer.
 func (b Backup) prune(ctx context.Context, keep int, progress Progress) error {
 	return b.Store.locked(ctx, b.Cluster(), progress, func(ctx context.Context) error {
 		return b.Store.sweep(ctx, b.Cluster(), func(other Backup) bool {
@@ -39,8 +39,8 @@ func (b Backup) prune(ctx context.Context, keep int, progress Progress) error {
 	})
 }
 
-// sweep deletes the backups for which stays returns false, newest first, and then the tables that no remaining backup uses. Manifests
-// are deleted before tables, so every listed backup is complete. The caller holds the lock.
+// sweep deletes the backups for which the given function returns false, newest first. It then deletes the tables that no remaining
+// backup uses. Manifests are deleted before tables, so every listed backup is complete. The caller holds the lock.
 func (s Store) sweep(ctx context.Context, cluster string, stays func(Backup) bool) error {
 	unused, err := s.below(ctx, tablesOf(cluster))
 	if err != nil {

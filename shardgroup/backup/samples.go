@@ -11,9 +11,9 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// OldestWaiting returns the oldest block of each compaction queue, highest levels first. The caller can use these blocks to check
-// that a bucket belongs to the backup. That works even if they have been compacted since, because the id of a compacted block has
-// the same timestamp as the id of its oldest source.
+// OldestWaiting returns the oldest block of each compaction queue, highest levels first. The caller can look for these blocks in a
+// bucket, to check that it is the bucket of the backed-up cluster. That works even if the blocks have been compacted since, because
+// the id of a compacted block has the same timestamp as the id of its oldest source.
 func (b Backup) OldestWaiting(ctx context.Context) ([]blockobject.Location, error) {
 	type sample struct {
 		level    uint32

@@ -48,7 +48,8 @@ type Schedule struct {
 	// watched and folderError are the time and the error of the last folder check.
 	watched     time.Time
 	folderError atomic.Pointer[string]
-	// If a folder check has timed out but is still running, overdue will receive its result, and overduePlace is its folder.
+	// These fields track a folder check that has timed out but is still running: the channel that will receive its result, and the
+	// folder that it checks.
 	overdue      chan error
 	overduePlace string
 
@@ -170,7 +171,8 @@ func (s *Schedule) backUp(ctx context.Context, cluster *clusterv1.Cluster) error
 	blocks, _ := Sum(b.Tables())
 	s.log.Info("made a backup",
 		zap.String("backup", b.Name()), zap.Uint64("blocks", blocks), zap.Uint64("new_bytes", b.GetNewBytes()), zap.Duration("took", time.Since(began)))
-	// Recording the backup clears the last error. Record it after pruning, so that the alert keeps firing if pruning fails again.
+	// Recording the backup in the directory clears the last backup error. So prune first and record afterwards: if pruning fails
+	// again, the alert for that error keeps firing.
 	err = b.prune(ctx, keep, s.progress)
 	s.record(ctx, b.Recording())
 	if err != nil {
@@ -179,8 +181,8 @@ func (s *Schedule) backUp(ctx context.Context, cluster *clusterv1.Cluster) error
 	return nil
 }
 
-// trimIfFull removes the backups in excess of the setting backup-keep, if the given error means that the destination is full. Its
-// result always includes that error.
+// trimIfFull checks whether the given error means that the destination is full. If so, it removes old backups until only as many
+// remain as the setting backup-keep allows. The returned error always includes the given error.
 func (s *Schedule) trimIfFull(ctx context.Context, cluster *clusterv1.Cluster, failure error) error {
 	if !errors.Is(failure, ErrFull) {
 		return failure
@@ -202,8 +204,8 @@ func (s *Schedule) progress(what string, blocks, of uint64) {
 	}
 }
 
-// record stores the result of a backup in the directory. That fails if the leader has changed; the new leader then takes its own
-// backup.
+// record stores the result of a backup in the directory. Storing it fails if the directory's leader has changed. The new leader
+// then takes a backup of its own.
 func (s *Schedule) record(ctx context.Context, request *nodev1.OperateRequest) {
 	if _, err := s.node.Service().Operate(ctx, request); err != nil {
 		s.log.Warn("recording the backup in the directory failed", zap.Error(err))

@@ -177,7 +177,7 @@ func (b Backup) read(ctx context.Context, t *nodev1.Table) ([]byte, error) {
 // tablesAtOnce bounds the tables that are read or written at a time.
 const tablesAtOnce = 8
 
-// each calls take with the items of each table, in order. It prefetches the following tables.
+// each calls the given function with the items of each table, in order. It prefetches the following tables.
 func (b Backup) each(ctx context.Context, tables []*nodev1.Table, take func(*nodev1.Table, []*raftlogv1.Saved) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -48,7 +48,8 @@ func (w *writer) avoid(state *nodev1.PinnedGroup, err error) {
 	}
 }
 
-// checkLoss fails if a lost group has an unreadable replica that is ahead of all its readable replicas, unless Force is set.
+// checkLoss returns an error if the most advanced replica of a lost group is unreadable, and no readable replica is as advanced.
+// The option Force suppresses the error.
 func (w *writer) checkLoss(cut *Cut) error {
 	for _, state := range cut.unpinned {
 		if id := state.GetGroupId(); cut.States[id] == nil && id != clusterv1.DirectoryGroup {

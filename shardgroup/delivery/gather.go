@@ -4,13 +4,13 @@ import "time"
 
 // gathering is the batching state of a range that recently received a batch.
 //
-// Every batch costs the receiving group a Raft entry, and the more ranges there are, the fewer transfers each batch would hold.
-// After sending a batch to a range, the loop therefore delays the next one until enough transfers have accumulated. The longest
-// delay grows with the number of ranges. There is no delay for a range that has had no recent batch.
+// Every batch costs the receiving group a Raft entry. If transfers were sent at once, a cluster with many ranges would send many
+// small batches. So after sending a batch to a range, the loop delays the next batch to that range until enough transfers have
+// accumulated. The maximum delay grows with the number of ranges. There is no delay for a range that has had no recent batch.
 type gathering struct {
 	// since is when the last batch was planned.
 	since time.Time
-	// found counts the transfers for the range that were found after the last batch.
+	// found counts the new transfers for this range that the loop has found in the outbox since the last batch.
 	found int
 	// behind is set if the last batch failed or may have left transfers unsent. The next batch then does not wait.
 	behind bool

@@ -73,7 +73,7 @@ func TestFailedBatchesAreRepeatedWithoutGathering(t *testing.T) {
 	b.want(names(b.exchange().Batches...), "1/ax/1")
 }
 
-// The same transfers need about as many batches for 32 groups as for 4.
+// Delivering the same transfers takes about as many batches with 32 destination groups as with 4.
 func TestBatchesDoNotGrowWithGroups(t *testing.T) {
 	batches := func(groups int) (count int) {
 		b := newBench(t, func(c *delivery.Config) {

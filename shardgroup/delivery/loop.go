@@ -63,14 +63,14 @@ type Outbox interface {
 	Load(Row) ([]*metastorev1.BlockMeta, error)
 }
 
-// Finder is an Outbox that can read single transfers. A loop then reads only the transfers that it sends.
+// Finder is an Outbox that can read single transfers. With a Finder, a Loop reads only the transfers that it sends.
 type Finder interface {
 	Outbox
 	// Find returns the transfer at a position, or nil if the outbox has none there.
 	Find(Position) (*raftlogv1.Transfer, error)
 }
 
-// Route returns the group and range that own a pair's tenant and shard. known is false if the owner is unknown.
+// Route returns the group and range that own a pair's tenant and shard. The last result is false if the owner is unknown.
 type Route func(Pair) (group uint64, ref *clusterv1.RangeRef, known bool)
 
 // Config holds the limits of a Loop.
@@ -83,7 +83,8 @@ type Config struct {
 	Acks int
 	// ScanRows is the approximate limit on the rows and pairs that one plan examines.
 	ScanRows int
-	// These fields bound two backoffs, which double with each failure: that of a destination group, and that of a single pair.
+	// These fields bound two backoffs, which double with each failure. BackoffMin and BackoffMax apply to a destination group.
+	// PairBackoffMin and PairBackoffMax apply to a single pair of stream and tenant.
 	BackoffMin, BackoffMax         time.Duration
 	PairBackoffMin, PairBackoffMax time.Duration
 	// After a batch, the next batch to the same range is delayed until GatherTransfers new transfers have accumulated. The delay
@@ -95,7 +96,7 @@ type Config struct {
 	Random func() float64
 }
 
-// Defaults returns the configuration of a node, without Random and without gathering.
+// Defaults returns the default configuration. It leaves Random unset, and does not delay batches to gather more transfers.
 func Defaults() Config {
 	return Config{
 		BatchBytes: 1 << 20, BatchTransfers: 512, Concurrency: 8, Acks: 1024, ScanRows: 20_000,
@@ -114,7 +115,7 @@ type Loop struct {
 	inFlight int
 	probes   int // batches in flight to groups whose last batch failed
 	acking   bool
-	// queue has the pairs that had transfers when they were last examined, in the order in which they will be served.
+	// queue lists the pairs that still had transfers when they were last examined. The pairs are served in this order.
 	queue []*chain
 	// left is a buffer that each plan reuses for the pairs that stay in the queue.
 	left [lacks][]*chain
@@ -141,11 +142,11 @@ func keyOf(group uint64, ref *clusterv1.RangeRef) rangeKey {
 // chain is the loop's state for one pair.
 type chain struct {
 	pair Pair
-	// point is the hash space position at which the destination stores the pair's rows.
+	// point is the position in the hash space at which the destination group stores the data of this pair.
 	point uint64
 	// accepted is the highest mark that the destination has reported.
 	accepted Mark
-	// acked is the last ack that was applied.
+	// acked is the mark of the last applied ack. The transfers up to that mark have been removed from the outbox.
 	acked Mark
 	// last is the latest transfer found in the outbox. It is reset to zero when an ack removes that transfer.
 	last Mark
@@ -154,7 +155,8 @@ type chain struct {
 	unsent []uint64
 	// inFlight is set while a batch with one of the pair's transfers is in flight.
 	inFlight bool
-	// alone is set after the destination refused a batch containing this pair as invalid. The pair then gets its own batches.
+	// alone is set after the destination has refused as invalid a batch with transfers of this pair. The pair's transfers are then
+	// sent in batches of their own.
 	alone bool
 	backoff
 	queued bool
@@ -209,7 +211,7 @@ type Batch struct {
 	probe    bool
 	// single is set if no further transfer may be added to the batch.
 	single bool
-	// chains has the chain of each transfer. The transfers of one chain are adjacent.
+	// chains holds, for each element of Transfers, the state of its pair (its chain). The transfers of one pair are adjacent.
 	chains []*chain
 }
 
@@ -219,8 +221,9 @@ func (b *Batch) full(config Config) bool {
 
 func (b *Batch) key() rangeKey { return keyOf(b.Group, b.Range) }
 
-// sort puts the transfers in the order of their rows at the destination. The Raft command that accepts them then reads and writes
-// neighbouring rows, which is faster than accessing rows from all over the range. The transfers of a chain keep their order.
+// sort orders the transfers by where the destination stores their rows. The Raft command that accepts the transfers then reads and
+// writes neighbouring rows, which is faster than accessing rows all over the range. Transfers of the same stream and tenant keep
+// their order.
 func (b *Batch) sort() {
 	type place struct {
 		point uint64

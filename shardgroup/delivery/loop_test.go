@@ -24,7 +24,7 @@ type outbox struct {
 	issued map[delivery.Pair]uint64
 	bytes  int // size of each block's metadata
 	broken error
-	// rewinds counts how often all streams were rewound.
+	// rewinds counts how often the streams have started a new incarnation, which restarts their transfer numbers.
 	rewinds uint64
 	// walked counts the rows that After has returned.
 	walked int
@@ -262,8 +262,8 @@ func TestBatchesByDestination(t *testing.T) {
 	}
 }
 
-// A plan that could not fit all work must be marked as Crowded. The sender pauses after every other plan, and pausing with work
-// left would limit the throughput.
+// A plan that could not fit all work must be marked as Crowded. Without that mark the sender pauses to gather more work, and
+// pausing with work left would limit the throughput.
 func TestCrowdedPlans(t *testing.T) {
 	for what, c := range map[string]struct {
 		bound           func(*delivery.Config)
@@ -503,7 +503,7 @@ func TestGaps(t *testing.T) {
 	plan := b.plan()
 	b.want(names(plan.Batches...), "1/ax/2", "1/ax/3")
 	b.deliver(plan.Batches[0])
-	// A gap before the first waiting transfer cannot be closed, and must not delay other pairs.
+	// If the destination lacks a transfer that the outbox no longer holds, the gap cannot be closed. It must not delay other pairs.
 	b = newBench(t, nil)
 	b.outbox.issue(1, "ax", 5)
 	b.outbox.rows[0].Previous = 4
@@ -684,8 +684,8 @@ func TestStreamsTakeTurns(t *testing.T) {
 	}
 }
 
-// Every hanging group is retried, even if there are more such groups than retry slots and calls hang longer than the backoff. A group
-// that recovers is served again.
+// Every group whose calls hang is retried eventually. That holds even if there are more such groups than retry slots, and the calls
+// hang for longer than the backoff. A group that recovers is served again.
 func TestGroupsThatHangTakeTurns(t *testing.T) {
 	b := newBench(t, nil)
 	const groups = 14
@@ -712,8 +712,8 @@ func TestGroupsThatHangTakeTurns(t *testing.T) {
 	}
 }
 
-// Each pair is found once, when its transfers are created, and no pair is lost. That includes streams that move away with waiting
-// transfers and come back, and streams that are rewound.
+// The loop discovers each pair of stream and tenant once, when its transfers are created, and never loses a pair. That includes
+// streams that move to another group with waiting transfers and come back, and streams that start a new incarnation.
 func TestEachPairIsFoundOnce(t *testing.T) {
 	for seed := range uint64(40) {
 		random := rand.New(rand.NewPCG(seed, 7))
@@ -803,7 +803,7 @@ func TestFailedPlanForgetsNothing(t *testing.T) {
 	b.want(names(b.plan().Batches...), "1/cx/2", "1/dx/2")
 }
 
-// A rewound stream restarts at its first transfer number.
+// A stream that starts a new incarnation restarts at its first transfer number.
 func TestStreamIsSetBack(t *testing.T) {
 	b := newBench(t, nil)
 	b.outbox.issue(1, "ax", 1, 2, 3)

@@ -21,8 +21,9 @@ func (l *Loop) ended(batch *Batch) {
 	}
 }
 
-// Delivered records the outcomes of a batch, one for each transfer. It returns how many of the transfers are now accepted, by this
-// batch or an earlier one. The error describes the first chain that was not accepted, or a malformed response.
+// Delivered records the outcomes of a batch, one for each transfer. It returns how many of the transfers the destination has now
+// accepted, through this batch or an earlier one. The error describes either a malformed response, or the first pair of stream and
+// tenant whose transfers were not accepted.
 func (l *Loop) Delivered(now time.Time, batch *Batch, outcomes []*raftlogv1.AcceptOutcome) (int, error) {
 	if len(outcomes) != len(batch.Transfers) {
 		err := fmt.Errorf("the response has %d outcomes for %d transfers", len(outcomes), len(batch.Transfers))
@@ -40,8 +41,8 @@ func (l *Loop) Delivered(now time.Time, batch *Batch, outcomes []*raftlogv1.Acce
 		}
 		switch {
 		case i+1 < len(batch.chains) && batch.chains[i+1] == c:
-			// This is not the chain's last transfer in the batch. Only the last outcome counts, because the earlier transfers may
-			// have closed a gap.
+			// The batch has more transfers of the same pair. Only the outcome of the pair's last transfer counts, because a gap
+			// that an earlier outcome reports may have been closed since.
 		case fault == nil:
 			c.backoff, c.alone = backoff{}, false
 		default:
@@ -54,7 +55,7 @@ func (l *Loop) Delivered(now time.Time, batch *Batch, outcomes []*raftlogv1.Acce
 	return accepted, first
 }
 
-// take records how far the destination has accepted the chain. It returns nil if the given transfer is accepted.
+// take records up to which transfer the destination has accepted the pair's transfers. It returns nil if that includes the given transfer.
 func (c *chain) take(transfer *raftlogv1.OutgoingTransfer, outcome *raftlogv1.AcceptOutcome) error {
 	told := Mark{outcome.GetIncarnation(), outcome.GetAccepted()}
 	if told.Incarnation > transfer.GetIncarnation() {

@@ -21,14 +21,14 @@ type planner struct {
 	open map[rangeKey]*Batch
 }
 
-// lack is the resource that a pair could not get in a plan.
+// lack names the resource that a plan ran out of when it tried to send a pair's transfers.
 type lack int
 
 const (
 	nothing lack = iota
-	// A pair that lacks room needs space in a batch, or a free slot for a new batch.
+	// room means that the pair needs space in a batch, or a free slot for a new batch.
 	room
-	// A pair that lacks an attempt needs one of the slots for retrying a failed group.
+	// attempt means that the pair's destination group has failed, and that no slot for retrying a failed group is free.
 	attempt
 	lacks
 )
@@ -132,7 +132,8 @@ func (p *planner) serve() (bool, error) {
 			delete(p.pairs, c.pair)
 		}
 	}
-	// Pairs of healthy groups are requeued first, because any number of pairs may be waiting for failed groups.
+	// Requeue the pairs whose destination group is healthy first. Otherwise they could wait behind any number of pairs whose
+	// destination has failed.
 	all := seen == len(p.queue)
 	p.plan.Crowded = p.plan.Crowded || len(left[room]) > 0 || len(p.plan.Acks) == p.config.Acks
 	p.queue = slices.Delete(p.queue, 0, seen)
@@ -144,8 +145,9 @@ func (p *planner) serve() (bool, error) {
 	return all, failed
 }
 
-// look plans the sends and acks of one pair, and reports whether the pair still has transfers. It reports a missing resource only
-// if none of the transfers could be sent. A pair that was served in part therefore moves to the back of the queue.
+// look plans the sends and acks of one pair, and reports whether the pair still has transfers. The second result names a missing
+// resource only if none of the transfers could be sent. Pairs that lack a resource are served first in the next plan, so a pair
+// that was served in part moves to the back of the queue.
 func (p *planner) look(c *chain) (waiting bool, lacking lack, err error) {
 	pair := c.pair
 	waits := c.inFlight || p.pausing(&c.backoff)
@@ -251,9 +253,9 @@ func (p *planner) ack(pair Pair, upTo Mark) {
 	}
 }
 
-// send adds a row to a batch. The batch argument is the batch that holds the chain's previous row, or nil. If the row must wait,
-// send returns a nil batch and the missing resource. If the row only waits for a backoff or delay to end, that resource is the
-// constant `nothing`.
+// send adds a transfer (a row of the outbox) to a batch. The last argument is the batch that holds the pair's previous transfer, or
+// nil. If the transfer must wait, send returns a nil batch and the resource that is missing. If it only waits for a backoff or a
+// delay to end, no resource is missing, and the second result is the constant `nothing`.
 func (p *planner) send(c *chain, row Row, batch *Batch) (*Batch, lack, error) {
 	group, ref, known := p.route(row.pair())
 	if !known {
@@ -314,8 +316,9 @@ func (p *planner) waitsUntil(end time.Time) bool {
 	return true
 }
 
-// roomFor reports whether a batch may be sent to a range now, and otherwise which resource is missing. It returns false with the
-// constant `nothing` if the range is waiting for more transfers, or if its group is in backoff or already has a retry in flight.
+// roomFor reports whether a batch may be sent to a range now. If not, the second result names the missing resource. That result is
+// the constant `nothing` if the batch waits for another reason: more transfers must accumulate first, or the range's group is in
+// backoff or already has a retry in flight.
 func (p *planner) roomFor(key rangeKey) (bool, lack) {
 	full := p.inFlight >= p.config.Concurrency || p.busy[key]
 	d := p.groups[key.group]

@@ -60,7 +60,8 @@ func (t *backoffs) failed(name string, err error) {
 	}
 	row.failures++
 	row.err = shorten(err.Error())
-	// The jitter factor stays below 1. The first backoff is one sweep interval by default, and must end before the next sweep.
+	// Keep the jitter factor below 1, so that an entry's first backoff ends before the next sweep. By default, the first backoff
+	// before jitter is exactly one sweep interval.
 	row.notBefore = t.now().Add(time.Duration((0.5 + rand.Float64()/2.1) * float64(pause)))
 }
 
@@ -71,8 +72,8 @@ func (t *backoffs) ended(name string) {
 	delete(t.rows, name)
 }
 
-// swept is called after each sweep. After a complete sweep it forgets the entries that were not seen, because another process has
-// handled them.
+// swept is called after each sweep. After a complete sweep, it forgets the entries that the sweep did not see. Another process must
+// have handled those entries.
 func (t *backoffs) swept(whole bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

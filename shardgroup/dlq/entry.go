@@ -15,8 +15,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// outcome is the result of an attempt to recover an entry, and the value of the metric's status label. Where Pyroscope has the
-// same outcome, its label value is used.
+// outcome is the result of an attempt to recover an entry. It is also the value of the status label in the metric that counts the
+// attempts. Outcomes that Pyroscope has too use Pyroscope's label values.
 type outcome string
 
 const (
@@ -150,7 +150,8 @@ func (s *sweep) readEntry(e objects.Entry, k blockobject.Location) (*metastorev1
 	return block, content, "", nil
 }
 
-// failed returns the given outcome and error, unless the real cause of the error is that the leadership or the sweep has ended.
+// failed returns the given outcome and error. But if the error occurred only because the leadership or the sweep has ended, it
+// reports that cause instead.
 func (s *sweep) failed(o outcome, err error) (outcome, error) {
 	switch {
 	case s.lane.ctx.Err() != nil:
@@ -190,9 +191,10 @@ func check(block *metastorev1.BlockMeta) error {
 	return metastorev1.CheckLimits(block)
 }
 
-// phantom reports whether the block is so old that it may already have been indexed, compacted and deleted. A dead letter exists
-// for such a block if AddBlock succeeded but the writer got no response. The index may no longer recognize the block as a
-// duplicate: it remembers a compacted block for only a day after its tombstone is gone, and before data format 8 not at all.
+// phantom reports whether the block is so old that it may already have been indexed, compacted and deleted. Such a block can still
+// have a dead letter, if AddBlock succeeded but the writer got no response. The index may then no longer recognize the block as a
+// duplicate. It remembers a compacted block for only one day after the block's tombstone is gone. Before data format 8, it forgets
+// the block as soon as the tombstone is gone.
 func (s *sweep) phantom(e objects.Entry, block *metastorev1.BlockMeta) bool {
 	past := s.recovery.options.Now().Add(-s.recovery.options.TombstoneDelay)
 	id, err := metastorev1.ParseID(block.GetId())
@@ -209,8 +211,8 @@ func (s *sweep) objectExists(ctx context.Context, block *metastorev1.BlockMeta) 
 	return err
 }
 
-// add adds a block to the group that owns it. If the entry is in the folder of the wrong tenant or shard, that may be a different
-// group than the one being swept. ErrMoved from such a group does not end the sweep.
+// add adds a block to the group that owns the block. That may not be the group being swept, if the entry is in the folder of the
+// wrong tenant or shard. ErrMoved from such another group does not end the sweep.
 func (s *sweep) add(k blockobject.Location, block *metastorev1.BlockMeta, content []byte) error {
 	if !s.owns(home(k.Shard, k.Directory)) {
 		return fmt.Errorf("%w: the range has another owner", ErrMoved)

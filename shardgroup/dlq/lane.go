@@ -61,15 +61,15 @@ func (l *lane) ready() bool {
 	return true
 }
 
-// interval is called once per interval, and marks an idle lane as due. Sweeps of one lane never overlap.
+// interval is called once per sweep interval (Options.Interval), and marks an idle lane as due. Sweeps of one lane never overlap.
 func (l *lane) interval() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.due = l.due || !l.busy
 }
 
-// start sweeps folders in a new goroutine. The flag full means that the lane has more folders than one sweep may take. The flag
-// whole means that all folders could be listed. Only the planning goroutine calls start, and only for idle lanes.
+// start sweeps folders in a new goroutine. The parameter `full` is true if the lane has more folders than one sweep may take. The
+// parameter `whole` is true if all folders could be listed. Only the planning goroutine calls start, and only for idle lanes.
 func (l *lane) start(folders []string, full, whole bool, workers int, bytes int64) {
 	whole = whole && !full && l.cursor == ""
 	l.cursor = ""
@@ -123,8 +123,8 @@ func (l *lane) ended(s *sweep, whole bool) {
 	l.settle(s.result, whole && result == "complete")
 }
 
-// keep carries over the pending entries of the previous result. A sweep whose listing failed did not see these entries, but they are
-// still there.
+// keep carries the count of pending entries over from the previous result. It is for a sweep whose listing failed: that sweep did
+// not see those entries, but they are still in the queue.
 func (r *Result) keep(before Result) {
 	known := before.Pending - min(before.Pending, r.Recovered+r.Rejected)
 	if known > 0 && (r.Oldest.IsZero() || before.Oldest.Before(r.Oldest)) {
@@ -133,7 +133,7 @@ func (r *Result) keep(before Result) {
 	r.Pending = max(r.Pending, known)
 }
 
-// settle stores a result. The flag whole means that the sweep saw all entries of the group. The caller holds l.mu.
+// settle stores a result. The parameter `whole` is true if the sweep saw all entries of the group. The caller holds l.mu.
 func (l *lane) settle(result Result, whole bool) {
 	l.backoffs.swept(whole)
 	switch {
@@ -154,7 +154,7 @@ func (l *lane) resetBackoff() {
 	l.due = true
 }
 
-// owns reports whether the lane's group owns a point in the current map.
+// owns reports whether the lane's group owns a position in the hash space, according to the current cluster map.
 func (l *lane) owns(keyspace clusterv1.Keyspace, point uint64) bool {
 	group, known := l.recovery.cluster.Owner(keyspace, point)
 	return known && group == l.group

@@ -18,15 +18,15 @@ var ErrKey = errors.New("not the key of a dead letter")
 const (
 	// PageMax bounds the entries that one call of Retry or Purge changes.
 	PageMax = 500
-	// operating is the number of entries that such a call changes in parallel.
+	// operating is the number of entries that one call of Retry or Purge changes in parallel.
 	operating = 16
 )
 
 // Folders lets operators inspect and change the queue. It does not need a Recovery, so any process can use it.
 type Folders struct{ Bucket objects.Bucket }
 
-// List returns the queued entries whose keys sort after the given key. If aside is true, it returns rejected entries instead. If
-// there are more entries than limit, it also returns the key to pass to the next call.
+// List returns the queued entries whose keys sort after the given key. If the parameter `aside` is true, it returns rejected
+// entries instead. If there are more entries than the given limit, it also returns the key to pass to the next call.
 func (f Folders) List(ctx context.Context, aside bool, after string, limit int) (entries []objects.Entry, next string, err error) {
 	prefix, parse := Prefix, blockobject.ParseDeadLetter
 	if aside {
@@ -126,7 +126,7 @@ func (f Folders) Retry(ctx context.Context, keys []string, after string, dryRun 
 		}
 		size, err := f.size(ctx, name)
 		if lifted && errors.Is(err, objects.ErrNotFound) {
-			return 0, nil // the entry was purged, so a rebuild has to add the block
+			return 0, nil // the quarantine has ended, but the entry was purged: only a rebuild can add the block now
 		}
 		if err != nil || dryRun {
 			return size, err

@@ -110,7 +110,8 @@ func (p *plan) lane(shard uint32, directory string) *lane {
 	return p.lanes[group]
 }
 
-// stray counts an object that was found where only folders belong. Only the process that owns the shard counts it.
+// stray counts an object that was found at a level below dlq/ where only folders are expected. Only the process that is responsible
+// for the shard counts it.
 func (p *plan) stray(shard uint32) {
 	if p.lane(shard, blockobject.AnonymousDirectory) != nil {
 		p.recovery.metrics.attempts.WithLabelValues(string(stray)).Inc()
@@ -122,8 +123,8 @@ const listPage = 1000
 
 var errListStalled = errors.New("the listing has made no progress")
 
-// walk calls each for every listed name. The timeout applies to the wait for the next name or page, not to the whole listing. Pauses
-// due to throttling extend the timeout.
+// walk calls the given function for every listed name. The timeout applies to the wait for the next name or page, not to the whole
+// listing. Pauses due to throttling extend the timeout.
 func (r *Recovery) walk(ctx context.Context, options objects.ListOptions, each func(objects.Entry)) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -26,10 +26,10 @@ var (
 // Cluster is what the recovery needs of its node. Methods may be called
 // concurrently.
 type Cluster interface {
-	// Owner returns the group that owns a point; false if no map is known yet.
+	// Owner returns the group that owns a position in the hash space. The second result is false if no cluster map is known yet.
 	Owner(keyspace clusterv1.Keyspace, point uint64) (group uint64, known bool)
-	// Add adds a block to the group that owns it, and returns once the block is durable. encoded is the same block in wire format.
-	// Adding a block twice is not an error.
+	// Add adds a block to the group that owns it, and returns once the block is durable. The last argument is the same block in
+	// wire format. Adding a block twice is not an error.
 	Add(ctx context.Context, block *metastorev1.BlockMeta, encoded []byte) error
 	// Room returns an error if the node cannot accept blocks now.
 	Room() error
@@ -49,14 +49,14 @@ type Options struct {
 	// added only if its object exists.
 	TombstoneDelay time.Duration
 	// Workers limits the process's concurrent object store operations. The limit is divided evenly among the groups that have
-	// entries. The number of entries in progress, including those that wait to be added, may be four times as high. The default
-	// is 256.
+	// entries. Up to four times as many entries may be in progress, counting those that wait for their block to be added. The
+	// default is 256.
 	Workers int
 	// Bytes limits the size of the metadata in memory. The limit is divided evenly among the groups that have entries. An entry
 	// larger than its group's share is processed alone. The default is 128 MiB.
 	Bytes int64
-	// Timeout limits each read of an object, add of a block and change of an object, including the object store client's own retries.
-	// The default is 30 s.
+	// Timeout limits each single operation: reading an object, changing an object, or adding a block. It includes the object store
+	// client's own retries. The default is 30 s.
 	Timeout time.Duration
 	// ListTimeout limits the wait for the next name or page of a listing. The default is 45 s.
 	ListTimeout time.Duration
@@ -163,7 +163,7 @@ func (r *Recovery) Lead(ctx context.Context, group uint64) {
 	l.close()
 }
 
-// Kick requests an immediate sweep of the lanes that are due.
+// Kick requests an immediate sweep of the groups that are due for one.
 func (r *Recovery) Kick() {
 	select {
 	case r.kick <- struct{}{}:

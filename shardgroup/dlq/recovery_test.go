@@ -19,7 +19,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Other programs may implement Cluster with only the methods that it had in the first release, so it must not require more.
+// The interface Cluster must not gain methods, because other programs may implement only those that it had in the first release.
 var _ dlq.Cluster = interface {
 	Owner(keyspace clusterv1.Keyspace, point uint64) (group uint64, known bool)
 	Add(ctx context.Context, block *metastorev1.BlockMeta, encoded []byte) error
@@ -426,7 +426,7 @@ func TestWhatListsCost(t *testing.T) {
 	for i := range 60 {
 		b.letter(segment(i, uint32(1+i%6), time.Minute))
 	}
-	b.start(2) // leads shards 1, 3, 5
+	b.start(2) // group 2 owns the streams of shards 1, 3 and 5
 	b.await("recovery", func() bool { return b.attempts("success") == 30 })
 	b.stop()
 	if got, want := b.bucket.count("list"), 1+6+3+1; got != want {

@@ -8,7 +8,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/dlq"
 )
 
-// A sweep may reject an entry again while Retry is still moving it back. The two deletions must not remove both copies.
+// A sweep may reject an entry again while Retry is still moving the entry back into the queue. Each of them then deletes one copy
+// of the entry, but a copy must survive.
 func TestRetryBesideASweep(t *testing.T) {
 	bad := segment(1, 1, 0)
 	queued := letterName(bad)

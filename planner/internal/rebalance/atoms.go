@@ -24,7 +24,7 @@ func (v vector) plus(o vector) vector  { return vector{v[0] + o[0], v[1] + o[1],
 func (v vector) minus(o vector) vector { return vector{v[0] - o[0], v[1] - o[1], v[2] - o[2]} }
 func (v vector) most() float64         { return max(v[0], v[1], v[2]) }
 
-// over divides each measure of v by the same measure of the argument. Division by 0 gives 0.
+// over divides v by the argument, measure by measure. Division by 0 gives 0.
 func (v vector) over(whole vector) (parts vector) {
 	for m := range v {
 		if whole[m] > 0 {
@@ -38,13 +38,16 @@ func vectorOf(l *nodev1.Load) vector {
 	return vector{byLoad: l.Processors(), bySize: float64(l.GetBytes())}
 }
 
-// atom is the smallest span of the hash space that a plan moves. It extends from lo to the next atom's lo.
+// atom is the smallest span of the hash space that a plan moves. It starts at the position in its field lo, and ends where the next
+// atom starts.
 type atom struct {
 	lo    uint64
 	load  *nodev1.Load
 	width float64
-	// These are group ids: the group that serves the atom now (server), the group that will have it once the running operations
-	// end (home), and the group that will have it after the plan (owner).
+	// These fields are group ids:
+	//   - server: the group that serves the atom now.
+	//   - home: the group that will have the atom once the running operations end.
+	//   - owner: the group that will have the atom after the plan.
 	server, home, owner uint64
 	// pinned is set if the atom's range is in a running operation, so that the plan cannot move it.
 	pinned bool
@@ -54,7 +57,7 @@ type atom struct {
 
 func (a *atom) vector() vector { return vectorOf(a.load).plus(vector{byWidth: a.width}) }
 
-// holder returns the index of the atom that holds a point.
+// holder returns the index of the atom that contains a position in the hash space.
 func holder(atoms []*atom, point uint64) int {
 	return sort.Search(len(atoms), func(i int) bool { return atoms[i].lo > point }) - 1
 }
@@ -94,8 +97,8 @@ func (c Cluster) atoms(keyspace clusterv1.Keyspace, survey Survey, parts int) []
 		}
 		a.owner, atoms[i] = a.home, a
 	}
-	// Process the samples that cover a single point first. The read load of a sample that covers several atoms is then divided
-	// among them by the block counts from the first pass.
+	// The first pass handles the samples that cover a single position in the hash space, which gives each atom its block count. The
+	// second pass handles the wider samples, and divides their read load among the atoms in proportion to these block counts.
 	for _, spans := range []bool{false, true} {
 		for _, s := range samples {
 			if spans == (s.GetLast() > s.GetFirst()) {
@@ -106,7 +109,7 @@ func (c Cluster) atoms(keyspace clusterv1.Keyspace, survey Survey, parts int) []
 	return atoms
 }
 
-// spread divides a load among atoms, in proportion to their blocks.
+// spread divides a load among atoms, in proportion to each atom's number of blocks.
 func spread(load *nodev1.Load, among []*atom) {
 	blocks := func(a *atom) float64 { return float64(a.load.GetBlocks()) + a.load.GetAdds() }
 	all := 0.0
@@ -122,11 +125,13 @@ func spread(load *nodev1.Load, among []*atom) {
 	}
 }
 
-// A tenant may be split by shard if it is larger than this fraction of the amount that each group should have. Smaller tenants
-// stay in one group, because each additional group adds an RPC to every query of the tenant.
+// largeTenant is the threshold above which a tenant's shards may be divided among groups, as a fraction of the load or size that
+// each group should have. Smaller tenants stay in one group, because each additional group adds an RPC to every query of the
+// tenant.
 const largeTenant = 0.5
 
-// wholeTenants merges the adjacent atoms of each tenant that is not large, where they belong to the same group.
+// wholeTenants keeps small tenants (see largeTenant) in one piece: it merges a small tenant's adjacent atoms if they belong to the
+// same group.
 func wholeTenants(atoms []*atom, share vector) (joined []*atom) {
 	for len(atoms) > 0 {
 		n, sum := 0, vector{}

@@ -9,19 +9,20 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// Gains and costs are measured in shares. One share is the amount that each group should have.
+// Gains and costs are measured in shares. One share is the load or data size that each group would have in a balanced cluster.
 const (
-	// loadWeight is the factor by which a group's excess load counts more than its excess data.
+	// loadWeight is how many times more a group's excess load counts than its excess data.
 	loadWeight = 2
-	// These are the costs of copying one share, of a range split, and of a split inside a tenant.
+	// copyCost is the cost of copying one share of data. cutCost is the cost of splitting a range, and tenantCutCost is the cost of
+	// splitting a range inside a tenant.
 	copyCost, cutCost, tenantCutCost = 0.2, 0.005, 0.02
 	// The gain of a move must exceed its cost by at least gainLeast, or by fillGainLeast in a plan that fills new groups.
 	gainLeast, fillGainLeast = 0.05, 0.001
-	// A plan is worthwhile if some group differs from its share by more than the tolerance (first value), and the plan reduces
-	// that difference by at least the second value.
+	// A plan is worthwhile if it brings an unbalanced group closer to its share. The constant tolerance is how far a group may be
+	// from its share without counting as unbalanced. The constant relief is the least improvement that the plan must achieve.
 	tolerance, relief = 0.2, 0.1
-	// These limit the search for a move. It tries about cutsPerShare split positions per share, and about startsMost start
-	// positions in each run of adjacent atoms.
+	// These constants limit the search for the best move. The search tries about cutsPerShare split positions within each share of
+	// load or data. In each run of adjacent atoms, it tries about startsMost positions as the start of the move.
 	cutsPerShare, startsMost = 64, 128
 )
 
@@ -30,21 +31,21 @@ var countsFrom = vector{byLoad: 0.01, bySize: 64 << 10}
 
 // board assigns the atoms of one keyspace to groups.
 //
-// Invariant ExcessFalls: each reassignment lowers the groups' total excess over their shares by at least gainLeast, and the
-// shares do not depend on the assignment. So the algorithm terminates, and a second run on its result changes nothing
-// (TestNothingIsLeftAfterAPlan).
+// Invariant ExcessFalls: a group's excess is what it has beyond its fair share. Each reassignment lowers the total excess of all
+// groups by at least gainLeast, and the fair share does not depend on the assignment. So the algorithm terminates, and a second run
+// on its result changes nothing (TestNothingIsLeftAfterAPlan).
 type board struct {
 	*planning
 	keyspace clusterv1.Keyspace
 	atoms    []*atom
 	// groupShares has one entry per group, sorted by group id.
 	groupShares []*groupShare
-	// share is the amount that each group should have. It is 0 for a measure that is ignored.
+	// share is the load and size that each group should have. It is 0 for a measure that this board does not balance.
 	share vector
 }
 
-// groupShare holds one group's load and size, measured in shares. The field had is the value before planning, and the field has
-// is the current value.
+// groupShare holds one group's load and size, as multiples of the fair share. The field `had` holds the values before planning, and
+// the field `has` holds the current values.
 type groupShare struct {
 	Group
 	id       uint64
@@ -53,7 +54,8 @@ type groupShare struct {
 	atoms []int
 }
 
-// newBoard prepares to assign atoms to the given groups. The parameter fixed is each group's additional load, which cannot be moved.
+// newBoard prepares to assign atoms to the given groups. The parameter `fixed` holds the load that each group has in addition to
+// these atoms, and that cannot be moved.
 func (m *planning) newBoard(keyspace clusterv1.Keyspace, atoms []*atom, groups []uint64, fixed map[uint64]vector, ignored ...int) *board {
 	b := &board{planning: m, keyspace: keyspace, atoms: atoms}
 	var whole []vector
@@ -79,9 +81,10 @@ func (m *planning) newBoard(keyspace clusterv1.Keyspace, atoms []*atom, groups [
 	return b
 }
 
-// fairShare returns the amount that each group should have, which is normally the mean. If an indivisible item is larger than the
-// mean, it is assumed to get a group to itself, and the result is the mean of the remainder over the other groups. The result is
-// never below a quarter of the overall mean, because a smaller remainder is not worth evening out.
+// fairShare returns how much of one measure, such as load or size, each group should have. That is normally the mean over all
+// groups. But an indivisible item that is larger than the mean is assumed to get a group to itself. The remaining items are then
+// averaged over the remaining groups. The result is never below a quarter of the overall mean, because smaller amounts are not
+// worth evening out.
 func fairShare(whole []vector, measure, groups int) float64 {
 	rest := 0.0
 	for _, v := range whole {
@@ -129,7 +132,8 @@ func (b *board) even() {
 	}
 }
 
-// cut is a position in a group's list of atoms at which a reassignment may start or end, with the total load and size up to there.
+// cut is a position in a group's list of atoms at which a reassignment may start or end. It also holds the total load and size of
+// the atoms before that position.
 type cut struct {
 	at     int
 	before vector
@@ -165,7 +169,8 @@ func (b *board) stretches(h *groupShare) (all [][]cut) {
 	return all
 }
 
-// takers returns the target groups that are worth trying: the two emptiest overall, and the two emptiest by each measure.
+// takers returns the target groups that are worth trying: the two emptiest groups overall, and the two emptiest in each single
+// measure, such as load or size.
 func (b *board) takers(from *groupShare) (takers []*groupShare) {
 	open := slices.DeleteFunc(slices.Clone(b.groupShares), func(h *groupShare) bool { return h == from || h.Closed != "" || b.full[h.id] != "" })
 	for _, by := range []vector{{loadWeight, 1, 1}, {byLoad: 1}, {bySize: 1}, {byWidth: 1}} {
@@ -185,7 +190,7 @@ func (b *board) best(from *groupShare) reassignment {
 		for i := 0; i < len(cuts); i += 1 + len(cuts)/startsMost {
 			for _, end := range cuts[i+1 : min(len(cuts), i+1+4*cutsPerShare)] {
 				piece := end.before.minus(cuts[i].before)
-				// Moving load also has a small cost, so that the smaller of two equally good moves wins.
+				// Charge a small cost for the moved load as well as for the copied data, so that the smaller of two equally good moves wins.
 				eased := excess(from.has) - excess(from.has.minus(piece)) - copyCost*max(piece[bySize], piece[byWidth], piece[byLoad]/4) - cuts[i].cost - end.cost
 				for _, to := range takers {
 					if eased <= best.gain {

@@ -36,14 +36,14 @@ type Cluster struct {
 	Room map[string]uint64
 	// Busy is set while replicas catch up or groups are being removed. Such work takes priority over a rebalance.
 	Busy bool
-	// Capacity is the number of groups that suits the nodes.
+	// Capacity says how many groups the cluster should have, given its nodes.
 	Capacity clusterv1.Capacity
 	// NewGroup is where the next group would be created.
 	NewGroup NewGroup
 }
 
-// NewGroup holds two choices of nodes for a new group: Nodes if the group will have no streams, and StreamNodes if it will. Both
-// are empty if the new group would have fewer voters than the existing groups.
+// NewGroup holds the nodes on which a new group would be created. StreamNodes applies if the group will own streams, and Nodes
+// applies otherwise. Both lists are empty if the new group would have fewer voters than the existing groups.
 type NewGroup struct{ Nodes, StreamNodes []string }
 
 // Group is the health and location of a data group.

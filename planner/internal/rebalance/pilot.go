@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	// looks is how many times the load is surveyed within one rebalance-after period.
+	// looks is how many load surveys are taken within the duration of the setting rebalance-after.
 	looks = 10
-	// These are multiples of the setting rebalance-after. No automatic rebalance starts for restFactor periods after a rebalance
-	// was stopped, and none moves data that has already moved within that time. A rebalance counts as stuck after stuckFactor
-	// periods without progress.
+	// These constants are durations, as multiples of the setting rebalance-after. restFactor gives the rest period. An automatic
+	// rebalance does not start within that period after a rebalance was stopped, and does not move data that was already moved
+	// within that period. stuckFactor gives the time without progress after which a rebalance counts as stuck.
 	restFactor, stuckFactor = 6, 2
 	// newGroupsTimeout is how long planning waits for all groups to become healthy. Newly created groups need a moment for that.
 	newGroupsTimeout = 30 * time.Second
@@ -31,7 +31,7 @@ const (
 //
 // The zero value is ready to use. A Pilot is not safe for concurrent use.
 type Pilot struct {
-	// plan comes from the last survey. looked and version are the time and the map version of that survey.
+	// plan is the plan made from the last load survey. The next two fields hold that survey's time and cluster map version.
 	plan    Plan
 	looked  planner.Time
 	version uint64
@@ -43,7 +43,7 @@ type Pilot struct {
 	//   - waiting: the rebalance is blocked.
 	uneven                              map[uint64]planner.Time
 	spreading, short, resizing, waiting planner.Time
-	// asked is the map version at which the last step was proposed.
+	// asked is the version that the cluster map had when the last step was proposed.
 	asked         uint64
 	weightTracker weightTracker
 }
@@ -56,8 +56,8 @@ func (c Cluster) off() bool {
 	return c.settings().GetRebalance() == clusterv1.RebalanceMode_REBALANCE_MODE_OFF || !c.Map.GetCluster().Supports(clusterv1.FeatureRebalancing)
 }
 
-// since updates the time at which a condition became true. It returns 0 if the condition is false. Otherwise it returns the
-// previously known time, or the current time if there is none.
+// since returns the time since which a condition has been true, given the previously known time and the condition's current value.
+// It returns 0 if the condition is false, and the current time if the condition has just become true.
 func (c Cluster) since(known planner.Time, is bool) planner.Time {
 	if !is {
 		return 0
@@ -95,8 +95,8 @@ func (p *Pilot) knows(c Cluster) bool {
 	return p.looked != 0 && !c.off() && c.Now.Sub(p.looked) <= max(c.settings().RebalanceAfterOrDefault(), time.Minute)
 }
 
-// advises reports whether a rebalance is recommended. That is the case if, for a whole rebalance-after period, every survey found
-// the same group unbalanced, or every survey found that the number of groups should change.
+// advises reports whether a rebalance is recommended. It is recommended once the same problem has shown in every survey for the
+// duration of the setting rebalance-after. The problem is either an unbalanced group, or a number of groups that should change.
 func (p *Pilot) advises(c Cluster) bool {
 	if !p.knows(c) || c.Rebalance.Open() || p.plan.Empty() {
 		return false
@@ -178,8 +178,8 @@ func (p *Pilot) Next(c Cluster) *Step {
 	return progress.step
 }
 
-// adoptPlan stores the moves of the latest plan in a rebalance that has none yet. If the plan has no moves, the rebalance only
-// creates and removes groups, and then ends.
+// adoptPlan returns the step that stores the latest plan's moves in a running rebalance that has no moves yet. If the plan has no
+// moves either, the rebalance only creates and removes groups, and then ends.
 func (p *Pilot) adoptPlan(c Cluster) *Step {
 	if len(p.plan.GetMoves()) > 0 {
 		p.waiting = 0

@@ -17,11 +17,13 @@ type Plan struct {
 	*nodev1.RebalancePlan
 	// uneven lists the groups that are unbalanced enough to justify an automatic rebalance.
 	uneven []uint64
-	// spreads is set if the plan spreads the streams over more groups because the current groups are near their AddBlock rate limit.
+	// spreads is set if the plan spreads the streams over more groups. The plan does that when the groups that own the streams are
+	// near their AddBlock rate limit.
 	spreads bool
-	// short is a message that says that the streams need more groups than the cluster has. It is empty if there are enough groups.
+	// short is a message for operators if the streams need more groups than the cluster has. Otherwise it is empty.
 	short string
-	// resizeReason says why the plan changes the number of groups or of stream groups. It is empty if it does not.
+	// resizeReason says why the plan changes the total number of groups, or the number of groups that own streams. It is empty if
+	// the plan changes neither.
 	resizeReason string
 }
 
@@ -42,15 +44,16 @@ type planning struct {
 	mean   vector
 	// surplus lists the groups that are to give away all their ranges and be removed.
 	surplus []uint64
-	// room is the remaining disk space of each node. The map full holds, by group, the node whose disk had no space for a move.
+	// room is the remaining disk space of each node. The field `full` maps a group to its node whose disk had no space for a move.
 	room          map[string]uint64
 	full          map[uint64]string
 	reassignments int
 	plan          Plan
 }
 
-// urgentFrom returns the load or size that the fullest group must reach before an imbalance matters. The load is that of adding
-// blocks at a fifth of the rate limit (the setting group-adds). The size is 128 MiB.
+// urgentFrom returns the load and the size below which an imbalance does not matter: the fullest group must reach one of them. The
+// load threshold is the CPU cost of AddBlock calls at a fifth of their rate limit (the setting group-adds). The size threshold is
+// 128 MiB.
 func (c Cluster) urgentFrom() vector {
 	return vector{(&nodev1.Load{Adds: float64(c.settings().GroupAddsOrDefault()) / 5}).Processors(), 128 << 20, math.Inf(1)}
 }
@@ -83,7 +86,7 @@ func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 		ofTenants = wholeTenants(ofTenants, m.mean)
 		m.evenStreams(ofStreams, count, held(ofTenants))
 		for _, a := range ofStreams {
-			a.width = 0 // the share of the stream keyspace must not count when tenants are balanced
+			a.width = 0 // a group's fraction of the stream hash space must not affect the balancing of tenants
 		}
 		m.vacate(ofTenants, m.groups, m.isSurplus)
 		b := m.newBoard(tenants, ofTenants, m.groups, held(ofStreams))
@@ -122,8 +125,8 @@ func held(atoms ...[]*atom) map[uint64]vector {
 }
 
 // choose selects the groups that take part in the plan. A group that cannot receive ranges takes part only if its load or size is
-// above the mean, so that it has something to give away. Including an emptier one would reserve a share for it that it cannot
-// receive.
+// above the mean, so that it has something to give away. If such a group were below the mean, the plan would set aside a share for
+// it that it could never receive.
 func (m *planning) choose(survey Survey, has map[uint64]vector) {
 	mean := func(groups []uint64) (mean vector) {
 		for _, id := range slices.Concat(groups, m.surplus) {

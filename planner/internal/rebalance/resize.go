@@ -46,8 +46,8 @@ func (c Cluster) withNewGroups() (Cluster, []uint64) {
 // surplusGroups returns the groups that rebalances created and that the cluster no longer needs, newest first. The parameter keep
 // is the minimum number of groups that must remain.
 //
-// If an operator added groups after the newest group that a rebalance created, these groups are treated as an intended extra.
-// Otherwise a rebalance would undo the operator's change by removing as many other groups.
+// Groups that an operator added after the last rebalance-created group are treated as intended extras, and do not count toward the
+// wanted number of groups. Otherwise a rebalance would undo the operator's change by removing the same number of other groups.
 func (c Cluster) surplusGroups(keep int) []uint64 {
 	var ids []uint64
 	groups := c.staying()
@@ -69,7 +69,7 @@ func (c Cluster) surplusGroups(keep int) []uint64 {
 // createGroup returns the step that creates the next missing group. The step is nil if no group is missing, or if none can be
 // created. If the plan needs a group that cannot be created, the second result gives the reason.
 //
-// A rebalance creates groups only before its first operation, so groups for nodes that join later are left to the next plan.
+// A rebalance creates groups only before its first range operation. If nodes join after that, the next plan creates groups for them.
 func (c Cluster) createGroup() (step *Step, waits string) {
 	if c.missingGroups() == 0 || slices.ContainsFunc(c.Operations, c.own) {
 		return nil, ""
@@ -95,9 +95,11 @@ func (c Cluster) createGroup() (step *Step, waits string) {
 
 const noNodesForGroups = "no group can be created: too few nodes can take a replica; see skerry nodes"
 
-// removeGroup returns the step that removes an empty surplus group, or nil. It removes the oldest surplus group first, because
-// surplusGroups treats an operator's groups as an intended extra if they are newer than all groups that rebalances created.
-// Removing the newest first could turn an operator's groups into such an extra, and the older surplus groups would then stay.
+// removeGroup returns the step that removes an empty surplus group, or nil.
+//
+// It removes the oldest surplus group first. The reason is that surplusGroups does not count an operator's groups if they are newer
+// than every rebalance-created group. Removing the newest surplus group first could make that true for an operator's groups. The
+// cluster would then seem to have fewer groups, and the older surplus groups would never be removed.
 func (c Cluster) removeGroup() *Step {
 	for _, id := range slices.Backward(c.surplusGroups(0)) {
 		owns := slices.ContainsFunc(c.Map.GetRanges(), func(r *clusterv1.Range) bool { return r.GetGroupId() == id })
@@ -118,9 +120,9 @@ func (c Cluster) groupStep(group uint64, change *raftlogv1.DirectoryChange) *Ste
 	return step
 }
 
-// vacate takes all atoms away from the groups that the function leaves selects. Each run of adjacent atoms goes to the emptiest
-// group that can take it. A later stage of planning may reassign the atoms again to balance the groups. That copies nothing
-// twice, because a plan lists only the first and the last owner of an atom.
+// vacate takes all atoms away from the groups for which the given function returns true. Each run of adjacent atoms goes to the
+// emptiest group that can take it. A later stage of planning may reassign the atoms again to balance the groups. No data is copied
+// twice as a result, because a plan moves each atom directly from its first owner to its last.
 func (m *planning) vacate(atoms []*atom, takers []uint64, leaves func(group uint64) bool) {
 	has := held(atoms)
 	for first, end := 0, 0; first < len(atoms); first = end {
@@ -163,7 +165,7 @@ func (m *planning) listGroupChanges(created []uint64, atoms []*atom) {
 	}
 }
 
-// mixedReleases reports whether the nodes that stay run different builds.
+// mixedReleases reports whether the nodes run different builds of Skerry. It ignores nodes that are leaving the cluster or have left.
 func (c Cluster) mixedReleases() bool {
 	versions := map[string]bool{}
 	for _, node := range c.Map.GetNodes() {

@@ -21,10 +21,11 @@ func (w Weight) exceeds(other Weight) bool {
 }
 
 const (
-	// A group with the mean load gets meanLoadWeight, and one with the mean size gets meanSizeWeight. In a cluster with little
-	// load or data, the weights are lower.
+	// meanLoadWeight is the weight that a group gets for having the mean load, and meanSizeWeight is the weight for having the mean
+	// size. In a cluster with little load or data, the weights are lower.
 	meanLoadWeight, meanSizeWeight = 16, 8
-	// A weight falls only after the load has been lower for this long, so that replicas do not move with the daily cycle.
+	// fallsAfter is how long a group's load must stay lower before its weight falls. It exceeds a day, so that replicas do not move
+	// with the daily load cycle.
 	fallsAfter = 25 * time.Hour
 )
 
@@ -32,8 +33,8 @@ const (
 // must be stable, because each change may move replicas.
 type weightTracker struct {
 	peaks map[uint64]*peak
-	// These fields hold a hash of the ranges (layout) and the number of nodes at the last survey, and the time at which that hash
-	// was first seen.
+	// The fields layout and nodes hold a hash of the ranges and the number of nodes, as of the last survey. The field `first` is
+	// the time at which that hash was first seen.
 	layout uint64
 	nodes  int
 	first  planner.Time
@@ -46,7 +47,8 @@ type peak struct {
 	heavier, lighter planner.Time
 }
 
-// usage is the input for a group's weight: the CPU cores used by all requests and by adds alone, and the size in bytes.
+// usage is the input for a group's weight: the CPU cores used by all requests, the cores used by AddBlock calls alone, and the data
+// size in bytes.
 type usage struct{ load, adds, size float64 }
 
 func (h usage) weight(unit vector) Weight {
@@ -74,7 +76,8 @@ func (s *weightTracker) stale(c Cluster) bool {
 	return s.layout != c.layout() || s.nodes != c.Capacity.Nodes
 }
 
-// unit returns the groups' mean peak load and size, but at least the values of urgentFrom. Weights are relative to this unit.
+// unit returns the load and size that weights are relative to: the means of the groups' peaks, but at least the thresholds that
+// urgentFrom returns.
 func (s *weightTracker) unit(c Cluster) vector {
 	var all vector
 	for _, id := range slices.Sorted(maps.Keys(s.peaks)) {
@@ -123,7 +126,7 @@ func (s *weightTracker) weigh(c Cluster, groups []*nodev1.GroupLoad, missing []u
 	}
 }
 
-// Weights returns the weights of the groups that weigh more than an empty one. The result steady is false while the weights are
+// Weights returns the weight of each group that weighs more than an empty group. The second result is false while the weights are
 // about to change. No replica or leader should be moved for balance during that time.
 func (p *Pilot) Weights(c Cluster) (weights map[uint64]Weight, steady bool) {
 	runs := c.Rebalance.GetState() == clusterv1.Rebalance_STATE_RUNNING && !p.stuck(c)

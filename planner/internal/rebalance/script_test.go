@@ -81,7 +81,7 @@ func (s *script) do(t *testing.T, words []string) {
 	case "cluster": // creates a cluster of nodes a to f, with its groups on a, b and c
 		s.world = newWorld(t, 1, int(n["groups"]), max(1, int(n["streams"])))
 		s.waves = n["waves"] > 0
-	case "nodes": // creates a cluster whose group count follows its nodes; a zone may be empty
+	case "nodes": // creates a cluster whose number of groups depends on its nodes; a zone name may be empty
 		s.world = newWorldOf(t, 1, int(n["groups"]), max(1, int(n["streams"])), strings.Split(text["zones"], ","))
 		s.follows = true
 	case "join":
@@ -166,7 +166,7 @@ func (s *script) do(t *testing.T, words []string) {
 	}
 }
 
-// recorded returns the goal that the controller would store in the directory when an operator requests the given goal.
+// recorded converts an operator's requested rebalance goal into the goal that the controller would store in the directory.
 func (s *script) recorded(goal *clusterv1.RebalanceGoal) *clusterv1.RebalanceGoal {
 	return &clusterv1.RebalanceGoal{StreamGroups: cmp.Or(goal.GetStreamGroups(), s.cluster().ChosenStreamGroups())}
 }

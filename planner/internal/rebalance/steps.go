@@ -51,8 +51,8 @@ func (c Cluster) steer(state clusterv1.Rebalance_State, reason string, moves ...
 	}})
 }
 
-// stage derives a move's progress from the map. It also returns the range that is moving or should move next, or nil if all such
-// ranges are in other operations.
+// stage derives a planned move's progress from the cluster map. A planned move may cover several ranges. The second result is the
+// range that is moving now or should move next. It is nil if all remaining ranges are busy with other operations.
 func (c Cluster) stage(move *clusterv1.PlannedMove) (stage nodev1.RebalanceStatus_Stage, next *clusterv1.Range) {
 	stage = nodev1.RebalanceStatus_STAGE_DONE
 	target, exists := c.Groups[move.GetToGroup()]
@@ -111,7 +111,8 @@ type progress struct {
 	streams bool
 }
 
-// sentAtOnce is how many ranges one node sends at a time. Sending more would not be faster, because they share one rate limit.
+// sentAtOnce is how many ranges one node sends at a time. Sending more would not be faster, because all ranges that a node sends
+// share one rate limit.
 const sentAtOnce = 2
 
 func (c Cluster) progress() (p progress) {
@@ -139,7 +140,7 @@ func (c Cluster) progress() (p progress) {
 		}
 	}
 	room := count[nodev1.RebalanceStatus_STAGE_MOVING] < int(cmp.Or(c.Rebalance.GetMovesAtOnce(), c.settings().RebalanceMovesOrDefault()))
-	for _, op := range c.Operations { // a split prepares a move: start no other move meanwhile, or it would take that move's slot
+	for _, op := range c.Operations { // while a range is split for a move, start no other move: it would take the first move's slot
 		if c.own(op) && op.GetKind() == clusterv1.Operation_KIND_SPLIT && !op.Ended() && c.Groups[op.GetGroupId()].Unfit == "" {
 			room, p.waits = false, cmp.Or(p.waits, "a range is being split")
 		}

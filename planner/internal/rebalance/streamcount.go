@@ -19,9 +19,9 @@ type streamCount struct {
 	overloaded bool
 }
 
-// countStreamGroups returns how many groups should have streams. The number depends on the number of nodes, unless an operator
-// chose it or the rate of AddBlock calls needs more groups. When the number shrinks, it stays high enough for three times the
-// current rate, so that streams do not move back and forth with the daily load cycle.
+// countStreamGroups returns how many groups should own streams. The number normally follows from the number of nodes. An operator
+// may choose another number, and a high rate of AddBlock calls may require more groups. When the number shrinks, enough groups
+// remain for three times the current AddBlock rate, so that streams do not move back and forth with the daily load cycle.
 func (c Cluster) countStreamGroups(goal *clusterv1.RebalanceGoal, have int, adds float64) streamCount {
 	if asked := int(goal.GetStreamGroups()); asked > 0 {
 		return streamCount{have: have, want: asked, why: fmt.Sprintf("the request is for streams in %d of the groups", asked)}
@@ -44,15 +44,15 @@ func (c Cluster) countStreamGroups(goal *clusterv1.RebalanceGoal, have int, adds
 	case least > have:
 		return streamCount{have, least, why, groupsFor(adds) > have}
 	case enough < have && (c.automatic() || c.nodeLeftSince(0)):
-		// Shrink only in automatic mode or after a node has left. Otherwise the higher count may be what the operator chose at
-		// skerry init.
-		return streamCount{have: have, want: enough, why: fmt.Sprintf("streams are needed in %d of the groups, given the nodes and a load of %.0f adds/s", enough, adds)}
+		// Reduce the number of stream groups only if rebalancing is automatic, or after a node has left. In other cases the current
+		// number may be one that the operator chose with `skerry init`.
+		return streamCount{have: have, want: enough, why: fmt.Sprintf("the number of nodes and %.0f adds a second call for streams in %d of the groups", adds, enough)}
 	}
 	return streamCount{have: have, want: have}
 }
 
-// filling raises the number of stream groups when an operator asks to fill new groups. If segments are a large part of the data,
-// the new groups can only reach their share by taking streams.
+// filling raises the number of groups that own streams, for a rebalance that fills newly created groups with data. If segments make
+// up much of the data, the new groups can get their fair share of the data only by taking streams.
 func (s streamCount) filling(segmentBytes, tenantBytes uint64, groups int) streamCount {
 	all := float64(segmentBytes + tenantBytes)
 	if all <= countsFrom[bySize] {

@@ -11,14 +11,14 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// presumedShards is the number of shards, numbered from 1 as in Pyroscope, that is assumed when idle streams are divided among
-// groups. Dividing the hash space into equal parts would not work: the hashes of so few shards are spread unevenly, so the parts
-// would get unequal numbers of shards.
+// presumedShards is the number of shards that is assumed when idle streams are divided among groups. The shards are numbered from
+// 1, as in Pyroscope. Simply dividing the hash space into equal parts would not work: so few shards are spread unevenly over the
+// hash space, so the parts would get unequal numbers of shards.
 const presumedShards = 64
 
-// shardAtoms is used when the streams have too little load to be balanced by it. It cuts the stream keyspace at each shard, and
-// makes all shards count equally. It uses the shards that receive new blocks. If these are too few for the number of groups, it
-// assumes presumedShards shards instead.
+// shardAtoms divides the stream keyspace into atoms when the streams have too little load to balance by load. It starts an atom at
+// each shard that receives new blocks, and makes all of these shards count equally. If there are too few such shards for the number
+// of groups, it assumes the number in presumedShards instead.
 func (c Cluster) shardAtoms(survey Survey, groups int) []*atom {
 	var points []uint64
 	for _, s := range survey.Samples {
@@ -66,7 +66,7 @@ func (m *planning) evenStreams(atoms []*atom, count streamCount, ofTenants map[u
 	m.vacate(atoms, groups, func(id uint64) bool { return !slices.Contains(groups, id) })
 	var ignored []int
 	if vectorOf(sum(atoms)).over(m.mean)[bySize] < 1 {
-		ignored = []int{bySize} // ignore size: there are few segments, and they turn over quickly
+		ignored = []int{bySize} // the segments are less than one group's share of the data, and are short-lived, so ignore their size
 	}
 	b := m.newBoard(streams, atoms, groups, nil, ignored...)
 	b.even()
@@ -117,7 +117,7 @@ func (m *planning) chooseStreamGroups(has map[uint64]vector, want int, ofTenants
 	return groups
 }
 
-// lighter orders groups by what they hold, the lightest first.
+// lighter returns a function that orders groups by their load and size, the lightest first.
 func (m *planning) lighter(has map[uint64]vector) func(a, b uint64) int {
 	return func(a, b uint64) int {
 		return cmp.Or(cmp.Compare(has[a].over(m.mean).most(), has[b].over(m.mean).most()), cmp.Compare(has[a][byWidth], has[b][byWidth]))

@@ -42,24 +42,24 @@ type world struct {
 	sources []*source
 	// If waves is set, the load is noisy and depends on the time of day.
 	waves bool
-	// If follows is set, the number of groups depends on the number of nodes. Otherwise only the first three nodes count, and
-	// scripts create the groups.
+	// If the field `follows` is true, the number of groups depends on the number of nodes. Otherwise only the first three nodes
+	// count, and the test scripts create the groups.
 	follows bool
 	disks   map[string]*nodev1.DiskReport
 	lost    map[uint64]bool
 	// silent marks the nodes that send no reports.
 	silent map[string]bool
 
-	// left holds the bytes that each move still has to copy. moves and moved count the moves and their bytes so far.
+	// left holds the bytes that each move still has to copy. The next two fields count the moves so far and the bytes that they moved.
 	left         map[uint64]float64
 	moves, moved uint64
 }
 
-// source is the load of one tenant or, if it has no name, of the streams.
+// source describes the load of one tenant. A source without a name describes the load of the streams.
 type source struct {
 	name   string
 	shards int
-	// load is the CPU cores used by queries, adds is the adds per second, and bytes is the data size.
+	// These fields are the CPU cores used by queries, the AddBlock calls per second, and the data size in bytes.
 	load, adds, bytes float64
 	// phase shifts the source's daily load cycle, in radians.
 	phase float64

@@ -195,7 +195,7 @@ func (d *Drawing) node(id string, words []string) error {
 			parts := append(strings.Split(value, ":"), "")
 			r := view.Report.Retention
 			r.Undeleted = append(r.Undeleted, &nodev1.UndeletedObjects{GroupId: number(parts[0]), Object: parts[1], Error: parts[2]})
-		case "reads": // TENANT/KIND/MILLICORES/ALL/REFUSED, on a node with 2 cores
+		case "reads": // TENANT/KIND/TENANT_MILLICORES/TOTAL_MILLICORES/REFUSED_READS, on a node with 2 cores
 			parts := strings.Split(value, "/")
 			view.Report.Reads = &nodev1.ReadReport{
 				Tenant: parts[0], Kind: parts[1], Millicores: uint32(number(parts[2])), MillicoresAll: uint32(number(parts[3])),
