@@ -147,7 +147,7 @@ func TestBlockMetaBytes(t *testing.T) {
 
 // Unknown fields of a newer client survive decoding and encoding.
 func TestUnknownFieldsAreKept(t *testing.T) {
-	sent := append([]byte{0x12, 0x01, 'x'}, 0xa2, 0x06, 0x03, 'n', 'e', 'w') // id, field 100
+	sent := append([]byte{0x12, 0x01, 'x'}, 0xa2, 0x06, 0x03, 'n', 'e', 'w') // the id field, and then the unknown field 100
 	var block metastorev1.BlockMeta
 	if err := block.UnmarshalVT(sent); err != nil {
 		t.Fatal(err)

@@ -11,8 +11,8 @@ import (
 	typesv1 "github.com/skerrydb/skerry/proto/types/v1"
 )
 
-// block returns a test block. Tenant a has a dataset with two label sets and the times 10 to 20. Tenant b has one with the times 15 to
-// 30.
+// block returns a test block with two datasets. The dataset of tenant a has two label sets and the time range 10 to 20. The dataset of
+// tenant b has the time range 15 to 30.
 func block() *metastorev1.BlockMeta {
 	return &metastorev1.BlockMeta{
 		Id: "01M80E7JAR10CSPS1GYJMT6K45", Shard: 2, MinTime: 10, MaxTime: 30, CreatedBy: 1, Size: 100,

@@ -21,8 +21,8 @@ var writerNames = func() (names [writers]string) {
 	return names
 }()
 
-// Block generates block number i. The block is valid, and the caller owns it. Its string table is ordered by first use, as real
-// writers order it, so a server returns the block byte for byte.
+// Block generates block number i. The block is valid, and the caller owns it. Its string table is ordered by first use, as in the
+// blocks of real writers, so a server returns exactly the bytes that were added.
 func (g *Generator) Block(i uint64) *metastorev1.BlockMeta {
 	p := g.plan(i)
 	return g.block(&p)

@@ -34,8 +34,8 @@ func (g *Generator) candidates(q *check.Query, first, last uint64) iter.Seq2[uin
 				unsymbolized = true
 			}
 		}
-		// A block's profiles start no earlier than lateMax before the block's creation time, and end no later than spanMax after that
-		// time.
+		// Only blocks created near the query's time range can match. A block's profiles start at most lateMax before the block is
+		// created, and end at most spanMax after it is created.
 		first = max(first, g.search(q.From-spanMax, last))
 		last = min(last, g.search(q.To+lateMax+1, last))
 		for i := first; i < last; i++ {
@@ -52,7 +52,8 @@ func (g *Generator) candidates(q *check.Query, first, last uint64) iter.Seq2[uin
 	}
 }
 
-// search returns the index of the first block created at or after the given time, or last if there is none.
+// search returns the index of the first block created at or after the given time. If there is no such block, it returns the upper
+// bound of the search, the parameter last.
 func (g *Generator) search(millisecond int64, last uint64) uint64 {
 	return uint64(sort.Search(int(last), func(i int) bool { return g.At(uint64(i)) >= millisecond }))
 }
@@ -86,8 +87,8 @@ func (g *Generator) Labels(q check.Query, last uint64) *check.LabelSets {
 	return sets
 }
 
-// Bytes returns the total dataset sizes of the blocks [0, last), by tenant and service. Index datasets count under an empty service
-// name. Compaction preserves these totals.
+// Bytes sums the dataset sizes in the blocks [0, last), by tenant and service. A tenant's index datasets are counted under the service
+// name "". Compaction preserves these totals.
 func (g *Generator) Bytes(last uint64) map[string]map[string]uint64 {
 	sums := map[string]map[string]uint64{}
 	put := func(tenant int, service string, size uint64) {

@@ -14,7 +14,7 @@ const (
 	spanMax = int64(100 * time.Second / time.Millisecond)
 )
 
-// plan describes a block in numbers. It is enough to decide whether the block matches a query, without building the block.
+// plan is a numeric outline of a block. The outline is enough to decide whether the block matches a query, without building the block.
 type plan struct {
 	id       [10]byte // the ULID's entropy
 	at       int64    // creation time
@@ -113,7 +113,7 @@ func (g *Generator) assign(p *plan, d *draw) {
 	})
 }
 
-// another picks a random tenant that is not in taken.
+// another picks a random tenant that is not one of the tenants already taken.
 func (w weights) another(d *draw, taken []int) int {
 	tenant := w.pick(d)
 	for tries := 0; slices.Contains(taken, tenant); tries++ {

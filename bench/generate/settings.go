@@ -108,7 +108,7 @@ type Generator struct {
 
 	tenants, serviceOf, levels, members weights
 	datasets                            [3]weights
-	// residents lists, for each shard, the tenants that write to it. It is not set if every tenant writes to all shards.
+	// residents lists, for each shard, the tenants that write to that shard. The list is not set if every tenant writes to all shards.
 	residents []residents
 }
 

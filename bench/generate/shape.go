@@ -42,14 +42,14 @@ type profiles struct {
 type form struct {
 	tenants, shards, services int
 	tenantSkew, serviceSkew   float64
-	// serviceFormat is the format string for service names. Its arguments are a word from the list named trades, and a number.
+	// serviceFormat is the format string for service names. It takes two arguments: a word from the variable trades, and a number.
 	serviceFormat string
 	// inTurn, if set, assigns consecutive services to the datasets of a block, so that no service occurs twice in the block.
 	inTurn bool
 	// levels holds the relative frequencies of blocks of levels 0, 1 and 2.
 	levels []float64
-	// These are probability weights: the field datasets for the number of datasets in a block (by level), and the field members for
-	// the number of tenants in a segment. In both, element n is the weight of the count n+1.
+	// These fields hold probability weights, in which element n is the weight of the count n+1. The first field is for the number of
+	// datasets in a block, by level. The second is for the number of tenants in a segment.
 	datasets [3][]float64
 	members  []float64
 	// profiles lists the possible contents of a dataset, by level. All are equally likely.

@@ -111,7 +111,7 @@ func BenchmarkDeadLetterBacklog(b *testing.B) {
 			b.StopTimer()
 			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "letters/s")
 
-			const sweep = 2 * time.Second // a fixed wait, because nothing shows when a sweep that finds no dead letters has ended
+			const sweep = 2 * time.Second // a fixed wait, because the end of a sweep is not observable if it finds no dead letters
 			time.Sleep(sweep)
 			lists := counted(b, c, "skerry_dlq_list_calls_total", "")
 			dlq("retry")

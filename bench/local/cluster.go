@@ -101,9 +101,9 @@ func (c *Cluster) addNode() (*node, error) {
 	return n, nil
 }
 
-// freeAddress returns an unused address. It also checks that no other node was given the address, because the OS may offer a port
-// again as soon as the port is closed. Where possible, each node gets its own loopback IP. Outgoing connections use a different IP, so
-// they cannot take a node's ports while the node is down.
+// freeAddress returns an unused address. It remembers the addresses that it has returned and never repeats one, because the OS may
+// offer a port again as soon as the port is closed. Where possible, each node gets its own loopback IP. Outgoing connections use a
+// different IP, so they cannot take a node's ports while the node is down.
 func (c *Cluster) freeAddress(number int) (string, error) {
 	for {
 		listener, err := net.Listen("tcp", fmt.Sprintf("127.0.0.%d:0", 1+number))

@@ -34,7 +34,8 @@ type process struct {
 	// http is the address of the HTTP server that reports readiness.
 	http string
 
-	// child is nil before start, and after stop or kill. It stays set if the server exits by itself, so that stop can report why.
+	// child is nil until the process is started, and again once it has been stopped or killed. It stays set if the server exits by
+	// itself, so that the method stop can report why.
 	child  *subprocess.Process
 	stderr *tailBuffer
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/skerrydb/skerry/bench/usage"
 )
 
-// script returns a process that runs a shell script instead of a server. The handler ready serves its readiness checks.
+// script returns a process that runs a shell script instead of a server. The given HTTP handler serves its readiness checks.
 func script(t *testing.T, body string, ready http.HandlerFunc) *process {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "server")

@@ -49,7 +49,8 @@ func TestJoin(t *testing.T) {
 	})
 }
 
-// Stop must end an open loop promptly, even if it has many idle callers that could have reserved future calls.
+// Options.Stop must end an open loop (a run at a fixed rate) promptly. Idle callers must not delay the end by waiting for calls that
+// are scheduled far ahead.
 func TestStopEndsAnOpenLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()

@@ -22,9 +22,9 @@ const (
 // Measurement holds the counts and latencies of the calls of one run.
 type Measurement struct {
 	mu sync.Mutex
-	// The histogram latency measures from a call's scheduled start. The histogram service measures from its actual start, and exists
-	// only in an open loop. Both cover calls that succeeded or timed out. Rejected calls are left out, because they return quickly.
-	// The histogram latency also covers calls that were never sent, with the delay that they had reached when they were dropped.
+	// The first histogram measures each call from its scheduled start. The second measures from the actual start, and exists only in
+	// an open loop (a run at a fixed rate). Both cover calls that succeeded or timed out. Rejected calls are left out, because they
+	// return quickly. The first histogram also covers calls that were dropped unsent, and records how overdue they were.
 	latency, service *hdrhistogram.Histogram
 	elapsed          time.Duration
 	answered         uint64

@@ -28,7 +28,7 @@ type Call func(ctx context.Context, caller int, n uint64) (check func() error, e
 
 // Options configure a run. At least one of Duration, Calls and Stop must be set, so that the run ends.
 type Options struct {
-	// Callers is the number of concurrent calls in a closed loop, and their upper limit in an open loop.
+	// Callers is the number of concurrent calls if Rate is 0. Otherwise it is the upper limit on concurrent calls.
 	Callers int
 	// Rate is the number of calls started per second, or 0 for a closed loop.
 	Rate float64
@@ -38,7 +38,7 @@ type Options struct {
 	Calls uint64
 	// Stop is optional. Once it returns true, no more calls start.
 	Stop func() bool
-	// Grace is how long an open loop keeps starting overdue calls after Duration.
+	// Grace is how long overdue calls may still start after Duration has passed. It applies only if Rate is set.
 	Grace time.Duration
 	// Pause is how long a caller in a closed loop backs off after a rejected call, as real clients do. Without it, a caller that is
 	// rejected immediately would spin.
@@ -52,7 +52,7 @@ type Options struct {
 type Progress struct {
 	Elapsed                     time.Duration
 	Answered, Failed, Wrong     uint64
-	Calls, Unsent               uint64 // Calls is Options.Calls; Unsent counts calls that could not start in time
+	Calls, Unsent               uint64 // Calls is the planned total (Options.Calls); Unsent counts calls that could not start in time
 	RecentRate, RecentErrorRate float64
 }
 
@@ -94,8 +94,8 @@ type run struct {
 	call    Call
 	began   time.Time
 	next    atomic.Uint64
-	// turn is a channel that serves as a lock. In an open loop, it is held by the one caller that is waiting to make the next
-	// scheduled call.
+	// turn is a channel that serves as a lock. In a run at a fixed rate, a caller holds it while waiting for the next scheduled call,
+	// so that only one caller waits at a time.
 	turn chan struct{}
 	m    *Measurement
 }
@@ -152,8 +152,8 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// take waits until the next call is due. Only one caller waits at a time. Otherwise callers would reserve calls far in the future, and
-// would notice the end of the run late.
+// take waits until the next call is due. Only one caller waits at a time. If all idle callers waited, each would claim a later call in
+// the schedule and sleep until then, and so would notice the end of the run late.
 func (r *run) take(ctx context.Context) (n uint64, intended time.Time, more bool) {
 	if r.options.Rate > 0 {
 		r.turn <- struct{}{}

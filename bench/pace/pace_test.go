@@ -71,7 +71,8 @@ func against(t *testing.T, o pace.Options) (s pace.Summary) {
 	return s
 }
 
-// In an open loop, the stall delays a quarter of all calls. A closed loop with one caller sees only one slow call.
+// The server stalls for one of the run's four seconds. At a fixed rate (open loop), that delays a quarter of all calls. A single
+// caller that waits for each response (closed loop) sees only one slow call.
 func TestOpenLoopCountsFromTheIntendedStart(t *testing.T) {
 	open := against(t, pace.Options{Callers: 4, Rate: 100, Duration: 4 * time.Second, Grace: time.Second})
 	if open.Answered != 400 || open.Failed != 0 || open.Unsent != 0 {

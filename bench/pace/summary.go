@@ -23,7 +23,7 @@ type Summary struct {
 	Throughput float64 `json:"throughput"`
 	// Latency counts from each call's scheduled start.
 	Latency Distribution `json:"latency"`
-	// Service counts from each call's actual start. Only an open loop has it.
+	// Service is the latency counted from each call's actual start. It is set only for a run at a fixed rate.
 	Service       *Distribution `json:"service,omitempty"`
 	SeriesSeconds float64       `json:"series_seconds"`
 	Series        []Point       `json:"series"`

@@ -193,7 +193,8 @@ func costs(sides []result.Side) []*plot {
 		for _, key := range result.Keys(group) {
 			bySize := map[uint64][]float64{}
 			for i := range group {
-				// Each repetition of a write run starts with more blocks, but all are plotted at the workload's size.
+				// Plot all repetitions at the workload's initial size, although each repetition of a write run starts with more blocks
+				// than the previous one.
 				size := group[i].File.Workload.Blocks
 				for _, r := range group[i].Runs()[key] {
 					if r.Latency.Count > 0 {
@@ -215,7 +216,7 @@ func costs(sides []result.Side) []*plot {
 	return all
 }
 
-// servers groups sides by target and version.
+// servers groups the compared result sets (see result.Side) by target and version.
 func servers(sides []result.Side) [][]result.Side {
 	var groups [][]result.Side
 	for _, s := range sides {

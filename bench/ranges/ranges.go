@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// lookEach is the interval between polls of a move's status. It is short because the cluster reports a move's progress only until
-	// the old data is deleted, and a move can get that far within this time.
+	// lookEach is the interval between polls of a move's status. The cluster stops reporting a move's progress once the old data is
+	// deleted. A move can reach that stage very quickly, so the interval must be short.
 	lookEach = 50 * time.Millisecond
 	// callLimit is the timeout of one call.
 	callLimit = 10 * time.Second
@@ -36,8 +36,8 @@ type Range struct {
 	other uint64
 }
 
-// Find picks the stream range that holds the largest number of the data shards, which are numbered from 1 up to the given count. It
-// also picks a destination group, preferably one that has no stream range.
+// Find picks the stream range that holds the most data shards. The argument is the total number of shards, which are numbered from 1.
+// Find also picks a destination group, preferably one that has no stream range.
 func Find(ctx context.Context, conn grpc.ClientConnInterface, shards int) (*Range, error) {
 	r := &Range{admin: adminv1.NewAdminServiceClient(conn)}
 	state, err := r.state(ctx)
@@ -95,7 +95,7 @@ func (r *Range) state(ctx context.Context) (*nodev1.ClusterStateResponse, error)
 type Moved struct {
 	// Rows and Bytes are the amount of copied data, as the cluster reports it.
 	Rows, Bytes uint64
-	// Copied is the time until the new group owned the range. Ended is the time until the old group had deleted its data.
+	// Copied is how long it took until the new group owned the range. Ended is how long it took until the old group had deleted its copy.
 	Copied, Ended time.Duration
 }
 
@@ -142,7 +142,7 @@ func (r *Range) begin(ctx context.Context) (operation uint64, err error) {
 	return answer.GetOutcome().GetOperationId(), err
 }
 
-// follow records the progress of the operation in moved, and reports whether the move has ended.
+// follow records the operation's progress in the given Moved, and reports whether the move has ended.
 func (r *Range) follow(o *clusterv1.Operation, elapsed time.Duration, moved *Moved) (ended bool, err error) {
 	if p := o.GetProgress(); p.GetRows() > 0 {
 		moved.Rows, moved.Bytes = p.GetRows(), p.GetBytes()

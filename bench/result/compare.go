@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Side is one of the things that a comparison compares: one target (a measured metastore) in one result file.
+// Side holds the results of one measured metastore (a target) from one result file. A comparison has one Side for each such pair.
 type Side struct {
 	Name string
 	File *File
@@ -96,14 +96,14 @@ func Metrics() []Metric {
 	}
 }
 
-// Row is one metric of one scenario: each side's median, and its ratio to the first side's.
+// Row compares one metric of one scenario. For each Side it holds the median, and the ratio to the first Side.
 type Row struct {
 	Key    Key
 	Metric Metric
 	Cells  []Cell
 }
 
-// Cell holds one side's values in a row. Repetitions is 0 if the side has no such runs.
+// Cell holds the values of one Side in a Row. Repetitions is 0 if the Side has no runs of the row's scenario.
 type Cell struct {
 	Repetitions int
 	Median      Interval
@@ -178,7 +178,8 @@ func Warnings(sides []Side) []string {
 	return slices.Compact(all)
 }
 
-// values returns the metric's sorted values from the runs that have enough samples, and the number of bad calls in all runs.
+// values returns the metric's value for each run that has enough samples, sorted. It also returns the number of calls, over all runs,
+// that failed, were not sent or got a wrong response.
 func values(runs []Run, metric Metric) (sample []float64, failed uint64) {
 	for i := range runs {
 		failed += runs[i].Failed + runs[i].Unsent + runs[i].Wrong

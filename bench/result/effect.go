@@ -17,13 +17,15 @@ type Effect struct {
 	Unit   string  `json:"unit"`
 	Alone  float64 `json:"alone"`
 	Mixed  float64 `json:"mixed"`
-	// Ratio is Mixed relative to Alone. Low and High bound its 95 % confidence interval, and are 0 if there are too few repetitions.
+	// Ratio is the value with the background load (Mixed) divided by the value without it (Alone). Low and High bound the ratio's 95 %
+	// confidence interval, and are 0 if there are too few repetitions.
 	Ratio float64 `json:"ratio"`
 	Low   float64 `json:"ratio_low,omitempty"`
 	High  float64 `json:"ratio_high,omitempty"`
 }
 
-// Effects compares runs with their baselines. It omits metrics for which there are too few samples.
+// Effects compares each run under a background load with the same scenario without that load. It omits metrics for which there are too
+// few samples.
 func Effects(runs []Run) []Effect {
 	var effects []Effect
 	type pair struct{ scenario, beside, target string }

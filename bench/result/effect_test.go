@@ -24,7 +24,7 @@ func TestEffects(t *testing.T) {
 	want := []result.Effect{
 		{Beside: "tenant-24h", Target: "a", Alone: 100, Mixed: 50, Ratio: 0.5, Low: 0.5, High: 0.5},
 		{Beside: "tenants-6h", Target: "a", Alone: 100, Mixed: 80, Ratio: 0.8, Low: 0.8, High: 0.8},
-		{Beside: "tenant-24h", Target: "b", Alone: 10, Mixed: 9, Ratio: 0.9}, // one run gives no interval; target c has no baseline, so it has no effect
+		{Beside: "tenant-24h", Target: "b", Alone: 10, Mixed: 9, Ratio: 0.9}, // one run gives no confidence interval; target c is omitted: it has no baseline
 	}
 	got := result.Effects(runs)
 	if len(got) != len(want) {

@@ -39,7 +39,7 @@ type File struct {
 	Steps   []Step   `json:"steps,omitempty"`
 	// Rounds summarizes the steps that were repeated.
 	Rounds []Rounds `json:"rounds,omitempty"`
-	// Capacities holds the rate that each cluster size reached in each run. Scaling holds the medians of these runs.
+	// Capacities holds the highest rate that each cluster size reached, for each run. Scaling holds the medians of these rates.
 	Capacities []Capacity `json:"capacities,omitempty"`
 	Scaling    []Scaling  `json:"scaling,omitempty"`
 }
@@ -52,7 +52,7 @@ type Target struct {
 	Command []string `json:"command,omitempty"`
 	// Added is the number of workload blocks stored at the end. The target has the blocks with indexes below Added.
 	Added uint64 `json:"added"`
-	// Compacted is set if compaction has replaced blocks. Block queries can then no longer be checked.
+	// Compacted is set if compaction has replaced blocks. The responses to block queries can then no longer be checked.
 	Compacted bool `json:"compacted,omitempty"`
 }
 
@@ -146,8 +146,8 @@ func procField(path, name string) string {
 // ErrWrong reports that a run got wrong responses.
 var ErrWrong = errors.New("wrong responses")
 
-// Err returns an error if any response was wrong, or if all calls of a run failed. A run with MayRefuse may have all its calls
-// rejected, as long as the target served some call in another run.
+// Err returns an error if any response was wrong, or if all calls of a run failed. There is one exception: if a run has MayRefuse set,
+// the target may reject all of its calls, provided that the target served a call in some other run.
 func (f *File) Err() error {
 	var faults []error
 	for _, r := range f.Runs {

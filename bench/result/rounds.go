@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Rounds summarizes one figure of a step over all repetitions of the step.
+// Rounds holds the minimum, the median and the maximum of one measured value, over all repetitions of a benchmark step.
 type Rounds struct {
 	Step   string `json:"step"`
 	Target string `json:"target"`

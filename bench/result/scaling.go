@@ -12,14 +12,14 @@ type Capacity struct {
 	Nodes      int    `json:"nodes"`
 	Repetition int    `json:"repetition"`
 	Utilization
-	// Compaction jobs that were completed meanwhile, by level.
+	// Jobs counts the compaction jobs that were completed during the run, by level.
 	Jobs []uint64 `json:"jobs,omitempty"`
 }
 
-// Utilization is a rate, and the CPUs that it kept busy.
+// Utilization is a rate of operations, and the number of CPU cores that were busy at that rate.
 type Utilization struct {
 	Rate float64 `json:"per_second"`
-	// CPUs used by all nodes together, by the busiest and the idlest of them, and by the benchmark itself.
+	// These are the CPU cores used by all nodes together, by the busiest node, by the least busy node, and by the benchmark itself.
 	AllCPUs     float64 `json:"all_nodes_cpus"`
 	BusiestCPUs float64 `json:"busiest_node_cpus"`
 	IdlestCPUs  float64 `json:"idlest_node_cpus"`

@@ -72,8 +72,8 @@ func Ratio(first, second []float64) Interval {
 // rankChances returns the distribution of the Mann-Whitney U statistic for sample sizes n and m, assuming that the samples do not
 // differ. Element k is the probability that the first sample's value is the larger one in exactly k pairs.
 func rankChances(n, m int) []float64 {
-	// Take i values from the first sample and j values from the second. ways[i][k] counts their orderings in which U = k. The table
-	// starts at j = 0, and the loop below increases j.
+	// ways[i][k] is the number of orderings with U = k, for i values from the first sample and j values from the second. The table
+	// holds one value of j at a time. It starts at j = 0, and the loop below increases j.
 	ways := make([][]float64, n+1)
 	for i := range ways {
 		ways[i] = make([]float64, n*m+1)

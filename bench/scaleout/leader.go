@@ -11,8 +11,8 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// leaderConn sends queries to its own node, and all other calls to the node that last accepted such a call. Pyroscope's own metastore
-// needs this, because only its leader accepts adds and calls from workers.
+// leaderConn sends queries to the node that it is connected to. It sends all other calls to the presumed leader, which is the node
+// that last accepted one of them. Pyroscope's own metastore needs this, because only its leader accepts adds and calls from workers.
 type leaderConn struct {
 	grpc.ClientConnInterface
 	all []grpc.ClientConnInterface

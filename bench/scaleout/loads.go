@@ -25,12 +25,14 @@ const (
 	// slots is the number of jobs that a worker holds at a time.
 	slots = 1
 	// quiet is a timeout for the compaction step. The step ends if the server hands out no job for this long, even if enough blocks
-	// for a job are still waiting. The timeout is longer than a job's lease, so that a lost job is reassigned before the step ends.
+	// for a job are still waiting. The timeout is longer than a job's lease, so that a job whose worker never received it is
+	// reassigned before the step ends.
 	quiet = 20 * time.Second
 	// refusalPause is how long a caller backs off after the server rejected its call.
 	refusalPause = 100 * time.Millisecond
 
-	// The nodes count as idle if each uses less than idleCPUs during idleWindow. After idleTimeout the benchmark continues anyway.
+	// The nodes count as idle if each uses less than idleCPUs of a core, averaged over idleWindow. If they are not idle after
+	// idleTimeout, the benchmark continues anyway.
 	idleCPUs    = 0.04
 	idleWindow  = 2 * time.Second
 	idleTimeout = 20 * time.Second
@@ -77,8 +79,9 @@ func (r *run) measureLives(ctx context.Context) error {
 	if done.Segments == 0 {
 		return errors.New("no segment was compacted: a job takes 20 segments of one shard, so use more blocks or fewer shards")
 	}
-	// Exclude the time spent waiting for more jobs at the end. Segments that are too few to fill a job stay uncompacted. So count only
-	// a part of the time that the adds took, in proportion to the segments that were compacted.
+	// The rate covers both adding and compacting a segment. For compaction, count the time only up to the last job, and not the wait
+	// for further jobs. For the adds, count only the share of the segments that were compacted, because segments that are too few to
+	// fill a job stay uncompacted.
 	compacting.seconds = done.Seconds
 	r.note(lives, float64(done.Segments), compacting.plus(adding, float64(done.Segments)/float64(blocks)), nil)
 	return nil
@@ -89,8 +92,8 @@ func (r *run) prepareQueries(ctx context.Context) error {
 	if err := r.release(); err != nil {
 		return err
 	}
-	// Segments that are too few to fill a job are compacted only after 36 s. By now a slow cluster has compacted them, but a fast
-	// cluster has not. Without this step, queries would read twice as many index shards in the fast cluster.
+	// Segments that are too few to fill a job are compacted only after 36 s. A slow cluster has been running long enough for that, but
+	// a fast cluster has not. So wait for these segments, or queries would read twice as many index shards in the fast cluster.
 	r.Step("remaining segments")
 	_, _, err := r.session.Compact(ctx, scenario.CompactOptions{Slots: slots, Quiet: time.Minute, AllSegments: true}, r.paced(r.Nodes))
 	if err != nil {
@@ -111,9 +114,9 @@ func (r *run) prepareQueries(ctx context.Context) error {
 	return errors.Join(r.noteCalls(queries+", warm-up", o.Callers, m, err), r.limit())
 }
 
-// restart restarts all nodes to make them flush their memtables. Clusters of all sizes get the same blocks, so by now a cluster of
-// three nodes has flushed most of its data, and a cluster of nine nodes none. That would be unfair to the larger cluster, because a
-// read from a memtable must skip every earlier version of a row.
+// restart restarts all nodes to make them flush their memtables. Clusters of all sizes get the same blocks, so at this point a cluster
+// of three nodes has flushed most of its data, while a cluster of nine nodes has flushed none. Without a restart the larger cluster
+// would be at a disadvantage, because a read from a memtable must skip every earlier version of a row.
 func (r *run) restart(ctx context.Context) error {
 	if r.cluster == nil {
 		return nil
@@ -129,8 +132,8 @@ func (r *run) restart(ctx context.Context) error {
 	return nil
 }
 
-// awaitIdle waits until the nodes have delivered and flushed the results of compaction. That work would otherwise count as the cost of
-// queries. awaitIdle watches CPU time, so that it works for any server.
+// awaitIdle waits until the nodes have delivered and flushed the results of compaction. That work would otherwise be counted as part
+// of the cost of queries. awaitIdle judges this only by the nodes' CPU usage, so that it works for any server.
 func (r *run) awaitIdle(ctx context.Context) error {
 	for deadline := time.Now().Add(idleTimeout); len(r.PIDs) > 0 && time.Now().Before(deadline); {
 		start := r.cpuNow()
@@ -187,7 +190,7 @@ func (r *run) noteCalls(load string, callers int, m *pace.Measurement, err error
 	return errors.Join(err, failed)
 }
 
-// note records the rate and the CPU usage of a load that completed count operations.
+// note records the rate and the CPU usage of a load that completed the given number of operations.
 func (r *run) note(load string, count float64, used cpuTimes, jobs []uint64) {
 	u := result.Utilization{
 		Rate: count / used.seconds, ClientCPUs: used.client / used.seconds,

@@ -26,7 +26,7 @@ import (
 	"github.com/skerrydb/skerry/bench/usage/cgroup"
 )
 
-// FirstNodes is the size at which each cluster is created, and its number of zones.
+// FirstNodes is the number of nodes with which each cluster is created. It is also the number of zones.
 const FirstNodes = 3
 
 // Options describe one run.
@@ -49,7 +49,7 @@ type Options struct {
 
 	// Callers is the number of writers per node. There is also one reader for every 4 writers, and one compaction worker for every 16.
 	Callers int
-	// How long queries are measured. The steady load takes three times as long.
+	// Duration is how long queries are measured. The mixed load of adds, queries and compaction runs three times as long.
 	Duration time.Duration
 
 	Dial    func(address string) (*grpc.ClientConn, error)

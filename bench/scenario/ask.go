@@ -21,9 +21,9 @@ import (
 type Asked struct {
 	// Items counts the blocks or label sets in all responses. Each item was checked.
 	Items uint64
-	// Bytes is the total size of all responses. Only Together counts it.
+	// Bytes is the total size of all responses. It is counted only by Session.Together.
 	Bytes uint64
-	// Expected is the combined digest of the expected responses to all queries in the pool, at the start of the run.
+	// Expected is the combined digest of the expected responses to all distinct queries of the run, as calculated at its start.
 	Expected check.Digest
 }
 
@@ -57,15 +57,15 @@ type pool struct {
 	questions []*question
 }
 
-// question is a query with its expected response. The field base covers the blocks that were stored at the start, and the field later
-// covers the blocks that were added since.
+// question is a query with its expected response, which has two parts. A digest (base) covers the blocks that were stored at the start
+// of the run. A list (later) covers the blocks that were added since.
 type question struct {
 	query check.Query
 	base  check.Digest
 
 	mu sync.Mutex
-	// The field later lists the matching blocks that are not part of the base digest. The field known is the block index up to which
-	// that list has been calculated. The listed blocks belong in the response once they have been added.
+	// These fields track the matching blocks that were not yet stored at the start of the run. The list is complete for all block
+	// indexes below the value of known. A listed block belongs in the response once it has been added.
 	known uint64
 	later []laterBlock
 }
@@ -88,7 +88,8 @@ func (s *Session) pool(ctx context.Context, kind Kind) (*pool, error) {
 			return nil, ctx.Err()
 		}
 		q := &question{query: query, known: sure}
-		// Identical queries share one expected response. For example, all 24-hour windows are the same in a workload of one day.
+		// Identical queries share one expected response. For example, if the workload spans one day, all 24-hour queries have the same
+		// time range.
 		if same := slices.IndexFunc(p.questions, func(o *question) bool { return reflect.DeepEqual(o.query, query) }); same >= 0 {
 			q = p.questions[same]
 		} else if kind.Labels {
@@ -177,8 +178,8 @@ func (a *asking) ask(ctx context.Context, caller int, n uint64) (func() error, e
 	}, nil
 }
 
-// check verifies a response. The last two parameters are block indexes from ledger.bounds. Matching blocks below the first index must
-// be in the response, and matching blocks between the two indexes may be. Any other block is an error.
+// check verifies a response. The last two parameters are block indexes, as returned by ledger.bounds. A matching block must be in the
+// response if its index is below the first of them. It is optional if its index lies between the two. Any other block is an error.
 func (q *question) check(g *generate.Generator, answer []hashedBlock, sure, begun uint64) error {
 	later := q.between(g, begun)
 	var got check.Digest
@@ -206,7 +207,7 @@ func (q *question) check(g *generate.Generator, answer []hashedBlock, sure, begu
 	return explain(g, &q.query, answer, sure, begun)
 }
 
-// between returns the matching blocks that are not part of the base digest and whose index is below the given one.
+// between returns the blocks that match the query and were not yet stored at the start of the run, up to but excluding the given index.
 func (q *question) between(g *generate.Generator, begun uint64) []laterBlock {
 	q.mu.Lock()
 	defer q.mu.Unlock()

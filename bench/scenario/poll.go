@@ -19,7 +19,7 @@ type Compacted struct {
 	Jobs, Sources, Results uint64
 	// Segments counts the source blocks of level 0.
 	Segments uint64
-	// Seconds from the start to the last job.
+	// Seconds is the time from the start of compaction to the last job.
 	Seconds float64
 }
 
@@ -55,8 +55,8 @@ type heldJob struct {
 	result *metastorev1.CompactedBlocks
 }
 
-// Compact runs workers until nothing is left to compact, and measures their polls. Blocks that are still waiting for a job to fill up
-// stay uncompacted. If o.Stop is set, that function decides when to end instead.
+// Compact runs workers until nothing is left to compact, and measures their polls. Blocks that are too few to fill a job stay
+// uncompacted. If o.Stop is set, the workers instead run until o.Stop returns true.
 func (s *Session) Compact(ctx context.Context, c CompactOptions, o pace.Options) (*pace.Measurement, Compacted, error) {
 	w := &workers{Session: s, slots: max(1, c.Slots), quiet: c.Quiet, all: c.AllSegments, began: time.Now()}
 	w.lastJob.Store(w.began.UnixNano())
@@ -136,8 +136,8 @@ func (w *workers) settleJobs(request *metastorev1.PollCompactionJobsRequest, ans
 	}
 }
 
-// compacts reports whether a job has source blocks. A job without any only deletes objects. Such jobs come long after the compaction
-// that replaced those objects, so the benchmark does not wait for them.
+// compacts reports whether a job has source blocks. A job without source blocks only deletes the objects of blocks that were compacted
+// earlier. Such a job comes long after that compaction, so the benchmark does not wait for it.
 func compacts(job *metastorev1.CompactionJob) bool { return len(job.GetSourceBlocks()) > 0 }
 
 func (w *workers) drop(jobs map[string]*heldJob, name string) {

@@ -129,7 +129,7 @@ func TestMixed(t *testing.T) {
 	}
 }
 
-// Each call of Mixed bases its checks on the blocks that are stored when it starts.
+// Mixed can be called repeatedly. Each call expects the blocks that are stored at the time that it starts.
 func TestMixedAgain(t *testing.T) {
 	slowtest.Skip(t)
 	for b, wrong := range map[bug]bool{none: false, twice: true} {

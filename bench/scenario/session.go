@@ -54,7 +54,7 @@ func (s *Session) Added() uint64 {
 type ledger struct {
 	mu         sync.Mutex
 	next, sure uint64
-	// above holds the indexes of acknowledged adds that are greater than the field sure.
+	// above holds the indexes of blocks that were acknowledged out of order, while a lower index is still unacknowledged.
 	above map[uint64]bool
 }
 

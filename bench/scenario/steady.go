@@ -58,8 +58,8 @@ func (s *Session) smallQuery(ctx context.Context, caller int, n uint64) (func() 
 
 // SteadyOptions describe a steady mixed load.
 type SteadyOptions struct {
-	// The number of callers that add and query, the number of compaction workers, and the number of jobs that a worker holds at a
-	// time.
+	// Callers is the number of clients that add and query. Workers is the number of compaction workers, and Slots is the number of
+	// jobs that each worker holds at a time.
 	Callers, Workers, Slots int
 	// The load runs for Warmup before it is measured for Duration.
 	Warmup, Duration time.Duration
@@ -77,12 +77,12 @@ type SteadyResult struct {
 	Work
 }
 
-// Rate is the number of segments a second that were both added and compacted.
+// Rate is the number of segments per second that were both added and compacted.
 func (r SteadyResult) Rate() float64 { return float64(min(r.Added, r.Segments)) / r.Seconds }
 
 // Steady runs adds, queries and compaction workers together, at the highest rate at which the compaction backlog does not grow. It
-// finds that rate by backpressure. Callers run as fast as they can, but wait while the waiting segments fill more jobs than the
-// workers can hold, or while a job of a higher level is overdue.
+// finds that rate by backpressure. Callers run as fast as they can, but pause in two cases: while there are enough uncompacted
+// segments to fill all job slots of the workers, and while a job above level 0 is overdue.
 func (s *Session) Steady(ctx context.Context, o SteadyOptions) (SteadyResult, error) {
 	if s.tally == nil {
 		return SteadyResult{}, errUntracked

@@ -11,20 +11,22 @@ import (
 // jobBlocks is the number of blocks in a full compaction job, by level. These are the defaults of Pyroscope and Skerry.
 var jobBlocks = [...]int{20, 10, 10}
 
-// higherJobsLag is how long a job above level 0 may wait before the backlog counts as growing. The limit is a time and not a job
-// count, because even an idle cluster needs seconds to deliver blocks to their tenants' groups and to plan jobs there.
+// higherJobsLag is how long a compaction job above level 0 may wait before the backlog counts as growing. A limit on the number of
+// waiting jobs would not work, because such jobs wait even in an idle cluster: it takes seconds to deliver blocks to their tenants'
+// groups and to plan the jobs there.
 const higherJobsLag = 5 * time.Second
 
 // tally records the blocks that a session adds and compacts. From them it derives the compaction backlog and the expected size of
 // query results, without asking the server. A nil tally records nothing.
 type tally struct {
-	// The time range of small queries, in Unix milliseconds.
+	// The time range that Session.SmallQueries asks for, in Unix milliseconds.
 	from, to int64
 
 	mu     sync.Mutex
 	queued map[queueKey]int
-	// These fields are the compaction backlog. A job counts as full once enough blocks for it are queued. segmentJobs counts the full
-	// level-0 jobs that are waiting or running. higherJobs holds the time at which each pending job of a higher level became full.
+	// These fields are the compaction backlog. A job enters the backlog once enough blocks are queued to fill it. segmentJobs counts
+	// the level-0 jobs that are waiting or running. higherJobs has an element for each pending job of a higher level: the time at
+	// which the job entered the backlog.
 	segmentJobs int
 	higherJobs  []time.Time
 	// Segments that are not compacted yet.
@@ -50,9 +52,9 @@ type queueKey struct {
 
 type serviceKey struct{ tenant, service string }
 
-// sizeBounds holds the lower and upper bound on the total dataset size in the result of a small query. The result must include the
-// acknowledged datasets in the query's time range. It may include any other dataset that was sent, because compaction merges datasets
-// of different times.
+// sizeBounds holds the lower and upper bound on the total size of the datasets that a query of Session.SmallQueries returns. The
+// response must include the acknowledged datasets in the query's time range. It may also include any other dataset that was sent to
+// the server, because compaction merges datasets from different times.
 type sizeBounds struct{ least, most uint64 }
 
 // Track prepares the session for SmallQueries and Steady. It must be called before the first block is added.
@@ -123,7 +125,8 @@ func (t *tally) queue(key queueKey, blocks int) {
 	case change > 0:
 		t.higherJobs = append(t.higherJobs, time.Now())
 	default:
-		// Drop the oldest entry. Servers assign the oldest jobs first, so it is most likely the job that completed.
+		// A job has completed. Drop the oldest entry, because servers assign the oldest jobs first, so that entry most likely belongs
+		// to this job.
 		t.higherJobs = t.higherJobs[-change:]
 	}
 }
@@ -139,8 +142,8 @@ func (t *tally) drained(allSegments bool) bool {
 	return t.segmentJobs == 0 && len(t.higherJobs) == 0 && (!allSegments || t.segments <= 0)
 }
 
-// awaitRoom waits until there are fewer segment jobs than the given number, and no job of a higher level has waited longer than
-// higherJobsLag.
+// awaitRoom waits until the compaction backlog is small enough. There must be fewer level-0 jobs than the given number, and no job of
+// a higher level may have waited longer than higherJobsLag.
 func (t *tally) awaitRoom(ctx context.Context, jobs int) error {
 	for {
 		t.mu.Lock()

@@ -17,7 +17,7 @@ type Group struct {
 	Kind *Kind
 	// Conns, if set, replaces the session's connections for the group's queries.
 	Conns []grpc.ClientConnInterface
-	// Watched selects the shards whose adds count for GroupDone.Pause. If it is nil, all shards count.
+	// Watched selects the shards whose adds are considered when the longest pause (GroupDone.Pause) is measured. nil selects all shards.
 	Watched func(shard uint32) bool
 	pace.Options
 }
@@ -26,7 +26,7 @@ type Group struct {
 type GroupDone struct {
 	*pace.Measurement
 	Asked
-	// Pause is the longest interval without a successful call. For adds, only watched shards count.
+	// Pause is the longest interval without a successful call. For adds, it considers only the shards that Group.Watched selects.
 	Pause time.Duration
 }
 
@@ -40,8 +40,8 @@ func (s *Session) Prepare(ctx context.Context, kinds ...Kind) error {
 	return nil
 }
 
-// Together runs the groups concurrently. The checks of responses allow for concurrent adds. Latencies exclude the time to decode a
-// response.
+// Together runs the groups of callers concurrently. When it checks a query's response, it allows for blocks that are being added at
+// the same time. Latencies exclude the time to decode a response.
 func (s *Session) Together(ctx context.Context, groups []Group) ([]GroupDone, error) {
 	calls := make([]pace.Call, len(groups))
 	asking := make([]*asking, len(groups))
@@ -108,7 +108,7 @@ func (s *Session) beside(ctx context.Context, group *Group) (*asking, error) {
 	return &asking{Session: s, pool: p, conns: conns, wire: true}, nil
 }
 
-// Mixed runs queries and adds concurrently. It calls Together with one group of each.
+// Mixed runs queries and adds concurrently. It calls Together with one group of callers for the queries and one for the adds.
 func (s *Session) Mixed(ctx context.Context, kind Kind, asks, writes pace.Options) (asked, written *pace.Measurement, found Asked, err error) {
 	if err := s.Prepare(ctx, kind); err != nil {
 		return nil, nil, Asked{}, err

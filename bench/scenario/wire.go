@@ -14,8 +14,8 @@ import (
 	"github.com/skerrydb/skerry/proto/wirecodec"
 )
 
-// wireAnswer is an undecoded response to a block query. Decoding 100 MB takes more CPU than sending it, so on a shared machine the
-// decoding would disturb other calls more than the server does.
+// wireAnswer is an undecoded response to a block query. Decoding is put off because decoding 100 MB takes more CPU than sending it. If
+// the benchmark shares a machine with the server, its decoding would slow other calls more than the server's own work does.
 type wireAnswer struct{ content []byte }
 
 // wireCodec is a gRPC codec that leaves a wireAnswer undecoded.

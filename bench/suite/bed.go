@@ -72,7 +72,7 @@ func (b *bed) say(what string) {
 	}
 }
 
-// step runs do, and records its duration and the target's resource usage.
+// step runs a function as one benchmark step, and records its duration and the target's resource usage.
 func (b *bed) step(name string, do func() (map[string]uint64, error)) error {
 	b.say(name)
 	var cpu map[int]float64
@@ -96,7 +96,7 @@ func (b *bed) step(name string, do func() (map[string]uint64, error)) error {
 			return failed
 		}
 		step.MemoryBytes, step.PeakMemoryBytes, step.DiskBytes, step.CPUSeconds = after.Memory, after.Peak, after.Disk, after.CPU
-		// Subtract the CPU time used before the step. For a process that started during the step, that is 0.
+		// Subtract the CPU time that each process had used before the step. A process that started during the step had used none.
 		for pid := range b.usageMeter.CPU() {
 			step.CPUSeconds -= cpu[pid]
 		}

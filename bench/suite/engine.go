@@ -183,7 +183,8 @@ func (b *engineBed) fill(name string, each uint64, repetition int, o pace.Option
 	return errors.Join(err, b.ctx.Err())
 }
 
-// firstAnswer sends each query of the first kind to m once, and returns the latency of the first query.
+// firstAnswer takes the first kind of query from scenario.Kinds, and sends each of its variants to the state machine once. It returns
+// the latency of the very first query.
 func (b *engineBed) firstAnswer(m *engine.Machine) (time.Duration, error) {
 	session, err := b.asking(m, b.session.Added())
 	if err != nil {

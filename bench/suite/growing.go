@@ -61,8 +61,8 @@ func (b *bed) grow() (map[string]uint64, error) {
 	return details, b.session.CheckBytes(b.ctx)
 }
 
-// balance records the load shares of the busiest group and the busiest node, and the number of moves that a rebalance would still
-// make.
+// balance records how evenly the load is spread: the fractions of the total load on the busiest group and on the busiest node, and the
+// number of moves that a rebalance would still make.
 func (b *bed) balance(prefix string, details map[string]uint64) error {
 	ctx, cancel := context.WithTimeout(b.ctx, 5*time.Minute)
 	defer cancel()

@@ -13,21 +13,22 @@ import (
 	"github.com/skerrydb/skerry/bench/scenario"
 )
 
-// besideMoves limits the number of concurrent adds, and of concurrent queries, while a range moves. It is high enough that calls still
-// start on schedule if the cluster pauses for one second.
+// besideMoves is the limit on concurrent adds while a range moves. The same limit applies separately to queries. It is high enough
+// that calls still start on schedule if the cluster pauses for one second.
 const besideMoves = 256
 
 // beside runs adds and queries at fixed rates, both while a range moves and while no range moves.
 type beside struct {
 	*bed
 	groups []scenario.Group
-	// These slices accumulate the results of all rounds: the first without a move, and the second during a move. Each has one element
-	// for each group of callers.
+	// These slices accumulate results over all rounds. The first slice is for the periods without a move, and the second for the
+	// periods during a move. Each has one element for each group of callers.
 	still, moving []scenario.GroupDone
 }
 
-// newBeside prepares the callers that add and query. If AddRate or AskRate is 0, those calls are made in a closed loop by
-// Size.Writers[0] callers instead. The function watched selects the shards whose adds count when pauses are measured; nil selects all.
+// newBeside prepares the callers that add and query. They call at the fixed rates AddRate and AskRate. If a rate is 0, there are
+// Size.Writers[0] callers instead, which call as fast as they can. The argument selects the shards whose adds are considered when
+// pauses are measured; nil selects all shards.
 func (b *bed) newBeside(watched func(shard uint32) bool) (*beside, error) {
 	kind := scenario.Kinds(b.g)[0]
 	both := &beside{bed: b, still: make([]scenario.GroupDone, 2), moving: make([]scenario.GroupDone, 2)}
@@ -66,7 +67,7 @@ func (b *bed) moves() error {
 	return b.session.CheckBytes(b.ctx)
 }
 
-// round measures without a move, and then with one.
+// round measures the calls once while no range moves, and once during a move.
 func (b *beside) round(r *ranges.Range) (map[string]uint64, error) {
 	details := map[string]uint64{}
 	if err := b.together(b.ctx, b.groups, b.still, "still_", details); err != nil {
@@ -85,7 +86,7 @@ func (b *beside) round(r *ranges.Range) (map[string]uint64, error) {
 	return details, err
 }
 
-// while runs the callers until the function do returns.
+// while keeps the callers running until the given function returns.
 func (b *beside) while(all []scenario.GroupDone, prefix string, details map[string]uint64, do func(context.Context) error) error {
 	var (
 		fault error
@@ -128,7 +129,7 @@ func (b *beside) together(ctx context.Context, groups []scenario.Group, all []sc
 	return err
 }
 
-// names returns the scenario names of the two groups.
+// names returns the scenario names of the two groups of callers: the one that adds, and the one that queries.
 func (b *beside) names() []string { return []string{Write, b.groups[1].Kind.Name} }
 
 // note records the combined results of all rounds as runs.

@@ -25,8 +25,7 @@ func (b *bed) backups() error {
 	}
 	for _, s := range []struct {
 		name string
-		// runs is the name under which the results of the concurrent callers are recorded. If it is empty, the step runs without
-		// callers.
+		// runs is the name for the results of the callers that add and query during the step. If it is empty, the step has no such callers.
 		runs string
 		do   func(context.Context) error
 	}{
@@ -59,8 +58,8 @@ func (b *bed) backups() error {
 	return errors.Join(both.note(b.Size.Blocks), b.connect(b.cluster.Addresses()), b.session.CheckBytes(b.ctx))
 }
 
-// during calls the function do. If a name is given, callers add and query at the same time, and their results are recorded under that
-// name.
+// during runs the given function. If a name is given, callers add and query at the same time, and their results are recorded under
+// that name.
 func (b *beside) during(name string, details map[string]uint64, do func(context.Context) error) error {
 	if name == "" {
 		return do(b.ctx)

@@ -26,7 +26,8 @@ type Size struct {
 	// Days is the time span of the blocks, or 0 for the shape's default. A compaction job covers at most 3 hours, so even a small
 	// number of blocks causes many jobs if the blocks are spread over many days.
 	Days float64
-	// Duration is the length of each write or query run, of each failover round, and of the baseline before each move.
+	// Duration is the length of each write run, query run and failover round. It is also how long calls are measured before each range
+	// move, for comparison.
 	Duration    time.Duration
 	Repetitions int
 	// Writers lists the numbers of concurrent writers to measure, one after another.
@@ -63,8 +64,8 @@ const (
 	Backup   = "backup"   // backups and a replica comparison run; then all data is deleted and restored
 )
 
-// Standard returns the suite's steps in order. Set the parameter own if the suite starts the target itself, and so may restart or kill
-// it.
+// Standard returns the suite's steps in order. The first argument says whether the suite starts the target itself, and so may restart
+// or kill it.
 //
 // The write step comes after queries and compaction, because it adds more blocks to a faster target than to a slower one. With this
 // order, all targets query and compact the same blocks.
@@ -90,7 +91,7 @@ type Options struct {
 	Quiet time.Duration
 	// Slots is the number of jobs that a compaction worker holds at a time. 0 means 8.
 	Slots int
-	// AddRate and AskRate are the adds and queries per second, during moves and in the baseline.
+	// AddRate and AskRate are the numbers of adds and of queries per second while a range moves, and in the comparison period before it.
 	AddRate, AskRate float64
 	// Growth configures the Grow step.
 	Growth Growth

@@ -12,15 +12,15 @@ import (
 const (
 	// nextAddressAfter is the delay before the next address of a name is dialled in parallel, as in RFC 8305.
 	nextAddressAfter = 250 * time.Millisecond
-	// confirmInterval is the pause after a failed lookup, when the resolver is checking whether the cached address of an open
-	// connection is still correct.
+	// confirmInterval is the pause before a failed lookup is retried. These lookups check that a connection that was opened with a
+	// cached address has reached the right host.
 	confirmInterval = 5 * time.Second
 )
 
 // DialNode makes a TCP connection to a node's HOST:PORT. The dialer's timeout starts after the lookup.
 //
-// A cached address may meanwhile belong to another node, and a connection to it would stay with the wrong node forever. So a
-// connection to a cached address is closed if the next successful lookup does not list that address.
+// A cached address may have been reassigned to another node, and a connection to that address would stay with the wrong node forever.
+// So if DialNode has used a cached address, it closes the connection when the next successful lookup does not list that address.
 func (r *Resolver) DialNode(ctx context.Context, dialer net.Dialer, address string) (net.Conn, error) {
 	host, _, named := splitName(address)
 	if !named {
@@ -35,8 +35,8 @@ func (r *Resolver) DialNode(ctx context.Context, dialer net.Dialer, address stri
 	}
 }
 
-// dialExpecting is one attempt of DialNode. It ends early if the node announces another address, because packets to the
-// old one may vanish without an error.
+// dialExpecting is one connection attempt of DialNode. The attempt is aborted if the node announces a new address (see Expect),
+// because packets to the old address may vanish without an error.
 func (r *Resolver) dialExpecting(ctx context.Context, dialer net.Dialer, address string, expected *expectation) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -63,8 +63,8 @@ func remoteIP(conn *net.TCPConn) netip.Addr {
 	return remote.AddrPort().Addr().Unmap()
 }
 
-// HTTPDialer returns a DialContext for an http.Transport. The dialer's timeout starts after the lookup. Unlike DialNode it never
-// closes connections after a lookup, because cloud services return different addresses each time.
+// HTTPDialer returns a DialContext for an http.Transport. The dialer's timeout starts after the lookup. Unlike DialNode, it does not
+// close a connection whose address is missing from a later lookup, because cloud services return different addresses each time.
 func (r *Resolver) HTTPDialer(dialer net.Dialer) func(ctx context.Context, network, address string) (net.Conn, error) {
 	return func(ctx context.Context, _, address string) (net.Conn, error) {
 		conn, _, err := r.dial(ctx, dialer, address, netip.Addr{})

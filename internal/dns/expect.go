@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// expectFor is how long the address that a node has announced is preferred over lookup results. Kubernetes' nameservers cache an old
-// address for 30 s, and a cache on the local machine may add another 30 s.
+// expectFor is how long an address that a node has announced takes precedence over DNS results. It covers the time for which DNS may
+// still return the old address: 30 s in the cache of Kubernetes' nameservers, and another 30 s in a cache on the local machine.
 const expectFor = time.Minute
 
 // expectation is the address that a node has announced for its name.
@@ -55,9 +55,9 @@ func (r *Resolver) expected(host string) *expectation {
 	return r.name(host).expected
 }
 
-// confirmExpected watches a connection to an announced address, because that address may meanwhile belong to another node. It closes
-// the connection if the node announces another address, or if the nameservers do not return the announced address once expectFor has
-// passed.
+// confirmExpected watches a connection that was made to an address that a node announced, because the address may since have been
+// reassigned to another node. It closes the connection in two cases: if the node announces a different address, or if the nameservers
+// still do not return the announced address after expectFor has passed.
 func (r *Resolver) confirmExpected(conn *net.TCPConn, host string, e *expectation) {
 	select {
 	case <-e.current.Done():

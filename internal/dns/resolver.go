@@ -20,7 +20,7 @@ const (
 	lookupTimeout = time.Minute
 	// freshWait is how long callers wait for a lookup before they use the cached result.
 	freshWait = 100 * time.Millisecond
-	// slowLookup is the duration from which a lookup is reported as a problem.
+	// A lookup that takes slowLookup or longer is reported as a problem.
 	slowLookup = time.Second
 	// maxNames limits the cache. The least recently used name is evicted first.
 	maxNames = 4096
@@ -88,7 +88,7 @@ func splitName(address string) (host, port string, named bool) {
 }
 
 // resolve returns the addresses of a host. If the current lookup has failed or is still running, the addresses come from an earlier
-// lookup. In that case resolve also returns the current lookup.
+// lookup. In that case resolve also returns the current lookup, so that the caller can confirm the addresses later.
 func (r *Resolver) resolve(ctx context.Context, host string) (addresses []netip.Addr, unconfirmed *query, err error) {
 	q, before := r.start(host)
 	var useCached <-chan time.Time
@@ -150,7 +150,7 @@ func (r *Resolver) makeRoom() {
 	delete(r.names, oldest)
 }
 
-// run does a lookup. No caller can cancel it, because the next caller needs its result.
+// run performs a lookup. A caller that gives up does not cancel the lookup, because the next caller needs the result.
 func (r *Resolver) run(host string, n *name, q *query) {
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
@@ -171,7 +171,7 @@ func (r *Resolver) run(host string, n *name, q *query) {
 	close(q.done)
 }
 
-// problemAge is how long after its last use a name still counts in Problems.
+// Problems reports only host names that were used within the last problemAge.
 const problemAge = 5 * time.Minute
 
 // Problems returns a description of the problem for each recently used host name whose last lookup failed or was slow.

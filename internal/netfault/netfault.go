@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// These texts describe a server that uses the wrong protocol. The function Plain puts them into its result, so a caller can search the
-// result for them and add advice.
+// These messages describe a server that uses a different protocol than the client expects. Plain uses them in the text that it
+// returns, so a caller can search that text for them and add advice.
 const (
 	Closed  = "the server closed the connection at once, which may mean that it expects TLS"
 	NoTLS   = "the server does not use TLS"
@@ -19,7 +19,7 @@ var (
 	// gRPC puts the inner error in quotes.
 	connection = regexp.MustCompile(`connection error: desc = ("(?:[^"\\]|\\.)*")`)
 	code       = regexp.MustCompile(`rpc error: code = (\w+) desc = `)
-	// The error includes the local address if the dialer had one set.
+	// A dial error starts with "LOCAL->" before the remote address if the dialer had a local address set.
 	dialled = regexp.MustCompile(`dial tcp (?:[^\s>]+->)?(\S+): (?:connect: )?`)
 	closed  = regexp.MustCompile(`error reading server preface: (?:EOF|connection reset by peer|read tcp \S+: read: connection reset by peer)`)
 	http1   = regexp.MustCompile(`error reading server preface: http2: .*HTTP/1\.1 header`)

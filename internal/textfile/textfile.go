@@ -41,7 +41,7 @@ func Read(path string, bytesMax int) ([]byte, error) {
 	return text, nil
 }
 
-// looksLikeContent matches PEM, JSON and tokens. An error must not repeat them if they are given in place of a path.
+// looksLikeContent matches PEM, JSON and tokens. If a user gives such content in place of a file path, error messages must not quote it.
 var looksLikeContent = regexp.MustCompile(`-----BEGIN|^\s*\{|\n.|^[\w+=-]{32,}\s*$`)
 
 var errZeros = errors.New("is not text, or is in UTF-16 without a byte-order mark: save it as UTF-8")
@@ -54,7 +54,7 @@ func decode(content []byte) ([]byte, error) {
 	if bytes.IndexByte(text, 0) >= 0 {
 		return nil, errZeros
 	}
-	// Concatenated files keep their byte-order marks at the start of a line, so remove those too.
+	// A file that was concatenated from several files may also have byte-order marks at the start of later lines, so remove those too.
 	return bytes.ReplaceAll(text, []byte("\n\ufeff"), []byte("\n")), nil
 }
 

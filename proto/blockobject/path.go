@@ -22,8 +22,8 @@ const (
 // folder under this prefix, named by the block's id.
 const QuarantinePrefix = "dlq-rejected/quarantine/"
 
-// AnonymousDirectory holds the objects that belong to no tenant. It is also a valid tenant name: blocks/3/anonymous/ belongs to the
-// tenant "anonymous".
+// AnonymousDirectory is the directory for objects that belong to no tenant. But "anonymous" is also a valid tenant name, so
+// blocks/3/anonymous/ holds the blocks of the tenant with that name.
 const AnonymousDirectory = "anonymous"
 
 const (

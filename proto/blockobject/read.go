@@ -10,14 +10,14 @@ import (
 // FooterBytesMax is the longest footer that Read accepts. Larger metadata would not fit into a gRPC message.
 const FooterBytesMax = 100 << 20
 
-// firstBytes is the size of the first read from the end of an object. It is large enough for most footers, unlike Pyroscope's 256
-// bytes, because object stores charge by request rather than by byte.
+// firstBytes is the size of the first read from the end of an object. It is large enough for most footers, which saves a second
+// request. Pyroscope reads only 256 bytes, but reading more is cheaper, because object stores charge by request rather than by byte.
 const firstBytes = 4 << 10
 
 // Bucket is the part of an object store that Read uses.
 type Bucket interface {
-	// GetRange returns length bytes starting at offset, or fewer if the object ends, and the size of the whole object. A negative
-	// offset counts from the end.
+	// GetRange reads the given number of bytes from an offset, or fewer if the object ends first. A negative offset counts from the
+	// end. GetRange also returns the size of the whole object.
 	GetRange(ctx context.Context, name string, offset, length int64) (content []byte, size int64, err error)
 }
 

@@ -84,8 +84,8 @@ func programSize(tree *syntax.Regexp) uint64 {
 	case syntax.OpLiteral:
 		size += uint64(len(tree.Rune))
 	case syntax.OpCharClass:
-		// All repeats of a character class share its list of ranges, so the ranges get little weight here. Large classes are limited
-		// by maxClasses instead.
+		// A character class stores its list of character ranges only once, however often it is repeated. So the length of that list
+		// gets little weight here. Large classes are limited by maxClasses instead.
 		size += uint64(len(tree.Rune)) / 32
 	}
 	for _, sub := range tree.Sub {

@@ -47,8 +47,8 @@ func (Codec) Marshal(v any) (mem.BufferSlice, error) {
 	return marshal(v, mem.DefaultBufferPool(), mem.NopBufferPool{})
 }
 
-// marshal encodes a message into a buffer from the first pool. If it returns a buffer that was allocated elsewhere, that buffer is
-// released to the second pool once it has been sent.
+// marshal encodes a message, normally into a buffer from the first pool. In some cases the encoded bytes are already in memory that
+// did not come from that pool. gRPC then passes that memory to the second pool's Put method once it has been sent.
 func marshal(v any, pool, foreign mem.BufferPool) (mem.BufferSlice, error) {
 	switch m := v.(type) {
 	case fastMessage:
@@ -73,7 +73,8 @@ func marshal(v any, pool, foreign mem.BufferPool) (mem.BufferSlice, error) {
 	}
 }
 
-// encodedAlready returns the message's unknown fields if they are large and are its only content, and nil otherwise.
+// encodedAlready detects a large message that consists only of unknown fields, which are already in encoded form. It returns the bytes
+// of these fields, or nil for any other message.
 func encodedAlready(v any, size int) []byte {
 	m, ok := v.(proto.Message)
 	if size < copiedBytes || !ok {

@@ -19,8 +19,8 @@ func init() {
 // pieceBytes is the size of the buffers that hold a compressed message; the last may be smaller. See Memory.Pool.
 const pieceBytes = 64 << 10
 
-// inPieces buffers a compressor's output into pieces of pieceBytes. gRPC allocates one buffer for each write, and gzip writes only a
-// few hundred bytes at a time.
+// inPieces wraps a compressor, and collects its output into chunks of pieceBytes. This saves allocations, because gRPC allocates one
+// buffer for each write, and gzip writes only a few hundred bytes at a time.
 type inPieces struct {
 	encoding.Compressor
 	writers sync.Pool

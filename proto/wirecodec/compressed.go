@@ -8,14 +8,15 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// gRPC frees a response as soon as it has compressed it, and that closes the call's Share. But the compressed copy stays in memory
-// until the client has received it. The copy is held in buffers from the server's pool, so the pool counts those buffers against the
-// memory limit:
+// gRPC frees a response as soon as it has compressed it, and that releases the call's memory reservation (its Share). But the
+// compressed copy stays in memory until the client has received it. The copy is held in buffers from the server's pool, so the pool
+// counts those buffers against the memory limit:
 //
 //	Marshal ─► compressor ─► pieces ─► Pool.Get ─► gRPC sends ─► Pool.Put
 //	   └─ Close
 
-// ordinaryBytes is the largest buffer that gRPC takes from a server's pool for reading. Larger buffers hold compressed responses.
+// ordinaryBytes is the largest buffer that gRPC takes from a server's pool to read requests. So any larger buffer that gRPC asks for
+// is for a compressed response.
 const ordinaryBytes = 32 << 10
 
 // Pool returns the buffer pool for a server that uses this Memory's interceptor. It counts compressed responses until they are sent.

@@ -18,8 +18,9 @@ const MaxDecodedBytes = 512 << 20
 var ErrTooCostly = errors.New("the decoded message would take too much memory")
 
 const (
-	// uncheckedBytes is the encoded size up to which the codec decodes a message without first estimating its memory, because even the
-	// worst case takes less than 100 MiB. Servers still make an estimate for every request, whatever its size; see DecodedBytes.
+	// uncheckedBytes is the largest encoded message that the codec decodes without first estimating its decoded size. Even in the
+	// worst case, such a message takes less than 100 MiB once decoded. Independently of the codec, servers estimate the size of every
+	// request; see DecodedBytes.
 	uncheckedBytes = 1 << 20
 	// maxDepth limits the nesting of messages. Skerry's own messages have only a few levels.
 	maxDepth = 100
@@ -34,7 +35,8 @@ func DecodedBytes(data []byte, message proto.Message) (int64, error) {
 	return MaxDecodedBytes - walk.left, err
 }
 
-// walk scans an encoded message and subtracts its decoded size from a budget. It stops when the budget is exhausted.
+// walk scans an encoded message, and subtracts the estimated decoded size from the number of bytes still allowed. The scan stops when
+// none are left.
 type walk struct{ left int64 }
 
 func (w *walk) spend(bytes int64) error {
@@ -73,7 +75,7 @@ func (w *walk) message(data []byte, target *layout, depth int) error {
 			return protowire.ParseError(n)
 		}
 		data = data[n:]
-		// An unknown field is kept in encoded form, in a slice that grows by appending, so it counts twice.
+		// An unknown field is kept in encoded form, in a slice that grows by appending. Count its size twice to allow for that growth.
 		cost := 2 * int64(tag+n)
 		if field != nil {
 			cost = field.elementBytes
@@ -94,7 +96,8 @@ func (w *walk) content(content []byte, field *field, depth int) error {
 		}
 		return w.message(content, field.message, depth+1)
 	case field.encoded != nil:
-		// Ignore malformed content, which the handler will report. The part before the error still counts, because it will be decoded.
+		// Ignore errors from malformed content, because the handler will report them. The bytes before the error are still counted,
+		// because the handler will decode them first.
 		if err := w.message(content, field.encoded, depth+1); errors.Is(err, ErrTooCostly) {
 			return err
 		}

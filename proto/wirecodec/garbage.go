@@ -2,8 +2,8 @@ package wirecodec
 
 import "runtime/metrics"
 
-// garbage counts released bytes until the garbage collector has freed them. Memory that is released during a GC cycle may survive that
-// cycle, so it counts until the end of the next one.
+// garbage counts the bytes that calls have released but the garbage collector has not freed yet. Memory that is released during a GC
+// cycle may survive that cycle, so it is counted until the end of the next cycle.
 type garbage struct {
 	cycle       uint64
 	older, last int64 // bytes released in the previous and in the current GC cycle

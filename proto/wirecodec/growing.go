@@ -13,8 +13,8 @@ const stalledAfter = 500 * time.Millisecond
 type class int
 
 const (
-	small    class = iota // up to freeShare
-	ordinary              // up to passingShare
+	small    class = iota // responses of up to freeShare bytes
+	ordinary              // responses of up to passingShare bytes
 	large
 	classes
 )
@@ -35,11 +35,11 @@ func classOf(held int64) class {
 type growing struct {
 	answers  []*Share
 	expected int64
-	most     int64 // upper limit on the field expected
+	most     int64 // the upper limit for the expected size of a response
 }
 
-// admit reports whether another response may join the class. Its arguments are the memory that all other responses use, and the memory
-// limit.
+// admit reports whether another response may enter the size class. The first argument is the memory that all other responses use, and
+// the second is the memory limit.
 func (g *growing) admit(used, room int64) bool {
 	now, expected := time.Now(), g.expected
 	grows := func(s *Share) bool { return now.Sub(s.grew) < stalledAfter }
@@ -57,7 +57,8 @@ func (g *growing) admit(used, room int64) bool {
 	return alone || used+expected <= room
 }
 
-// leave removes a response that is complete, has failed or has moved to the next class, and updates the expected size.
+// leave removes a response from the size class, because it is complete, has failed or has grown into the next class. It also updates
+// the size that future responses are expected to reach.
 func (g *growing) leave(s *Share) {
 	if at := slices.Index(g.answers, s); at >= 0 {
 		g.answers = slices.Delete(g.answers, at, at+1)

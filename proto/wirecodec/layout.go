@@ -45,15 +45,15 @@ func (l *layout) add(number protowire.Number, f *field) {
 
 // field describes the memory that one occurrence of a field adds to its message.
 type field struct {
-	// elementBytes is the memory that each unpacked occurrence of the field takes, excluding its content. For a list it is twice the
-	// element's size, because a slice that grows by appending is copied and has spare capacity.
+	// elementBytes is the memory that one occurrence of the field takes if it is not packed, excluding the content that it points to.
+	// For a repeated field it is twice the element's size, because a slice that grows by appending is copied and has spare capacity.
 	elementBytes int64
 	// message is the layout of the field's message type, or nil for other fields.
 	message *layout
-	// encoded is set for a bytes field that the handler will decode, and is the layout of the decoded type.
+	// encoded is set only for a bytes field that contains an encoded message, which the handler will decode. It is that message's layout.
 	encoded *layout
-	// packed reports whether one occurrence can hold many elements. goBytes is the size of an element in memory, and wireBytes its
-	// encoded size, or 0 if that varies.
+	// packed reports whether one occurrence of the field can hold many elements. goBytes is the size of an element in memory.
+	// wireBytes is the encoded size of an element, or 0 if that size varies.
 	packed    bool
 	goBytes   int64
 	wireBytes int
@@ -129,8 +129,8 @@ func slotBytes(descriptor protoreflect.FieldDescriptor) int64 {
 	return goBytes
 }
 
-// kindBytes returns the size of one value as a slice holds it, and its encoded
-// size, 0 if that varies.
+// kindBytes returns two sizes for one value of the given kind: its size as an element of a Go slice, and its encoded size. The encoded
+// size is 0 if it varies.
 func kindBytes(kind protoreflect.Kind) (goBytes int64, wireBytes int) {
 	switch kind {
 	case protoreflect.BoolKind:

@@ -13,16 +13,16 @@ import (
 var ErrNoMemory = errors.New("other queries are using all the memory reserved for responses: try again later, or narrow the time range or the selector")
 
 const (
-	// freeShare is the memory that each call may use without being counted, so that small responses never wait for large ones.
+	// freeShare is the memory that each call may use without counting against the limit, so that small responses never wait for large ones.
 	freeShare = 128 << 10
-	// passingShare is the size up to which a response is in the size class "ordinary". Such responses do not queue behind large ones,
-	// and a quarter of the shared memory is reserved for them.
+	// passingShare is the maximum size of a response in the size class "ordinary". Such responses do not queue behind large ones, and
+	// a quarter of the limit that all calls share is reserved for them.
 	passingShare = 4 << 20
 	// memoryWait is the total time that a call may wait for memory. After that it fails, and the client retries.
 	memoryWait = time.Second
-	// A call that needs at most beginningShare bytes has done little work, so refusing it is cheap. Such a call waits for memory only
-	// until beginningAge has passed since its start, so that the client gets the refusal within a second. But it may always wait for
-	// leastWait.
+	// A call that needs at most beginningShare bytes has done little work, so refusing it is cheap. Such a call stops waiting for
+	// memory once it is beginningAge old, so that the client gets the refusal within a second. But however old the call is, it may
+	// wait for at least leastWait.
 	beginningShare = 3 * passingShare
 	beginningAge   = 800 * time.Millisecond
 	leastWait      = 100 * time.Millisecond
@@ -32,8 +32,9 @@ const (
 // slowly the client reads.
 //
 // The size of a response is not known in advance, so calls reserve memory step by step, and could deadlock waiting for each other. To
-// prevent that, calls share a limit that one call at a time may exceed. This shared limit is two fifths of the total. The rest is for
-// the one call that exceeds it, and for garbage. See the type growing for how responses are admitted before they start to grow.
+// prevent that, one call at a time may exceed the limit that all calls share. This shared limit is two fifths of the total memory. The
+// rest is for the one call that exceeds the shared limit, and for garbage. The type growing explains how responses are admitted before
+// they start to grow.
 //
 // A response that has been sent stays in memory until the next garbage collection, so it counts until then. A call that needs this
 // memory triggers a GC.
@@ -42,8 +43,8 @@ type Memory struct {
 
 	mu         sync.Mutex
 	garbage    garbage
-	bound      int64 // the shared limit, which applies to all calls except the one in the field beyond
-	used       int64 // bytes held by all calls except the one in the field beyond, which may exceed the limit
+	bound      int64 // the limit that calls share; one call at a time (m.beyond) may exceed it
+	used       int64 // bytes held by all calls, except for the one call that may exceed the limit (m.beyond)
 	beyond     *Share
 	growing    [classes]growing
 	waiting    []*waiter
@@ -86,7 +87,7 @@ func (m *Memory) Used() (bytes int64, waiting int, refused uint64) {
 // Share is the memory that one call's response holds. The methods of a nil Share do nothing.
 type Share struct {
 	memory *Memory
-	free   int64 // the remaining part of freeShare
+	free   int64 // how much of its uncounted allowance (freeShare) the call has left
 	held   int64
 	built  bool
 	closed bool
@@ -160,7 +161,7 @@ func (w *waiter) wait(ctx context.Context) error {
 	m.waiting = append(m.waiting, w)
 	last := time.Now().Add(memoryWait - s.waits.start())
 	served := w.sleep(ctx, min(time.Until(last), w.maxWait()))
-	if !served && w.collects && m.used <= m.bound/2 { // only a GC is missing, so wait longer
+	if !served && w.collects && m.used <= m.bound/2 { // the request would fit after a GC, so wait longer
 		served = w.sleep(ctx, time.Until(last))
 	}
 	if served {
@@ -173,7 +174,7 @@ func (w *waiter) wait(ctx context.Context) error {
 	}
 	m.refused++
 	s.waits.before = 0
-	// gRPC does not release responses on broken connections. A GC runs the cleanups that release their memory.
+	// gRPC does not release responses on broken connections. Trigger a GC, which runs the cleanup functions that release their memory.
 	if time.Since(m.collected) > memoryWait {
 		m.collect()
 	}
@@ -196,7 +197,7 @@ func (w *waiter) sleep(ctx context.Context, longest time.Duration) bool {
 	return !slices.Contains(m.waiting, w)
 }
 
-// maxWait returns how long the call may wait for other calls to release memory. Waiting for a GC may take longer.
+// maxWait returns how long the call may wait for other calls to release memory. A call that waits only for a GC may wait longer.
 func (w *waiter) maxWait() time.Duration {
 	if s := w.share; w.grows && s.held+w.bytes <= beginningShare {
 		return max(leastWait, beginningAge-time.Since(s.begun))
@@ -213,8 +214,9 @@ func (w *waiter) class() class {
 	return max(s.class, classOf(s.held+w.bytes-s.free))
 }
 
-// mayPass reports whether the call may take memory ahead of the calls that are waiting. A call has to queue only if this request moves
-// its response into a new size class, and a waiting call needs memory in that class too. The caller holds the lock.
+// mayPass reports whether the call may take memory ahead of the calls that are waiting. A call has to queue only if two things hold:
+// the extra memory would move its response into a larger size class, and another call is already waiting for memory in that class. The
+// caller holds the lock.
 func (w *waiter) mayPass() bool {
 	s, joins := w.share, w.class()
 	return joins == s.class || s.memory.beyond == s ||
@@ -258,7 +260,8 @@ func (w *waiter) take() bool {
 	return true
 }
 
-// room returns the limit that the memory of all responses together must stay within when a response of the given size takes more.
+// room returns the limit on the total memory of all responses that applies when a response of the given size asks for more. Large
+// responses get a lower limit, so that some memory is always left for ordinary ones.
 func (m *Memory) room(size int64) int64 {
 	if size <= passingShare {
 		return m.bound
@@ -288,8 +291,9 @@ func (s *Share) Close() {
 	m.settle()
 }
 
-// keep shrinks the reservation to the size of the encoded response, which now only waits to be sent. If this call was the one that
-// exceeded the shared limit and its response now fits, another call may exceed the limit in its place.
+// keep shrinks the call's reservation to the size of its encoded response, which is all that the call needs until the response is
+// sent. If this call was the one allowed to exceed the shared limit, and it now fits within that limit, another call may exceed the
+// limit in its place.
 func (s *Share) keep(bytes int64) {
 	m := s.memory
 	m.mu.Lock()
@@ -308,8 +312,8 @@ func (s *Share) keep(bytes int64) {
 	m.settle()
 }
 
-// settle checks the one call that is allowed to exceed the shared limit. If its response is complete and fits within the limit, the
-// call counts as a normal call again. settle then grants memory to the waiting calls. The caller holds the lock.
+// settle first looks at the one call that is allowed to exceed the shared limit. If that call's response is complete and fits within
+// the limit, the call loses its special status. settle then grants memory to the waiting calls. The caller holds the lock.
 func (m *Memory) settle() {
 	if s := m.beyond; s != nil && s.built && m.used+s.held <= m.room(s.held) {
 		m.beyond = nil

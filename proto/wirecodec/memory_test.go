@@ -54,8 +54,8 @@ func TestAnswersWaitForMemory(t *testing.T) {
 	})
 }
 
-// The waiting times of a call add up. So a call that occasionally gets a little memory is refused after the same time as a call that
-// gets none.
+// A call's waits for memory add up towards one timeout. So a call that occasionally gets a little memory is refused after the same
+// total wait as a call that gets none.
 func TestWaitsAddUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMemory(2500 << 10)
@@ -105,7 +105,7 @@ func TestWorkIsNoWaiting(t *testing.T) {
 	})
 }
 
-// A large response is admitted if, and only if, the earlier large responses leave room for one more of their size.
+// A large response is admitted if, and only if, there is room for it to grow as large as the recent large responses did.
 func TestLargeAnswersBeginIfTheyMayFit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMemory(1000 << 20) // 300 MiB for large responses
@@ -155,7 +155,7 @@ func TestStalledAnswersHoldUpNobody(t *testing.T) {
 	})
 }
 
-// TakeComplete needs only free memory, and is not treated as the start of a huge response.
+// TakeComplete succeeds whenever enough memory is free. It does not treat the request as the start of a response that may grow huge.
 func TestCompleteAnswersNeedOnlyRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMemory(512 << 20)
@@ -201,7 +201,8 @@ func TestBurstsBeginAsFarAsTheyFit(t *testing.T) {
 	})
 }
 
-// A call with a small response is refused within a second of its start. A call with a large one may wait a full second.
+// A call that needs little memory is refused within a second of the call's start. A call that needs much memory may wait for a full
+// second before it is refused.
 func TestWhenRefusalsCome(t *testing.T) {
 	for _, c := range []struct {
 		bytes         int64
@@ -224,7 +225,8 @@ func TestWhenRefusalsCome(t *testing.T) {
 	}
 }
 
-// Once a complete response fits within the shared limit, another call may exceed that limit.
+// Only one call at a time may exceed the shared limit. Once that call's response is complete and fits within the limit, another call
+// may exceed the limit.
 func TestBuiltAnswersMakeWay(t *testing.T) {
 	m := NewMemory(2500 << 10)
 	other, large, next := m.Share(), m.Share(), m.Share()
@@ -252,7 +254,7 @@ func TestBuiltAnswersMakeWay(t *testing.T) {
 	}
 }
 
-// No call may exceed the shared limit while unsent compressed responses fill it.
+// Normally one call may exceed the shared limit. That is not allowed while compressed responses that wait to be sent use up the limit.
 func TestCompressedAnswersStandInTheWay(t *testing.T) {
 	m := NewMemory(2500 << 10)
 	pool := m.Pool()

@@ -15,7 +15,7 @@ import (
 
 type shareKey struct{}
 
-// ShareOf returns the share of the call that a context belongs to, or nil.
+// ShareOf returns the memory reservation (Share) of the call that a context belongs to, or nil if there is none.
 func ShareOf(ctx context.Context) *Share {
 	s, _ := ctx.Value(shareKey{}).(*Share)
 	return s
@@ -51,7 +51,7 @@ func (s *Share) small() bool {
 	return s.held == 0 && s.memory.beyond != s
 }
 
-// sending wraps a response with its Share until the codec encodes it.
+// sending carries a response and its memory reservation (Share) from the interceptor to the codec, which encodes the response.
 type sending struct {
 	message any
 	share   *Share

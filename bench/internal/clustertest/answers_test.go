@@ -117,7 +117,7 @@ func rangesOf(ctx context.Context, t *testing.T, conn *grpc.ClientConn) []string
 	return lines
 }
 
-// listed is the limit for admin list calls. It is more than any test cluster holds.
+// listed is the maximum number of items that the admin API's list calls are asked for. No test cluster holds that many.
 const listed = 10_000
 
 func jobsOf(ctx context.Context, t *testing.T, conn *grpc.ClientConn) []string {
@@ -163,8 +163,8 @@ func tombstonesOf(ctx context.Context, t *testing.T, conn *grpc.ClientConn) []st
 	return lines
 }
 
-// dataOf counts how often each dataset occurs, over all tenants and up to the given time. The map's keys do not name the block that
-// holds a dataset, so compaction does not change the result.
+// dataOf counts how often each dataset occurs in the blocks of all tenants, up to the given time. A dataset is identified by its
+// tenant, name, time range and labels, and not by its block, so compaction does not change the result.
 func dataOf(t *testing.T, conn *grpc.ClientConn, until int64) map[string]int {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), asking)

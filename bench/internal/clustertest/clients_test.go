@@ -29,7 +29,7 @@ const (
 	queryPatience         = 20 * time.Second
 )
 
-// stretched scales a timeout by the machine's load, because everything takes longer when processes compete for the CPUs.
+// stretched lengthens a timeout according to the machine's load average, because everything is slower when processes compete for CPUs.
 func stretched(d time.Duration) time.Duration {
 	var load float64
 	if content, err := os.ReadFile("/proc/loadavg"); err == nil {

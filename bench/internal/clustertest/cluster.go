@@ -51,7 +51,7 @@ type Cluster struct {
 	// RouterAddress is the address of the router's public API.
 	RouterAddress string
 	scrapes       *scrapes
-	// startedAhead is set once several nodes have had their clocks set ahead of real time when they started, or soon afterwards.
+	// startedAhead records that several nodes have run with clocks ahead of real time within a minute of starting.
 	startedAhead atomic.Bool
 
 	mu    sync.Mutex
@@ -113,14 +113,14 @@ func (c *Cluster) NewRouter(name string, ip netip.Addr) (*Process, string) {
 	}, public
 }
 
-// StartRouter starts the router with the nodes' current addresses, as a DNS name would provide them. The original list could be
-// completely stale, because faults change the nodes' addresses.
+// StartRouter starts the router, and first updates its -join flag to the nodes' current addresses, as DNS would. Injected faults
+// change the nodes' addresses, so all addresses in the original flag could be stale.
 func (c *Cluster) StartRouter() error {
 	c.Router.Args[slices.Index(c.Router.Args, "-join")+1] = joinList(c.Nodes, nil)
 	return c.Router.Start()
 }
 
-// joinList returns a value for the -join flag: the addresses of the given nodes, without the node in the last parameter. Callers
+// joinList returns a value for the -join flag: the addresses of the given nodes, leaving out one node (which may be nil). Callers
 // include the spare nodes, because all initial nodes may eventually leave the cluster.
 func joinList(nodes []*Node, but *Node) string {
 	var list []string
@@ -239,8 +239,9 @@ func (c *Cluster) Crashes() ([]string, error) {
 	return found, nil
 }
 
-// ofDisk reports whether a disk fault explains a crash. A stack trace through rotateWAL counts as such a crash, because the disk error
-// does not appear in it: when Pebble cannot create a WAL file, it panics, and then crashes on releasing a lock that it does not hold.
+// ofDisk reports whether a disk fault explains a crash. It looks for disk errors, and also for rotateWAL in the stack trace. When
+// Pebble cannot create a WAL file, it panics and then crashes on releasing a lock that it does not hold. The output of that crash does
+// not show the disk error.
 func ofDisk(crash string) bool {
 	for _, cause := range []string{
 		"no space left on device", "read-only file system", "input/output error", "structure needs cleaning", "pebble/v2.(*DB).rotateWAL(",

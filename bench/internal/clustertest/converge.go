@@ -140,11 +140,11 @@ func wanted(m *clusterv1.RangeMap, group *clusterv1.Group, up int) error {
 	return nil
 }
 
-// logTimeAhead is how far a group's log time may be ahead of real time. It is more than the drift that hours of clock faults cause,
-// and less than the deletion delay of tombstones.
+// logTimeAhead is how far a group's log time (the time in its Raft entries) may be ahead of real time. The limit is above the drift
+// that builds up during hours of injected clock faults, and below the delay before a tombstone's objects are deleted.
 const logTimeAhead = 10 * time.Minute
 
-// replicasAgree compares the nodes' reports with the map and with each other. It returns each group's applied index.
+// replicasAgree compares the nodes' replica reports with the range map and with each other. It returns each group's applied index.
 func (c *Cluster) replicasAgree(ctx context.Context, m *clusterv1.RangeMap) (map[uint64]uint64, error) {
 	told := map[uint64][]*nodev1.GroupReplica{}
 	nodes := map[string]nodev1.NodeServiceClient{}
@@ -165,8 +165,8 @@ func (c *Cluster) replicasAgree(ctx context.Context, m *clusterv1.RangeMap) (map
 		names := nodev1.Names{ClusterID: m.GetCluster().GetClusterId(), NodeID: answer.GetNodeId()}
 		nodes[names.NodeID] = nodev1.NamedClient(conn, names, false)
 		for _, replica := range answer.GetReplicas() {
-			// When all nodes restart, the directory group takes its log time from their clocks, even if the clocks are wrong. That is
-			// harmless, because this group deletes nothing based on log time.
+			// When all nodes restart, the directory group takes its log time from the nodes' clocks, even if those are wrong. That is
+			// harmless, because the directory group deletes nothing based on log time.
 			excused := replica.GetGroupId() == clusterv1.DirectoryGroup && c.startedAhead.Load()
 			if ahead := time.Until(time.Unix(0, replica.GetLogTime())); ahead > logTimeAhead && !excused {
 				return nil, fmt.Errorf("group %d has followed a wrong clock: its log time is %s ahead of real time", replica.GetGroupId(), ahead)

@@ -72,7 +72,8 @@ func lettersLeft(dir string) int {
 	return left
 }
 
-// awaitTakenOver waits until the cluster has taken over the dead letters in its bucket, which it does once a client has added blocks.
+// awaitTakenOver waits until the cluster has taken over the dead letters in its bucket. The takeover happens after a client has added
+// blocks.
 func awaitTakenOver(t *testing.T, c *Cluster) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -197,9 +198,9 @@ func wantLettersOnce(t *testing.T, client *pyroscope, now time.Time) {
 	}
 }
 
-// wantFewLists checks how many list calls the nodes send to the bucket while there are no dead letters. A file system bucket keeps its
-// empty directories. So in each round, every node lists the root and every shard's directory, and the owner of each shard lists that
-// shard's directory once more.
+// wantFewLists checks how many list calls the nodes send to the bucket while there are no dead letters. A file system bucket keeps the
+// shards' directories even when they are empty. So in each round of scanning, every node lists the root and every shard's directory,
+// and each shard's owner lists that shard's directory once more.
 func wantFewLists(t *testing.T, c *Cluster) {
 	t.Helper()
 	lists := func() (total float64) {
@@ -217,7 +218,7 @@ func wantFewLists(t *testing.T, c *Cluster) {
 		time.Sleep(20 * time.Millisecond)
 	}
 	cost := lists() - before
-	// Allow two extra rounds, for those that overlap the start and the end of the measurement.
+	// A round starts every second. Allow two extra rounds, because rounds may overlap the start and the end of the measurement.
 	if most := round * (time.Since(begun).Seconds() + 2); cost > most {
 		t.Errorf("%v lists in %v, at most %v expected", cost, time.Since(begun), most)
 	}

@@ -23,7 +23,7 @@ type Disk struct {
 	mu      sync.Mutex
 	mounted bool
 	frozen  bool
-	endSlow func() error // ends Slow; nil while the disk is not slow
+	endSlow func() error // stops the delays that Slow started; nil while the disk is not slow
 }
 
 // ErrNoDisk means that this machine cannot create a Disk. NewDisk wraps it.
@@ -185,7 +185,7 @@ func (d *Disk) Slow(by time.Duration) error {
 	return nil
 }
 
-// Quicken ends Slow. It does nothing if the disk is not slow.
+// Quicken makes a disk fast again after a call to Slow. It does nothing if the disk is not slow.
 func (d *Disk) Quicken() error {
 	d.mu.Lock()
 	endSlow := d.endSlow

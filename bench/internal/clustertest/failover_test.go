@@ -148,7 +148,7 @@ func spread(all []time.Duration) string {
 	return fmt.Sprintf("%v (median), %v (95 %%), %v (all)", at(0.5), at(0.95), at(1))
 }
 
-// awaitLeader waits until the group is led by any node except the given one. It returns the time that has passed since the given time.
+// awaitLeader waits until the group has a leader other than the given node. It returns the time elapsed since the given start time.
 func awaitLeader(t *testing.T, c *Cluster, but *Node, group uint64, since time.Time) time.Duration {
 	for time.Since(since) < failoverMax {
 		for _, n := range c.Nodes {

@@ -13,8 +13,8 @@ import (
 	"github.com/skerrydb/skerry/bench/usage/cgroup"
 )
 
-// Memory is a child of this process's control group, with a memory limit. The kernel kills a process that exceeds the limit. See
-// Process.Memory.
+// Memory is a control group with a memory limit, nested in this process's own control group. The kernel kills a process that exceeds
+// the limit. See Process.Memory.
 type Memory struct{ folder string }
 
 // ErrNoMemory means that this machine cannot limit memory. NewMemory wraps it.
@@ -33,7 +33,8 @@ func NewMemory(bytes int64) (*Memory, error) {
 			continue
 		}
 		for _, name := range []string{"memory.max", "memory.limit_in_bytes"} {
-			// Do not create the file. It is missing in the other cgroup version, and in a group without the memory controller.
+			// Open the file without creating it. Each cgroup version has only one of the two files, and a group without the memory
+			// controller has neither.
 			file, err := os.OpenFile(filepath.Join(m.folder, name), os.O_WRONLY, 0)
 			if err != nil {
 				fault = err

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// The ports on each node's IP. The node API and Raft ports increase by portsEach on every Node.Move.
+// These are the ports that each node uses on its own IP address. Every call to Node.Move adds portsEach to the ports of the node API
+// and of Raft.
 const (
 	publicPort = 20000 + iota
 	httpPort
@@ -193,7 +194,7 @@ func (n *Node) SetClock(off time.Duration) error {
 	return errors.Join(os.WriteFile(temporary, []byte(off.String()), 0o644), os.Rename(temporary, n.clockFile()))
 }
 
-// noteClocks sets startedAhead if several recently started nodes have a clock that is ahead.
+// noteClocks sets the field startedAhead if several nodes have started recently and have clocks that are ahead of real time.
 func (c *Cluster) noteClocks() {
 	count := 0
 	for _, n := range c.Nodes {

@@ -53,7 +53,7 @@ func madeOldData(t *testing.T, name string, prepare func(*testing.T, string, str
 		id, _, _ := strings.Cut(strings.TrimPrefix(r, "range "), ":")
 		s.run(t, "ranges", "split", id, "-wait")
 	}
-	// Add these segments without workers, so that only the jobs in leaveJobs compact them.
+	// Run no compaction workers while these segments are added, so that the segments are left for leaveJobs to compact.
 	s.add(t, oldSegments, -1)
 	until := time.Now().UnixMilli()
 	leaveJobs(t, conn)

@@ -22,7 +22,8 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// oldData holds data directories of the first release, and that release's responses for them. See the README there.
+// oldData holds data directories written by the first release, and the responses that this release gave when it served them. See the
+// README there.
 const oldData = "testdata/9f6c8a2"
 
 // site is a metastore with its own data directories: either a single server, or nodes and a router.
@@ -222,7 +223,8 @@ func TestOldBackup(t *testing.T) {
 	wantSameData(t, data, dataOf(t, s.restart(t, binary(t)), until))
 }
 
-// firstNinthFormat is the lowest on-disk format version that a data directory has once the cluster uses data format 9.
+// firstNinthFormat is the lowest version of a data directory's on-disk layout once the cluster has activated data format 9. The layout
+// versions and the cluster's data formats are numbered separately.
 const firstNinthFormat = 35
 
 // restoredSite restores the newest backup in a directory into a new server, without starting it.

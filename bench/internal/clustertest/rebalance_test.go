@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// operator returns a function that runs a skerry command against the cluster. That function checks the exit code, matches the output
-// against the regular expression in its last argument, and returns the last submatch.
+// operator returns a function that runs a skerry command against the cluster. That function takes the command line, the expected exit
+// code, and a regular expression that the output must match. It returns the last submatch.
 func operator(t *testing.T, binary, address string) func(command string, code int, says string) string {
 	return func(command string, code int, says string) string {
 		t.Helper()
@@ -42,8 +42,8 @@ func TestRebalance(t *testing.T) {
 	skerry("groups create -wait", 0, "new: group 3")
 	soon(t, "the new group to have a leader", func() bool { return skerry("rebalance plan", 0, `(?s)^(?:.*(-plan))?`) != "" })
 
-	// All data is in segments, so only stream groups hold any. A single node would get just one stream group, so ask for two
-	// explicitly.
+	// All data is in segments, so only the groups that own streams hold data. By default a single node gets just one such group, so
+	// ask for two.
 	old := skerry("rebalance plan -streams.groups 2", 0, `of size from 2.00 to 1\.0(?s:.*)start -plan (\w+)`)
 	skerry("ranges split 1 -wait", 0, "done")
 	skerry("rebalance start -plan "+old, 1, "out of date: ranges were split")

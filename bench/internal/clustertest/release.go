@@ -31,7 +31,7 @@ const FifthFormat = "574400e9bc8a60d97bda201c6097ffe3a4931653"
 // SixthFormat is the last commit of data format 6.
 const SixthFormat = "6d5dc30b26312581f6443a9bfa1ebd6bd5e0a1f2"
 
-// FixedGroups is the last commit at which the number of groups did not follow the number of nodes. It has data format 7.
+// FixedGroups is the last commit before the number of groups began to adapt to the number of nodes. It uses data format 7.
 const FixedGroups = "5bc69330e65ddcad49584c9814bbc9575ae664df"
 
 // releases lists the old commits that tests run alongside the current build.

@@ -145,7 +145,7 @@ func TestRollingUpgrade(t *testing.T) {
 		must(t, c.Router.Terminate(stopTimeout))
 		c.Router.Path = today
 		must(t, c.Router.Start())
-		// -force is needed because the cluster still remembers the old process that has just exited.
+		// -force is needed because the cluster still remembers the router of the old release, which has only just exited.
 		if output, err := finalize("-force"); err != nil || format() != clusterv1.MaxFormat {
 			t.Errorf("format %d is active after the upgrade, want %d: %v: %s", format(), clusterv1.MaxFormat, err, output)
 		}

@@ -10,8 +10,8 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// A cluster that an earlier release created is upgraded, grows from three nodes to six, and shrinks again. The groups and stream
-// replicas must follow the number of nodes. Clients add and query throughout, and no data may be lost.
+// A cluster is created by an earlier release. It is then upgraded, grows from three nodes to six, and shrinks again. The numbers of
+// groups and of stream replicas must adapt to the number of nodes. Clients add and query throughout, and no data may be lost.
 func TestScaleOutAndIn(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds and runs processes")
@@ -19,7 +19,7 @@ func TestScaleOutAndIn(t *testing.T) {
 	today := binary(t)
 	c := startCluster(t, ClusterOptions{Binary: released(t, FixedGroups), Spares: 3, Groups: 4})
 	skerry, spares := operator(t, today, c.Nodes[0].Public()), c.Nodes[3:]
-	// The plan omits a group that is electing a leader, so repeat the command until the plan is complete.
+	// A rebalance plan omits any group that is electing a leader, so repeat the command until the plan includes all groups.
 	rebalance := func(preview string) {
 		t.Helper()
 		soon(t, "a plan with "+preview, func() bool { return regexp.MustCompile(preview).MatchString(skerry("rebalance plan", 0, `(?s).*`)) })
@@ -51,8 +51,8 @@ func TestScaleOutAndIn(t *testing.T) {
 			}
 			return false
 		})
-		// The clients put load on only a few of the shards. This setting makes the cluster spread replicas by count instead
-		// of by load.
+		// The clients put load on only a few of the shards. With automatic rebalancing off, the cluster evens out the number of
+		// replicas on each node, instead of their load.
 		skerry("settings set rebalance=off", 0, "")
 		rebalance(`to be created: groups 6, 7, 8, 9\s+groups with streams: from 1 to 2`)
 		wantLayout(t, c, 6, 8, 2)
@@ -77,8 +77,8 @@ func TestScaleOutAndIn(t *testing.T) {
 	must(t, c.AwaitConverged(ctx, time.Minute), c.CheckStores(ctx))
 }
 
-// wantLayout requires the given numbers of nodes, data groups and stream groups. Each node must have one stream replica
-// and about four data replicas.
+// wantLayout requires the given numbers of nodes, data groups and stream groups. Each node must have one replica of a stream group,
+// and about four replicas of data groups.
 func wantLayout(t *testing.T, c *Cluster, nodes, groups, streamGroups int) {
 	t.Helper()
 	state, err := c.State(t.Context())

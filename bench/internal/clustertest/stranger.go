@@ -14,8 +14,8 @@ const (
 	strangerHTTPPort
 )
 
-// Stranger is a node of another cluster, with the same groups and ranges, that listens on a stopped node's internal addresses. This
-// simulates a pod that gets a reused IP. It does not take over the node's client address.
+// Stranger is a node of another cluster that listens on the internal addresses of a stopped node. Both clusters have the same groups
+// and ranges. This simulates a pod that gets a reused IP. A Stranger does not listen on the stopped node's client address.
 type Stranger struct {
 	Process *Process
 	// Public is the address at which the stranger serves the clients of its own cluster.

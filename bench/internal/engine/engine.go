@@ -17,9 +17,10 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/boltrows"
 )
 
-// The names of the engines. The "-sync" variants sync to disk after each entry. The other variants rely on a Raft log for durability,
-// as a metastore does. For bbolt that means NoSync, NoGrowSync, NoFreelistSync and the hash-map free list. They differ in what a
-// machine crash does if there is no log: it leaves Pebble in an older but consistent state, and may corrupt an unsynced bbolt file.
+// These are the names of the engines. The "-sync" variants sync to disk after each entry. The other variants rely on a Raft log for
+// durability, as a metastore does. For bbolt that means NoSync, NoGrowSync, NoFreelistSync and the hash-map free list. Without a Raft
+// log, the two unsynced engines are not equally safe: a machine crash leaves Pebble in an older but consistent state, but may corrupt
+// a bbolt file.
 const (
 	Pebble     = "pebble"
 	Bbolt      = "bbolt"

@@ -26,7 +26,7 @@ type Entry struct {
 	Err     error
 }
 
-// NewFeed generates entries that add the blocks [first, limit) in order. The parameter each is the number of blocks per entry.
+// NewFeed generates entries that add the blocks [first, limit) in order, with the given number of blocks in each entry.
 func NewFeed(ctx context.Context, g *generate.Generator, first, limit, each uint64) *Feed {
 	ctx, stop := context.WithCancel(ctx)
 	f := &Feed{Entries: make(chan Entry, feedAhead), stop: stop, done: make(chan struct{})}

@@ -86,7 +86,7 @@ func (c rowCounts) String() string {
 type countingStore struct {
 	rowstore.Store
 	all [counted]int
-	// counts is nil while allocations are measured, because finding the caller's package allocates.
+	// counts is nil while heap allocations are being measured. Counting a row operation looks up the calling package, which allocates.
 	counts rowCounts
 }
 
@@ -370,7 +370,8 @@ func costOfBlocks(t *testing.T, format uint32, tenants int) blockCost {
 	waiting := map[key][]*metastorev1.BlockMeta{}
 	var sum blockCost
 	blocks := 0.0
-	// Always add one segment more than has been compacted, so that the index shard is never empty, as in a steady stream of segments.
+	// Add one extra segment first, so that there is always an uncompacted segment. The index shard is then never empty, as is the case
+	// when segments arrive steadily.
 	j.apply(raftlogv1.Kind_KIND_ADD_BLOCK, clusterv1.Keyspace_KEYSPACE_STREAM, g.Block(0))
 	for job := range uint64(40) {
 		var segments []*metastorev1.BlockMeta

@@ -31,7 +31,8 @@ type names struct {
 	usage  string
 	// idle is the memory.stat key for the inactive page cache of the group and its descendants. The kernel reclaims these pages first.
 	idle string
-	// above is the memory.stat key for the lowest limit of the group and its ancestors. It is empty if the version has no such key.
+	// above is the memory.stat key for the lowest limit among the group and its ancestors. It is empty if this cgroup version has no
+	// such key.
 	above string
 }
 
@@ -157,7 +158,7 @@ func machine(files fs.FS) int64 {
 			}
 		}
 	}
-	return math.MaxInt64 >> 12 // unknown: use a huge value that is still below version 1's value for "no limit"
+	return math.MaxInt64 >> 12 // the total is unknown: return a huge value, but less than what cgroup v1 reports for "no limit"
 }
 
 // number reads a file that holds an integer. It returns -1 for any other content, such as "max".

@@ -23,12 +23,12 @@ const (
 // Quota limits the CPU usage of one process, in a control group of its own.
 type Quota struct {
 	pid int
-	// folder is the group that was created for the process, and origin is its previous group.
+	// These are the directories of two control groups: the one that was created for the process, and the one that it was in before.
 	folder, origin string
 }
 
-// NewQuota moves a process into a new control group that lets it use this many CPUs. root is the root of the file system, which is "/"
-// except in tests. The caller must call Close.
+// NewQuota moves a process into a new control group that limits it to the given number of CPUs. The first argument is the root of the
+// file system, which is "/" except in tests. The caller must call Close.
 func NewQuota(root string, pid int, cpus float64) (*Quota, error) {
 	q, err := newQuota(root, pid, cpus)
 	if err != nil {
@@ -70,8 +70,8 @@ func newQuota(root string, pid int, cpus float64) (*Quota, error) {
 
 func (g group) isVersion1() bool { return g.names.usage == version1.usage }
 
-// cpuParent returns the nearest version 2 group that enables the cpu controller for its children, or "" if there is none. This is
-// rarely the process's own group, because only the root group may both contain processes and enable controllers.
+// cpuParent returns the nearest cgroup v2 group that enables the cpu controller for its children, or "" if there is none. The result
+// is rarely the process's own group, because a group that contains processes cannot enable controllers, unless it is the root group.
 func cpuParent(files fs.FS, g group) string {
 	for folder := g.folder; ; folder = path.Dir(folder) {
 		enabled := strings.Join(lines(files, path.Join(folder, "cgroup.subtree_control")), " ")

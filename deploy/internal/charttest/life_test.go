@@ -46,7 +46,8 @@ func (m machine) host(pod int) string { return m.hosts() + strconv.Itoa(pod) }
 // hosts returns the common prefix of all pods' IP addresses.
 func (m machine) hosts() string { return fmt.Sprintf("127.62.%d.1", os.Getpid()%256) }
 
-// marker returns the path of the pod's -rejoin-unless file, which exists only for the life of the pod.
+// marker returns the path of the file that the pod's -rejoin-unless flag names. The file survives a container restart, but not the
+// replacement of the pod.
 func (m machine) marker(pod int) string { return filepath.Join(m.dir, fmt.Sprint("served-", pod)) }
 
 // command returns a container's command, with host names, volumes and variables substituted as Kubernetes would.
@@ -111,8 +112,9 @@ func TestSettings(t *testing.T) {
 	}
 }
 
-// A release with TLS and roles is installed after a failed first attempt, shrinks from 5 nodes to 3, and grows again onto a retained
-// volume. Each job must be safe to run again. The test in ../e2e does this and more on a real Kubernetes.
+// A Helm release with TLS and roles is installed after a failed first attempt. It shrinks from 5 nodes to 3, and then grows again,
+// reusing the volume of a removed node. Each of the chart's jobs must be safe to run again. The test in ../e2e does this and more on a
+// real Kubernetes.
 //
 // This test covers two invariants in helm/DESIGN.md: "Broken pods first" and "Whole or nothing".
 func TestLife(t *testing.T) {
@@ -138,7 +140,7 @@ func TestLife(t *testing.T) {
 		}
 	}
 
-	// The stateful set has updated only its last pod, which cannot become ready alone.
+	// The stateful set has replaced only its last pod with the new revision. That pod cannot become ready without the others.
 	api := m.serveAPI(ctx, t, container.ReadinessProbe, 0, 1, 2, 3)
 	start(4)
 	setup := m.startJob(ctx, t, r, "setup", api.env...)

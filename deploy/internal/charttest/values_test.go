@@ -78,7 +78,8 @@ func TestExtendedValues(t *testing.T) {
 	}
 }
 
-// kubectl apply cannot change a job, so a job that differs must have another name. A failed job keeps its pod.
+// kubectl apply cannot modify an existing job, so the job's name must change whenever its content does. Also, a failed job must keep
+// its pod.
 func TestJobsCanBeAppliedAgain(t *testing.T) {
 	first, again, next := skerry(t, "", nil), skerry(t, "", nil), skerry(t, "image: {tag: v2}", nil)
 	for _, name := range []string{"setup", "decommission"} {

@@ -42,7 +42,7 @@ func TestHelm(t *testing.T) {
 		n.awaitSetup()
 		n.awaitWhole(3)
 	})
-	// Keep the annotation, so that the pods do not restart.
+	// Pass the same pod annotation as in the previous upgrade, so that scaling does not restart the pods.
 	replicas := func(count int) []string {
 		return []string{"--set", fmt.Sprint("podAnnotations.revision=mended,replicas=", count)}
 	}
@@ -146,12 +146,12 @@ func TestTemplate(t *testing.T) {
 		sync(3, changed...)
 	})
 	l.step("3 to 5", func() { sync(5, changed...) })
-	// The pods get their stop signal while the job is only starting to remove their nodes.
+	// Without Helm's hooks, the surplus pods are told to stop when the decommission job has only just begun to remove their nodes.
 	l.step("5 to 3", func() { sync(3, changed...) })
 	l.check()
 }
 
-// pods returns a field of each node's pod.
+// pods returns the value of the given field for each Skerry node's pod.
 func (n *namespace) pods(field string) string {
 	return n.kubectl("get", "pods", "-l", "app.kubernetes.io/component=node", "-o", "jsonpath={.items[*]."+field+"}")
 }

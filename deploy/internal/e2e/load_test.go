@@ -15,7 +15,7 @@ type load struct {
 	running sync.WaitGroup
 
 	mu sync.Mutex
-	// runs is the number of the latest run, whose result file records which blocks are stored.
+	// runs is the sequence number of the latest skerry bench write run. That run's result file records which blocks are stored.
 	runs, added int
 	faults      []error
 }
@@ -74,7 +74,7 @@ func (l *load) step(name string, work func()) {
 	l.faults = nil
 }
 
-// awaitRun waits until a run that started after this call has finished.
+// awaitRun waits until one more run of skerry bench write has both started and finished.
 func (l *load) awaitRun() {
 	runs := func() int {
 		l.mu.Lock()

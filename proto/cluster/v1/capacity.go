@@ -21,9 +21,9 @@ type Capacity struct {
 	Nodes int
 	// Groups is the number of data groups that gives each node about four replicas.
 	Groups int
-	// StreamGroups is the number of groups that can hold streams such that no node has replicas of two of these groups.
+	// StreamGroups is the recommended number of groups that own streams. It is chosen so that no node needs replicas of two such groups.
 	StreamGroups int
-	// SmallZones are the zones that have so few nodes that they reduce StreamGroups.
+	// SmallZones lists the zones whose small number of nodes keeps StreamGroups lower than it could otherwise be.
 	SmallZones []string
 }
 
@@ -69,7 +69,8 @@ type zoneSpread struct {
 	// sizes holds the number of nodes of each zone.
 	sizes    []int
 	replicas int
-	// perZone is the largest number of the group's replicas in one zone. Every other zone with enough nodes has perZone or perZone-1.
+	// perZone is the largest number of the group's replicas in one zone. Every other zone has that many replicas or one fewer, if it
+	// has enough nodes.
 	perZone int
 }
 

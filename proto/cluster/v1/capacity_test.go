@@ -10,7 +10,7 @@ import (
 
 func TestCapacityOf(t *testing.T) {
 	for _, test := range []struct {
-		// A letter is a node in that zone, and a dot is a node without a zone.
+		// nodes has one character for each node: a letter that names the node's zone, or a dot for a node without a zone.
 		nodes                string
 		factor               int
 		groups, streamGroups int

@@ -38,8 +38,8 @@ func CheckDirectory(source *RangeMap) error {
 	return nil
 }
 
-// CheckRangeIDs checks that a map is valid and that its range ids are unique. A router's map may fail this check, because it can hold
-// several parts of one range while it learns of a split.
+// CheckRangeIDs checks that a map is valid and that its range ids are unique. A router's map may fail this check while the router has
+// learned only a part of a split, because several entries of its map can then have the same range id.
 func CheckRangeIDs(source *RangeMap) error {
 	if _, err := NewMap(source); err != nil {
 		return err

@@ -1,7 +1,7 @@
 package clusterv1
 
-// Feature is a behaviour that a cluster enables only from a certain data format on, because older releases do not support it. Its
-// value is that data format.
+// Feature is a behaviour that older releases do not support, so a cluster enables it only once a certain data format is active. The
+// value of a Feature is the number of that data format.
 type Feature uint32
 
 // This table assigns every feature to its data format. The state machine's behaviour depends on it, so a released row must never change.
@@ -19,10 +19,11 @@ const (
 	FeatureRetentionApprovals Feature = SecondFormat
 	// FeatureRemoveBlocks: an operator can remove blocks, with their objects.
 	FeatureRemoveBlocks Feature = SecondFormat
-	// FeatureYieldingTombstones: an imported tombstone does not take effect for blocks that are being transferred.
+	// FeatureYieldingTombstones: when a tombstone is imported, it has no effect on blocks that are being transferred between groups.
 	FeatureYieldingTombstones Feature = SecondFormat
 
-	// FeaturePackedTransfers: compacted blocks are stored inside their transfers, instead of in the stream's index.
+	// FeaturePackedTransfers: a compacted block that waits for its transfer to a tenant's group is stored inside the transfer record,
+	// instead of in the index of the stream's group.
 	FeaturePackedTransfers Feature = ThirdFormat
 
 	// FeatureMoves: ranges move between groups, and groups can be removed.
@@ -40,7 +41,7 @@ const (
 	FeatureComparisons Feature = SixthFormat
 	// FeatureForgetBlocks: blocks can be removed from the index without deleting their objects.
 	FeatureForgetBlocks Feature = SixthFormat
-	// FeatureStrayHandover: a group forwards tombstones that lie outside its ranges to the groups that own them.
+	// FeatureStrayHandover: if a group holds a tombstone that lies outside its own ranges, it forwards the tombstone to the owning group.
 	FeatureStrayHandover Feature = SixthFormat
 
 	// FeatureJournal: the Raft log has a journal.
@@ -56,10 +57,10 @@ const (
 	// use.
 	FeatureStandingApprovals Feature = EighthFormat
 
-	// FeatureUnindexedBlocks: the level-1 blocks that a tenant's group accepts from transfers are not indexed. They are only listed,
-	// in one row for each tenant and shard.
+	// FeatureUnindexedBlocks: a tenant's group does not index the level-1 blocks that are transferred to it. It only lists them, in
+	// one row for each tenant and shard.
 	FeatureUnindexedBlocks Feature = NinthFormat
-	// FeatureBundledTransfers: an outbox stores the transfers of a job together.
+	// FeatureBundledTransfers: the transfers that result from one compaction job are stored together in the stream's outbox.
 	FeatureBundledTransfers Feature = NinthFormat
 	// FeatureJobSize: the size of the compaction jobs that merge segments is a cluster setting.
 	FeatureJobSize Feature = NinthFormat

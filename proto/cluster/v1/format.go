@@ -3,11 +3,11 @@ package clusterv1
 // FirstFormat is the first data format. A stored format number of 0 also means this format.
 const FirstFormat = 1
 
-// SecondFormat adds calls that carry the ids of the intended cluster and node, the record of the bucket takeover, and retention
-// approvals.
+// SecondFormat adds three things: calls carry the ids of the intended cluster and node, the directory records when the cluster took
+// over its bucket, and large removals by retention need an approval.
 const SecondFormat = 2
 
-// ThirdFormat stores compacted blocks inside their transfers.
+// ThirdFormat stores compacted blocks inside the transfer records that carry them to their tenants' groups.
 const ThirdFormat = 3
 
 // FourthFormat adds moves of ranges between groups.
@@ -25,7 +25,8 @@ const SeventhFormat = 7
 // EighthFormat records which clusters a cluster supersedes, and makes groups remember the ids of compacted blocks for a day.
 const EighthFormat = 8
 
-// NinthFormat leaves short-lived blocks unindexed, and stores the transfers of a job together. New clusters of this release use it.
+// NinthFormat does not index short-lived blocks, and stores all transfers that result from one compaction job together. New clusters
+// of this release use this format.
 const NinthFormat = 9
 
 // MinFormat and MaxFormat are the oldest and newest data format (Cluster.active_version) that this build supports. A release that

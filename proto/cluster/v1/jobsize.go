@@ -5,13 +5,13 @@ import (
 	"fmt"
 )
 
-// Bounds and defaults of the settings that limit a compaction job of segments.
+// These are the bounds and defaults of the settings job-segments and job-bytes, which limit the size of a job that compacts segments.
 const (
-	// MinJobSegments is also the default, and the number that Pyroscope's metastore uses.
+	// MinJobSegments is both the minimum and the default number of segments in a job. Pyroscope's metastore uses the same number.
 	MinJobSegments = 20
 	MaxJobSegments = 120
 	MinJobBytes    = 1 << 20
-	// DefaultJobBytes applies only if job-segments is set above its default.
+	// DefaultJobBytes is the default of job-bytes if job-segments is set above its own default. Otherwise the default is no limit.
 	DefaultJobBytes = 512 << 20
 )
 

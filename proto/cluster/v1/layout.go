@@ -20,15 +20,15 @@ type InitialLayout struct {
 	Peers []*Node
 	// Groups is the number of data groups, at least 1.
 	Groups int
-	// StreamGroups is the number of groups that share the STREAM keyspace, from 1 to Groups. Fewer are better, because every query
-	// reads all of them.
+	// StreamGroups is the number of groups that share the STREAM keyspace, from 1 to Groups. A low number is better, because every
+	// query reads from all of these groups.
 	StreamGroups int
 	// CreatedAt is in Unix nanoseconds.
 	CreatedAt int64
 }
 
-// NewRangeMap returns the map of a new cluster. It divides the TENANT keyspace equally among all groups, and the STREAM keyspace among
-// the first StreamGroups. The cluster starts with the newest data format that this build and all nodes support.
+// NewRangeMap returns the map of a new cluster. It divides the TENANT keyspace equally among all data groups, and the STREAM keyspace
+// among the first layout.StreamGroups of them. The cluster starts with the newest data format that this build and all nodes support.
 func NewRangeMap(layout InitialLayout) (*RangeMap, error) {
 	if layout.Groups < 1 || layout.StreamGroups < 1 || layout.StreamGroups > layout.Groups {
 		return nil, fmt.Errorf("cannot create %d data groups with %d stream groups among them: want 1 <= stream groups <= data groups",
@@ -77,7 +77,7 @@ func divide(cluster *Cluster, keyspace Keyspace, parts int) []*Range {
 	for i := range parts {
 		hi := uint64(0)
 		if i+1 < parts {
-			// 2^64 * (i+1) / parts
+			// The range ends at 2^64 * (i+1) / parts.
 			hi, _ = bits.Div64(uint64(i+1), 0, uint64(parts))
 		}
 		ranges = append(ranges, &Range{

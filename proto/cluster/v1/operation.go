@@ -1,6 +1,7 @@
 package clusterv1
 
-// Placed returns the ranges that have replaced the operation's original ranges, or nil if the originals are still in place.
+// Placed returns the ranges that the operation has put into the range map in place of its original ranges. It returns nil if the map
+// still has the original ranges.
 func (o *Operation) Placed() []*Range {
 	switch o.GetState() {
 	case Operation_STATE_DONE, Operation_STATE_MOVED:

@@ -26,7 +26,7 @@ func TenantSpan(tenant string) (lo, hi uint64) {
 	return lo, lo + tenantSpanSize
 }
 
-// TenantStart returns the first point of the tenant that a point belongs to.
+// TenantStart returns the start of the tenant's span of hash positions (see TenantSpan) that contains the given point.
 func TenantStart(point uint64) uint64 { return point &^ (tenantSpanSize - 1) }
 
 // StreamPoint is the position of a data shard's segments in the STREAM keyspace.
@@ -81,5 +81,6 @@ func spanContains(lo, hi, point uint64) bool {
 	return lo <= point && point <= lastPoint(hi)
 }
 
-// lastPoint returns the last point before an exclusive end. An end of 0 means the end of the space, and wraps around to the highest point.
+// lastPoint converts the exclusive end of a span to the last point inside the span. An end of 0 stands for the end of the hash space;
+// the subtraction then wraps around to the highest point.
 func lastPoint(hi uint64) uint64 { return hi - 1 }

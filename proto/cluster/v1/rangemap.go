@@ -120,8 +120,7 @@ func (m *Map) Lookup(keyspace Keyspace, point uint64) *Range {
 	return ranges[i-1]
 }
 
-// Cover splits the span [lo, hi) into pieces of one range each; a hi of 0
-// stands for the end of the space.
+// Cover splits the span [lo, hi) at range boundaries, so that each piece lies in one range. A hi of 0 means the end of the hash space.
 func (m *Map) Cover(keyspace Keyspace, lo, hi uint64) []Piece {
 	last := lastPoint(hi)
 	var pieces []Piece

@@ -25,8 +25,8 @@ func (r *Rebalance) Open() bool {
 
 const rebalanceMark = "rebal"
 
-// RebalanceRequestID returns the request id for an operation that a rebalance starts. It is unique because it includes the id of the
-// range that the operation replaces. When a rebalance creates a group, the group id takes the place of the range id.
+// RebalanceRequestID returns the request id for an operation that a rebalance starts. The request id is unique because it includes the
+// id of the range that the operation replaces. For an operation that creates a group, pass the group id as the range id.
 func RebalanceRequestID(rebalance uint32, rangeID uint64) []byte {
 	return append(binary.BigEndian.AppendUint32([]byte(rebalanceMark), rebalance), binary.BigEndian.AppendUint64(nil, rangeID)[1:]...)
 }

@@ -22,8 +22,8 @@ func (n *Node) Gone() bool {
 	return n.GetState() == NodeState_NODE_STATE_LOST || n.GetState() == NodeState_NODE_STATE_REMOVED
 }
 
-// Newer takes two records of one node, and returns the one from the node's more recent start, which has the current addresses. On a
-// tie it returns the first record. Either record may be nil.
+// Newer takes two records of the same node. It returns the record from the node's more recent start, because that record has the
+// current addresses. On a tie it returns the first record. Either record may be nil.
 func Newer(a, b *Node) *Node {
 	if a == nil || b != nil && b.GetBoots() > a.GetBoots() {
 		return b
@@ -98,7 +98,8 @@ func (s *Settings) RepairAfterOrDefault() time.Duration {
 	return defaultRepairAfter
 }
 
-// Replaced returns the nodes that the given node has replaced, and that have neither come back nor been removed.
+// Replaced returns the nodes whose address the given node took over when it started with an empty data directory. It omits nodes that
+// have since come back or been removed.
 func (m *RangeMap) Replaced(by *Node) (away []*ReplacedNode) {
 	for _, replaced := range by.GetReplaces() {
 		for _, node := range m.GetNodes() {

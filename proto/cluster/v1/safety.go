@@ -70,20 +70,22 @@ func (r *Restoration) Loading() bool { return r.GetState() == Restoration_STATE_
 // Open reports whether a restore is unfinished. A restore finishes when the index has caught up with the bucket.
 func (r *Restoration) Open() bool { return r.Loading() || r.GetState() == Restoration_STATE_LOADED }
 
-// MayBeCopy reports whether this cluster was restored from a backup of another cluster that may still be in use. The original counts
-// as possibly in use until this cluster supersedes it or has caught up with the bucket.
+// MayBeCopy reports whether this cluster was restored from the backup of another cluster, and that other cluster may still be running.
+// The other cluster is assumed to be running until this cluster has superseded it, or until this cluster's index has caught up with
+// the bucket.
 func (c *Cluster) MayBeCopy() bool {
 	r := c.GetRestoration()
 	return r.Open() && r.GetClusterId() != c.GetClusterId() && !c.Supersedes(r.GetClusterId())
 }
 
-// Differing returns the differences from the last comparison, omitting replicas that the group no longer has.
+// Differing returns the differences that the last comparison of the group's replicas found. It omits replicas that have left the group.
 func (g *Group) Differing() []*Difference {
 	return slices.DeleteFunc(slices.Clone(g.GetComparison().GetDifferences()), func(d *Difference) bool { return g.Replica(d.GetReplicaId()) == nil })
 }
 
-// Repairs reports whether the differing replicas will be replaced automatically. That requires that a majority of the replicas agree
-// with each other. Replicas are not replaced a second time if a replacement has just failed to remove the difference.
+// Repairs reports whether the replicas that this comparison found to differ will be replaced automatically. That requires that a
+// majority of the replicas agree with each other. There is no repair if the previous comparison already caused a replacement, because
+// that replacement has evidently not removed the difference.
 func (c *Comparison) Repairs() bool { return c.GetMajority() && len(c.GetReplaced()) == 0 }
 
 // DescribeDifferences formats the nodes and tables that differ, for messages.

@@ -6,8 +6,8 @@ import "slices"
 const MaxPredecessors = 32
 
 // Supersede records that this cluster, which is about to be created, replaces an old cluster and all predecessors of the old cluster.
-// Nodes and routers of the replaced clusters stop when they contact this one. Supersede returns false if the data format cannot record
-// this.
+// Nodes and routers of the replaced clusters stop when they contact the new cluster. Supersede returns false if the new cluster's data
+// format is too old to record predecessors.
 func (c *Cluster) Supersede(old *Cluster) bool {
 	if !c.Supports(FeatureSuccession) {
 		return false

@@ -4,10 +4,10 @@ package apart
 import "google.golang.org/protobuf/encoding/protowire"
 
 // Decode decodes a message in which one field, given by its number, has a custom decoder. It passes each occurrence of that field to
-// the function take, and decodes all other fields into the message. It returns false on any error. The caller then falls back to
+// the callback, and decodes all other fields into the message. It returns false on any error. The caller then falls back to
 // UnmarshalVT, which produces the error message.
 func Decode(data []byte, message interface{ UnmarshalVT([]byte) error }, apart protowire.Number, take func([]byte) bool) bool {
-	// Each run of consecutive fields that need no custom decoder is collected, and then decoded in one call.
+	// Consecutive fields that need no custom decoder are collected here, and then decoded together in one call.
 	others := data[:0]
 	for len(data) > 0 {
 		number, kind, size := protowire.ConsumeField(data)

@@ -2,26 +2,27 @@ package metastorev1
 
 import "sync"
 
-// DecodeBlock is like UnmarshalVT into a new block, but makes a tenth of the allocations. It allocates once for all datasets, once for
-// all lists of a kind, and once for all strings. Keeping one of the strings therefore keeps the whole encoded block in memory, so
-// clone any string that outlives the block.
+// DecodeBlock is like UnmarshalVT into a new block, but makes a tenth of the allocations. It makes one allocation for all datasets,
+// one for all lists of the same type, and one for all strings. A reference to any of the strings therefore keeps the whole encoded
+// block in memory, so clone any string that outlives the block.
 func DecodeBlock(data []byte) (*BlockMeta, error) {
 	d := &blockMemory{whole: string(data)}
 	return d.decode(data)
 }
 
-// EncodedBlock wraps encoded metadata in a message that encodes back to the same bytes, and keeps a reference to data. The message's
-// fields are not set. Use it to forward a block inside another message without decoding it.
+// EncodedBlock wraps encoded block metadata in a BlockMeta without decoding or copying it. The fields of the result are not set, but
+// encoding the result gives the original bytes. Use it to forward a block inside another message.
 func EncodedBlock(data []byte) *BlockMeta { return &BlockMeta{unknownFields: data} }
 
 // BlockDecoder decodes blocks into reused memory. A block from Decode is valid only until the next call, but its strings may be kept.
 // The decoder retains at most a few MiB between calls, and is not safe for concurrent use.
 type BlockDecoder struct {
 	memory blockMemory
-	// Seal, if set, makes DecodeMore leave the datasets of most level-1 blocks undecoded. Such a sealed block is valid, and encoding
-	// it gives the complete block, but only its scalar fields and its tenant can be read. Use the method Whole to decode the rest.
+	// Seal, if set, makes DecodeMore leave the datasets of most level-1 blocks undecoded. Such a block is called sealed. It has been
+	// validated, and encoding it gives the complete block, but only its scalar fields and its tenant can be read. Use the method Whole
+	// to decode the rest.
 	Seal bool
-	// borrowed and sources track the blocks from DecodeMore until Release.
+	// These fields track the blocks that DecodeMore has returned, until Release is called.
 	borrowed []*blockMemory
 	sources  map[*BlockMeta]source
 }
@@ -40,7 +41,7 @@ func (d *BlockDecoder) Decode(data []byte) (*BlockMeta, error) {
 	return d.memory.decode(data)
 }
 
-// DecodeMore is like Decode, for blocks that are needed at the same time. They stay valid until Release.
+// DecodeMore is like Decode, but does not invalidate the blocks from earlier DecodeMore calls. They all stay valid until Release.
 func (d *BlockDecoder) DecodeMore(data []byte) (block *BlockMeta, err error) {
 	var memory *blockMemory
 	if len(data) > reusedBytes {
@@ -73,7 +74,8 @@ func (d *BlockDecoder) Encode(block *BlockMeta) ([]byte, error) {
 	return block.MarshalVT()
 }
 
-// Whole returns a block with all its fields. That is the block itself, unless DecodeMore has sealed it.
+// Whole returns the block with all its fields decoded. It returns the given block itself, unless DecodeMore left a part of that block
+// undecoded (see Seal).
 func (d *BlockDecoder) Whole(block *BlockMeta) (*BlockMeta, error) {
 	from := d.sources[block]
 	if !from.sealed {
@@ -121,7 +123,7 @@ func (d *blockMemory) decode(data []byte) (*BlockMeta, error) {
 	return block, block.UnmarshalVT(data)
 }
 
-// room returns an empty slice with capacity for n elements, reusing list if it is large enough.
+// room returns an empty slice with capacity for n elements. It reuses the given slice if that is large enough.
 func room[T any](list []T, n int) []T {
 	if n > cap(list) {
 		return make([]T, 0, n)
@@ -184,7 +186,7 @@ func (d *blockMemory) fill(data []byte) bool {
 	return true
 }
 
-// setNumber sets the numeric field of a tag. It reports false if there is no such field.
+// setNumber sets the numeric field that a protobuf tag identifies. It reports false if there is no such field.
 func (b *BlockMeta) setNumber(tag byte, number uint64) bool {
 	switch tag {
 	case 1<<3 | wireVarint:
@@ -341,8 +343,8 @@ type fieldReader struct {
 	at     int
 	failed bool
 
-	// These describe the current field. The value of a varint field is in number. The value of a length-delimited field is
-	// data[from:at].
+	// These fields describe the protobuf field that was read last. If it is a varint, its value is r.number. If it is
+	// length-delimited, its value is r.data[r.from:r.at].
 	tag    byte
 	number uint64
 	from   int
@@ -350,7 +352,8 @@ type fieldReader struct {
 
 func (r *fieldReader) bytes() []byte { return r.data[r.from:r.at] }
 
-// next advances to the next field. It returns false at the end, and also sets failed if the field is malformed or unsupported.
+// next advances to the next field. It returns false at the end of the data. For a malformed or unsupported field, it returns false and
+// sets r.failed.
 func (r *fieldReader) next() bool {
 	data, at := r.data, r.at
 	if at+1 >= len(data) {

@@ -2,7 +2,7 @@ package metastorev1
 
 import "github.com/skerrydb/skerry/proto/internal/apart"
 
-// These field numbers form the path from a poll request to its blocks.
+// These are the numbers of the nested protobuf fields that lead from a poll request down to its blocks.
 const (
 	pollUpdates  = 1
 	updateResult = 4

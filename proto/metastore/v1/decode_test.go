@@ -35,11 +35,11 @@ func FuzzDecodeBlock(f *testing.F) {
 	add(number(1, 1<<40), number(3, 1<<63), number(3, 7), text(2, 'a'), text(2, 'b'))
 	add(text(11), text(11, 'x'), text(11, 0xff))
 	add(text(10), text(10, text(8, 1, 2, 3)...), text(10, text(8)...), text(10, text(5, 0x80, 1, 5)...))
-	add(text(10, append(text(8, 1), text(8, 2)...)...))                           // a list in two pieces
+	add(text(10, append(text(8, 1), text(8, 2)...)...))                           // a packed list that is split over two occurrences of its field
 	add(text(10, append(text(8, 1, 0x80), number(1, 1)...)...))                   // a packed list whose last varint is truncated
-	add(text(10, append(number(8, 1), number(5, 2)...)...))                       // not packed
-	add(text(10, append(number(7, 1), text(13, 2)...)...))                        // unknown
-	add(number(20, 1), text(12, 1), number(11, 1), number(10, 1))                 // unknown, wrong types
+	add(text(10, append(number(8, 1), number(5, 2)...)...))                       // list elements that are not packed
+	add(text(10, append(number(7, 1), text(13, 2)...)...))                        // unknown fields in a dataset
+	add(number(20, 1), text(12, 1), number(11, 1), number(10, 1))                 // unknown fields, and known fields with the wrong wire type
 	add([]byte{0x08, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f}) // a varint with more than 64 bits
 	add([]byte{0x08, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01})
 	add(text(10, text(8, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01)...))

@@ -5,8 +5,9 @@ import (
 	"unicode/utf8"
 )
 
-// A level-1 block passes through a poll, a compaction decision and a transfer, and none of them reads its datasets. So such a block is
-// validated in its encoded form, and only its header is decoded. The result is called a sealed block.
+// A new level-1 block is passed along in a worker's poll, then in a compaction decision, and then in a transfer. None of these steps
+// reads the block's datasets. So the block is validated in its encoded form, and only its header is decoded. The result is called a
+// sealed block.
 //
 // In a sealed block, the scalar fields are decoded, and so is the string table up to the last string that these fields refer to. The
 // datasets and the other strings are kept as protobuf unknown fields, so encoding the block still gives the complete block. Only
@@ -15,7 +16,7 @@ import (
 
 const (
 	sealedLevel = 1
-	// sealedBytes is the largest block that is sealed. A block of this size cannot exceed any limit of CheckLimits.
+	// sealedBytes is the maximum encoded size of a sealed block. A block of this size cannot exceed any limit of CheckLimits.
 	sealedBytes = 32 << 10
 )
 
@@ -27,8 +28,8 @@ func (d *blockMemory) seal(data []byte) bool {
 	d.block = BlockMeta{}
 	b := &d.block
 	d.table, d.rest = d.table[:0], room(d.rest, len(data))
-	// These are the number of entries in the string table so far, the largest string reference in the datasets, and the largest string
-	// reference in the block's header.
+	// In order, these variables hold: the number of string table entries seen so far, the largest string reference in the datasets,
+	// and the largest string reference in the block's header.
 	var strings, highest, header uint64
 	for at := 0; at < len(data); {
 		tag, number, content, next := strictField(data, at)
@@ -54,8 +55,8 @@ func (d *blockMemory) seal(data []byte) bool {
 		case tag == blockID:
 			b.Id = string(content)
 		case tag == blockTenant || tag == blockCreatedBy:
-			// The decoded part of the string table must include the string that this field refers to. Give up if any strings have
-			// already been left undecoded.
+			// This field refers to a string, which must be in the decoded part of the string table. That part cannot be extended once
+			// a string has been left undecoded, so give up on sealing in that case.
 			if number > header && strings > uint64(len(d.table)) {
 				return false
 			}
@@ -117,7 +118,7 @@ func highestLabel(packed []byte) (highest uint64, whole bool) {
 		if number >= 0x80 {
 			at++
 			if at == len(packed) || packed[at] >= 0x80 {
-				return 0, false // blocks with varints of three or more bytes here are not sealed
+				return 0, false // a varint of three or more bytes; such a block is decoded fully instead of sealed
 			}
 			number = number&0x7f | uint64(packed[at])<<7
 		}
@@ -130,8 +131,9 @@ func highestLabel(packed []byte) (highest uint64, whole bool) {
 	return highest, left == 0
 }
 
-// strictField reads the field at a position, and returns the position after it, or -1 on an error. Unlike fieldReader it rejects
-// varints over 64 bits, because they would be forwarded unchanged and other protobuf libraries reject them.
+// strictField reads the field at a position, and returns the position after the field, or -1 on an error. Unlike fieldReader, it
+// rejects varints of more than 64 bits. A sealed block would forward such a varint unchanged, and other protobuf libraries would then
+// reject the block.
 func strictField(data []byte, at int) (tag byte, number uint64, content []byte, next int) {
 	if at+1 >= len(data) {
 		return 0, 0, nil, -1

@@ -93,8 +93,8 @@ func validateTenants(block *BlockMeta) error {
 	return nil
 }
 
-// CheckRefs checks that all string references of a block fit a table of the given size, and that its label lists consist of complete
-// label sets.
+// CheckRefs checks that all string references of a block are valid indexes into a string table of the given length. It also checks
+// that no label list ends in the middle of a label set.
 func CheckRefs(block *BlockMeta, strings int) error {
 	if err := validateRef("tenant", block.GetTenant(), strings); err != nil {
 		return err
@@ -146,9 +146,9 @@ func validateRef(field string, ref int32, strings int) error {
 	return fmt.Errorf("%s refers to string %d of %d", field, ref, strings)
 }
 
-// CheckLimits rejects blocks that exceed a size limit. It runs before a block is proposed and never when it is applied, so the limits
-// may change between releases without making replicas diverge. ValidateBlock runs in both places, so what it accepts must never
-// change.
+// CheckLimits rejects blocks that exceed a size limit. It runs only before a block is proposed to Raft, and not when the Raft entry is
+// applied, so the limits may change between releases without making replicas diverge. In contrast, ValidateBlock also runs when the
+// entry is applied, so the set of blocks that it accepts must never change.
 func CheckLimits(block *BlockMeta) error {
 	refuse := func(what string, got, limit int) error {
 		return fmt.Errorf("%w: block %s: %s: %d, at most %d are allowed", ErrInvalidBlock, block.GetId(), what, got, limit)

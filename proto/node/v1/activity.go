@@ -5,12 +5,13 @@ import (
 	"time"
 )
 
-// LatencyBuckets is the number of buckets in which ActivityResponse counts calls. The last one also has all slower calls.
+// LatencyBuckets is the number of buckets in the latency histogram of ActivityResponse. The last bucket also counts all calls that are
+// slower than its upper bound.
 const LatencyBuckets = 36
 
 const firstLatencyBound = 100 * time.Microsecond
 
-// LatencyBound returns the upper bound of a bucket. It doubles with every second bucket.
+// LatencyBound returns the upper bound of a latency bucket. The bound doubles every two buckets.
 func LatencyBound(bucket int) time.Duration {
 	return time.Duration(float64(firstLatencyBound) * math.Exp2(float64(bucket)/2))
 }
@@ -23,7 +24,7 @@ func LatencyBucket(took time.Duration) int {
 	return min(int(math.Ceil(2*math.Log2(float64(took)/float64(firstLatencyBound)))), LatencyBuckets-1)
 }
 
-// Add adds the sizes of another part of the same tenant.
+// Add adds the sizes that were reported for another part of the same tenant's data.
 func (s *TenantSize) Add(other *TenantSize) {
 	s.Blocks += other.GetBlocks()
 	s.ObjectBytes += other.GetObjectBytes()

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// renewedBefore is how long before its expiry a certificate should be renewed. For short-lived certificates, a quarter of the lifetime
-// is used instead.
+// renewedBefore is how long before its expiry a certificate should be renewed. A short-lived certificate should instead be renewed
+// when a quarter of its lifetime is left.
 const renewedBefore = 30 * 24 * time.Hour
 
 // RenewBy returns the time by which the certificate should have been renewed, in Unix nanoseconds.

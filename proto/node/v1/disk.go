@@ -7,8 +7,8 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// FullFinding returns the finding for a node that has stopped its replicas because its disk is full. The parameter halted lists the
-// groups that have lost their quorum as a result. The finding names these groups, so they need no findings of their own.
+// FullFinding returns the skerry doctor finding for a node that has stopped its replicas because its disk is full. The second argument
+// lists the groups that have lost their quorum as a result. The finding names these groups, so they need no findings of their own.
 func (x *DiskReport) FullFinding(node string, halted []uint64) *Finding {
 	consequence := "its replicas are stopped, so their groups can tolerate fewer further failures"
 	if len(halted) > 0 {

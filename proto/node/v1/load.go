@@ -1,11 +1,12 @@
 package nodev1
 
-// These are estimated costs in CPU seconds. The cost of a block covers its whole life in a group, including compaction. The values are
-// constants so that the same traffic has the same weight on fast and slow nodes, and before and after a move.
+// These are the estimated costs of operations, in CPU seconds. The cost of a block includes all work that a group ever does for it,
+// including compaction. The costs are constants instead of measurements, so that the same traffic counts as the same load on fast and
+// slow nodes, and before and after a range moves.
 const (
 	blockSeconds = 200e-6
 	byteSeconds  = 50e-9
-	// resultSeconds covers validating a compacted block, writing its outbox rows and delivering it.
+	// resultSeconds is the cost of one compacted block: validating it, storing it in the outbox, and delivering it to its tenant's group.
 	resultSeconds = 60e-6
 	// querySeconds is the overhead of a query, in addition to its measured time in the store.
 	querySeconds = 100e-6
@@ -16,7 +17,7 @@ func (l *Load) Processors() float64 {
 	return l.WriteProcessors() + l.GetQueries()*querySeconds + l.GetQuerySeconds()
 }
 
-// WriteProcessors is the part of Processors that adds and compaction results take.
+// WriteProcessors estimates how many CPU cores are kept busy by adds and compaction results alone. It is a part of Processors.
 func (l *Load) WriteProcessors() float64 {
 	return l.GetAdds()*blockSeconds + l.GetAddedBytes()*byteSeconds + l.GetResults()*resultSeconds
 }

@@ -11,8 +11,9 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Names holds the cluster id and node id of the node that a call is meant for, or of the node that responded. The ids are sent as gRPC
-// headers. An address alone is not enough, because it may meanwhile belong to another node, even one of another cluster.
+// Names identifies a node by its cluster id and node id. In the gRPC headers of a request, it names the node that the call is meant
+// for. In the headers of a response, it names the node that responded. An address alone is not enough, because it may have been
+// reassigned to another node, even to one of another cluster.
 type Names struct {
 	ClusterID string
 	// NodeID is empty if only the cluster is known.
@@ -45,14 +46,15 @@ func namesIn(md metadata.MD) (names Names) {
 	return names
 }
 
-// CalledNames returns the names in the headers of an incoming call. Both are empty if the call has none, as in the first release.
+// CalledNames returns the cluster id and node id that an incoming call is meant for. Both ids are empty if the call's headers have
+// none, as with callers of the first release.
 func CalledNames(ctx context.Context) Names {
 	md, _ := metadata.FromIncomingContext(ctx)
 	return namesIn(md)
 }
 
-// KnowsNames reports whether the caller runs a release that sends Names with its calls. It is true even if the ids in this call are
-// empty.
+// KnowsNames reports whether the caller runs a release that sends the headers for the cluster id and node id. It is true for such a
+// caller even if the ids in this call are empty.
 func KnowsNames(ctx context.Context) bool {
 	md, _ := metadata.FromIncomingContext(ctx)
 	return len(md[clusterHeader]) > 0
@@ -78,8 +80,8 @@ func (n Names) Mismatch(is Names) error {
 // NamedClient returns a client whose calls carry the ids of the intended cluster and node. If any other node responds, the call fails
 // with UNAVAILABLE, and has had no effect on the intended cluster.
 //
-// Nodes of the first release respond without ids. Such responses are accepted as they are, unless the parameter demanded is set. In
-// that case the client verifies the node's identity with a Hello call.
+// Nodes of the first release respond without ids. If the last argument is false, such responses are accepted unchecked. If it is true,
+// the client verifies the node's identity with a Hello call.
 func NamedClient(channel grpc.ClientConnInterface, meant Names, demanded bool) NodeServiceClient {
 	return NewNodeServiceClient(&namedChannel{channel, meant, demanded, meant.headers()})
 }
@@ -119,7 +121,7 @@ func (c *namedChannel) check(ctx context.Context, header metadata.MD, outcome er
 		if !c.demanded || local(outcome) {
 			return outcome
 		}
-		// A program that embeds the node service may not set the name headers, so ask for its identity.
+		// A program that embeds the node service might not send the id headers, so ask the node for its ids with a Hello call.
 		hello, err := NewNodeServiceClient(c.ClientConnInterface).Hello(ctx, &HelloRequest{})
 		if err != nil {
 			return status.Errorf(codes.Unavailable, "%v, or the node there does not identify itself; expected node %s of cluster %s", ErrStranger,
@@ -133,8 +135,8 @@ func (c *namedChannel) check(ctx context.Context, header metadata.MD, outcome er
 	return outcome
 }
 
-// local reports whether an error may come from gRPC itself or from an interceptor. Such errors do not identify the responding node.
-// They are safe to accept anyway, because callers do not treat them as a decision by the node.
+// local reports whether an error may come from gRPC itself or from an interceptor, rather than from a node's handler. Such an error
+// carries no ids of the responding node. It is safe to pass on unchecked, because callers do not treat it as a decision by the node.
 func local(err error) bool {
 	if err == nil {
 		return false

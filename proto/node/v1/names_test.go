@@ -16,13 +16,13 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// someNode is a fake node that responds with its names, or without any like the first release.
+// someNode is a fake node. It responds with its cluster id and node id in the headers, or without ids as the first release does.
 type someNode struct {
 	nodev1.UnimplementedNodeServiceServer
 	is nodev1.Names
 	// hello is the node's response to Hello. If it is nil, Hello fails.
 	hello *nodev1.HelloResponse
-	// called records the names that each call carried.
+	// called records the cluster id and node id that each incoming call was meant for.
 	called *[]nodev1.Names
 }
 
@@ -80,7 +80,7 @@ func dial(t *testing.T, node someNode) *grpc.ClientConn {
 	return channel
 }
 
-// A named client rejects everything from the wrong node: responses, errors and streams.
+// A client from NamedClient rejects everything from the wrong node: responses, errors and streams.
 func TestOnlyWhoIsMeantAnswers(t *testing.T) {
 	meant := nodev1.Names{ClusterID: "ours", NodeID: "a"}
 	says := func(cluster, node string) *nodev1.HelloResponse {
@@ -97,7 +97,7 @@ func TestOnlyWhoIsMeantAnswers(t *testing.T) {
 		"another cluster":          {nodev1.Names{ClusterID: "theirs", NodeID: "a"}, nil, false, true},
 		"a node without a cluster": {nodev1.Names{NodeID: "c"}, nil, false, true},
 		"the first release":        {nodev1.Names{}, nil, false, false},
-		// Cases in which the client requires names:
+		// In these cases the client insists on verifying the node's ids:
 		"who is meant, without names":    {nodev1.Names{}, says("ours", "a"), true, false},
 		"another node, without names":    {nodev1.Names{}, says("ours", "b"), true, true},
 		"another cluster, without names": {nodev1.Names{}, says("theirs", "a"), true, true},
@@ -137,7 +137,7 @@ func TestOnlyWhoIsMeantAnswers(t *testing.T) {
 	}
 }
 
-// An error from gRPC or an interceptor has no names, and is returned unchanged.
+// An error from gRPC or from an interceptor carries no cluster id or node id. The client must return it unchanged.
 func TestOutcomesWithoutANode(t *testing.T) {
 	channel, err := grpc.NewClient("passthrough:///nowhere", grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return nil, net.ErrClosed }))

@@ -7,7 +7,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// These field numbers form the paths from commands to their blocks.
+// These are the numbers of the nested protobuf fields that lead from a command down to its blocks.
 const (
 	acceptTransfers  = 1
 	transferBlocks   = 6
@@ -19,7 +19,8 @@ const (
 // These are field numbers of Transfer.
 const transferPrevious, transferIDs, transferBytes = 1, 2, 4
 
-// DecodeTransfers is like UnmarshalVT into a new message, but decodes blocks with the given decoder. They are valid until its Release.
+// DecodeTransfers is like UnmarshalVT into a new message, but decodes blocks with the given decoder. The blocks are valid until the
+// decoder's Release method is called.
 func DecodeTransfers(data []byte, blocks *metastorev1.BlockDecoder) (*AcceptTransfers, error) {
 	accept := &AcceptTransfers{}
 	if apart.Decode(data, accept, acceptTransfers, func(data []byte) bool {
@@ -55,7 +56,7 @@ func appendBlock(to *[]*metastorev1.BlockMeta, blocks *metastorev1.BlockDecoder)
 	}
 }
 
-// DecodeUnpacked decodes a transfer without its packed blocks, and returns their number.
+// DecodeUnpacked decodes a transfer, but skips the encoded blocks in its Packed field. It returns the number of blocks that it skipped.
 func DecodeUnpacked(data []byte) (transfer *Transfer, packed int, err error) {
 	transfer = &Transfer{}
 	if apart.Decode(data, transfer, transferPacked, func([]byte) bool { packed++; return true }) {
@@ -67,7 +68,7 @@ func DecodeUnpacked(data []byte) (transfer *Transfer, packed int, err error) {
 	return transfer, packed, err
 }
 
-// DecodeSharing decodes a transfer without copying its packed blocks, which remain slices of data.
+// DecodeSharing decodes a transfer without copying the encoded blocks in its Packed field. These blocks share memory with the input.
 func DecodeSharing(data []byte) (*Transfer, error) {
 	transfer := &Transfer{}
 	if apart.Decode(data, transfer, transferPacked, func(block []byte) bool {

@@ -18,8 +18,8 @@ const (
 	commandPayload   = 4
 )
 
-// DecodeEntry is like UnmarshalVT into a new entry, but request ids and payloads remain slices of data. That saves copying nearly the
-// whole entry.
+// DecodeEntry is like UnmarshalVT into a new entry, but the request ids and payloads share memory with the input. That saves copying
+// nearly the whole entry.
 func DecodeEntry(data []byte) (*Entry, error) {
 	if entry := decodeEntry(data); entry != nil {
 		return entry, nil

@@ -2,7 +2,7 @@ package raftlogv1
 
 import clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 
-// Point returns the item's point in its keyspace.
+// Point returns the backup item's position in its keyspace, which determines the group that owns the item.
 func (s *Saved) Point() uint64 {
 	if s.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM {
 		return clusterv1.StreamPoint(s.GetShard())
@@ -10,7 +10,7 @@ func (s *Saved) Point() uint64 {
 	return clusterv1.TenantPoint(string(s.GetTenant()), s.GetShard())
 }
 
-// Blocks returns the number of blocks that the item adds to its group. Transfers do not count.
+// Blocks returns the number of blocks that restoring this backup item adds to its group. Blocks inside transfers are not counted.
 func (s *Saved) Blocks() uint64 {
 	if s.GetUnindexed() != nil {
 		return 1

@@ -65,7 +65,7 @@ func TestAlerts(t *testing.T) {
 			want, struck := strings.Fields(f.fires), time.Now()
 			d.await("the alerts to fire", func() bool {
 				fired := d.fired()
-				others := time.Since(struck) > scaled(longestWait+7*time.Minute) // unexpected alerts have had time to fire
+				others := time.Since(struck) > scaled(longestWait+7*time.Minute) // true once any unexpected alert has had time to fire
 				return others && !slices.ContainsFunc(want, func(name string) bool { return !slices.Contains(fired, name) })
 			})
 			d.await("the overview to say "+f.verdict, func() bool { return d.verdict() == f.verdict })
@@ -116,7 +116,7 @@ func (d *drill) clients(options workload.Options) {
 	d.stopClients = d.background(func(ctx context.Context) { w.Run(ctx); w.Close() })
 }
 
-// background runs do in a goroutine, until stop is called or the test ends.
+// background runs a function in a goroutine, until the returned function is called or the test ends.
 func (d *drill) background(do func(context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(d.t.Context())
 	var running sync.WaitGroup
@@ -126,7 +126,7 @@ func (d *drill) background(do func(context.Context)) (stop func()) {
 	return stop
 }
 
-// again calls do repeatedly in the background, at the given interval.
+// again calls a function repeatedly in the background, at the given interval.
 func (d *drill) again(each time.Duration, do func(round int)) (stop func()) {
 	return d.background(func(ctx context.Context) {
 		for round := 0; ctx.Err() == nil; round++ {

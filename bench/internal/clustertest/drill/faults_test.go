@@ -34,8 +34,8 @@ type fault struct {
 	// Extra node flags and workload options, which apply from the start of the drill.
 	args    string
 	clients workload.Options
-	// strike injects the fault, and returns a function that applies the runbook's fix. It returns nil if the alert's query covers the
-	// past hour, because such an alert cannot resolve before the test ends.
+	// strike injects the fault, and returns a function that applies the runbook's fix. It returns nil instead if the alert looks back
+	// over a whole hour, because such an alert cannot resolve before the test ends.
 	strike func(*drill) (mend func())
 }
 
@@ -140,8 +140,8 @@ var faults = []fault{
 	{name: "no workers", fires: "CompactionLate", verdict: degraded, clients: workload.Options{Workers: -1}, strike: func(d *drill) func() {
 		return func() { d.clients(workload.Options{}) }
 	}},
-	// CompactionLate fires too. A failed job stays overdue for a minute before the cluster gives up on it, and to the sped-up rules
-	// that minute looks like a long time.
+	// CompactionLate fires too, because a failed job stays overdue for a minute before the cluster gives up on it. The drill shortens
+	// the durations in the alerting rules, so one minute is enough to fire the alert.
 	{name: "workers die", fires: "CompactionFailing CompactionLate", verdict: degraded,
 		args: "-metastore.compaction-max-failures 1", strike: func(d *drill) func() {
 			worker := metastorev1.NewCompactionServiceClient(d.dial(d.RouterAddress))
@@ -209,7 +209,7 @@ var faults = []fault{
 			}
 		})
 	}},
-	// The certificate belongs to a separate cluster, so the main cluster's overview stays healthy.
+	// The expiring certificate belongs to a second cluster, so the overview dashboard of the main cluster stays healthy.
 	{name: "certificate ends", fires: "CertificateExpiring CertificateExpired", verdict: well, strike: func(d *drill) func() {
 		file := d.certificate(20*time.Second + scaled(longestWait))
 		d.extra("https", "secured", "serve", "-data-dir", filepath.Join(d.Nodes[0].Disk.Path, "extra"), "-storage.filesystem.dir", d.t.TempDir(),

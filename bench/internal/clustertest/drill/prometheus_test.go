@@ -90,7 +90,7 @@ func (d *drill) query(query string) model.Vector {
 	return answer.Data.Result
 }
 
-// fired returns the alerts that have fired at any time, sorted and without their prefix.
+// fired returns the sorted names of all alerts that have fired so far, with the common prefix of the names removed.
 func (d *drill) fired() (names []string) {
 	for _, sample := range d.query(`group by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1d]))`) {
 		names = append(names, strings.TrimPrefix(string(sample.Metric["alertname"]), "Skerry"))

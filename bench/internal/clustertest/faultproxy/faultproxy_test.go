@@ -117,7 +117,7 @@ func (w *world) wantArrives(to *net.TCPConn, text string) {
 	}
 }
 
-// wantHeld waits until the flow holds the given number of deliveries.
+// wantHeld waits until the proxy is holding back the given number of deliveries on a flow (see Stats.Held).
 func (w *world) wantHeld(flow Flow, held int) {
 	w.t.Helper()
 	w.eventually("held", held, func() int { return w.Stats(flow).Held })

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// In each direction a link buffers at most queuedChunks + 2 chunks of chunkBytes, in addition to the kernel's buffers.
+	// A link buffers up to queuedChunks+2 chunks in each direction, in addition to the kernel's buffers. A chunk holds up to chunkBytes.
 	chunkBytes   = 32 << 10
 	queuedChunks = 16
 	// The data of a rate-limited flow is written in this many pieces per second.

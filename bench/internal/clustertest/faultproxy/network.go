@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// maxLinks limits the open connections; further ones are reset. The limit is needed because held connections stay open until the rule
-// changes, while callers keep dialing.
+// maxLinks limits the number of open connections; further ones are reset. Without a limit, connections would pile up under a Drop
+// rule, because they stay open until the rule changes and callers keep dialing new ones.
 const maxLinks = 4096
 
 // Network forwards connections between hosts. It is safe for concurrent use.
@@ -172,7 +172,7 @@ type Stats struct {
 	Bytes int64
 	// Held counts the deliveries that are waiting because of a Drop rule: at most one per connection and direction.
 	Held int
-	// Links counts the open connections that Flow.From dialed.
+	// Links counts the open connections that were dialed by the flow's source host (Flow.From).
 	Links int
 }
 

@@ -15,7 +15,7 @@ const (
 	Drop
 	// Reset resets all open and new connections between the two hosts, no matter which side dialed.
 	Reset
-	// Refuse resets new connections that Flow.From dials. Open connections are not affected.
+	// Refuse resets new connections that are dialed by the flow's source host (Flow.From). Open connections are not affected.
 	Refuse
 )
 
@@ -71,8 +71,8 @@ func (p *path) get() (Rule, <-chan struct{}) {
 	return p.rule, p.changed
 }
 
-// await waits until the rule allows the delivery of data that was received at the given time. It returns false if the channel done is
-// closed first.
+// await waits until the flow's rule allows data to be delivered. The time argument is when the proxy received that data. await returns
+// false if the given channel is closed first.
 func (p *path) await(came time.Time, done <-chan struct{}) bool {
 	for {
 		rule, changed := p.get()
@@ -92,7 +92,7 @@ func (p *path) await(came time.Time, done <-chan struct{}) bool {
 	}
 }
 
-// wait blocks until the rule changes or the timer fires. It returns false if the channel done is closed first.
+// wait blocks until the rule changes or the timer fires. It returns false if the done channel is closed first.
 func (p *path) wait(rule Rule, changed <-chan struct{}, due <-chan time.Time, done <-chan struct{}) bool {
 	if rule.Mode == Drop {
 		p.count(0, 1)

@@ -5,21 +5,21 @@ import (
 	"slices"
 )
 
-// Datum identifies one unit of added data. The serial numbers within a lane should have few gaps, because the checker's memory grows
-// with the highest serial number.
+// Datum identifies one data item that a client adds. Items are grouped into lanes, and numbered within each lane. The numbers should
+// have few gaps, because the checker's memory grows with the highest number.
 type Datum struct {
-	// Lane is the unit that a query selects, such as a tenant.
+	// Lane identifies a set of data items that are queried together, such as the items of one tenant.
 	Lane uint32
 	// Serial is the datum's sequence number within its lane.
 	Serial uint32
 }
 
-// Add is an attempt to add a datum. Attempts may be repeated.
+// Add is one attempt to add a data item. There may be several attempts for the same item.
 type Add struct {
 	Datum
-	// Point marks a subset of a lane's data that a query must read from one consistent state. If a response contains a datum X, it
-	// must also contain every datum with the same Point that was acknowledged before the first attempt to add X. 0 means that there is
-	// no such guarantee.
+	// Point groups the data items of a lane that a query must read from one consistent state. Suppose that items A and B have the same
+	// Point, and that A was acknowledged before the first attempt to add B. Then a response that contains B must also contain A. A
+	// Point of 0 means that there is no such guarantee.
 	Point        uint32
 	Call, Return int64
 }
@@ -28,7 +28,7 @@ type Add struct {
 type Query struct {
 	Lane         uint32
 	Call, Return int64
-	// The query asked for the serials First to Last. The response may contain other serials too.
+	// The query asked for the serial numbers from First to Last. The response may contain other serial numbers too.
 	First, Last uint32
 	// Found lists the serials in the response, including duplicates.
 	Found []uint32
@@ -52,7 +52,7 @@ type Report struct {
 	// The number of data items that were attempted, and of those that were acknowledged.
 	Data, Acknowledged int
 	Queries            int
-	// Found and Absent count how often a query did and did not find a datum that it asked for.
+	// Found counts how often a query returned a data item that it asked for. Absent counts how often such an item was missing.
 	Found, Absent int
 }
 
@@ -61,20 +61,20 @@ type state struct {
 	called int64 // time of the first attempt; math.MaxInt64 if there was none
 	acked  int64 // time of the first acknowledgement; math.MaxInt64 if there was none
 	last   int64 // time of the last attempt
-	// seen is the earliest end of a query that found the datum, or math.MaxInt64 if none did.
+	// seen is the earliest time at which a query returned this data item, or math.MaxInt64 if no query did.
 	seen  int64
 	point uint32
-	found int32 // occurrences in the query being checked
+	found int32 // how often the item occurs in the response that is being checked
 }
 
-// visible returns the time after which every new query must find the datum.
+// visible returns the time after which every new query must find the data item.
 func (s *state) visible() int64 { return min(s.acked, s.seen) }
 
 type judge struct {
 	lanes  map[uint32][]state
 	report Report
-	// latest maps each Add.Point to a time: the start of the newest datum's first add attempt, among the data that the current query
-	// found.
+	// latest is about the data items in the response that is being checked. For each Add.Point, it holds the time of the first attempt
+	// to add the newest of these items.
 	latest map[uint32]int64
 }
 
@@ -88,9 +88,9 @@ const (
 	RuleBackwards = "call ends before it starts"
 )
 
-// Check checks that the history is linearizable. Each datum is a register that only changes from absent to present, so it can be
-// checked on its own. There must be a time between its first attempt and its acknowledgement at which the change is consistent with
-// all queries.
+// Check checks that the history is linearizable. Each data item changes only once, from absent to present, so it can be checked on its
+// own. That change must fit at some moment between the first attempt to add the item and the acknowledgement, without contradicting
+// any query.
 func (d *Data) Check() Report {
 	j := &judge{lanes: map[uint32][]state{}, latest: map[uint32]int64{}}
 	queries := d.queries.list()
@@ -117,7 +117,7 @@ func (d *Data) Check() Report {
 	return j.report
 }
 
-// states returns the states of a lane, extended to cover the given serials.
+// states returns the states of a lane's data items. It first grows the list to include the given serial numbers.
 func (j *judge) states(lane uint32, serials ...uint32) []state {
 	states := j.lanes[lane]
 	if len(serials) == 0 {
@@ -141,7 +141,7 @@ func (j *judge) add(a Add) {
 	}
 }
 
-// see records the data that a query found, and reports any that had not been added yet.
+// see records the data items that a query returned. It reports a violation for an item that no client had tried to add yet.
 func (j *judge) see(q *Query) {
 	if q.Return < q.Call {
 		j.report.add(RuleBackwards, "query ended at %s, before it began at %s", at(q.Return), at(q.Call))
@@ -186,7 +186,7 @@ func (j *judge) judge(q *Query) {
 	}
 }
 
-// absent checks whether a query was allowed to miss a datum that it asked for.
+// absent handles a data item that a query asked for but did not return. It reports a violation if the query had to return the item.
 func (j *judge) absent(q *Query, datum Datum, s *state) {
 	switch {
 	case q.Call > s.acked:

@@ -11,8 +11,8 @@ import (
 type Grant struct {
 	Job   string
 	Token uint64
-	// Counter names the source of the token, such as a Raft group, or is "" if the source is unknown. Successive tokens from one
-	// source must increase. So must the successive tokens of one job.
+	// Counter names the issuer of the token, such as a Raft group, or is "" if the issuer is unknown. Each token must be larger than
+	// the earlier tokens of the same issuer, and larger than the earlier tokens of the same job.
 	Counter      string
 	Call, Return int64
 }
@@ -24,10 +24,10 @@ type Completion struct {
 	Call, Return int64
 }
 
-// Sighting is a query response that contained the result of a completion.
+// Sighting is a query response that contained the result of a compaction job.
 type Sighting struct {
 	Job          string
-	Token        uint64 // the token of the completion
+	Token        uint64 // the job token with which the worker reported the result
 	Call, Return int64
 }
 
@@ -70,7 +70,7 @@ type JobsReport struct {
 type job struct {
 	grants      []Grant
 	completions []Completion
-	seen        map[uint64]int64 // by token: the earliest end of a query that saw the result
+	seen        map[uint64]int64 // for each token, the earliest time at which a query returned the result reported with it
 }
 
 // Check checks the history. Tokens identify a job's owner: a worker with an old token has lost the job. A job may be completed only
@@ -138,7 +138,7 @@ func (r *JobsReport) once(name string, grants []Grant) {
 	}
 }
 
-// order checks that a grant that started after another one ended has a larger token.
+// order checks that tokens increase: if one grant started after another had ended, the later grant must have the larger token.
 func (r *JobsReport) order(what string, grants []Grant) {
 	byCall := slices.SortedFunc(slices.Values(grants), func(a, b Grant) int { return cmp.Compare(a.Call, b.Call) })
 	byReturn := slices.SortedFunc(slices.Values(grants), func(a, b Grant) int { return cmp.Compare(a.Return, b.Return) })
@@ -157,7 +157,7 @@ func (r *JobsReport) order(what string, grants []Grant) {
 	}
 }
 
-// winner checks the completion whose result was seen.
+// winner checks the job completion with the given token. The cluster has accepted that completion, because a query returned its result.
 func (r *JobsReport) winner(name string, one *job, token uint64) {
 	called, done := int64(math.MaxInt64), one.seen[token]
 	for _, c := range one.completions {
@@ -178,8 +178,8 @@ func (r *JobsReport) winner(name string, one *job, token uint64) {
 			r.add(RuleGivenAgain, "job %s was completed with token %d no later than %s, but granted again with token %d at %s",
 				name, token, at(done), g.Token, at(g.Call))
 		case g.Token > token:
-			// This is a violation whichever event came first. If the newer grant came first, a stale result was accepted. Otherwise a
-			// completed job was assigned again.
+			// The job was also granted with a newer token. If that grant came before the completion, a stale result was accepted. If
+			// it came afterwards, a completed job was assigned again. Both are violations.
 			r.add(RuleFenced, "job %s: the result with token %d, reported at %s, was accepted, although token %d was granted in [%s, %s]",
 				name, token, at(called), g.Token, at(g.Call), at(g.Return))
 		}

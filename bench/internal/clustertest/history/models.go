@@ -9,7 +9,7 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// registerOp is one call about one datum.
+// registerOp is an add or a query, reduced to a single data item.
 type registerOp struct {
 	datum Datum
 	add   bool // false for a query
@@ -33,8 +33,8 @@ var registerModel = porcupine.Model{
 	},
 }
 
-// Operations converts the history for porcupine. There is one operation for each add attempt, and one for each datum that a query
-// asked for or found.
+// Operations converts the history for the porcupine checker. Each add attempt becomes one operation. Each query becomes one operation
+// for every data item that it asked for or returned.
 func (d *Data) Operations() []porcupine.Operation {
 	var ops []porcupine.Operation
 	known := map[Datum]bool{}
@@ -96,8 +96,8 @@ var jobModel = porcupine.Model{
 	},
 }
 
-// Operations converts the history for porcupine. It omits completions whose result was never seen, because they may have been
-// rejected.
+// Operations converts the history for the porcupine checker. It omits a job completion if no query ever returned its result, because
+// the cluster may have rejected that completion.
 func (j *Jobs) Operations() []porcupine.Operation {
 	byJob, _ := j.collect()
 	var ops []porcupine.Operation

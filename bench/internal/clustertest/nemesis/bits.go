@@ -23,9 +23,9 @@ func flipping(suffix string) func(context.Context, *Nemesis) (string, func() err
 		if _, _, err := n.expendable(ctx); err != nil {
 			return "", nil, err
 		}
-		// All nodes are UP, so the cluster can afford to lose any one node's disk. Pick a node that has a file with the suffix. A node
-		// has a snapshot file only if it got a replica after the group's log was truncated. The first truncation comes after about
-		// 65,000 entries, so short runs have no snapshot files.
+		// All nodes are UP, so the cluster can afford to lose any one node's disk. Pick a node that has a file with the suffix. For
+		// snapshot files there may be no such node. A node has a snapshot file only if it got a replica after the group's log was
+		// truncated, and the first truncation comes after about 65,000 entries, which short runs do not reach.
 		nodes := n.some(len(n.ids))
 		at := slices.IndexFunc(nodes, func(node *clustertest.Node) bool {
 			return n.id(ctx, node) != "" && len(filesOf(node.DataDir(), suffix)) > 0
@@ -119,7 +119,7 @@ func (n *Nemesis) repairDamage(ctx context.Context, node *clustertest.Node, id s
 	return errors.Join(node.Wipe(), node.Start(), n.sendPendingStates(ctx))
 }
 
-// failedReplica returns the error of a replica of the node that has failed, or "".
+// failedReplica returns the error message of a failed replica on the node, or "" if the node reports none.
 func (n *Nemesis) failedReplica(ctx context.Context, node *clustertest.Node) string {
 	ctx, cancel := context.WithTimeout(ctx, operateTimeout)
 	defer cancel()
@@ -127,7 +127,7 @@ func (n *Nemesis) failedReplica(ctx context.Context, node *clustertest.Node) str
 	if err != nil {
 		return ""
 	}
-	status, _ := client.GroupStatus(ctx, &nodev1.GroupStatusRequest{}) // a node that does not respond is checked offline
+	status, _ := client.GroupStatus(ctx, &nodev1.GroupStatusRequest{}) // ignore errors: the caller also checks the node's files
 	for _, replica := range status.GetReplicas() {
 		if replica.GetState() == nodev1.ReplicaState_REPLICA_STATE_FAILED {
 			return replica.GetError()

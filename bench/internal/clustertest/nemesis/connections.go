@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// leakedEach is the number of connections that leakConnections opens to each port. It is more than a node accepts when the node is
-// limited to OpenFiles open files.
+// leakedEach is the number of connections that leakConnections opens to each port. A node whose limit on open files is set to
+// OpenFiles cannot accept that many.
 const (
 	leakedEach = 300
 	OpenFiles  = 1024

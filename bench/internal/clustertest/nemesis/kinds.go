@@ -21,8 +21,8 @@ const (
 	operator
 )
 
-// together reports whether faults of two classes may be active at the same time. Process faults and disk faults may not, because a
-// process whose disk hangs cannot be killed.
+// together reports whether faults of two classes may be active at the same time. A process fault must not overlap with a disk fault,
+// because a process cannot be killed while its disk hangs.
 func (c class) together(other class) bool {
 	return c != other && [2]class{min(c, other), max(c, other)} != [2]class{process, disk}
 }
@@ -31,7 +31,7 @@ func (c class) together(other class) bool {
 type kind struct {
 	name  string
 	class class
-	// alone, if set, keeps other faults from overlapping with this one, because this fault checks how the nodes react to it.
+	// alone, if set, keeps other faults from overlapping with this one. It is for faults that also check how the nodes react.
 	alone bool
 	// long marks a slow fault. It is used only in long runs, or if Options.Kinds names it.
 	long bool
@@ -274,9 +274,9 @@ func advanceClocks(_ context.Context, n *Nemesis) (string, func() error, error) 
 	return setClocks(n.some(2+n.random.IntN(len(n.ids))), n.between(0, n.options.Ahead))
 }
 
-// restartAhead kills all nodes, and starts them with their clocks set hours ahead. To the nodes this looks like a long outage. The log
-// time of the data groups must not jump ahead with the clocks. And if a client repeats an add, however old, the block must not be
-// stored twice.
+// restartAhead kills all nodes, and starts them with their clocks set hours ahead. To the nodes this looks like a long outage. The
+// time in the data groups' Raft entries (the log time) must not jump ahead with the clocks. Also, if a client repeats an add, the
+// block must not be stored twice, no matter how long ago it was first added.
 func restartAhead(_ context.Context, n *Nemesis) (string, func() error, error) {
 	all := n.members()
 	if err := each(all, kill); err != nil {

@@ -10,7 +10,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// moving names the fault that moves a range. It also runs alongside other faults.
+// moving is the name of the fault that moves a range. Range moves are also started during other faults.
 const moving = "move range"
 
 // moveBeside starts a range move during about half of all faults.
@@ -76,7 +76,7 @@ func pauseMove(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	return on, func() error { return n.resume(ctx) }, n.control(ctx, operation, nodev1.ControlOperationAction_ACTION_PAUSE)
 }
 
-// stopWithin is roughly the duration of a move.
+// stopWithin is the longest delay before a move is paused. It is roughly the duration of a move.
 const stopWithin = 300 * ms
 
 func cancelMove(ctx context.Context, n *Nemesis) (string, func() error, error) {
@@ -88,7 +88,7 @@ func cancelMove(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	return on, nil, n.control(ctx, operation, nodev1.ControlOperationAction_ACTION_CANCEL)
 }
 
-// resume resumes all paused moves. If a request fails, tend retries it later.
+// resume resumes all paused moves. If a request fails, the method tend retries it later.
 func (n *Nemesis) resume(ctx context.Context) error {
 	state, err := n.state(ctx)
 	for _, operation := range state.GetOperations() {

@@ -39,8 +39,8 @@ type Options struct {
 	Log io.Writer
 	// Pause is the mean pause between two faults. The default is 700 ms.
 	Pause time.Duration
-	// Ahead is the most by which a fault sets a clock ahead. The default of 30 hours is longer than the time for which groups remember
-	// the blocks that compaction has replaced. This tests that a wrong clock cannot make a group forget those blocks.
+	// Ahead is the maximum amount by which a fault sets a clock ahead. The default is 30 hours. That is longer than groups remember
+	// the blocks that compaction has replaced, so the default tests that a wrong clock cannot make a group forget those blocks.
 	Ahead time.Duration
 	// Rebalance turns on automatic rebalancing during the faults.
 	Rebalance bool
@@ -50,7 +50,7 @@ type Options struct {
 	// Backups is a directory for scheduled backups during the faults. It also turns on scheduled replica comparisons. It requires
 	// Rebalance.
 	Backups string
-	// Bucket is the directory that holds the objects of all blocks, or empty. The recover fault needs it.
+	// Bucket is the directory that holds the objects of all blocks. It may be empty, but the fault named "recover" needs it.
 	Bucket string
 	// BeginRecovery is called before a recovery rolls the index back. The function that it returns is called once the index is
 	// complete again. It is needed only with Bucket.
@@ -106,15 +106,15 @@ func Kinds() []string {
 	return names
 }
 
-// Counts returns the number of faults so far, by kind. Faults that had no effect, because the cluster refused or there was no target,
-// are counted separately.
+// Counts returns the number of faults so far, by kind. It has separate counts for faults that had no effect, for example because the
+// cluster refused the operation or the fault had no target.
 func (n *Nemesis) Counts() map[string]int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return maps.Clone(n.counts)
 }
 
-// Faults returns the misbehaviour of nodes that no injected fault explains.
+// Faults returns the cases in which a node misbehaved and no injected fault explains why.
 func (n *Nemesis) Faults() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -197,7 +197,7 @@ func (n *Nemesis) kinds() []kind {
 	})
 }
 
-// This constant sets how often a fault overlaps with a second fault: on average, one fault in this many does.
+// On average, one fault out of this many is accompanied by a second fault.
 const companions = 2
 
 func (n *Nemesis) strike(ctx context.Context, k kind) error {
@@ -314,7 +314,7 @@ func (n *Nemesis) some(count int) []*clustertest.Node {
 	return all[:min(count, len(all))]
 }
 
-// spare returns a node slot that is not a member, or nil if there is none.
+// spare returns a Node that is not currently a member of the cluster, or nil if there is none.
 func (n *Nemesis) spare() *clustertest.Node {
 	for _, node := range n.cluster.Nodes {
 		if _, member := n.ids[node]; !member {

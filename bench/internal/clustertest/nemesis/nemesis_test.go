@@ -42,7 +42,7 @@ const (
 	diskBytes = 512 << 20
 	// How long a healed cluster may take to serve all calls again, and to converge.
 	settleTimeout, convergeTimeout = 30 * time.Second, 60 * time.Second
-	// historyTimeout is how much longer faults continue if the history is still too small for a meaningful check.
+	// historyTimeout is the extra time for which faults are injected if too few calls have been recorded for a meaningful check.
 	historyTimeout = 60 * time.Second
 )
 
@@ -146,8 +146,8 @@ func TestNemesis(t *testing.T) {
 	}
 }
 
-// awaitHistory waits for the planned duration of the faults, and then until the history is large enough. A busy machine needs longer
-// for that.
+// awaitHistory waits for the planned duration of the faults, and then until enough calls have been recorded for a meaningful check.
+// Recording that many takes longer on a busy machine.
 func awaitHistory(ctx context.Context, w *workload.Workload) {
 	wait := *strikes
 	for deadline := time.Now().Add(*strikes + historyTimeout); ; wait = 100 * time.Millisecond {

@@ -117,7 +117,7 @@ func drain(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	if err != nil {
 		return "", nil, err
 	}
-	// The drain may take effect even if the call fails, so always schedule its reversal.
+	// The drain may take effect even if the call fails, so always schedule the request that sets the node back to UP.
 	n.pendingStates[id] = clusterv1.NodeState_NODE_STATE_UP
 	undo := func() error { return n.sendPendingStates(ctx) }
 	return node.Name, undo, n.setState(ctx, id, clusterv1.NodeState_NODE_STATE_DRAINING)
@@ -177,7 +177,7 @@ func replace(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	n.pendingStates[id] = clusterv1.NodeState_NODE_STATE_LOST
 	undo := func() error {
 		if err := n.sendPendingStates(ctx); err != nil || n.pendingStates[id] != 0 {
-			return err // the directory has not accepted the loss yet; a later fault may add a node
+			return err // the old node is not marked as lost yet, so leave adding a node to a later fault
 		}
 		_, _, err := join(ctx, n)
 		return err
@@ -185,9 +185,9 @@ func replace(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	return node.Name, undo, nil
 }
 
-// expendable picks a member whose disk can be destroyed safely. That requires that every group has all its replicas, and that no
-// earlier loss of a node is still pending. Two of a group's three replicas then remain. Each acknowledged write is on at least one of
-// the two, and together they can elect a leader.
+// expendable picks a member whose disk can be destroyed safely. That is safe only if every group has all its replicas, and no node
+// that was destroyed earlier is still waiting to be marked as lost. Two of a group's three replicas then remain. Each acknowledged
+// write is on at least one of the two, and together they can elect a leader.
 func (n *Nemesis) expendable(ctx context.Context) (*clustertest.Node, string, error) {
 	if len(n.pendingStates) > 0 {
 		return nil, "", nothing("some node state changes are still pending")
@@ -262,7 +262,7 @@ func merge(ctx context.Context, n *Nemesis) (string, func() error, error) {
 		}
 	}
 	if len(fit) == 0 {
-		return split(ctx, n) // create a pair of ranges for the next merge
+		return split(ctx, n) // nothing can be merged, so split a range for the next merge to use
 	}
 	r := fit[n.random.IntN(len(fit))]
 	return fmt.Sprintf("range %d of group %d", r.GetRangeId(), r.GetGroupId()), nil,

@@ -11,12 +11,12 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// capacityPeriod is the interval at which the group-adds setting alternates between a low and a high value.
+// capacityPeriod is the interval at which the groups' assumed capacity (the setting group-adds) switches between low and high.
 const capacityPeriod = 30 * time.Second
 
 // rebalancing turns automatic rebalancing on or off. A constant load would give the cluster no reason to rebalance, so this function
-// varies the groups' assumed capacity instead. That makes the cluster spread the streams over more groups and gather them again. If
-// the request fails, the next call repeats it.
+// varies the groups' assumed capacity instead. At the low capacity the cluster spreads the streams over more groups, and at the high
+// capacity it gathers them again. If the request to change the settings fails, the next call repeats it.
 func (n *Nemesis) rebalancing(ctx context.Context, on bool) error {
 	if !n.options.Rebalance {
 		return nil

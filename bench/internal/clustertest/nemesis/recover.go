@@ -14,15 +14,15 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// Recovering names the fault that loses a majority and recovers the cluster. It needs a bucket.
+// Recovering is the name of the fault that kills a majority of the directory's voters and then recovers the cluster. It needs a bucket.
 const Recovering = "recover"
 
-// recoverTimeout limits a recovery, including its catch-up from the bucket.
+// recoverTimeout is the time limit for a recovery, including the time for the index to catch up with the bucket.
 const recoverTimeout = 5 * time.Minute
 
-// loseMajority kills a majority of the directory's voters, and recovers a new cluster from the other nodes and the bucket. The lost
-// nodes then return with their old disks, while clients still call them. They must exit as superseded, and then rejoin with empty
-// disks.
+// loseMajority kills a majority of the directory's voters, and recovers a new cluster from the other nodes and the bucket. The killed
+// nodes then restart with their old disks, while clients still call them. They must notice that their cluster has been superseded, and
+// exit. After that they rejoin with empty disks.
 func loseMajority(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	if n.options.Bucket == "" {
 		return "", nil, nothing("the cluster has no bucket")

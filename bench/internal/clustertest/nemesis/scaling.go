@@ -10,7 +10,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// scaleTimeout is how long the cluster gets to reach its largest or its smallest size before the direction changes.
+// scaleTimeout is how long the cluster may take to grow or to shrink. After that, scaling reverses even if it is not complete.
 const scaleTimeout = 2 * time.Minute
 
 // scaling is the state of Options.Scale.
@@ -19,8 +19,8 @@ type scaling struct {
 	since     time.Time
 }
 
-// scale alternates between adding nodes until no spare is left, and decommissioning nodes until three are left. It changes direction
-// once the cluster has adapted its number of groups to its nodes.
+// scale alternates between growing the cluster until no spare node is left, and shrinking it to three nodes. It switches between the
+// two once the cluster has adapted its number of groups to its number of nodes.
 func (n *Nemesis) scale(ctx context.Context) error {
 	if !n.options.Scale {
 		return nil

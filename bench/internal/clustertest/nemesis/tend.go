@@ -82,6 +82,6 @@ func (n *Nemesis) settleExit(node *clustertest.Node) error {
 	case <-node.Process.Exited():
 		return node.Start()
 	case <-time.After(exitTimeout):
-		return nil // if the node exits later, tend restarts it
+		return nil // if the node exits later, the method tend restarts it
 	}
 }

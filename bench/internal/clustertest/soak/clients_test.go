@@ -25,7 +25,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// The two kinds of tenant, which have a long and a short retention period.
+// There are two kinds of tenant: one with a long retention period, and one with a short one.
 const (
 	lasting = "lasting"
 	brief   = "brief"
@@ -36,7 +36,7 @@ const (
 	// Each tenant has 16 services, and one segment holds 4 of them. This is enough data to fill and flush the Raft log's memtable
 	// several times an hour.
 	services, servicesEach = 16, 4
-	shards                 = 4 // each kind of tenant has its own shards, because a job needs blocks of similar age
+	shards                 = 4 // per kind of tenant; the kinds use separate shards, because a job needs blocks of similar age
 	// One in deadLetterEach segments is left in the object store as a dead letter.
 	deadLetterEach = 50
 
@@ -98,7 +98,8 @@ func (c *clients) run(ctx context.Context, rate float64) {
 	pause := time.Duration(float64(2*time.Second) / rate) // two writers share the rate
 	each(pause, func(ctx context.Context, n int) error { return c.write(ctx, n, lasting, 1, 0) })
 	each(pause, func(ctx context.Context, n int) error {
-		// Write to closed partitions of the past day. These segments are already past their retention period on arrival.
+		// Write segments that are dated 8 to 19 hours ago, in partitions that have already ended. These segments are past their
+		// retention period when they arrive.
 		return c.write(ctx, n, brief, 1+shards, 8*time.Hour+time.Duration(time.Now().Minute()%12)*time.Hour)
 	})
 	each(time.Second, c.read)

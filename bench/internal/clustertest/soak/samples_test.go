@@ -31,16 +31,16 @@ type process struct {
 	// node is nil for a router.
 	node *clustertest.Node
 	log  logLines
-	// These slices have one element for each sample: its time, and its values. The values are in the same order as the list named
-	// figures.
+	// These slices have one element for each sample: the time of the sample, and the measured values. A sample's values are in the
+	// order of the package variable figures.
 	at     []time.Duration
 	values [][]float64
 	// Counters of the last scrape.
 	work map[string]float64
 }
 
-// worked lists counters whose sum over all nodes must have increased. A counter that has not increased means that the soak test never
-// exercised that kind of work.
+// worked lists the counters that show each kind of work. Each counter, summed over all nodes, must increase during the run. Otherwise
+// the soak test never exercised that kind of work.
 var worked = []string{
 	"skerry_retention_removed_blocks_total", "skerry_compaction_reports_total", "pyroscope_metastore_dlq_recovery_attempts_total",
 }
@@ -164,7 +164,7 @@ func sum(family *dto.MetricFamily) (total float64) {
 	return total
 }
 
-// wantWork checks that the cluster did all the kinds of work listed in worked.
+// wantWork checks that the cluster did every kind of work, using the counters in the variable worked.
 func (s *sampler) wantWork(t *testing.T) {
 	t.Helper()
 	for _, name := range worked {

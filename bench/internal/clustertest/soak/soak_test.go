@@ -70,7 +70,7 @@ func TestSoak(t *testing.T) {
 	}
 }
 
-// found creates the cluster. Its retention removes some tenants' data after an hour.
+// found creates the cluster, with a retention period of one hour for some of the tenants.
 func found(t *testing.T, dir, objects string) *clustertest.Cluster {
 	t.Helper()
 	path := *binary

@@ -16,9 +16,9 @@ type figure struct {
 	name   string
 	unit   float64 // the unit for display
 	metric string  // empty if the value does not come from a metric
-	// Growth that counts as noise: a fraction (share) of the median, plus an absolute amount (slack).
+	// Growth is treated as noise up to share*median + slack, where median is the median of the samples.
 	share, slack float64
-	// The allowed growth for each additional block in the index, and for each minute.
+	// Further growth that is allowed for each block added to the index, and for each minute of run time.
 	perBlock, perMinute float64
 	// shown marks a figure that is only displayed, not checked.
 	shown bool
@@ -27,18 +27,18 @@ type figure struct {
 const mib = 1 << 20
 
 var figures = []figure{
-	// The slack covers the Raft log's 16 MiB memtables, which fill and are flushed several times an hour.
+	// The allowed growth (slack) leaves room for the Raft log's 16 MiB memtables, which fill and are flushed several times an hour.
 	{name: "resident", unit: mib, metric: "process_resident_memory_bytes", share: 0.1, slack: 12 * mib, perBlock: 4 << 10},
 	{name: "heap", unit: mib, metric: "go_memstats_heap_inuse_bytes", share: 0.1, slack: 4 * mib, perBlock: 2 << 10},
 	{name: "files", unit: 1, metric: "process_open_fds", share: 0.05, slack: 5},
 	{name: "goroutines", unit: 1, metric: "go_goroutines", share: 0.05, slack: 10},
-	// The slack covers the per-dataset metrics that the directory's leader exports.
+	// The allowed growth (slack) leaves room for the per-dataset metrics that the directory's leader exports.
 	{name: "metrics", unit: 1 << 10, share: 0.1, slack: 32 << 10},
 	{name: "scrape", unit: 1e-3, share: 0.5, slack: 0.05},
 	{name: "store", unit: mib, share: 0.1, slack: 4 * mib, perBlock: 4 << 10},
 	// The disk figure includes the Raft log, which keeps extra entries for replicas that fall behind.
 	{name: "disk", unit: mib, share: 0.1, slack: 24 * mib, perBlock: 4 << 10},
-	// Each retention sweep that removes blocks logs a line, and so does each sweep that recovers dead letters.
+	// Info lines accumulate steadily: a sweep logs one whenever it removes expired blocks or recovers dead letters.
 	{name: "info", unit: 1, slack: 20, perMinute: 15},
 	{name: "warnings", unit: 1, slack: 5, perMinute: 0.2},
 	{name: "errors", unit: 1, slack: 2},

@@ -12,11 +12,12 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// datumLabel is the label whose value identifies a datum.
+// datumLabel is the label whose value identifies a data item (see history.Datum).
 const datumLabel = "datum"
 
-// tenantName returns the tenant of a lane (see history.Datum). Lanes with a number below Options.Tenants get their data in segments:
-// every segment has one datum for each of these lanes. Lanes with higher numbers get their data in single-tenant blocks.
+// tenantName returns the tenant of a lane, which is a numbered series of data items (see history.Datum). The first Options.Tenants
+// lanes get their data in segments, and every segment has one item for each of these lanes. The remaining lanes get their data in
+// single-tenant blocks.
 
 func tenantName(lane uint32) string { return fmt.Sprintf("tenant-%d", lane) }
 
@@ -59,10 +60,10 @@ func blockID(millisecond int64, seed string) string {
 	return id.String()
 }
 
-// shard spreads serials over shards, numbered from 1.
+// shard returns the shard for a serial number. Shards are numbered from 1.
 func (w *Workload) shard(serial uint32) uint32 { return 1 + serial%uint32(w.options.Shards) }
 
-// segment returns the segment for a serial. It holds one datum for each lane that uses segments.
+// segment returns the segment with the given serial number. It holds one data item for each tenant that gets its data in segments.
 func (w *Workload) segment(serial uint32) *addition {
 	at := w.millisecond(serial)
 	block := &metastorev1.BlockMeta{
@@ -76,7 +77,7 @@ func (w *Workload) segment(serial uint32) *addition {
 	return a
 }
 
-// tenantBlock returns the single-tenant block that holds a lane's datum for a serial.
+// tenantBlock returns the single-tenant block that holds the data item with the given lane and serial number.
 func (w *Workload) tenantBlock(lane, serial uint32) *addition {
 	at := w.millisecond(serial)
 	block := &metastorev1.BlockMeta{

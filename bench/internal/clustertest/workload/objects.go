@@ -26,8 +26,8 @@ func (w *Workload) objectPath(tenant string, shard, level uint32, id string) str
 	return filepath.Join(w.options.Bucket, blockobject.Of(tenant, shard, level, ulid.MustParse(id)).Name())
 }
 
-// layOut returns the content of a block's object, and records the datasets' offsets in the block. Each datum is one profile, which has
-// the same ID in all blocks that hold it.
+// layOut returns the content of a block's object, and records the datasets' offsets in the block's metadata. Each data item is written
+// as one profile, which has the same ID in all blocks that hold the item.
 func layOut(block *metastorev1.BlockMeta) (content []byte) {
 	for _, dataset := range block.GetDatasets() {
 		id := sha256.Sum256([]byte(block.StringAt(dataset.GetLabels()[2])))

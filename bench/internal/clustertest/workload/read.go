@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// newest is the number of consecutive serial numbers that most queries ask for: either the latest ones, or a window at a random
-	// position. It is small, so that queries are quick and overlap closely with adds.
+	// newest is the size of the window of serial numbers that most queries ask for. The window covers the latest serial numbers, or
+	// lies at a random position. It is small, so that queries are quick and overlap closely with adds.
 	newest = 48
-	// One query in every everythingEach asks for all data of its lane, up to a limit of the latest 20,000 serial numbers.
+	// One query in every everythingEach asks for all of a tenant's data, or for the latest 20,000 items if there are more.
 	everythingEach = 100
 	most           = 20_000
 )
@@ -20,7 +20,7 @@ const (
 // scope is the range of serials that a query asks for.
 type scope struct{ first, last uint32 }
 
-// read queries one lane, or two lanes that use the same kind of block.
+// read queries the data of one or two tenants. Two tenants are queried together only if both use segments, or neither does.
 func (c *client) read(ctx context.Context) {
 	if !c.whole.TryRLock() {
 		return
@@ -45,7 +45,7 @@ func (c *client) read(ctx context.Context) {
 	c.query(ctx, lanes, s) //nolint:errcheck // counted
 }
 
-// begun returns the number of serials allocated in a lane so far.
+// begun returns how many serial numbers have been allocated so far in a lane (the data items of one tenant).
 func (w *Workload) begun(lane uint32) uint32 {
 	if lane < uint32(w.options.Tenants) {
 		return w.segments.Load()
@@ -89,7 +89,7 @@ func (c *client) query(ctx context.Context, lanes []uint32, s scope) error {
 	return nil
 }
 
-// note identifies the datum in a dataset, checks that it matches what was added, and records it in the given map of found data.
+// note identifies the data item in a dataset, and checks that the item matches what was added. It records the item in the given map.
 func (c *client) note(found map[uint32][]uint32, block *metastorev1.BlockMeta, dataset *metastorev1.Dataset) {
 	labels := dataset.GetLabels()
 	var datum history.Datum

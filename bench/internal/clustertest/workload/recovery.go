@@ -24,8 +24,8 @@ func (w *Workload) BeginRecovery() (end func()) {
 	}
 }
 
-// historyName returns the job's name in the history. The name includes the job's era (see Workload.era), so that jobs from before and
-// after a recovery get different names.
+// historyName returns the name under which the job is recorded in the history. The name includes a counter that each recovery
+// increments (see Workload.era), so that jobs from before and after a recovery get different names.
 func (j *heldJob) historyName() string {
 	if j.era == 0 {
 		return j.job.GetName()

@@ -36,8 +36,8 @@ func (w *Workload) Settle(ctx context.Context, timeout time.Duration) error {
 	})
 }
 
-// all runs count tasks concurrently, and retries each until it succeeds. If the context ends first, it returns the last error of a
-// task that never succeeded.
+// all runs the given number of tasks concurrently, and retries each until it succeeds. If the context ends first, it returns the last
+// error of a task that never succeeded.
 func (w *Workload) all(ctx context.Context, count int, do func(context.Context, *client, int) error) error {
 	failures := make([]error, count)
 	var clients sync.WaitGroup

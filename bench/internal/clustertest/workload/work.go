@@ -26,7 +26,7 @@ const (
 type heldJob struct {
 	job    *metastorev1.CompactionJob
 	token  uint64
-	era    uint32 // the era in which the job was granted
+	era    uint32 // the value of Workload.era when the job was granted
 	rounds int    // polls left until the job is done
 	result *metastorev1.CompactedBlocks
 }
@@ -136,7 +136,7 @@ func (c *client) take(answer *metastorev1.PollCompactionJobsResponse, began, end
 	}
 }
 
-// results maps each compacted block to the completion that produced it.
+// results maps each compacted block to the job and the token that produced it.
 type results struct {
 	mu      sync.Mutex
 	byBlock map[string]*result
@@ -148,8 +148,8 @@ type result struct {
 	seen  bool
 }
 
-// made registers a job's result before the worker reports it. It skips jobs that were granted before a recovery, because the
-// recovery's catch-up from the bucket may add the result of any such job to the index.
+// made registers a job's result before the worker reports it. It skips jobs that were granted before a recovery. The result of any
+// such job may enter the index without a report, because the recovery adds the blocks that it finds in the bucket.
 func (w *Workload) made(held *heldJob) {
 	r := &w.results
 	r.mu.Lock()

@@ -78,20 +78,21 @@ func (o Options) withDefaults() Options {
 type Workload struct {
 	options Options
 	clock   history.Clock
-	base    int64 // Unix milliseconds of serial 0
+	base    int64 // the timestamp of the data with serial number 0, in Unix milliseconds
 	conns   []*grpc.ClientConn
 
 	// The recorded histories of data and of compaction jobs.
 	Data history.Data
 	Jobs history.Jobs
 
-	segments atomic.Uint32   // number of serials allocated to segments
-	blocks   []atomic.Uint32 // number of serials allocated to single-tenant blocks, by tenant
+	segments atomic.Uint32   // how many serial numbers have been allocated to segments
+	blocks   []atomic.Uint32 // for each tenant, how many serial numbers have been allocated to single-tenant blocks
 	results  results
 
-	// whole is read-locked by queries and repeated adds, and write-locked during a recovery. It also guards repeatFrom.
+	// whole keeps queries and repeated adds from running during a recovery: they take the read lock, and the recovery takes the write
+	// lock. It also guards repeatFrom.
 	whole sync.RWMutex
-	// repeatFrom holds, for each lane, the lowest serial whose add may be repeated.
+	// repeatFrom holds a serial number for each lane (see history.Datum). Writers do not repeat the adds of lower serial numbers.
 	repeatFrom []uint32
 	// era is incremented at the start and at the end of each recovery.
 	era atomic.Uint32
@@ -101,7 +102,7 @@ type Workload struct {
 
 	mu     sync.Mutex
 	counts map[string]int // outcomes of calls
-	// The first error of each outcome.
+	// errors holds the first error for each kind of call and gRPC code.
 	errors map[string]error
 	// The longest call of each kind.
 	slowest map[string]time.Duration

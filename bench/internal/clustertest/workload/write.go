@@ -15,8 +15,9 @@ const (
 	triesMax = 8
 	// One add in every repeatEach repeats an earlier add. This tests that a block does not come back after compaction has replaced it.
 	repeatEach = 20
-	// Half of the repeated adds pick one of the newest blocks, and this constant says how many blocks count as newest. The other half
-	// pick a block of any age. Groups remember replaced blocks for a day, so a run must be shorter than a day.
+	// recent is the number of latest blocks from which half of the repeated adds pick their block. The other half pick a block of any
+	// age. A group recognizes a repeated add for only a day after compaction has replaced the block, so a run must be shorter than a
+	// day.
 	recent = 200
 )
 

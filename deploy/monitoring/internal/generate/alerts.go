@@ -13,7 +13,7 @@ var alertSource []byte
 
 const runbooks = "https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md"
 
-// Metrics that only leaders export disappear briefly during a leader change. keepFiring prevents alerts from flapping then.
+// keepFiring keeps alerts from flapping during a leader change, when the metrics that only leaders export disappear briefly.
 const keepFiring = "2m"
 
 // rule is an alerting rule in Prometheus' file format.

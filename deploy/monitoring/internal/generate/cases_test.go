@@ -1,8 +1,8 @@
 package main
 
-// ruleCase describes how a cluster differs from a healthy one. Each line of the field series has the instances, a metric, and one
-// value per minute in promtool's notation. "…" continues the values to the end of the case. The instances a, b and c are nodes, and r
-// is a router.
+// ruleCase describes how a cluster's metrics differ from those of a healthy cluster. The metrics are given as lines of three parts:
+// the instances (one letter each), the metric, and its values in promtool's notation, one value per minute. "…" continues the values
+// to the end of the case. The instances a, b and c are nodes, and r is a router.
 type ruleCase struct {
 	name, fires, series string
 	// minutes is the length of the case. 0 means 40.

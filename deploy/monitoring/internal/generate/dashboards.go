@@ -30,8 +30,8 @@ type object = map[string]any
 
 const (
 	gridWidth = 24
-	// These selectors also work if Prometheus does not attach one of the labels. The label's dashboard variable is then empty, and an
-	// empty value matches series without that label.
+	// These selectors also work if Prometheus does not attach one of the labels that they use. The dashboard variable for that label
+	// is then empty, and an empty value matches series that lack the label.
 	inCluster   = `cluster=~"$cluster"`
 	inNamespace = inCluster + `, namespace=~"$namespace"`
 	chosen      = inNamespace + `, job="$job"`
@@ -99,7 +99,7 @@ func variable(label, series string) object {
 func (p panel) model() object {
 	var targets []object
 	for i, shown := range p.Show {
-		// Stats and tables use instant queries. With a range query, a stat would show the last known value, however old.
+		// Stat and table panels use instant queries. With a range query, a stat panel would show the last known value, however old.
 		targets = append(targets, object{
 			"refId": string(rune('A' + i)), "datasource": datasource, "expr": expand(shown[1], chosen), "legendFormat": shown[0],
 			"instant": p.Kind != "", "range": p.Kind == "",

@@ -59,8 +59,8 @@ func TestRules(t *testing.T) {
 	}
 }
 
-// series converts the lines of a case to promtool's input. A later line replaces an earlier one with the same instance and metric. A
-// line with the metric * removes all metrics that its instances have so far.
+// series converts the metric lines of a ruleCase to promtool's input series. A later line replaces an earlier one with the same
+// instance and metric. A line with "*" as its metric removes all metrics that earlier lines defined for the instances that it names.
 func series(namespace, lines string, minutes int) (input []object) {
 	type key struct{ instance, metric string }
 	all := map[key]string{}
