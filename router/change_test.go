@@ -16,7 +16,7 @@ import (
 	"github.com/skerrydb/skerry/router/internal/backoff"
 )
 
-// change edits the true map, as if the directory and the groups had all applied the change.
+// change edits the fake cluster's authoritative range map, as if the directory and the groups had all applied the change.
 func (c *fakeCluster) change(t testing.TB, edit func(*clusterv1.RangeMap)) {
 	t.Helper()
 	c.mu.Lock()
@@ -124,8 +124,7 @@ func TestSplitAndMergeDuringQueries(t *testing.T) {
 	})
 }
 
-// splitOrMerge splits the tenant range at a point, or merges the two that meet
-// there.
+// splitOrMerge splits the tenant range that contains the given point. If two ranges already meet at that point, it merges them.
 func splitOrMerge(m *clusterv1.RangeMap, at uint64) {
 	for i, r := range m.Ranges {
 		if r.Keyspace != tenantSpace || !r.Contains(at) {

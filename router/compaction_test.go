@@ -132,7 +132,7 @@ func TestResultForADeadGroupFailsThePoll(t *testing.T) {
 		if waited := time.Since(start); waited > 4*time.Second {
 			t.Errorf("the worker was answered after %v", waited)
 		}
-		// The healthy group got its report, and no jobs were offered for the failed poll.
+		// The healthy group got its report. Because the poll failed, the router did not offer the worker's free slots to any group.
 		if len(c.calls(fanout.ReportCall.Name)) < 2 || len(c.calls(fanout.OfferCall.Name)) > 0 {
 			t.Errorf("%d reports, %d offers", len(c.calls(fanout.ReportCall.Name)), len(c.calls(fanout.OfferCall.Name)))
 		}
@@ -367,7 +367,7 @@ func TestOldestFirstWithinALevel(t *testing.T) {
 	})
 }
 
-// Whatever groups say and do, a worker never gets more than it asked for.
+// A worker never gets more jobs than it asked for, even if groups misbehave.
 func TestNeverMoreThanCapacity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 8, 2, 1)
@@ -398,7 +398,7 @@ func TestNeverMoreThanCapacity(t *testing.T) {
 	})
 }
 
-// Reports that make the worker drop jobs free their slots.
+// If a report makes the worker drop a job, the router offers that job's slot to the groups.
 func TestFreedSlotsAreOffered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 4, 1, 1)
@@ -427,7 +427,7 @@ func TestNoGroupStarves(t *testing.T) {
 		// Once a group has waited longer than the planner's limit, at least one slot in four goes to the group that has waited longest.
 		bound := 30 + 2*groups
 		for ; polls < bound && len(served) < groups-1; polls++ {
-			c.queue(2, 0, capacity, 1) // more than workers can do
+			c.queue(2, 0, capacity, 1) // queue more jobs than the workers can do
 			mustPoll(t, r, capacity)
 			for group := uint64(3); group < groups+2; group++ {
 				if _, known := served[group]; !known && c.assigned(group, 1) > 0 {
@@ -483,7 +483,7 @@ func TestConcurrentPollsSpread(t *testing.T) {
 		for group := uint64(2); group < groups+2; group++ {
 			c.queue(group, 0, 2*slots, 1)
 		}
-		mustPoll(t, r, 1) // the first poll loads the hints of all groups
+		mustPoll(t, r, 1) // the first poll learns how much work is due in each group
 		c.setBefore(func(entry) error {
 			time.Sleep(10 * time.Millisecond)
 			return nil
@@ -561,7 +561,7 @@ func TestConcurrentWorkers(t *testing.T) {
 	}
 }
 
-// Groups that report work but assign none do not keep slots from other groups.
+// Groups that report due work but assign no jobs do not prevent other groups from filling a worker's slots.
 func TestIdleWorkDoesNotBlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const groups = 30
@@ -641,7 +641,7 @@ func TestPollEndsWithItsCaller(t *testing.T) {
 		cancel()
 		_, err := pollJobs(ctx, r, 1, succeeded(update))
 		wantCode(t, err, codes.Canceled)
-		// If the caller's deadline is shorter than the budget, the poll still responds before that deadline.
+		// If the caller's deadline comes before the router's poll timeout, the poll still responds before that deadline.
 		ctx, cancel = context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err = pollJobs(ctx, r, 1, succeeded(update))

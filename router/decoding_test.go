@@ -75,7 +75,7 @@ func TestGarbageIsInvalidArgument(t *testing.T) {
 	}
 }
 
-// The group gets a block in the client's own encoding, without any other fields of the request.
+// The router forwards a block to its group exactly as the client encoded it, and drops all other fields of the request.
 func TestBlocksArePassedOnAsTheyCome(t *testing.T) {
 	c := newFakeCluster(t, 1, 1, 1)
 	conn := public(t, c.start(t, Options{}), Options{}, nil)
@@ -158,7 +158,7 @@ func TestCostlyRequestIsRefusedUndecoded(t *testing.T) {
 	}
 }
 
-// Receive errors that do not come from the codec keep gRPC's usual code.
+// If receiving a request fails for a reason other than decoding, the client gets the status code that gRPC normally returns.
 func TestOtherErrorsOfReceivingStay(t *testing.T) {
 	slowtest.Skip(t)
 	c := newFakeCluster(t, 1, 1, 1)

@@ -17,7 +17,7 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// Operate fakes the directory: n2 is the leader, and the other nodes refer to it.
+// Operate fakes the directory. Node n2 is its leader, and the other nodes redirect callers to n2.
 func (n *fakeNode) Operate(ctx context.Context, in *nodev1.OperateRequest) (*nodev1.OperateResponse, error) {
 	if err := n.check(ctx, fanout.OperateCall.Name, 1, in); err != nil {
 		return nil, err
@@ -120,7 +120,7 @@ func TestStatusDoesNotAskRemovedNodes(t *testing.T) {
 	})
 }
 
-// If groups have no leader because disks are full, disk-full is the only finding.
+// If groups have no leader because disks are full, the cluster state reports only one problem: the finding disk-full.
 func TestStateWithoutDirectoryNamesFullDisks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 2, 1, 1)

@@ -16,7 +16,7 @@
 // The router's range map may be out of date. A group that gets a call for a range that it does not own returns a RouteError. That
 // error lists the group's current range descriptors, which the router uses to correct its map.
 //
-// The router never returns partial results: if one group cannot be reached, the whole request fails with UNAVAILABLE. It never decodes
-// the blocks in responses, caches data or writes to disk. It never passes a node's ABORTED, RESOURCE_EXHAUSTED or error detail on to a
-// client.
+// The router never returns partial results: if one group cannot be reached, the whole request fails with UNAVAILABLE. It does not decode
+// the blocks in responses, cache data, or write to disk. Clients never see the codes ABORTED and RESOURCE_EXHAUSTED from a node, nor the
+// details that a node attaches to an error.
 package router

@@ -14,7 +14,7 @@ func TestTenantsOfSmallGroupsGetNoMoreThanTheirShare(t *testing.T) {
 		tenants := map[uint64]int{2: 64, 3: 2, 4: 2, 5: 2, 6: 2}
 		c := newFakeCluster(t, len(tenants), 1, 1)
 		r := c.start(t, Options{})
-		// Each tenant fills a job every 30 s, which is six times what the worker can do.
+		// Every 30 s, one job becomes due for each tenant. In total, that is six times as much work as the worker can do.
 		for poll := range 144 {
 			if poll%6 == 0 {
 				for group, n := range tenants {
@@ -53,7 +53,7 @@ func TestAPollTakesItsJobsFromOneGroup(t *testing.T) {
 	})
 }
 
-// Frequent polls cause no extra probes, and new work is found within the lifetime of a hint.
+// Frequent polls do not make the router probe groups more often. It still finds new work by the time its cached hint about the group expires.
 func TestProbesDoNotGrowWithPolls(t *testing.T) {
 	for groups, life := range map[int]time.Duration{4: time.Second, 12: 3 * time.Second, 32: 5 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
@@ -77,7 +77,8 @@ func TestProbesDoNotGrowWithPolls(t *testing.T) {
 	}
 }
 
-// During an upgrade, groups that do not report due work still get offers, and groups with nothing due do not delay the others.
+// During an upgrade, older groups do not report their due work, but the router must still offer them worker slots. Groups with no due
+// work must not delay the other groups.
 func TestGroupsOfEarlierReleasesAreServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 5, 1, 1)

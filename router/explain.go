@@ -33,10 +33,11 @@ const StrictHeader = "skerry-strict"
 // loggedSelectorBytes is the length at which a selector is truncated in the log.
 const loggedSelectorBytes = 256
 
-// askQuery is like fanout.Ask, but also returns the cost that the node reported.
+// askQuery is like fanout.Ask, but also returns the query cost that the node reported.
 type askQuery func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (*nodev1.QueryCost, fanout.Take, error)
 
-// query runs a query on the groups that own its spans, rereads until their responses are consistent, and reports the cost.
+// query runs a query on the groups that own the selected spans of the hash space. It rereads until the groups' responses are consistent
+// with each other, and then reports the query's cost.
 func (r *Router) query(ctx context.Context, call fanout.Call, s *selection, into merge.Collected, ask askQuery) error {
 	queryKey := r.overloads.queryKey(call.Name, s.request)
 	if err := r.overloads.refuse(queryKey); err != nil {

@@ -16,22 +16,23 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// fakeWork is the compaction state of a fake group. Each queued key becomes one job.
+// fakeWork is the compaction state of a fake group. Each queued batch of blocks (a fakeKey) becomes one job.
 type fakeWork struct {
 	keys  []fakeKey
 	jobs  []*fakeJob
 	token uint64
 	// paused stops the group from creating or assigning jobs.
 	paused bool
-	// generous makes the group assign one job more than it was offered.
+	// If the field generous is true, the group assigns one more job than the number of slots that it was offered.
 	generous bool
-	// If apart is true, the group assigns no new jobs in a call that carries reports, like earlier releases.
+	// If the field apart is true, the group acts like earlier releases: it assigns no new jobs in a call that carries job reports.
 	apart bool
-	// legacy makes the group act like earlier releases: it reports no due work, and assigns no job in the call that creates it.
+	// If the field legacy is true, the group acts like earlier releases: it reports no due work, and does not assign a job in the same
+	// call that creates the job.
 	legacy bool
-	// stuck makes the group report due work but assign none.
+	// If the field stuck is true, the group reports due work but assigns no jobs.
 	stuck bool
-	// entries counts the decisions that changed something. Each would cost a real group a Raft entry.
+	// entries counts the polls that changed the group's state. In a real group, each such poll would cost a Raft entry.
 	entries int
 }
 
@@ -64,7 +65,7 @@ func (c *fakeCluster) work(group uint64) *fakeWork {
 	return c.works[group]
 }
 
-// queue adds queued keys of a level to a group. The group need not own their points.
+// queue adds batches of blocks of one level to a group's compaction queue. It does not check that the group owns the blocks.
 func (c *fakeCluster) queue(group uint64, level uint32, keys int, oldest int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -75,7 +76,7 @@ func (c *fakeCluster) queue(group uint64, level uint32, keys int, oldest int64) 
 	}
 }
 
-// running creates an assigned job in the group that owns its point.
+// running creates an already assigned job in the group that owns the given tenant and shard.
 func (c *fakeCluster) running(tenant string, shard uint32) (group uint64, update *metastorev1.CompactionJobStatusUpdate) {
 	keyspace, point := clusterv1.BlockPoint(tenant, shard)
 	c.mu.Lock()
@@ -98,10 +99,10 @@ func succeeded(update *metastorev1.CompactionJobStatusUpdate) *metastorev1.Compa
 	}
 }
 
-// These are the limits of a real group on the reports in one call.
+// A real group accepts at most this many job reports, and this many bytes of reports, in one call.
 const fakeReportsMax, fakeReportBytesMax = 16 << 10, 64 << 20
 
-// PollCompaction refuses oversized calls, and reports about jobs whose points the group does not own.
+// PollCompaction refuses oversized calls, and refuses reports about jobs that belong to another group.
 func (n *fakeNode) PollCompaction(ctx context.Context, in *nodev1.PollCompactionRequest) (*nodev1.PollCompactionResponse, error) {
 	if updates, size := len(in.GetPoll().GetStatusUpdates()), in.SizeVT(); updates > fakeReportsMax || size > fakeReportBytesMax {
 		return nil, status.Errorf(codes.InvalidArgument, "%d reports with %d bytes in a poll", updates, size)

@@ -23,10 +23,10 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fakeCluster is a cluster without Raft. It holds the true map and the blocks, and its nodes check every range reference against that
-// map, as real groups do.
+// fakeCluster is a cluster without Raft. It holds the blocks and the authoritative range map (the "true map"). Like real groups, its
+// nodes check the ranges in every request against that map.
 type fakeCluster struct {
-	// statusOf returns the replica status of one node. It is nil if all nodes report the same.
+	// statusOf returns the status of one node's replicas. The field is nil if all nodes report the same status.
 	statusOf func(node string) []*nodev1.GroupReplica
 
 	mu        sync.Mutex
@@ -42,7 +42,7 @@ type fakeCluster struct {
 	disk      *nodev1.DiskReport
 	works     map[uint64]*fakeWork // by group
 	tombstone string               // the job that the only tombstone is attached to
-	serial    int                  // counter for unique compaction work
+	serial    int                  // counter that makes generated compaction work unique
 	// beforePoll runs before a group handles a poll. If it returns an error, the poll fails with it.
 	beforePoll func(ctx context.Context, group uint64) error
 	noHints    bool
@@ -51,10 +51,10 @@ type fakeCluster struct {
 	log       []entry
 	// before runs before every call, without the lock. If it returns an error, the call fails with it.
 	before func(e entry) error
-	// Called after reads, without the lock.
+	// The function after is called after each read, without the lock.
 	after     func(e entry)
 	transfers fakeTransfers
-	// clocks holds the time that each node reports. By default nodes report none, like the first release.
+	// clocks holds the time that each node reports. By default nodes report no time, as in Skerry's first release.
 	clocks map[string]*nodev1.WallClock
 }
 
@@ -105,8 +105,8 @@ func newMap(t testing.TB, source *clusterv1.RangeMap) *clusterv1.Map {
 	return m
 }
 
-// move gives the range that holds a point to a group, with a higher epoch. The
-// published map stays as it was until publish.
+// move reassigns the range that contains the given point to a group, and raises the range's epoch. The published map does not change
+// until the test calls publish.
 func (c *fakeCluster) move(t testing.TB, keyspace clusterv1.Keyspace, point, group uint64) {
 	t.Helper()
 	c.mu.Lock()
@@ -154,7 +154,7 @@ func (c *fakeCluster) calls(call string) []entry {
 	return found
 }
 
-// NodeClient makes the cluster the router's Nodes.
+// NodeClient implements the Nodes interface, through which the router reaches the fake nodes.
 func (c *fakeCluster) NodeClient(node *clusterv1.Node) (nodev1.NodeServiceClient, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -168,7 +168,7 @@ func (c *fakeCluster) seeds() []nodev1.NodeServiceClient {
 	return []nodev1.NodeServiceClient{Direct(&fakeNode{cluster: c, id: "n1"})}
 }
 
-// start makes a router of the cluster and waits for the map.
+// start creates a router for the fake cluster, and waits until the router has loaded the range map.
 func (c *fakeCluster) start(t testing.TB, options Options) *Router {
 	t.Helper()
 	r, err := New(options, c, c.seeds, nil, nil)
@@ -291,8 +291,7 @@ func (n *fakeNode) GetBlocks(ctx context.Context, in *nodev1.GetBlocksRequest) (
 	return out, err
 }
 
-// QueryBlocks returns all blocks of the tenants, and all segments, whose points
-// lie in the spans that were asked for.
+// QueryBlocks returns all segments and all blocks of the requested tenants, as far as they lie in the requested spans.
 func (n *fakeNode) QueryBlocks(ctx context.Context, in *nodev1.QueryRequest) (*nodev1.QueryBlocksResponse, error) {
 	out := &nodev1.QueryBlocksResponse{}
 	err := n.read(ctx, "QueryBlocks", in.GetGroupId(), in, in.GetRanges(), func(c *fakeCluster) {

@@ -14,10 +14,10 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// fakeTransfers is the transfer state of a fake cluster. As in real groups, its rows belong to the points of streams and tenants, so
-// they move with the ranges.
+// fakeTransfers is the transfer state of a fake cluster. As in real groups, each row belongs to the hash space point of a stream or
+// tenant, so the row moves with the range that contains that point.
 type fakeTransfers struct {
-	numbers  map[uint32]uint64 // the last transfer of each stream
+	numbers  map[uint32]uint64 // the number of each stream's last transfer
 	issued   map[fakePair]*nodev1.IssuedWatermark
 	accepted map[fakePair]*nodev1.AcceptedWatermark
 	outbox   map[string]fakeWaiting // by blockKey
@@ -42,7 +42,7 @@ func newFakeTransfers() fakeTransfers {
 	}
 }
 
-// TransferStatus lists blocks that wait, one transfer each.
+// TransferStatus lists the blocks that wait in outboxes, and counts each block as one transfer.
 func (n *fakeNode) TransferStatus(ctx context.Context, in *nodev1.TransferStatusRequest) (*nodev1.TransferStatusResponse, error) {
 	if err := n.check(ctx, fanout.WaitingCall.Name, in.GetGroupId(), in); err != nil {
 		return nil, err
@@ -61,7 +61,8 @@ func (n *fakeNode) TransferStatus(ctx context.Context, in *nodev1.TransferStatus
 	return answer, nil
 }
 
-// issue completes a stream's job: it replaces the segments by tenant blocks in the outbox, and returns the transfer's number.
+// issue completes a compaction job of a stream. It removes the segments, puts the resulting tenant blocks into the stream's outbox, and
+// returns the number of the new transfer.
 func (c *fakeCluster) issue(stream uint32, segments []*metastorev1.BlockMeta, blocks ...*metastorev1.BlockMeta) uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()

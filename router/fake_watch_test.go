@@ -19,12 +19,12 @@ type fakeWatch struct {
 	changed      chan struct{} // closed at the next change
 	hangs        chan struct{} // closed when the node resumes; nil if it is not hanging
 	sendsNothing bool          // streams send no updates
-	watches      int           // streams that were opened
+	watches      int           // number of streams opened so far
 	ended        int
 	from         []uint64 // the map version that each stream was opened with
 }
 
-// watch makes nodes' maps watchable.
+// watch makes the given nodes support WatchMap.
 func (c *fakeCluster) watch(nodes ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -29,7 +29,7 @@ func (c *fakeCluster) setBefore(before func(entry) error) {
 	c.before = before
 }
 
-// failing fails the first calls of a kind.
+// failing returns a hook that fails the named call the given number of times, and lets it succeed afterwards.
 func failing(call string, times int32, err error) func(entry) error {
 	var seen atomic.Int32
 	return func(e entry) error {
@@ -103,7 +103,7 @@ func TestStaleMapLearnsFromHintsAtOnce(t *testing.T) {
 		if got := len(c.calls("RangeMap")); got != refreshes {
 			t.Errorf("the hint was enough, but the map was read %d times", got-refreshes)
 		}
-		// The correction is kept, even after a refresh from the outdated directory.
+		// The router keeps the group's correction of the map, even after a refresh from the outdated directory.
 		if err := r.Maps().Refresh(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -152,7 +152,7 @@ func TestSameAnswerTwiceBacksOff(t *testing.T) {
 	})
 }
 
-// Two groups that keep referring to each other with ever higher epochs make the router back off.
+// The router backs off if two groups keep redirecting it to each other, each time with a higher range epoch.
 func TestContradictingGroupsBackOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 2, 1, 1)
@@ -204,7 +204,7 @@ func TestEpochAheadKeepsTheMapAndWaits(t *testing.T) {
 	})
 }
 
-// An add to a fenced range waits, and continues as soon as the map shows the new owner.
+// An AddBlock call waits while its range is fenced (refuses writes during a move), and continues as soon as the map shows the new owner.
 func TestFencedAddsFollowTheMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 2, 1, 1)
@@ -274,7 +274,7 @@ func TestNotReadyAsksTheNextReplica(t *testing.T) {
 	}
 }
 
-// If all replicas of a group have moved to other nodes, the router gets no hint and must refresh the map.
+// If all replicas of a group have moved to other nodes, no error tells the router where they are, so it must refresh the map.
 func TestMovedReplicasAreFoundInTheMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 1, 1, 2)

@@ -104,7 +104,7 @@ func TestHungNodeCostsWritesLittle(t *testing.T) {
 	})
 }
 
-// A lost or removed node no longer counts as suspect, or an alert would fire forever.
+// A lost or removed node no longer counts as suspect (unresponsive). Otherwise the alert on suspect nodes would fire forever.
 func TestLostNodesAreForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 1, 1, 3)

@@ -19,7 +19,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// ImportTombstones returns each tombstone's shard as its outcome, so that a wrong order is detected.
+// ImportTombstones returns each tombstone's shard number in place of a real outcome, so that the test can check the order of outcomes.
 func (n *fakeNode) ImportTombstones(ctx context.Context, in *nodev1.ImportTombstonesRequest) (*nodev1.ImportTombstonesResponse, error) {
 	out := &nodev1.ImportTombstonesResponse{}
 	if err := n.check(ctx, "ImportTombstones", in.GetGroupId(), in, in.GetRange()); err != nil {

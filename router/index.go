@@ -52,8 +52,9 @@ func (s *indexService) AddBlock(ctx context.Context, request *metastorev1.AddBlo
 	return &metastorev1.AddBlockResponse{}, nil
 }
 
-// addBlock adds an already validated block, and reports whether the block is new. The parameter budget is the timeout. If fromClient
-// is true, the call also makes a new cluster take over the dead letters and placement rules in its bucket.
+// addBlock adds an already validated block, and reports whether the block is new. The parameter budget is the timeout of the call. If
+// fromClient is true and the cluster has not taken over its bucket yet, the call also triggers that takeover: the cluster becomes
+// responsible for the dead letters and placement rules in the bucket.
 func (r *Router) addBlock(ctx context.Context, block *metastorev1.BlockMeta, encoded []byte, fromClient bool, budget time.Duration) (bool, error) {
 	// All attempts share one request id, so that the group recognizes the retry of an attempt whose response was lost.
 	requestID := binary.LittleEndian.AppendUint64(make([]byte, 0, 16), rand.Uint64())

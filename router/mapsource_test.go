@@ -233,7 +233,7 @@ func TestOptionsReportEveryFault(t *testing.T) {
 	}
 }
 
-// If nodes have no cluster yet, a request waits only while an unresponsive seed might still have one.
+// If the responding nodes belong to no cluster yet, a request waits only if an unresponsive seed might still belong to one.
 func TestNoClusterYet(t *testing.T) {
 	for name, c := range map[string]struct {
 		silent string

@@ -89,7 +89,7 @@ func TestWatchBringsChanges(t *testing.T) {
 	})
 }
 
-// A group's correction is kept until the directory has a higher epoch.
+// The router keeps a group's correction of a range until the directory's map has a higher epoch for that range.
 func TestWatchDoesNotDisplaceHints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 4, 1, 1)
@@ -97,14 +97,14 @@ func TestWatchDoesNotDisplaceHints(t *testing.T) {
 		r := watched(t, c, prometheus.NewRegistry())
 		first := c.truth.Lookup(tenantSpace, 0)
 		r.Maps().Learn([]*clusterv1.Range{{RangeId: first.GetRangeId(), Keyspace: tenantSpace, Lo: first.GetLo(), Hi: first.GetHi(), GroupId: 5, Epoch: 9}})
-		// The directory changes something, but lags behind the group.
+		// The directory publishes a new map version that is still older, for this range, than the group's correction.
 		m := moved(c.truth.Proto(), 3)
 		c.watchable["n1"].show(m)
 		synctest.Wait()
 		if got := ownerOfZero(r); got != 5 || r.Maps().Map().Version() != 2 {
 			t.Errorf("group %d owns point 0 at version %d, want the hint and the new version", got, r.Maps().Map().Version())
 		}
-		// Deltas apply to the directory's map, not to the corrected one.
+		// The router applies incremental updates to its copy of the directory's map, not to the map that includes the group's correction.
 		for range 9 {
 			m = moved(m, 4)
 		}
@@ -186,7 +186,7 @@ func TestLateNodeIsNotWatchedForLong(t *testing.T) {
 		c.watchable["n2"].show(moved(c.truth.Proto(), 5))
 		c.move(t, tenantSpace, 0, 5)
 		c.publish()
-		time.Sleep(11 * time.Minute) // ten polls
+		time.Sleep(11 * time.Minute) // long enough for ten polls of the map
 		if got := ownerOfZero(r); got != 5 {
 			t.Errorf("group %d owns point 0, want what another node said", got)
 		}

@@ -33,8 +33,7 @@ var (
 	ErrSuperseded = rangemap.ErrSuperseded
 )
 
-// MaxMessageBytes bounds a message in either direction, as Pyroscope's clients
-// and servers do.
+// MaxMessageBytes is the maximum size of a request or response. Pyroscope's clients and servers use the same limit.
 const MaxMessageBytes = nodeclient.MaxMessageBytes
 
 // NewPool returns an empty connection pool. The caller must close it.

@@ -14,8 +14,8 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// busyGroups returns a cluster in which two groups have jobs that have been waiting since the given times, and a router that knows
-// about this work. It also returns a progress report for one job of each group.
+// busyGroups returns a cluster in which two groups have waiting jobs, and a router that knows about this work. The arguments give the
+// time at which each group's jobs were queued. It also returns a progress report for one job of each group.
 func busyGroups(t *testing.T, oldest ...time.Duration) (*fakeCluster, *Router, [2]uint64, [2]*metastorev1.CompactionJobStatusUpdate) {
 	c := newFakeCluster(t, 4, 1, 3)
 	r := c.start(t, Options{})
@@ -75,7 +75,8 @@ func TestMuchOlderWorkGoesBeforeTheGroupThatIsCalled(t *testing.T) {
 	})
 }
 
-// Reports for two groups carry no offer, because one group could fail the poll after the other has assigned jobs.
+// If job reports go to two groups, neither call includes an offer of slots. Otherwise an error from one group could fail the poll after
+// the other group has assigned jobs.
 func TestReportsOfTwoGroupsTakeNoOfferAlong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, r, _, updates := busyGroups(t, time.Hour, time.Hour)
@@ -86,7 +87,7 @@ func TestReportsOfTwoGroupsTakeNoOfferAlong(t *testing.T) {
 	})
 }
 
-// A failed poll must not have taken jobs, nor block other polls from taking them.
+// A failed poll must not leave jobs assigned to its worker, and must not keep other polls from getting those jobs.
 func TestFailedPollsTakeNoJobs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, r, groups, updates := busyGroups(t, time.Hour, time.Hour+time.Minute)

@@ -44,7 +44,7 @@ type Options struct {
 	// Default 32.
 	FanOut int
 
-	// ClusterID is the only cluster whose range map the router accepts. By default the first map that is read decides.
+	// ClusterID is the only cluster whose range map the router accepts. By default the router serves the cluster of the first map that it reads.
 	ClusterID string
 	// RefreshInterval is the time between periodic reads of the range map while the router cannot watch a node for changes. During a
 	// watch the interval is ten times as long. These reads are only a fallback, because groups correct a stale map at once.

@@ -18,9 +18,9 @@ import (
 //	query ─► refused a moment ago? ── no ─► nodes ─► overloaded? ─► other replicas, at once
 //	              └ yes: UNAVAILABLE                     └ after half a second: UNAVAILABLE
 const (
-	// The router refuses a query for the duration overloadLasts, but lets one retry through to the nodes in each interval
-	// overloadTries. Such a retry takes less time than overloadLasts, so if it fails, it extends the refusal period before that
-	// period ends.
+	// overloadLasts is how long the router keeps refusing a query. During that period it lets an occasional retry through to the nodes,
+	// and overloadTries is the interval between these retries. Such a retry takes less time than overloadLasts. So if the nodes refuse
+	// it, the period is extended before it ends.
 	overloadLasts = 3 * time.Second
 	overloadTries = 100 * time.Millisecond
 	// overloadsMax limits how many refused queries are remembered.
@@ -33,7 +33,7 @@ type overloads struct {
 
 	mu   sync.Mutex
 	last map[uint64]refusal
-	// swept is when expired entries were last removed. That scans the whole map, so it is not done on every refusal.
+	// swept is when expired entries were last removed. Removing them scans the whole map, so it is not done on every refusal.
 	swept time.Time
 }
 

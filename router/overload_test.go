@@ -61,7 +61,7 @@ func TestOverloadedReadsAreRefusedSoon(t *testing.T) {
 	})
 }
 
-// A successful retry lets one more refused query through, not all of them.
+// After a retry of a refused query succeeds, the router lets one more retry through to the nodes, not all of them.
 func TestAnAnswerLetsOneIn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := newOverloads()
@@ -113,7 +113,7 @@ func TestAnswersOfARouterTakeMemory(t *testing.T) {
 			used, _, _ = memory.Used()
 			return answer, err
 		})
-	// The first 128 KiB of a response are not counted.
+	// The first 128 KiB of a response do not count towards the memory limit.
 	if err != nil || used < 150_000 {
 		t.Errorf("an answer of 300 KB took %d bytes, %v", used, err)
 	}

@@ -58,7 +58,7 @@ func steadyCost(t *testing.T, groups, routers int) (cost pollCost) {
 	return cost
 }
 
-// queueTenant makes a job of level 1 due in the group that owns a tenant.
+// queueTenant adds one due compaction job of level 1 to the group that owns the given tenant.
 func (c *fakeCluster) queueTenant(tenant string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -84,9 +84,9 @@ func workUntil(t *testing.T, r *Router, end time.Time) {
 	}
 }
 
-// The Raft entries and calls per job grow only slightly with the number of groups. The minimum here is a quarter of an entry per
-// job, because one poll fills up to four slots. A worker that switches to another group costs about two more entries, and such
-// switches are a little more frequent with more groups.
+// The number of Raft entries and calls per job grows only slightly with the number of groups. In this test a job costs at least a
+// quarter of an entry, because one poll fills up to four slots. When a worker switches to another group, that costs about two more
+// entries, and such switches are a little more frequent with more groups.
 func TestJobsCostAboutTheSameInMoreGroups(t *testing.T) {
 	slowtest.Skip(t)
 	for _, cluster := range []struct {

@@ -21,7 +21,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// nodeServer serves one node's API at an address, as a process of nodes does.
+// nodeServer serves one node's API at an address, as a real node process does.
 func nodeServer(t testing.TB, node nodev1.NodeServiceServer, more ...grpc.ServerOption) string {
 	t.Helper()
 	options, err := NodeServerOptions(nil, nil, prometheus.NewRegistry())
@@ -43,7 +43,7 @@ func newPool(t testing.TB, options PoolOptions) *Pool {
 	return p
 }
 
-// A router reads the map from a seed, and reaches nodes at the addresses in it. It calls the node in its own process directly.
+// A router reads the map from a seed, and reaches the other nodes at the addresses in that map. It calls the node in its own process directly.
 func TestPoolServesARouter(t *testing.T) {
 	c := newFakeCluster(t, 2, 1, 3)
 	source := proto.Clone(c.truth.Proto()).(*clusterv1.RangeMap)

@@ -28,7 +28,7 @@ func (s *queryService) QueryMetadata(ctx context.Context, request *metastorev1.Q
 	if err != nil {
 		return nil, err
 	}
-	whole := ctx // keep the request's context: that of a node call is cancelled before the responses are merged
+	whole := ctx // keep the request's context, because the context of a node call is cancelled before the responses are merged
 	size := merge.NewSize(s.router.options.MaxAnswerBytes)
 	found := merge.NewBlocks(size)
 	err = s.router.query(ctx, fanout.QueryCall, selection, found,
@@ -71,7 +71,7 @@ func (s *queryService) QueryMetadataLabels(
 	if len(request.GetLabels()) == 0 {
 		return response, nil
 	}
-	whole := ctx // keep the request's context: that of a node call is cancelled before the responses are merged
+	whole := ctx // keep the request's context, because the context of a node call is cancelled before the responses are merged
 	size := merge.NewSize(s.router.options.MaxAnswerBytes)
 	found := merge.NewLabels(size)
 	err = s.router.query(ctx, fanout.QueryLabelsCall, selection, found,
@@ -105,7 +105,7 @@ type queryRequest interface {
 // selection is a validated query with the spans of the hash space that it reads.
 type selection struct {
 	request queryRequest
-	tenants []string // sorted, distinct; "" stands for the anonymous blocks
+	tenants []string // sorted, distinct; "" stands for blocks without a tenant
 	spans   []fanout.Span
 }
 
@@ -170,7 +170,7 @@ func (s *selection) ask(p fanout.Part, maxBytes uint64) *nodev1.QueryRequest {
 	}
 }
 
-// tenantsOf returns the tenants that may have data in the part. If the part includes streams, that is all tenants.
+// tenantsOf returns those of the query's tenants that may have data in the given Part. If the Part includes streams, it returns all of them.
 func (s *selection) tenantsOf(p fanout.Part) []string {
 	for _, ref := range p.Refs {
 		if ref.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM {
@@ -190,6 +190,6 @@ func (s *selection) tenantsOf(p fanout.Part) []string {
 	return tenants
 }
 
-// tenantBase returns the first point of the span that holds all shards of one tenant, given any point in that span. A RangeRef for a
-// tenant never extends beyond that span.
+// All shards of one tenant lie in one span of the hash space. Given any point in that span, tenantBase returns the span's first point. A
+// RangeRef for a tenant never extends beyond that span.
 func tenantBase(point uint64) uint64 { return point &^ (1<<16 - 1) }

@@ -52,11 +52,12 @@ func TestQueryAsksTenantsAndAllStreams(t *testing.T) {
 		}
 		for _, ref := range e.refs {
 			if ref.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM {
-				streams += ref.GetHi() - ref.GetLo() // wraps to 0 when all is covered
+				streams += ref.GetHi() - ref.GetLo() // the sum overflows to 0 once the whole hash space is covered
 				hasStreams = true
 			}
 		}
-		// Groups with streams get all tenants, because segments are shared. Other groups get only the tenants that they own.
+		// A group that owns streams is queried for all tenants, because a segment holds data of many tenants. Any other group is queried
+		// only for the tenants that it owns.
 		want := held
 		if hasStreams {
 			want = tenants

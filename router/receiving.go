@@ -15,15 +15,15 @@ import (
 )
 
 const (
-	// receiveTimeout is how long a client may take for the next 256 KiB of a request.
+	// receiveTimeout is how long a client may take to send the next 256 KiB of a request.
 	receiveTimeout = 10 * time.Second
 	// maxHeaderBytes bounds the headers of a call. gRPC's own bound is 16 MiB.
 	maxHeaderBytes = 64 << 10
-	// envelopeBytes is room for the fields around a request's block or ids.
+	// envelopeBytes is the part of a request's size limit that allows for the fields other than the block or the block ids.
 	envelopeBytes = 64 << 10
-	// idBytes is room for one encoded block id.
+	// idBytes is the size that a request's limit allows for each encoded block id.
 	idBytes = 32
-	// maxPlainRequestBytes bounds the public requests that hold only names.
+	// maxPlainRequestBytes limits the size of the public requests that contain only names, such as tenant ids.
 	maxPlainRequestBytes = 4 << 20
 )
 
@@ -33,8 +33,8 @@ func (r *Router) PublicRegistrar(server grpc.ServiceRegistrar) grpc.ServiceRegis
 	return r.requests.Registrar(server, receive.Port{MaxBytes: r.options.MaxRequestBytes, MaxBytesOf: r.maxBytesOf, Timeout: receiveTimeout})
 }
 
-// NodeRegistrar returns a registrar for a server that was made with NodeServerOptions. Requests to its services count
-// towards Options.RequestsMemoryBytes, and may use a part of it that public requests cannot fill.
+// NodeRegistrar returns a registrar for a server that was made with NodeServerOptions. Requests to that server count towards
+// Options.RequestsMemoryBytes, and may also use a reserved part of that memory that public requests cannot use.
 func (r *Router) NodeRegistrar(server grpc.ServiceRegistrar) grpc.ServiceRegistrar {
 	return r.requests.Registrar(server, receive.Port{Inner: true, MaxBytes: nodeclient.MaxNodeMessage, MaxBytesOf: r.maxBytesOf, Timeout: receiveTimeout})
 }

@@ -18,7 +18,8 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// manyReports returns two reports for each job, all for one tenant's shard. The second reports follow all the first ones.
+// manyReports returns two reports for each job. All jobs belong to the same tenant and shard. The list has the first report of every
+// job, followed by the second report of every job.
 func manyReports(jobs int, status metastorev1.CompactionJobStatus) []*metastorev1.CompactionJobStatusUpdate {
 	var updates []*metastorev1.CompactionJobStatusUpdate
 	for token := uint64(1); token <= 2; token++ {
@@ -126,8 +127,8 @@ func TestReportsThatDoNotFitIntoTheBudget(t *testing.T) {
 				}
 				return
 			}
-			// The group renews no lease for the reports that it accepted, because it does not know these jobs. So the response has
-			// only the assignments that the router renews itself, for the undelivered reports.
+			// The group accepted some reports, but renews no leases for them, because it does not know these jobs. So the only
+			// assignments in the response are those that the router renews itself, for the jobs whose reports were not delivered.
 			if err != nil || len(answer.Assignments) != jobs-taken {
 				t.Errorf("%d jobs are kept, %d were taken: %v", len(answer.GetAssignments()), taken, err)
 			}

@@ -97,7 +97,7 @@ func NodeServerOptions(tracing trace.TracerProvider, log *zap.Logger, registerer
 	return options, nil
 }
 
-// register does nothing without a registerer.
+// register registers the collectors. It does nothing if the registerer is nil.
 func register(registerer prometheus.Registerer, collectors ...prometheus.Collector) error {
 	if registerer == nil {
 		return nil

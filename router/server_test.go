@@ -203,7 +203,7 @@ func TestBadInput(t *testing.T) {
 
 	_, err = metastorev1.NewTenantServiceClient(conn).DeleteTenant(t.Context(), &metastorev1.DeleteTenantRequest{TenantId: "a"})
 	wantCode(t, err, codes.InvalidArgument)
-	// One bad report must not cost a worker its other leases.
+	// One bad job report must not make a worker lose the leases of its other jobs.
 	_, err = metastorev1.NewCompactionServiceClient(conn).PollCompactionJobs(t.Context(), &metastorev1.PollCompactionJobsRequest{
 		StatusUpdates: []*metastorev1.CompactionJobStatusUpdate{{}, {Name: "x"}, {Name: "1-Tacme-S1-L0", Status: 77}},
 	})

@@ -18,7 +18,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Nodes learn which blocks come from clients, because only those make the cluster take over its bucket. Imports and restores do not.
+// The router tells nodes whether a block comes from a client. Only such blocks make the cluster take over its bucket; imported and
+// restored blocks do not.
 func TestNodesKnowClients(t *testing.T) {
 	cluster := newFakeCluster(t, 2, 1, 1)
 	r := cluster.start(t, Options{})
@@ -45,8 +46,8 @@ func TestNodesKnowClients(t *testing.T) {
 	}
 }
 
-// Before the takeover, no dead letter is moved back into the queue, because the other metastore would delete it. After the takeover, a
-// stale map must not cause a refusal.
+// Until the cluster has taken over its bucket, no dead letter is moved back into the queue, because the metastore that still uses the
+// bucket would delete it. After the takeover, the router must not refuse the request just because its map is stale.
 func TestRetriesWaitForTheBucket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newFakeCluster(t, 2, 1, 1)

@@ -31,7 +31,7 @@ type chaosCluster struct {
 	serial  int
 	streams []uint32
 	tenants []string
-	covers  map[string][]datum // by block id
+	covers  map[string][]datum // the data that each block holds, by block id
 	stored  map[datum]bool
 	retired map[datum]bool
 }
@@ -170,7 +170,7 @@ func (u *chaosCluster) step(t testing.TB) {
 	}
 }
 
-// Every query finds each datum exactly once, whatever transfers, splits and moves happen between its reads.
+// Every query finds each tenant's data from each segment exactly once, whatever transfers, splits and moves happen between its reads.
 func TestQueriesFindAllDataOnce(t *testing.T) {
 	slowtest.Skip(t)
 	again, spent := 0.0, 0
@@ -198,7 +198,7 @@ func TestQueriesFindAllDataOnce(t *testing.T) {
 			asked := u.tenants[:1+u.random.IntN(2)]
 			answer, err := (&queryService{router: r}).QueryMetadata(t.Context(), &metastorev1.QueryMetadataRequest{TenantId: asked, Query: "{}"})
 			if status.Code(err) == codes.Unavailable {
-				spent++ // a new transfer made every read inconsistent, which is rare but allowed
+				spent++ // the query gave up because new transfers kept its reads inconsistent, which is rare but allowed
 				continue
 			}
 			if err != nil {

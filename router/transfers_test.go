@@ -23,7 +23,8 @@ import (
 
 const streamSpace = clusterv1.Keyspace_KEYSPACE_STREAM
 
-// transferCluster returns a cluster with streams in groups 2 and 3, and a pair whose stream is in group 2 and whose tenant is in neither.
+// transferCluster returns a cluster whose streams are in groups 2 and 3. It also returns a pair of a stream in group 2 and a tenant that
+// belongs to neither of these groups.
 func transferCluster(t testing.TB) (*fakeCluster, fakePair) {
 	t.Helper()
 	c := newFakeCluster(t, 6, 2, 1)
@@ -39,7 +40,7 @@ func transferCluster(t testing.TB) (*fakeCluster, fakePair) {
 	}
 }
 
-// inOrder makes the calls of one kind finish in the given order of groups. It calls the function between after each of them.
+// inOrder makes the groups finish the named call in the given order. It runs the callback after each group's call.
 func (c *fakeCluster) inOrder(call string, groups []uint64, between func(i int)) {
 	turns := make([]chan struct{}, len(groups)+1)
 	for i := range turns {
@@ -111,7 +112,8 @@ func (c *fakeCluster) startMeasured(t testing.TB, options Options) (*Router, *pr
 	return r, registry
 }
 
-// If no transfer advances during a query, each group is called once. Accepted transfers are hidden, and the remaining blocks are sorted.
+// If no transfer advances during a query, each group is called once. Outbox blocks whose transfer was accepted are left out of the
+// response, and the remaining blocks are sorted.
 func TestTransfersUsuallyTakeNoExtraRound(t *testing.T) {
 	c, pair := transferCluster(t)
 	r, registry := c.startMeasured(t, Options{})
@@ -123,7 +125,7 @@ func TestTransfersUsuallyTakeNoExtraRound(t *testing.T) {
 	c.accept(pair)
 	c.finish(pair) // transfer 1 is finished
 	c.accept(pair) // transfer 2 is only accepted
-	// The block has since been compacted, so it cannot be deduplicated by id.
+	// The tenant's group has since compacted the block of transfer 2, so the router cannot recognize the outbox copy as a duplicate by its id.
 	c.mu.Lock()
 	c.remove(one(2))
 	c.mu.Unlock()
@@ -175,7 +177,8 @@ func TestTenantBehindIsReadAgain(t *testing.T) {
 	})
 }
 
-// The stream was read when it still had the segment: only the stream is read again.
+// The query reads the stream before a segment is compacted, and the tenant's group after the resulting block has arrived there. Only the
+// stream is read again.
 func TestStreamBehindIsReadAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, pair := transferCluster(t)
@@ -257,7 +260,7 @@ func TestTransfersOfANewIncarnation(t *testing.T) {
 	wantCode(t, err, codes.Internal)
 }
 
-// Labels and time ranges tolerate duplicates, so the router rereads only if data may have been missed.
+// Duplicate data does not affect queries for labels or time ranges, so the router rereads only if data may have been missed.
 func TestLabelsAndBoundsReadTheTenantAgain(t *testing.T) {
 	for _, call := range []string{"QueryLabels", "TenantStats", "ListTenantStats"} {
 		for name, test := range map[string]struct {
@@ -390,7 +393,7 @@ func TestGetBlocksLooksIntoTheOutbox(t *testing.T) {
 			t.Errorf("%v: calls %v", test.ids, n)
 		}
 	}
-	// Only what is missing is asked for again.
+	// The later rounds ask only for the ids that are still missing.
 	last := c.calls("GetBlocks")
 	if got := last[len(last)-1].request.(*nodev1.GetBlocksRequest).GetIds(); !slices.Equal(got, []string{blockID(9), blockID(7)}) {
 		t.Errorf("asked for %v", got)
@@ -482,7 +485,7 @@ func TestStrictQueriesStartAfresh(t *testing.T) {
 	})
 }
 
-// A strict query reads a single group only once, and gives up on data that keeps changing.
+// A strict query needs only one read if all its data is in a single group. It gives up if the data keeps changing.
 func TestStrictQueriesReadNoMoreThanNeeded(t *testing.T) {
 	alone := newFakeCluster(t, 1, 1, 1)
 	if _, err := query(strictly(t.Context()), alone.start(t, Options{}), "a"); err != nil || len(alone.calls("QueryBlocks")) != 1 {

@@ -48,7 +48,7 @@ func newZonedOf(t *testing.T, zone string, nodes int) *zoned {
 	return c
 }
 
-// read reads 300 times in three seconds, and returns how often n2 was asked.
+// The method read makes 300 reads in three seconds, and returns how many of them went to node n2.
 func (c *zoned) read(t *testing.T) int {
 	t.Helper()
 	before := len(c.calls("GetBlocks"))
@@ -84,7 +84,7 @@ func TestReadsStayInTheirZone(t *testing.T) {
 	}
 }
 
-// A router polls the progress of about the same number of nodes each second, whatever the cluster size.
+// Whatever the cluster size, a router asks about the same number of nodes per second for their applied log indexes.
 func TestProgressIsAskedLessOftenInLargeClusters(t *testing.T) {
 	calls := map[int]int{}
 	for _, nodes := range []int{3, 9} {

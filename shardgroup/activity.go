@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// maxLoadSamples bounds the samples that a caller can ask for.
+	// maxLoadSamples limits the number of load samples that a caller of Activity can ask for.
 	maxLoadSamples = 4096
 	// shardsPerSizes is roughly the number of index shards that one TenantSizes call reads, which takes tens of milliseconds.
 	shardsPerSizes = 4096

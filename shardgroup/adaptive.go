@@ -18,11 +18,11 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// adaptivePlacement is the node's part in adaptive placement. It does nothing until SpreadDatasets
-// is called.
+// adaptivePlacement holds the node's state for adaptive placement, which decides over how many shards each dataset is spread. It does
+// nothing until SpreadDatasets is called.
 type adaptivePlacement struct {
 	node    *Node
-	options adaptive.Options // must not be read before begun is closed
+	options adaptive.Options // must not be read until the channel begun is closed
 	begun   chan struct{}
 	start   sync.Once
 	// counters counts the added blocks. It is nil until SpreadDatasets is called.
@@ -153,7 +153,7 @@ func (s service) PlacementSamples(_ context.Context, request *nodev1.PlacementSa
 	return counters.Page(request), nil
 }
 
-// DescribePlacement returns the placement that the manager has computed.
+// DescribePlacement returns the number of shards for each dataset, as computed by the adaptive placement manager.
 func (s service) DescribePlacement(_ context.Context, request *nodev1.DescribePlacementRequest) (*nodev1.DescribePlacementResponse, error) {
 	switch m := s.node.adaptive.manager.Load(); {
 	case m != nil:

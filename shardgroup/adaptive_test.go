@@ -61,8 +61,9 @@ func (p placementObjects) read(name string, decode func([]byte) error) {
 	}
 }
 
-// Three nodes add blocks, and adaptive placement writes its two objects to the bucket. When the directory's leader is lost, the
-// next leader continues from these objects. created_at never decreases, and a retried add is not counted twice.
+// Three nodes add blocks, and adaptive placement writes its two objects to the bucket. When the directory's leader is lost, the next
+// leader continues from these objects. The timestamp created_at in the placement rules never decreases, and a retried AddBlock is not
+// counted twice.
 func TestDatasetsAreSpread(t *testing.T) {
 	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
@@ -174,7 +175,7 @@ func TestDatasetsAreSpread(t *testing.T) {
 		t.Fatal("the leader that was stopped leads")
 	}
 	until("rules of the next leader", func() bool { return found.rules().GetCreatedAt() > before && spreadOver(2)() })
-	// The first leader restarts. It counts its adds again without having to lead.
+	// Restart the former leader. It must again count the blocks that it adds, although it no longer leads the directory.
 	spreads(f.start(first, nil))
 	before = last
 	until("rules of all", func() bool { return found.rules().GetCreatedAt() > before && spreadOver(2)() })

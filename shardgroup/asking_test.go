@@ -137,7 +137,7 @@ func wantQuestion(t *testing.T, node *shardgroup.Node, left, reason string) {
 func TestExpiredArrivalsAsk(t *testing.T) {
 	clock := newClock(blockTime.Add(31*24*time.Hour + 13*time.Hour))
 	node, m, _ := openAt(t, func(o *shardgroup.Options) { o.Now, o.RetentionInterval = clock.now, time.Millisecond })
-	for serial, tenant := range []string{"anna", "bert"} { // an approval does not cover the next import
+	for serial, tenant := range []string{"anna", "bert"} { // the approval for the first expired block does not cover the second
 		awaitPasses(t, node)
 		add(t, node, m, testBlock(serial, tenant, 1, 3))
 		wantQuestion(t, node, tenant, "imported, rebuilt or added")
@@ -149,7 +149,7 @@ func TestExpiredArrivalsAsk(t *testing.T) {
 	}
 }
 
-// A retention period that is shorter than a partition needs approval once. Later partitions then expire without another approval.
+// A retention period that is shorter than a partition's time window needs approval once. Later partitions then expire without another approval.
 func TestShortPeriodsAskOnce(t *testing.T) {
 	node, m, clock := openAt(t, func(o *shardgroup.Options) {
 		o.RetentionInterval, o.Retention = time.Millisecond, retention.Defaults()
@@ -168,8 +168,7 @@ func TestShortPeriodsAskOnce(t *testing.T) {
 	await(t, "the next removal", func() bool { return len(tombstones(t, node)) == 2 })
 }
 
-// Retention asks for approval after a jump of the wall clock, even if the jump is shorter than a day (longer gaps always need
-// approval).
+// Retention asks for approval after the wall clock jumps, even by less than a day. (A gap of more than a day always needs approval.)
 func TestJumpOfTheClockAsks(t *testing.T) {
 	var off atomic.Int64
 	node, m, clock := openAt(t, func(o *shardgroup.Options) {
@@ -195,7 +194,8 @@ func TestJumpOfTheClockAsks(t *testing.T) {
 	await(t, "the next removal", func() bool { return blocksLeft(t, node) == "" })
 }
 
-// Deletions that need approval are shown and can be approved, even if there are far more rows before them than one sweep may read.
+// Deletions that need approval are shown and can be approved, even if a sweep would have to read far more rows than its limit allows to
+// reach them.
 func TestApprovalsReachAll(t *testing.T) {
 	var shorter atomic.Bool
 	node, m, clock := openAt(t, func(o *shardgroup.Options) {
@@ -225,8 +225,8 @@ func TestApprovalsReachAll(t *testing.T) {
 	await(t, "the removal", func() bool { return !strings.Contains(blocksLeft(t, node), "bert") })
 }
 
-// In data format 1, sweeps need no approval, because older releases do not know approval records. Once the upgrade is finalized,
-// they do need it.
+// In data format 1, retention deletes without approval, because older releases do not know approval records. Once the upgrade is
+// finalized, approval is required.
 func TestAskingWaitsForTheFormat(t *testing.T) {
 	f := newCrew(t)
 	clock, period := newClock(blockTime.Add(time.Second)), atomic.Int64{}

@@ -12,8 +12,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// A node restarts with its clock in 2036, and sweeps continuously. Nothing may expire by that clock, whichever groups the node
-// leads. The wrong clock is reported until it is corrected.
+// A node restarts with its clock set to the year 2036, and runs retention sweeps continuously. No data may expire because of that clock,
+// whichever groups the node leads. The wrong clock is reported until it is corrected.
 func TestWrongClockDeletesNothing(t *testing.T) {
 	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)

@@ -34,7 +34,7 @@ func found(t testing.TB, size, groups int, rtt time.Duration) *Cluster {
 	return foundWith(t, size, groups, rtt, func(*shardgroup.Options) {})
 }
 
-// foundWith is like found, but applies change to the options of each node.
+// foundWith is like the function found, but calls the given function to adjust the options of each node.
 func foundWith(t testing.TB, size, groups int, rtt time.Duration, change func(*shardgroup.Options)) *Cluster {
 	t.Helper()
 	slowtest.Skip(t)

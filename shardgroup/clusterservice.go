@@ -173,15 +173,16 @@ func (s service) TransferLeader(_ context.Context, request *nodev1.TransferLeade
 // mapTimeout is the timeout for reading the map from the directory.
 const mapTimeout = 5 * time.Second
 
-// RangeMap reads the map from the directory. The read is linearizable, so min_version only guards against a directory that was
-// rolled back. Read limits do not apply, so that routers can get the map even from an overloaded node.
+// RangeMap reads the map from the directory. The read is linearizable, so the request's min_version matters only if the directory was
+// rolled back. The node's limits on reads do not apply, so that routers can get the map even from an overloaded node.
 func (s service) RangeMap(ctx context.Context, request *nodev1.RangeMapRequest) (*nodev1.RangeMapResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, mapTimeout)
 	defer cancel()
 	g := s.node.host.Replica(clusterv1.DirectoryGroup)
 	if g == nil && !request.GetForwarded() {
 		if s.node.ClusterID() == "" {
-			// Do not return UNAVAILABLE, which routers would retry. They must fail instead of waiting until an operator bootstraps a cluster.
+			// Do not return UNAVAILABLE, which routers would retry. Their requests must fail now, not wait until an operator bootstraps
+			// a cluster.
 			return nil, status.Error(codes.FailedPrecondition, s.node.member.Waiting().Error())
 		}
 		return membership.Forward(ctx, s.node.member, func(ctx context.Context, client nodev1.NodeServiceClient) (*nodev1.RangeMapResponse, error) {

@@ -74,7 +74,7 @@ func TestCompactionMetrics(t *testing.T) {
 	clock.advance(16 * time.Second)
 	want(map[string]float64{"skerry_compaction_overdue_seconds 2": 1}) // the lease lasts 15 s
 
-	second := poll(t, node, 1).GetPoll() // the job's worker has stopped reporting
+	second := poll(t, node, 1).GetPoll() // the job is reassigned, because its worker has stopped reporting
 	want(map[string]float64{scheduler + "jobs 0 reassigned": 1, scheduler + "reassigned_jobs_total 0": 1, "skerry_compaction_failed_jobs_total 0": 1})
 	poll(t, node, 0, inProgress(first.GetAssignments()[0]))
 	sources, err := sourcesOf(t.Context(), t, node, m, second.GetCompactionJobs()[0])

@@ -42,8 +42,8 @@ type diskGuard struct {
 	member   *membership.Member
 	log      *zap.Logger
 	fail     func(error)
-	// The fields life and background are the node's context and wait group, used for the goroutine that hands over leadership. The
-	// field shedding is true while that goroutine runs.
+	// These fields belong to the goroutine that hands over leadership. It uses the node's context (life) and wait group (background).
+	// The field shedding is true while the goroutine runs.
 	life       context.Context
 	background *sync.WaitGroup
 	shedding   atomic.Bool
@@ -111,7 +111,7 @@ func (g *diskGuard) shed() {
 	})
 }
 
-// RoomForBlocks refuses new blocks when space is short.
+// RoomForBlocks returns an error if the disk has too little free space for the node to accept new blocks.
 func (g *diskGuard) RoomForBlocks() error {
 	if g.watchdog == nil {
 		return nil

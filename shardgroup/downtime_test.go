@@ -9,8 +9,9 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// A server is down for two days, and that time must not count as log time. After the restart, tombstones still wait for their full
-// delay, a retried AddBlock for a deleted block is still ignored, and retention's last deletions can still be undone.
+// A server is down for two days, and that time must not count towards log time (the time in a group's Raft entries). After the restart,
+// tombstones still wait for their full delay, a retried AddBlock for a deleted block is still ignored, and retention's last deletions
+// can still be undone.
 func TestDowntimeDoesNotCount(t *testing.T) {
 	f, clock := newCrew(t), newClock(blockTime.Add(time.Second))
 	start := func() *shardgroup.Node {

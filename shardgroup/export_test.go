@@ -42,7 +42,7 @@ func (n *Node) CompactLogsTo(entries uint64) error {
 // DiskReport returns the disk status that the node sends in its heartbeats.
 func (n *Node) DiskReport() *nodev1.DiskReport { return n.report(context.Background()).GetDisk() }
 
-// RecordRound makes a round of snapshot records now.
+// RecordRound runs a round of snapshot records now. A snapshot record lets Raft drop the log entries before it.
 func (n *Node) RecordRound(ctx context.Context) { n.host.RecordRound(ctx) }
 
 // Successors returns the replicas to which the node would now hand over a group's leadership.
@@ -75,8 +75,8 @@ func (n *Node) Stores(groupID, index uint64) bool {
 	return len(entries) > 0
 }
 
-// HoldRounds makes each read index round of a group wait until it is released.
-// There must be no reads of the group in progress.
+// HoldRounds blocks the ReadIndex rounds of a group. Each call of the first returned function lets one round run, and the second
+// function lets all rounds run. No reads of the group may be in progress when HoldRounds is called.
 func (n *Node) HoldRounds(groupID uint64) (release func(), stop func()) {
 	return n.host.Replica(groupID).HoldRounds()
 }
@@ -159,13 +159,12 @@ func (n *Node) Proposed(kind string) float64 {
 	return n.gathered("skerry_proposed_commands_total", kind)
 }
 
-// AppliedBytes returns the bytes of entries that the node's replica of a group
-// applied.
+// AppliedBytes returns the total size of the Raft entries that the node's replica of a group has applied.
 func (n *Node) AppliedBytes(groupID uint64) float64 {
 	return n.gathered("skerry_group_applied_bytes_total", strconv.FormatUint(groupID, 10))
 }
 
-// Recorded returns the node's replicas, group id to replica id.
+// Recorded returns the ids of the node's replicas, keyed by group id.
 func (n *Node) Recorded() map[uint64]uint64 {
 	ids, err := n.host.Recorded()
 	if err != nil {
@@ -195,7 +194,7 @@ func Outboxes(ctx context.Context, v statemachine.View) delivery.Outbox {
 	return relay.NewOutboxView(ctx, v)
 }
 
-// AckCommands encodes acks as log commands, one for each range of the state.
+// AckCommands encodes transfer acknowledgements as Raft log commands, one command for each range in the given state.
 func AckCommands(ctx context.Context, v statemachine.View, acks []*raftlogv1.TransferAck) ([]*raftlogv1.Command, error) {
 	var commands []*raftlogv1.Command
 	for _, group := range relay.NewOutboxView(ctx, v).ByRange(acks) {
@@ -230,7 +229,7 @@ func (n *Node) Describe(groupID uint64) *nodev1.GroupReplica {
 	return n.host.Replica(groupID).Describe()
 }
 
-// StopByRaft stops a replica as dragonboat does by itself, when it has left its group.
+// StopByRaft stops a replica in the same way as dragonboat does when the replica has left its group.
 func (n *Node) StopByRaft(groupID uint64) error { return n.host.NodeHost().StopShard(groupID) }
 
 // AwaitingApproval returns the number of index shards that will be deleted once an operator approves.

@@ -92,8 +92,8 @@ func (n *Node) leadDirectory(ctx context.Context, epoch uint64) {
 // groups that the node leads, until the node is closed. With an interval of 0, operators can list dead letters but none are
 // recovered automatically.
 //
-// After this call the node also obeys the bucket's owner record, which names the only cluster that may have objects deleted. The
-// method may be called at any time, but only once.
+// After this call the node also obeys the bucket's owner record. That record names the only cluster that may have objects deleted from
+// the bucket. RecoverDeadLetters may be called at any time, but only once.
 func (n *Node) RecoverDeadLetters(bucket objects.Bucket, interval time.Duration) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -47,7 +47,7 @@ func (c *fleetClocks) disturb(ctx context.Context, random *rand.Rand) {
 // fleetTimes records when leases and tombstone delays started in real time, to check that wrong clocks do not shorten them. Each
 // start time is taken before the poll is sent, so on a slow machine a lease or delay can only look longer than it was.
 type fleetTimes struct {
-	// leases has the time of the last lease renewal, for jobs that have reported only progress.
+	// leases has the time of each job's last lease renewal. It covers only jobs whose worker has not reported a result yet.
 	leases map[string]time.Time
 	// completed has the time of each job's first success report. A job's tombstones have the same name as the job.
 	completed map[string]time.Time
@@ -60,16 +60,16 @@ func (f *fleet) reports(sent time.Time, updates []*metastorev1.CompactionJobStat
 		if update.GetStatus() != metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS {
 			continue
 		}
-		f.real.leases[update.GetName()] = time.Time{} // a bad result ends the lease
+		f.real.leases[update.GetName()] = time.Time{} // stop checking this lease, because the group ends it early if the result is invalid
 		if _, known := f.real.completed[update.GetName()]; !known {
 			f.real.completed[update.GetName()] = sent
 		}
 	}
 }
 
-// roughly returns how much real time must at least pass for a short duration of log time. The tolerance is needed because the log
-// times of leaders differ by up to a heartbeat's round trip, which is long on a busy machine. It cannot hide the injected clock
-// jumps, which are hours long.
+// roughly returns the minimum real time that must pass while log time advances by a short duration. The minimum is less than that
+// duration, because the log times of different leaders differ by up to a heartbeat's round trip, which is long on a busy machine. This
+// tolerance cannot hide the injected clock jumps, which are hours long.
 func roughly(d time.Duration) time.Duration { return d / 2 }
 
 // answered checks a poll response against real time. The caller must hold the lock.

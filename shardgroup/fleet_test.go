@@ -40,7 +40,7 @@ type fleet struct {
 	m *clusterv1.Map
 
 	mu     sync.Mutex
-	added  map[string]bool // sources whose add was acknowledged
+	added  map[string]bool // the source blocks whose AddBlock was acknowledged
 	tokens map[uint64]string
 	real   fleetTimes
 	stats  struct{ jobs, lost, crashed, late, repeated, bad, reads int }
@@ -62,8 +62,8 @@ func quick() schedule.Config {
 	return config
 }
 
-// A fleet of workers compacts everything, despite failures of workers and leaders. Each source is replaced once, queries always
-// find it exactly once, no token is issued twice, and all replicas end in the same state.
+// A fleet of workers compacts everything, despite failures of workers and leaders. Each source block is replaced once, queries always
+// find its data exactly once, no job token is issued twice, and all replicas end in the same state.
 func TestFleet(t *testing.T) {
 	slowtest.Skip(t)
 	t.Parallel() // the test spends most of its time waiting
@@ -106,7 +106,7 @@ func TestFleet(t *testing.T) {
 	others.Wait()
 	f.finish()
 	t.Logf("%d transfers of leadership, %+v, %d tokens", transfers, f.stats, len(f.tokens))
-	// The faults in a short run depend on goroutine scheduling, so require only a minimum number.
+	// The number of faults in a short run depends on goroutine scheduling, so require only a few.
 	if s := f.stats; transfers == 0 || s.crashed+s.late+s.repeated+s.bad+s.lost < 5 || s.reads < 5 {
 		t.Error("too little happened to tell anything")
 	}
@@ -148,7 +148,8 @@ func (f *fleet) transient(what string, err error) {
 	}
 }
 
-// read checks that a query finds each previously acknowledged source exactly once, and any other source at most once.
+// read checks query results. The data of each block that was acknowledged before the query must appear exactly once, and the data of any
+// other block at most once.
 func (f *fleet) read(ctx context.Context, random *rand.Rand) {
 	for ctx.Err() == nil {
 		f.mu.Lock()

@@ -57,7 +57,7 @@ func TestDirectoriesFollowTheFormat(t *testing.T) {
 	}
 	const indexed, packed, remembering = "decide_compaction", "decide_packed_compaction", "decide_remembering_compaction"
 	const bundling = "decide_bundling_compaction"
-	// decides makes the node assign jobs, and checks that it proposes the given kind of command for that.
+	// The function decides makes the node assign compaction jobs, and checks that the node proposes the given kind of Raft command to do so.
 	decides := func(kind string) {
 		t.Helper()
 		before := node.Proposed(kind)

@@ -14,13 +14,13 @@ import (
 
 // FoundingLayout describes a new cluster of several nodes.
 type FoundingLayout struct {
-	// UUID of the new cluster.
+	// ClusterID is the UUID of the new cluster.
 	ClusterID string
-	// Nodes each need a UUID and a Raft address that the others can dial. Every node gets a replica of every group.
+	// Nodes lists the initial nodes. Each needs a UUID and a Raft address that the others can dial. Every node gets a replica of every group.
 	Nodes []*clusterv1.Node
 	// Groups and StreamGroups have the same meaning and defaults as in Options.
 	Groups, StreamGroups int
-	// Unix nanoseconds.
+	// CreatedAt is the cluster's creation time, in Unix nanoseconds.
 	CreatedAt int64
 }
 

@@ -64,7 +64,7 @@ var blockModel = porcupine.Model{
 // history collects the calls of all clients.
 type history struct {
 	start time.Time
-	begun atomic.Uint64 // the newest block that is being added
+	begun atomic.Uint64 // serial number of the newest block whose add has started
 	mu    sync.Mutex
 	ops   []porcupine.Operation
 }
@@ -109,8 +109,9 @@ func (h *history) check(t *testing.T) {
 // unknown is the placeholder return time of a call whose outcome is unknown.
 const unknown = -1
 
-// A read on any replica sees every write that was acknowledged before the read started, while leaders change and nodes restart.
-// Porcupine checks each block as a register. The test fails if reads skip the ReadIndex round, or join a running one.
+// A read on any replica sees every write that was acknowledged before the read started, while leaders change and nodes restart. The
+// linearizability checker Porcupine treats each block as a register. The test fails if reads skip the ReadIndex round, or join a round
+// that is already running.
 func TestReadsAreLinearizable(t *testing.T) {
 	slowtest.Skip(t)
 	t.Parallel() // the test spends most of its time waiting
@@ -148,7 +149,6 @@ func disturb(ctx context.Context, t *testing.T, c *Cluster) (transfers, restarts
 	for turn := 0; ctx.Err() == nil; turn++ {
 		leader, follower := c.leader(t, group)
 		if turn%4 != 3 {
-			// Replica ids of the first data group follow those of the directory.
 			target := rangeMapReplica(t, c, group, follower)
 			if c.node(leader).TransferLeadership(group, target) == nil {
 				transfers++

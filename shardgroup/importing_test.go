@@ -30,7 +30,7 @@ func TestImportTombstones(t *testing.T) {
 		return &nodev1.ImportTombstonesRequest{GroupId: dataGroup, Range: proto.CloneOf(whole), Tombstones: []*metastorev1.Tombstones{
 			of(day, 24*time.Hour),
 			{Blocks: &metastorev1.BlockTombstones{Name: "job", Tenant: "anna", Shard: 3, CompactionLevel: 1, Blocks: []string{testBlock(1, "anna", 3, 1).Id}}},
-			of(day.Add(18*time.Hour), 7*time.Hour), // gets the same name as the first tombstone, because only complete partitions count
+			of(day.Add(18*time.Hour), 7*time.Hour), // gets the same name as the first tombstone, because only fully covered partitions count
 		}}
 	}
 	for name, spoil := range map[string]func(*nodev1.ImportTombstonesRequest){

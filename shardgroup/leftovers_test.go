@@ -68,7 +68,8 @@ func TestStraysOutliveTheirGroup(t *testing.T) {
 	}
 }
 
-// A move's RECEIVE step that arrives after the move has ended does not leave the target group waiting for data forever.
+// The RECEIVE step of a range move may reach the target group after the move has ended. That group must not then wait for the range's
+// data forever.
 func TestLateReceiveIsCleared(t *testing.T) {
 	t.Parallel() // the test spends most of its time waiting
 	s := newMoveSite(t, 1, 2)

@@ -17,7 +17,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/transport"
 )
 
-// lossyLink drops the Raft traffic that its function selects.
+// lossyLink is a function that selects, by target, which Raft traffic is dropped.
 type lossyLink func(target string) bool
 
 func (drops lossyLink) Outgoing(_ context.Context, target string, _ transport.Traffic) error {

@@ -10,7 +10,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// at returns an option that gives a node the given API address.
+// The function at returns an option that gives a node the given API address.
 func at(api string) func(*shardgroup.Options) {
 	return func(o *shardgroup.Options) { o.APIAddress = api }
 }
@@ -45,7 +45,7 @@ func TestCopiesAreRefused(t *testing.T) {
 	f.start("moved", at("moved"))
 }
 
-// A process exits when it learns that its node has since been started elsewhere.
+// A process exits when it learns that another process has since started with the same node identity.
 func TestProcessThatWasReplacedEnds(t *testing.T) {
 	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)

@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/disk"
 )
 
-// A snapshot is damaged between its receipt and its restore. The node starts, and gets a new replica.
+// A Raft snapshot gets damaged after a node has received it, but before the node has restored it. The node still starts, and gets a new replica.
 func TestDamagedSnapshotIsReplaced(t *testing.T) {
 	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)

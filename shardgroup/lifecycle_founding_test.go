@@ -16,7 +16,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// The bootstrap is interrupted after each of its calls by a restart of all nodes. Repeating the same calls completes it, and any
+// All nodes are restarted after each of the calls that bootstrap a cluster. Repeating the same calls completes the bootstrap, and any
 // bootstrapped node can supply the first map again.
 func TestFoundingIsInterrupted(t *testing.T) {
 	t.Parallel() // the test spends most of its time waiting
@@ -99,8 +99,8 @@ func TestFoundingIsInterrupted(t *testing.T) {
 	}
 }
 
-// A waiting node may join the new cluster before its own Found call arrives, once two of the three initial nodes have
-// bootstrapped it. The bootstrap still completes.
+// Once two of the three initial nodes have bootstrapped the cluster, the third may join it before receiving its own Found call. The
+// bootstrap still completes.
 func TestFounderJoinsFirst(t *testing.T) {
 	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)

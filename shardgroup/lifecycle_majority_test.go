@@ -15,9 +15,9 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Machines are upgraded one after the other and lose their local disks, each as soon as the previous one is ready. The new nodes
-// must take over without waiting for the repair delay. A new node must not report ready until its groups can survive the loss of the
-// next machine.
+// Machines are upgraded one after the other, and each upgrade wipes the machine's local disk. The next upgrade starts as soon as the
+// previous machine is ready. The new, empty nodes must replace the old ones without waiting for the repair delay. A new node must not
+// report ready until its groups can survive the loss of the next machine.
 func TestEmptyNodesTakeOverOneAfterTheOther(t *testing.T) {
 	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
@@ -41,7 +41,8 @@ func TestEmptyNodesTakeOverOneAfterTheOther(t *testing.T) {
 	}
 }
 
-// The directory's leader changes at intervals shorter than repair-after. The repair of a dead node must still start.
+// The directory's leader changes at intervals shorter than the setting repair-after. The cluster must still start to rebuild a dead
+// node's replicas.
 func TestSilenceOutlastsLeaders(t *testing.T) {
 	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
@@ -70,7 +71,7 @@ func TestSilenceOutlastsLeaders(t *testing.T) {
 	}
 }
 
-// awaitStop calls AwaitStop on a node, and sends the node's name to the channel once it may stop.
+// awaitStop calls AwaitStop on a node, and sends the node's name to the channel once the node may stop.
 func (f *crew) awaitStop(name string, may chan<- string) {
 	node := f.node(name)
 	go func() {
@@ -127,7 +128,7 @@ func TestStopsWaitForTheQuorum(t *testing.T) {
 	if !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("a may stop while %s is down: %v", second, err)
 	}
-	// Node a still wants to stop. When all nodes want to stop, none of them waits.
+	// Node "a" still wants to stop. When all nodes want to stop, none of them waits.
 	f.awaitStop(first, may)
 	next()
 }

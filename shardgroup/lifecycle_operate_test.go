@@ -135,16 +135,17 @@ func TestLeadersSpreadAndDrain(t *testing.T) {
 	names := []string{"a", "b", "c"}
 	settled := func() bool {
 		state := f.state()
-		// An empty controller plan is not enough: the plan is also empty while a new group has a leader but no identity yet. That
-		// group's activation would change the map later.
+		// An empty controller plan does not prove that the cluster has settled. The plan is also empty while a new group has a leader
+		// but no identity yet, and activating that group would change the map later.
 		creating := slices.ContainsFunc(state.GetMap().GetGroups(), func(g *clusterv1.Group) bool {
 			return g.GetState() == clusterv1.GroupState_GROUP_STATE_CREATING
 		})
 		return state != nil && !creating && len(state.GetPlan()) == 0 && leads(f.node("a")) > 0 && leads(f.node("b")) > 0 && leads(f.node("c")) > 0 &&
 			leads(f.node("a"))+leads(f.node("b"))+leads(f.node("c")) == 7
 	}
-	// The plan is also empty during a leadership transfer, so check that the nodes' weights are even, which means that no transfer
-	// is left. Each group that a node leads adds 1 to its weight, except the group with the streams, which adds 2.
+	// The controller's plan is also empty during a leadership transfer. So also check that all nodes have about the same weight, which
+	// means that no transfer is left. A node's weight is the number of groups that it leads, where the group with the streams counts
+	// twice.
 	even := func() bool {
 		var weights [3]int
 		for i, name := range names {

@@ -29,7 +29,7 @@ type pods struct {
 	*crew
 	places []string
 	raft   map[string]string // the Raft address of each slot
-	disks  []string          // the data directory in each slot; a new name is an empty disk
+	disks  []string          // the data directory in each slot; a name that was not used before stands for an empty disk
 	ids    map[string]string // the node id on each disk
 	made   int
 }
@@ -56,7 +56,7 @@ func (p *pods) up() {
 	}
 }
 
-// replace does what skerry replace does without force, and retries until the checks pass.
+// replace acts like the command "skerry replace" without forcing, and retries until the command's checks pass.
 func (p *pods) replace(nodeID string) {
 	p.t.Helper()
 	await(p.t, "skerry replace to be accepted", func() bool {
@@ -117,7 +117,7 @@ func TestNodesChangePlaces(t *testing.T) {
 			p.ready(p.node(place))
 		}
 		if lost != "" {
-			if round%4 == 1 { // in these rounds the operator does nothing
+			if round%4 == 1 { // in these rounds the cluster must replace the lost node without "skerry replace"
 				p.settings(&clusterv1.Settings{RepairAfter: int64(10 * time.Second)})
 				p.awaitOn(p.node("a").ID(), p.node("b").ID(), p.node("c").ID())
 				p.settings(&clusterv1.Settings{})
@@ -144,7 +144,7 @@ func TestDisplacedNodeLivesOn(t *testing.T) {
 			_ = c.Close()
 		}
 	})
-	// The new node stays unready, because the replicas of a live node are not rebuilt elsewhere.
+	// The new node stays unready: the displaced node is still alive, so its replicas are not rebuilt on the new node.
 	x, err := f.open("x", at("c"))
 	if err != nil {
 		t.Fatal(err)

@@ -61,7 +61,7 @@ func TestLostNodeIsReplaced(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "too few other nodes available") || strings.Contains(err.Error(), "it is alive") {
 		t.Errorf("got %v; want to hear of missing nodes, not that the one that has ended lives", err)
 	}
-	// Start node d only now. While all nodes were alive, the balancer would have moved replicas to it.
+	// Start node d only now. Had it started while all nodes were alive, the balancer would have moved replicas to it.
 	f.start("d", nil)
 	f.setState(lost, clusterv1.NodeState_NODE_STATE_LOST)
 	f.awaitOn(f.node("a").ID(), f.node("b").ID(), f.node("d").ID())
@@ -84,8 +84,8 @@ func (a asked) RangeMap(ctx context.Context, request *nodev1.RangeMapRequest, op
 	return a.NodeServiceClient.RangeMap(ctx, request, options...)
 }
 
-// A node returns after its replicas were rebuilt elsewhere. It removes its old replicas, but only after the directory confirms
-// that, and despite a crash between any two steps. Then it gets new replicas of the same groups.
+// A node returns after its replicas were rebuilt elsewhere. It removes its old replicas, but only after the directory has confirmed the
+// removal. The removal completes even if the node crashes between any two steps. Then the node gets new replicas of the same groups.
 func TestReplicasLeaveAndComeBack(t *testing.T) {
 	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
@@ -94,7 +94,7 @@ func TestReplicasLeaveAndComeBack(t *testing.T) {
 	f.settings(&clusterv1.Settings{RepairAfter: int64(10 * time.Second)})
 	old := f.node("c").Recorded()
 	f.stop("c")
-	// Start node d only now. While all nodes were alive, the balancer would have moved replicas to it.
+	// Start node d only now. Had it started while all nodes were alive, the balancer would have moved replicas to it.
 	f.start("d", nil)
 	f.awaitOn(f.node("a").ID(), f.node("b").ID(), f.node("d").ID())
 	f.settings(&clusterv1.Settings{})
@@ -157,7 +157,7 @@ func TestReplicasLeaveAndComeBack(t *testing.T) {
 	c = f.start("c", nil)
 	await(t, "the old replicas to be gone", func() bool {
 		for group, replica := range c.Recorded() {
-			if old[group] == replica { // the balancer may already have placed a new replica here
+			if old[group] == replica { // compare ids, because the balancer may already have placed a new replica of the group here
 				return false
 			}
 		}

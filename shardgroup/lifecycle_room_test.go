@@ -24,8 +24,8 @@ func (d *tightDisk) Space(string) (uint64, uint64, error) {
 	return 2 << 10, 1 << 31, nil
 }
 
-// A group's snapshot does not fit on a node's disk, while it is received or while it is restored. The node stays alive and
-// reports the problem. It loads the snapshot once there is room, even after restarts.
+// A node's disk runs out of room for a group's snapshot, either while the node receives the snapshot or while it restores it. The node
+// stays alive and reports the problem. It loads the snapshot once there is room, even after restarts.
 func TestDataDoesNotFit(t *testing.T) {
 	t.Parallel() // the test spends most of its time waiting
 	for name, node := range map[string]struct {

@@ -33,7 +33,7 @@ import (
 type crew struct {
 	t   testing.TB
 	dir string
-	// change adjusts the options of nodes that are opened without a change function of their own. It may be nil.
+	// The function change adjusts the options of a node, unless the test passes its own function when it opens the node. The field may be nil.
 	change func(*shardgroup.Options)
 
 	mu    sync.Mutex
@@ -184,7 +184,7 @@ func (f *crew) copy(from, to string) {
 	}
 }
 
-// add writes blocks at a node until each is acknowledged.
+// add adds blocks through the given node, and retries each block until it is acknowledged.
 func (f *crew) add(node *shardgroup.Node, from, to int) []*metastorev1.BlockMeta {
 	f.t.Helper()
 	m := rangeMapSoon(f.t, node)

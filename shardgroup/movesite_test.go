@@ -53,7 +53,7 @@ func ask[A any](s *site, call func(context.Context, nodev1.NodeServiceClient) (A
 				return true
 			case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled:
 			default:
-				// With such frequent heartbeats, nodes on a busy machine sometimes appear dead.
+				// Tolerate this error: with this test's short heartbeat interval, nodes on a busy machine sometimes appear dead.
 				if !strings.Contains(err.Error(), "voters alive") {
 					s.Fatal(err)
 				}
@@ -126,8 +126,8 @@ func (s *site) ended(id uint64, want clusterv1.Operation_State) {
 	}
 }
 
-// busy runs clients that add, query and compact until end is called. end checks that all added data is found, and that no work
-// is pending.
+// busy runs clients that add, query and compact, until the returned function is called. That function checks that all added data is
+// found, and that no work is pending.
 func (s *site) busy() (end func()) {
 	ctx, stop := context.WithCancel(s.Context())
 	var others sync.WaitGroup
@@ -362,8 +362,8 @@ func TestMovesAreCancelled(t *testing.T) {
 
 var everyCrash = flag.Bool("moves.crashes", false, "TestMovesSurviveCrashes has every leader stop at every step")
 
-// At each step of a move, the leader of the source, the target or the directory restarts. The range must still arrive, with
-// nothing lost, duplicated or left in flight.
+// At each step of a move, the test restarts the leader of the source group, the target group or the directory. The range must still
+// arrive, with nothing lost, duplicated or left in flight.
 func TestMovesSurviveCrashes(t *testing.T) {
 	t.Parallel() // the test spends most of its time waiting
 	all := []raftlogv1.MoveStep_Step{

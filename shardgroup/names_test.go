@@ -74,7 +74,8 @@ func TestCallsSayWhomTheyMean(t *testing.T) {
 		}
 	}
 
-	// A current router that knows no node yet must not be mistaken for a router of the first release.
+	// A router of the current release also names no target node until it has loaded the map. It must not be mistaken for a router of the
+	// first release.
 	if _, err := nodev1.NamedClient(channel, nodev1.Names{}, false).Hello(t.Context(), &nodev1.HelloRequest{}); err != nil {
 		t.Error(err)
 	}
@@ -117,8 +118,8 @@ func TestCallsSayWhomTheyMean(t *testing.T) {
 	}
 }
 
-// Programs that were written for the first release serve a node without ServerOptions. Callers can still identify such a node in
-// clusters of the newest format.
+// Programs that embed a node and were written for Skerry's first release do not use Node.ServerOptions. Callers must still be able to
+// verify the identity of such a node, even in a cluster with the newest data format.
 func TestNodesAreServedWithoutOptions(t *testing.T) {
 	f := newCrew(t)
 	f.found("a")

@@ -35,7 +35,7 @@ import (
 // concurrently.
 type Node struct {
 	options Options
-	// The identity that the data directory had at the start.
+	// identity is the identity that the data directory had when the node started.
 	identity cluster.Identity
 	cluster  *cluster.Cluster
 	log      *zap.Logger
@@ -123,7 +123,7 @@ func assemble(options Options, recordWork int64, log *zap.Logger, registerer pro
 	return n, nil
 }
 
-// abandon closes a node whose start has failed, and returns the error of Open.
+// abandon closes a node whose start has failed, and returns the error that Open should return.
 func (n *Node) abandon(err error) error {
 	return errors.Join(raft.Unusable(err, n.options.DataDir, n.identity.NodeID), n.Close())
 }
@@ -131,7 +131,7 @@ func (n *Node) abandon(err error) error {
 func (n *Node) openParts(id cluster.Identity, recordWork int64) error {
 	var err error
 	n.engine, err = kv.OpenEngine(filepath.Join(n.options.DataDir, "store"), kv.EngineOptions{
-		// The Raft log is the write-ahead log.
+		// The store needs no write-ahead log of its own, because the Raft log serves as one.
 		Durability: kv.NoWAL, MaxOpenFiles: n.options.TableFiles,
 		CacheBytes: n.options.CacheBytes, MemTableBytes: n.options.MemTableBytes, CompactAfter: raft.CompactAfter, CompactPace: raft.CompactPace,
 		Logger: n.log.Named("store"),
@@ -276,14 +276,16 @@ func (n *Node) WaitReady(ctx context.Context) error {
 // what the call was waiting for.
 func (n *Node) AwaitStop(ctx context.Context) error { return n.member.AwaitStop(ctx) }
 
-// Drain hands over the leadership of all groups before a shutdown. A handover takes milliseconds, so writers need not wait for
-// an election. Drain returns nil when the node leads no group that has another voter. After 10 s per group, or when the context
-// ends, it returns an error that names the groups which the node still leads. The node also reports to the directory's leader
-// that it is stopping, so that it does not keep any leadership that it gains later.
+// Drain hands over the leadership of all groups before a shutdown. A handover takes milliseconds, so writers need not wait for an
+// election. Drain also tells the directory's leader that the node is stopping, so that the node does not keep any leadership that it
+// gains later.
+//
+// Drain returns nil once the node leads no group that has another voter. It gives up after 10 s per group, or when the context ends. The
+// error then names the groups that the node still leads.
 func (n *Node) Drain(ctx context.Context) error { return n.member.Drain(ctx) }
 
-// LeaderEpoch returns the epoch that this node's replica claimed as the group's
-// leader, 0 if it does not lead or has not claimed it yet.
+// LeaderEpoch returns the epoch that this node claimed when it became the group's leader. It returns 0 if the node does not lead the
+// group, or has not claimed an epoch yet.
 func (n *Node) LeaderEpoch(groupID uint64) uint64 {
 	if g := n.host.Replica(groupID); g != nil {
 		return g.Epoch()
@@ -331,8 +333,8 @@ func (n *Node) Close() error {
 	return unlessBlocked(n.shutDown, n.host.WritesBlocked)
 }
 
-// unlessBlocked calls the function run and returns its result. While waiting, it calls the function blocked once a second. If
-// blocked returns an error, unlessBlocked stops waiting and returns that error.
+// unlessBlocked calls its first function and returns that function's result. While waiting, it calls the second function once per
+// second. If the second function returns an error, unlessBlocked stops waiting and returns that error.
 func unlessBlocked(run, blocked func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- run() }()

@@ -15,7 +15,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
-// OpenObserved is Open, but the node reaches its groups, its peers and its eraser through wrappers that call the test's functions.
+// OpenObserved is like Open, but installs wrappers that call the test's hooks. The wrappers intercept the node's calls to its groups and
+// peers, and the removal of its replicas.
 func OpenObserved(_ context.Context, options Options, log *zap.Logger, registerer prometheus.Registerer) (*Node, error) {
 	o := options.observer()
 	options.Tracing = o.TracerProvider
@@ -31,8 +32,8 @@ func OpenObserved(_ context.Context, options Options, log *zap.Logger, registere
 	return n, nil
 }
 
-// observer has the functions that a test has set for a node. Options has no field for them, so they travel in
-// Options.Tracing until OpenObserved takes them out.
+// observer holds the hooks that a test has set for a node. Options has no field for hooks, so the observer is stored in Options.Tracing
+// until OpenObserved extracts it.
 type observer struct {
 	trace.TracerProvider
 	transfer   func(step string)

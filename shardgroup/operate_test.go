@@ -53,10 +53,10 @@ func TestOperatorsControlCompaction(t *testing.T) {
 		!strings.Contains(got.GetJobs()[0].GetReason(), "leased until") {
 		t.Errorf("got %v", got)
 	}
-	// A retry takes the job away from its worker, and another worker gets it.
+	// When an operator retries a job, the job is taken away from its worker and assigned again.
 	wantControl(t, node, retry, held.GetName(), true)
 	wantControl(t, node, retry, held.GetName(), false)
-	answer := poll(t, node, 0, inProgress(held)) // fills the slot that is free now
+	answer := poll(t, node, 0, inProgress(held)) // the worker loses the job, and the same poll refills the freed slot
 	if answer.GetFreed() != 1 || len(answer.GetPoll().GetAssignments()) != 1 {
 		t.Fatalf("got %v", answer)
 	}

@@ -25,18 +25,18 @@ import (
 
 // Options are a node's settings. DataDir is required; any other field that is zero gets its default.
 type Options struct {
-	// Folder of the node's identity, Raft log and store. Created if missing.
+	// DataDir is the folder that holds the node's identity, Raft log and store. It is created if missing.
 	DataDir string
-	// Where other nodes reach this node's Raft transport. Default 127.0.0.1:9099.
+	// RaftAddress is where other nodes reach this node's Raft transport. Default 127.0.0.1:9099.
 	RaftAddress string
-	// Where the Raft transport listens, if that is another address.
+	// RaftListenAddress is where the Raft transport listens, if that differs from RaftAddress.
 	RaftListenAddress string
-	// Where routers and other nodes reach this node's API; recorded in the directory.
+	// APIAddress is where routers and other nodes reach this node's API. It is recorded in the directory.
 	APIAddress string
-	// IP is the address that the host names in RaftAddress and APIAddress resolve to. After the address has changed, other nodes use
-	// this value while their DNS servers still return the old one. It may be empty.
+	// IP is the IP address that the host names in RaftAddress and APIAddress resolve to. When a node's IP address changes, other nodes
+	// use this value as long as their DNS servers still return the old address. It may be empty.
 	IP string
-	// Failure domain of the node; recorded in the directory.
+	// Zone is the node's failure domain. It is recorded in the directory.
 	Zone string
 	// Version is the human-readable version of the build. It is recorded in the directory.
 	Version string
@@ -53,13 +53,14 @@ type Options struct {
 	// NamedPeers is like Peers, but its clients' calls carry the id of the intended node; see nodev1.NamedClient. If it is nil,
 	// Peers is used, and the identity of the responding node is not checked.
 	NamedPeers func(address string, meant nodev1.Names, demanded bool) (nodev1.NodeServiceClient, error)
-	// Raft's transport. Default: dragonboat's own.
+	// Transport carries Raft's messages. By default, dragonboat's own transport is used.
 	Transport config.TransportFactory
 	// Certificates returns the expiry times of the node's TLS certificates, for diagnostics. It may be nil.
 	Certificates func() []*nodev1.CertificateReport
 	// Workers lists the compaction-workers that poll the router in the same process, for the status page. It may be nil.
 	Workers func() []*nodev1.Worker
-	// OpenPorts returns the names of the settings whose ports other machines can use without authentication, for diagnostics. It may be nil.
+	// OpenPorts lists the ports that other machines can use without authentication, each by the name of its setting. It is used for
+	// diagnostics, and may be nil.
 	OpenPorts func() []string
 	// BackupFolderError returns the reason why the node cannot use the folder of scheduled backups, for diagnostics. It may be nil.
 	BackupFolderError func() string
@@ -68,12 +69,11 @@ type Options struct {
 	ObjectsUnset bool
 	// Disk has the thresholds at which the disk counts as slow, stalled, almost full and full.
 	Disk disk.Options
-	// Time between two reports to the directory's leader. Default 1 s.
+	// HeartbeatInterval is the time between two reports to the directory's leader. Default 1 s.
 	HeartbeatInterval time.Duration
-	// Number of data groups of a new cluster. Default 4.
+	// Groups is the number of data groups in a new cluster. Default 4.
 	Groups int
-	// Number of groups that share the streams of a new cluster. Default
-	// clusterv1.DefaultStreamGroups.
+	// StreamGroups is the number of groups among which a new cluster divides its streams. Default clusterv1.DefaultStreamGroups.
 	StreamGroups int
 	// Founding is the first map of a new multi-node cluster (see NewFounding), and NodeID is this node's id in that map. All nodes
 	// must get the same map and start at the same time. Later starts need neither field. Default: a single-node cluster.
@@ -81,9 +81,9 @@ type Options struct {
 	NodeID   string
 	// RTT is Raft's unit of time. An election starts after 12 to 20 RTT without a leader. Default 50 ms.
 	RTT time.Duration
-	// Bytes of the store's block cache, shared by all groups. 0: the store's default.
+	// CacheBytes is the size of the store's block cache, which all groups share. 0 selects the store's default.
 	CacheBytes int64
-	// Bytes of the store's memtable, shared by all groups. 0: the store's default.
+	// MemTableBytes is the size of the store's memtable, which all groups share. 0 selects the store's default.
 	MemTableBytes int64
 	// TableFiles is the number of table files that the store keeps open. 0 selects the store's default.
 	TableFiles int
@@ -101,10 +101,10 @@ type Options struct {
 	QueryTimeout time.Duration
 	// Tracing receives spans of reads and proposals. It may be nil.
 	Tracing trace.TracerProvider
-	// Compaction configures compaction. If the whole struct is zero, schedule.Defaults is used. Single zero fields get no default,
-	// so start from schedule.Defaults to change one field. The number of blocks per job at each level must equal the level's entry
-	// in queue.Full, because the order of the compaction queue depends on these numbers. The cluster's settings can raise the number
-	// for segments.
+	// Compaction configures compaction. If the whole struct is zero, schedule.Defaults is used. Individual zero fields get no default,
+	// so start from schedule.Defaults to change one field. The number of blocks per job at each level must equal the level's entry in
+	// queue.Full, because the order of the compaction queue depends on these numbers. The cluster's settings can raise the number
+	// of segments per job.
 	Compaction schedule.Config
 	// Retention configures retention. Retention.Periods applies to tenants without overrides, unless the periods come from
 	// Options.OverridesPath or Options.Periods. If the whole struct is zero, retention.Defaults is used. Single zero fields get no
@@ -121,7 +121,7 @@ type Options struct {
 	// Periods, if set, provides the retention periods instead of the overrides file. It is called before each sweep. If it returns
 	// an error, nothing expires in that sweep.
 	Periods func() (retention.Periods, error)
-	// Now is the node's clock. The durations between its results must be accurate. Default time.Now.
+	// Now is the node's clock. It must measure elapsed time accurately. Default time.Now.
 	Now func() time.Time
 	// ClockOff returns an offset that is added to the wall clock, for tests of wrong clocks. It may be nil.
 	ClockOff func() time.Duration

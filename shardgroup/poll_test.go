@@ -181,7 +181,8 @@ func TestConcurrentPolls(t *testing.T) {
 	if len(got) != keys {
 		t.Errorf("%d jobs were handed out, want %d", len(got), keys)
 	}
-	// 30 polls create two jobs each. The same polls also assign jobs, so only the last assignments need further entries.
+	// The 60 jobs are created by 30 polls, two in each, and each of these polls writes one Raft entry. The same polls also assign jobs,
+	// so only the assignments of the last jobs need further entries.
 	useful = applied(t, node) - before
 	if useful < keys/2 || useful > keys/2+2 {
 		t.Errorf("%d Raft entries", useful)
@@ -245,7 +246,7 @@ func TestReportsNeverFailPolls(t *testing.T) {
 		len(got.GetKeys()) != 2 || !strings.Contains(got.GetKeys()[0].GetReason(), "failed") {
 		t.Errorf("got %v", got)
 	}
-	// The blocks are then compacted after all, with a result that covers only some of them.
+	// The two halves are then compacted successfully. Each result covers only some of the original job's blocks.
 	clock.advance(time.Hour)
 	poll(t, node, 2)
 	answer = poll(t, node, 2).GetPoll()
@@ -296,7 +297,7 @@ func TestReportsOnly(t *testing.T) {
 	}
 }
 
-// The due work that a group reports includes only jobs that a poll would get. New jobs are assigned in the same call that creates them.
+// A group reports as due only those jobs that it would assign to a poll right now. New jobs are assigned in the same call that creates them.
 func TestDueWork(t *testing.T) {
 	node, m, clock := openAt(t, nil)
 	ask := func(slots uint32, entries uint64) (response *nodev1.PollCompactionResponse) {
@@ -355,7 +356,7 @@ func TestPollsAreBounded(t *testing.T) {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}
-	// A command that the directory does not know would stop its replicas.
+	// The node must refuse an AddBlock for the directory group, because a command that the directory does not know would stop its replicas.
 	block := addRequest(t, m, testBlock(1, "", 1, 0, "anna"))
 	block.GroupId = clusterv1.DirectoryGroup
 	if _, err := node.Service().AddBlock(t.Context(), block); status.Code(err) != codes.InvalidArgument {
@@ -400,8 +401,7 @@ func TestPollsWaitForTheirTurn(t *testing.T) {
 	first.Wait()
 }
 
-// A leader's decision is void once another leader has claimed the group. That also holds for the decision that nothing needs to
-// change.
+// A leader's decision on a poll is void once another leader has claimed the group. That holds even if the decision was to change nothing.
 func TestLeaderChangesDuringPoll(t *testing.T) {
 	c := found(t, 3, 1, 10*time.Millisecond)
 	m := rangeMapSoon(t, c.node(0))
@@ -455,7 +455,7 @@ func notReady(err error) bool {
 	return false
 }
 
-// The backlog reports unassigned jobs and jobs whose worker has stopped reporting, with the time since when they wait.
+// The backlog reports unassigned jobs and jobs whose worker has stopped reporting. It also says since when these jobs have been waiting.
 func TestBacklogOfJobs(t *testing.T) {
 	node, m, clock := openAt(t, nil)
 	for serial := range 20 {

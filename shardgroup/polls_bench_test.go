@@ -17,8 +17,8 @@ import (
 
 var pollsQueued = flag.Int("polls.queued", 20_000, "blocks queued before BenchmarkPolls begins")
 
-// BenchmarkPolls measures compaction jobs on one group whose Raft log is synced to disk. In each poll a worker takes 8 jobs and
-// reports the previous ones as done, each merging 10 blocks into one. One operation is one job.
+// BenchmarkPolls measures compaction jobs on one group whose Raft log is synced to disk. In each poll a worker takes 8 jobs and reports
+// its previous jobs as done. Each job merges 10 blocks into one. One benchmark operation is one job.
 func BenchmarkPolls(b *testing.B) {
 	node, err := openReady(b.Context(), shardgroup.Options{
 		Found:   true,

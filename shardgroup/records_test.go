@@ -15,7 +15,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// recorded is a node that makes rounds of snapshot records after little work.
+// recorded is a node that writes snapshot records, which let Raft drop old log entries, after only a few applied entries.
 type recorded struct {
 	t     *testing.T
 	dir   string
@@ -121,13 +121,14 @@ func TestFailedRoundIsRepeated(t *testing.T) {
 	}
 }
 
-// Even if a node restarts before each round is due, the log that it stores and reads at startup stays bounded.
+// A node writes snapshot records in rounds. Even if it always restarts before the next round is due, the Raft log that it stores and
+// reads at startup stays bounded.
 func TestRestartsLeaveNoLogBehind(t *testing.T) {
 	slowtest.Skip(t)
 	const every, lives = 64 << 10, 8
 	r := newRecorded(t, every)
 	for range lives {
-		for range 6 { // less work than triggers a round
+		for range 6 { // too few blocks to trigger a round of snapshot records
 			r.add()
 		}
 		closeNode(t, r.node)

@@ -10,7 +10,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// Reports cache a replica's status only until its state changes or it stops.
+// A node caches the status of a replica for its reports, but only until the replica changes its state or stops.
 func TestReportsAreOfNow(t *testing.T) {
 	node, err := openReady(t.Context(), shardgroup.Options{
 		Found: true, DataDir: t.TempDir(), RaftAddress: freeAddress(t), Groups: 1, RTT: 5 * time.Millisecond,

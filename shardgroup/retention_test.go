@@ -40,7 +40,7 @@ func blocksLeft(t *testing.T, node *shardgroup.Node) string {
 	return strings.Join(left, " ")
 }
 
-// Data is deleted when its tenant's period in the current overrides is over. Data is kept while the overrides file, or the
+// Data is deleted once it is older than its tenant's retention period in the current overrides file. Data is kept while the file, or the
 // tenant's entry in it, is invalid.
 func TestRetentionFollowsOverrides(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "overrides.yaml")
@@ -187,7 +187,7 @@ func TestSweepsGoOn(t *testing.T) {
 	clock.advance(100 * 24 * time.Hour)
 	close(known)
 	await(t, "the removal", func() bool {
-		approveAsked(t, node) // the clock may have advanced in the midst of a sweep
+		approveAsked(t, node) // approval may be needed if the clock advanced during a sweep
 		return !strings.Contains(blocksLeft(t, node), "bert")
 	})
 	if plan := planRetention(t, node, 0); len(plan.GetKeep()) != 2 || plan.GetStopped() == "" {

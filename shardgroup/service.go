@@ -14,8 +14,8 @@ type service struct {
 	node *Node
 }
 
-// Service returns the node's API. Requests are not retained after a call returns, with one exception: a proposal whose caller
-// has given up may still reference its block.
+// Service returns the node's API. The node keeps no reference to a request after the call returns, with one exception: if the caller
+// gives up waiting, the pending Raft proposal may still reference the request's block.
 func (n *Node) Service() nodev1.NodeServiceServer { return n.service() }
 
 func (n *Node) service() service { return service{features: &n.features, node: n} }

@@ -53,8 +53,8 @@ func (s *StoppedNode) ID() string { return s.id }
 // Map returns the last map that the node knew.
 func (s *StoppedNode) Map() *clusterv1.RangeMap { return s.known }
 
-// Pin implements the node API's Pin. It pins whatever state the store holds, which may be out of date, even if the request does not
-// allow stale state.
+// Pin implements the node API's Pin. It pins whatever state the store holds. That state may be out of date, and Pin uses it even if the
+// request does not allow stale state.
 func (s *StoppedNode) Pin(_ context.Context, request *nodev1.PinRequest) (*nodev1.PinResponse, error) {
 	response := &nodev1.PinResponse{}
 	if request.GetEnd() {

@@ -22,8 +22,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// The nodes of a replaced cluster must stop. Node a is running when the new cluster appears, node b starts afterwards, and node
-// d has no cluster yet.
+// The nodes of a replaced cluster must stop. Node "a" is running when the new cluster appears, node "b" starts afterwards, and node "d"
+// has no cluster yet.
 func TestSupersededNodesStop(t *testing.T) {
 	t.Parallel()
 	f := newCrew(t)
@@ -43,7 +43,7 @@ func TestSupersededNodesStop(t *testing.T) {
 	if err != nil || !first.GetCluster().Supersede(old.GetCluster()) {
 		t.Fatalf("no successor: %v", err)
 	}
-	// The old cluster has no majority and cannot admit nodes, but node a still responds at one of the -join addresses.
+	// The old cluster has no majority and cannot admit nodes, but node "a" still responds at one of the -join addresses.
 	f.hide("a", false)
 	if err := foundNode(t, successor, first); err != nil {
 		t.Fatal(err)
@@ -59,7 +59,7 @@ func TestSupersededNodesStop(t *testing.T) {
 	case <-time.After(2 * time.Minute):
 		t.Fatal("the running node goes on")
 	}
-	// Node a still answers, so -join leads to both clusters.
+	// Node "a" still answers, so the -join addresses lead to both clusters.
 	if joined := f.start("d", nil); joined.ClusterID() != successor.ClusterID() {
 		t.Errorf("a new node has joined cluster %s", joined.ClusterID())
 	}
@@ -104,7 +104,7 @@ func TestOnlyTheOwnerUsesTheBucket(t *testing.T) {
 		return strings.Contains(string(record), node.ClusterID())
 	})
 
-	// A job gets a tombstone while the cluster owns the bucket, and is not assigned yet.
+	// While the cluster still owns the bucket, create a job that carries a tombstone, and leave the job unassigned.
 	_, err := service.ImportTombstones(t.Context(), &nodev1.ImportTombstonesRequest{
 		GroupId: dataGroup, Range: m.Cover(clusterv1.Keyspace_KEYSPACE_TENANT, 0, 0)[0].Ref,
 		Tombstones: []*metastorev1.Tombstones{{Blocks: &metastorev1.BlockTombstones{
@@ -134,8 +134,8 @@ func TestOnlyTheOwnerUsesTheBucket(t *testing.T) {
 			return f.GetCode() == "bucket-not-owned" && strings.Contains(f.GetCause(), other)
 		})
 	})
-	// Dead letter sweeps run as often as the owner record is read, so count those reads. One sweep may have started before the owner
-	// changed.
+	// To wait for dead-letter sweeps, count the reads of the owner record, which happen equally often. Wait for several, because one
+	// sweep may have started before the owner changed.
 	awaitSweeps := func() {
 		reads := bucket.count.Load()
 		await(t, "some sweeps", func() bool { return bucket.count.Load() > reads+10 })

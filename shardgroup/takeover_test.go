@@ -151,8 +151,8 @@ func TestBucketIsTakenOverByAnOperator(t *testing.T) {
 	wantBlocks(t, f.node("a"), rangeMapSoon(t, f.node("a")), left)
 }
 
-// A cluster in data format 1 recovers all dead letters that it finds. After the upgrade to format 2, it has taken over its
-// bucket if it holds blocks. Otherwise it waits for a client's first add, like a new cluster.
+// A cluster in data format 1 recovers all dead letters that it finds. If it holds blocks when it is upgraded to format 2, it counts as
+// having taken over its bucket. Otherwise it waits for a client's first AddBlock, like a new cluster.
 func TestUpgradedClustersHaveTakenOver(t *testing.T) {
 	for name, blocks := range map[string]bool{"with blocks": true, "empty": false} {
 		t.Run(name, func(t *testing.T) {

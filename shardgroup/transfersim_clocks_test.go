@@ -113,8 +113,9 @@ type simDurations struct {
 	tombstones map[string]time.Time
 }
 
-// early returns how long before its due time an event happens. Once any range has moved it returns 0, which disables the check,
-// because a group that receives a range adopts the sender's log time if that is later than its own.
+// early returns how much time is left until the given due time, so a positive result means that an event came too early. Once any range
+// has moved it returns 0, which disables that check. The reason is that a group that receives a range adopts the sender's log time if
+// that is later than its own.
 func (s *transferSim) early(due time.Time) time.Duration {
 	if s.stats.copies > 0 {
 		return 0

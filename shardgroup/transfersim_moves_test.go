@@ -22,7 +22,7 @@ type simMoves struct {
 	// operation is the move in progress, or nil.
 	operation *clusterv1.Operation
 	last      uint64
-	// settled is true once the group that owns the range has applied the directory's decision.
+	// settled is true once the group that owns the range has applied the outcome of the move, as decided by the directory.
 	settled bool
 	drivers []*simDriver
 	// late holds steps that were sent and may still arrive, possibly twice.
@@ -155,7 +155,8 @@ func (s *transferSim) drive(d *simDriver) {
 	}
 }
 
-// call starts the driver's coroutine, which either copies the range or holds the copy, as it would for a paused move.
+// call starts the driver's coroutine. The coroutine either copies the range or, as for a paused move, only makes sure that the source
+// group accepts writes.
 func (d *simDriver) call() {
 	work := d.copier.Run
 	if d.chance(10) && !d.moves.calm {

@@ -43,14 +43,14 @@ type transferSim struct {
 	config  schedule.Config
 	// upgradeAfter is the number of completed jobs after which the cluster uses data format 3.
 	upgradeAfter int
-	// The number of completed jobs after which data format 9 is in use.
+	// bundleAfter is the number of completed jobs after which the cluster uses data format 9.
 	bundleAfter int
 	// ablation names a rule of the protocol to disable on purpose. It is empty in normal runs.
 	ablation string
 
 	shards  []uint32
 	tenants []string
-	// Sources by tenant whose add was acknowledged.
+	// added holds, for each tenant, the source blocks whose AddBlock was acknowledged.
 	added  map[string]map[string]bool
 	serial int
 
@@ -59,7 +59,7 @@ type transferSim struct {
 	readers []*simReader
 	// unpublished holds the range changes that a group has applied but the directory has not published yet.
 	unpublished []func(*clusterv1.RangeMap)
-	// Ranges move to other groups in some seeds.
+	// moves is the state of range moves between groups. Only some random seeds move ranges.
 	moves simMoves
 	stats simStats
 	steps []string // log of events, printed on failure
@@ -70,7 +70,7 @@ type simStats struct {
 	moved, givenUp, copies, obstacles, lateSteps                                                                   int
 }
 
-// simStore hands out namespaces of one engine.
+// simStore gives each simulated replica its own namespace in one shared storage engine.
 type simStore struct {
 	engine *kv.Engine
 	cache  *statemachine.Cache
@@ -160,7 +160,7 @@ func newTransferSim(ctx context.Context, store *simStore, seed uint64, ablation 
 	s.clocks = newSimClocks(rand.New(rand.NewPCG(seed, 1)), func() time.Time { return s.now })
 	s.real = simDurations{leases: map[string]time.Time{}, tombstones: map[string]time.Time{}}
 	groups := 1 + s.random.IntN(3)
-	// Depending on the seed, streams and tenants share groups or have separate ones.
+	// Depending on the random seed, streams and tenants are in the same groups or in separate groups.
 	streams := 1 + s.random.IntN(groups)
 	source, err := clusterv1.NewRangeMap(clusterv1.InitialLayout{
 		ClusterID: "sim", Node: &clusterv1.Node{NodeId: "n"}, Groups: groups, StreamGroups: streams,
@@ -514,7 +514,7 @@ func (s *transferSim) plan(c *simRelay) {
 	c.batches = append(c.batches, plan.Batches...)
 }
 
-// ackEarly acknowledges what has not been accepted yet.
+// ackEarly breaks the protocol on purpose: it acknowledges transfers that the target group has not accepted yet.
 func (s *transferSim) ackEarly(v statemachine.View, batches []*delivery.Batch) {
 	var acks []*raftlogv1.TransferAck
 	for _, batch := range batches {

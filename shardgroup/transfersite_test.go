@@ -67,7 +67,7 @@ func newSite(t testing.TB, nodes, groups int) *site {
 	return newSiteWith(t, nodes, groups, func(*shardgroup.Options) {})
 }
 
-// newSiteWith is like newSite, but applies change to the options of each node.
+// newSiteWith is like newSite, but calls the given function to adjust the options of each node.
 func newSiteWith(t testing.TB, nodes, groups int, change func(*shardgroup.Options)) *site {
 	t.Helper()
 	if testing.Short() {
@@ -184,7 +184,7 @@ func (s *site) check(ctx context.Context, tenant string) bool {
 	return true
 }
 
-// worker compacts until the context ends; its sources come from the router.
+// worker runs compaction jobs until the context ends. It reads the metadata of each job's source blocks through the router.
 func (s *site) worker(ctx context.Context) {
 	var updates []*metastorev1.CompactionJobStatusUpdate
 	for ctx.Err() == nil {

@@ -50,7 +50,7 @@ func TestUnindexedBlocksExpire(t *testing.T) {
 func TestJobSize(t *testing.T) {
 	for name, test := range map[string]struct {
 		settings *clusterv1.Settings
-		// The first segment has firstBytes, and the others 100 KiB each.
+		// firstBytes is the size of the first segment. All other segments have 100 KiB.
 		firstBytes uint64
 		// jobs lists the expected job sizes for 70 segments, before any segment is old enough to force a smaller job.
 		jobs, refusal string

@@ -187,9 +187,10 @@ func compactionStatus(t testing.TB, node *shardgroup.Node) *nodev1.CompactionSta
 	})
 }
 
-// holdTransfers keeps all transfers in their outboxes until release is called or the test ends.
+// holdTransfers keeps all transfers in their outboxes until the returned function is called or the test ends.
 //
-// A closing node waits for held transfers. So call this after opening the node, which makes its cleanup run first.
+// Call holdTransfers after opening the node, so that the test's cleanup releases the transfers before it closes the node. A closing node
+// waits for held transfers.
 func holdTransfers(t testing.TB, held *gate) (release func()) {
 	release = sync.OnceFunc(held.open)
 	t.Cleanup(release)

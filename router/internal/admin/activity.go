@@ -27,7 +27,7 @@ func (s *Service) GetActivity(ctx context.Context, request *nodev1.ActivityReque
 	return response, nil
 }
 
-// ListTenantSizes forwards the request to the group that it names.
+// ListTenantSizes forwards the request to the group that the request names.
 func (s *Service) ListTenantSizes(ctx context.Context, request *nodev1.TenantSizesRequest) (*nodev1.TenantSizesResponse, error) {
 	answers, err := askGroups(ctx, s, fanout.TenantSizesCall, []uint64{request.GetGroupId()}, 0,
 		func(ctx context.Context, node nodev1.NodeServiceClient, _ uint64) (*nodev1.TenantSizesResponse, error) {
@@ -46,6 +46,6 @@ func (s *Service) ListTenantSizes(ctx context.Context, request *nodev1.TenantSiz
 func (s *Service) DirectoryLeader(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout/2)
 	defer cancel()
-	response, _ := s.ClusterState(ctx, &adminv1.ClusterStateRequest{}) // The caller has a fallback.
+	response, _ := s.ClusterState(ctx, &adminv1.ClusterStateRequest{}) // on an error the result is "", which the caller handles
 	return response.GetState().GetLeaderNodeId()
 }

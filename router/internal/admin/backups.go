@@ -10,22 +10,22 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Pin forwards the request to the node that it names.
+// Pin forwards the request to the node whose id is in the request.
 func (s *Service) Pin(ctx context.Context, request *nodev1.PinRequest) (*nodev1.PinResponse, error) {
 	return passOn(ctx, s, "Pin", request, nodev1.NodeServiceClient.Pin)
 }
 
-// ReadTable forwards the request to the node that it names.
+// ReadTable forwards the request to the node whose id is in the request.
 func (s *Service) ReadTable(ctx context.Context, request *nodev1.ReadTableRequest) (*nodev1.ReadTableResponse, error) {
 	return passOn(ctx, s, "ReadTable", request, nodev1.NodeServiceClient.ReadTable)
 }
 
-// RestoreGroup forwards the request to the node that it names.
+// RestoreGroup forwards the request to the node whose id is in the request.
 func (s *Service) RestoreGroup(ctx context.Context, request *nodev1.RestoreGroupRequest) (*nodev1.RestoreGroupResponse, error) {
 	return passOn(ctx, s, "RestoreGroup", request, nodev1.NodeServiceClient.RestoreGroup)
 }
 
-// passOn forwards a request to the node that it names. It does not retry, because the client chooses which node to try next.
+// passOn forwards a request to the node whose id is in the request. It does not retry, because the client chooses which node to try next.
 func passOn[Q interface{ GetNodeId() string }, A any](ctx context.Context, s *Service, name string, request Q,
 	method func(nodev1.NodeServiceClient, context.Context, Q, ...grpc.CallOption) (*A, error),
 ) (*A, error) {

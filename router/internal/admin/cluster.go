@@ -21,7 +21,7 @@ import (
 const (
 	// operateBudget is the timeout of an operation. It leaves time for the directory to elect a leader.
 	operateBudget = 10 * time.Second
-	// stateBudget is how long ClusterState waits for the directory before it describes the cluster without it.
+	// stateBudget is how long ClusterState waits for the directory's leader. After that, the router builds the cluster state itself.
 	stateBudget = 5 * time.Second
 )
 
@@ -106,7 +106,7 @@ func (s *Service) ClusterState(ctx context.Context, _ *adminv1.ClusterStateReque
 	response := &adminv1.ClusterStateResponse{}
 	budget := stateBudget
 	if deadline, limited := ctx.Deadline(); limited {
-		// Leave half of the time for the fallback, which calls the nodes.
+		// Leave half of the time for the fallback, in which the router asks each node for its status.
 		budget = min(budget, time.Until(deadline)/2)
 	}
 	err := s.fanout.Directory(ctx, fanout.StateCall, budget, func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (fanout.Take, error) {
@@ -150,7 +150,8 @@ func (s *Service) withoutDirectory(ctx context.Context, m *clusterv1.Map, cause 
 	return state
 }
 
-// DescribePlacement returns one page of the number of shards that each dataset is spread over. The directory's leader limits the page size.
+// DescribePlacement returns one page of a list that says over how many shards each dataset is spread. The directory's leader limits the
+// page size.
 func (s *Service) DescribePlacement(ctx context.Context, request *adminv1.DescribePlacementRequest) (*adminv1.DescribePlacementResponse, error) {
 	page := request.GetPage()
 	if page == nil {

@@ -83,7 +83,7 @@ func (s *Service) TransferStatus(ctx context.Context, request *adminv1.TransferS
 	}
 	now, err := s.fanout.Now(ctx, s.options.LongBudget/2)
 	if err != nil {
-		now = time.Now() // good enough, because the time is only displayed
+		now = time.Now() // the router's clock is good enough, because this timestamp is only displayed
 	}
 	response := &adminv1.TransferStatusResponse{Now: now.UnixNano()}
 	for _, a := range answers {
@@ -153,7 +153,7 @@ func (s *Service) ControlCompaction(ctx context.Context, request *adminv1.Contro
 	return response, nil
 }
 
-// controlJob sends the request to the group that owns the job's point, routed like a write.
+// controlJob sends the request to the group that owns the job's tenant and shard. The call is routed in the same way as a write.
 func (s *Service) controlJob(
 	ctx context.Context, job string, control groupCall[*nodev1.ControlCompactionResponse],
 ) (*adminv1.ControlCompactionResponse, error) {

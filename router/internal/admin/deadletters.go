@@ -42,9 +42,9 @@ func (s *Service) GetDLQEntry(ctx context.Context, request *adminv1.GetDLQEntryR
 	return &adminv1.GetDLQEntryResponse{Entry: answer}, err
 }
 
-// RetryDLQ moves rejected dead letters back to the queue. After the last page of entries, it asks all nodes to sweep the queue. The
-// call is refused until the cluster has taken over its bucket. Before that, another metastore owns the queue and would delete the
-// entries that it cannot read.
+// RetryDLQ moves rejected dead letters back to the dead-letter queue. After the last page of entries, it asks all nodes to process the
+// queue. The call is refused until the cluster has taken over its bucket. Before the takeover, another metastore owns the queue, and
+// that metastore deletes any entry that it cannot read.
 func (s *Service) RetryDLQ(ctx context.Context, request *adminv1.RetryDLQRequest) (*adminv1.RetryDLQResponse, error) {
 	if err := s.takenOver(ctx); err != nil {
 		return nil, err

@@ -93,7 +93,7 @@ func (s *Service) importBlock(ctx context.Context, encoded []byte) (bool, error)
 	return s.addBlock(ctx, block, encoded)
 }
 
-// ImportTombstones sends each tombstone to the group that owns its point.
+// ImportTombstones sends each tombstone to the group that owns the tombstone's tenant and shard.
 func (s *Service) ImportTombstones(ctx context.Context, request *adminv1.ImportTombstonesRequest) (*adminv1.ImportTombstonesResponse, error) {
 	if n := len(request.GetTombstones()); n > importTombstonesMax {
 		return nil, status.Errorf(codes.InvalidArgument, "the request has %d tombstones, at most %d are allowed", n, importTombstonesMax)

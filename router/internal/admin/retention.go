@@ -63,7 +63,7 @@ func (s *Service) UndoRetention(ctx context.Context, request *adminv1.UndoRetent
 	return response, nil
 }
 
-// RemoveBlocks asks the group that owns the blocks' point to remove them from the index.
+// RemoveBlocks removes blocks from the index. It sends the request to the group that owns the blocks' tenant and shard.
 func (s *Service) RemoveBlocks(ctx context.Context, request *adminv1.RemoveBlocksRequest) (*adminv1.RemoveBlocksResponse, error) {
 	return s.takeOut(ctx, request, clusterv1.FeatureRemoveBlocks, nodev1.NodeServiceClient.RemoveBlocks)
 }

@@ -41,7 +41,7 @@ type Options struct {
 	Budget, LongBudget time.Duration
 	Calls              int // limit of concurrent calls to nodes
 	MaxAnswerBytes     int
-	// RouterFault returns an error if nodes of another cluster respond instead of those of the router's own cluster. It may be nil.
+	// RouterFault returns an error if the responding nodes belong to a different cluster than the router. The field may be nil.
 	RouterFault func() error
 	// Workers lists the compaction-workers that poll this router.
 	Workers func() []*nodev1.Worker
@@ -232,8 +232,8 @@ func askGroups[A interface{ SizeVT() int }](
 	return answers, nil
 }
 
-// mapSays reports whether a condition holds for the cluster record. If not, it refreshes the map and checks once more, because the map
-// may be stale.
+// mapSays reports whether a condition holds for the Cluster record in the range map. If the condition does not hold, mapSays refreshes
+// the map and checks once more, because the map may be stale.
 func (s *Service) mapSays(ctx context.Context, call fanout.Call, holds func(*clusterv1.Cluster) bool) (bool, error) {
 	inner, cancel := context.WithTimeout(ctx, s.options.Budget)
 	defer cancel()
@@ -252,8 +252,8 @@ func (s *Service) mapSays(ctx context.Context, call fanout.Call, holds func(*clu
 	return false, nil
 }
 
-// needsFormat returns an error unless the cluster's data format supports the feature. Until then the cluster may contain older nodes
-// that do not know the command.
+// needsFormat returns an error unless the cluster's data format supports the feature. As long as the format is too old, the cluster may
+// contain older nodes that do not know the feature's command.
 func (s *Service) needsFormat(ctx context.Context, feature clusterv1.Feature, call fanout.Call, what string) error {
 	if has, err := s.mapSays(ctx, call, func(c *clusterv1.Cluster) bool { return c.Supports(feature) }); has || err != nil {
 		return err

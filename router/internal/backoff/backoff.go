@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// Pace is the first and the longest delay of a backoff. Each delay is twice the previous one.
+// Pace holds the first delay and the maximum delay of a backoff. Each delay is twice the previous one, up to that maximum.
 type Pace struct{ First, Last time.Duration }
 
-// RetryPace returns the backoff delays after a failed call. These delays and those of overloadPace are part of the contract that
-// says how routers react to the errors of groups.
+// RetryPace returns the backoff delays to use after a failed call. The delays of RetryPace and overloadPace are part of the contract
+// between routers and groups, which specifies how a router reacts to each error.
 func RetryPace() Pace    { return Pace{2 * time.Millisecond, 500 * time.Millisecond} }
 func overloadPace() Pace { return Pace{50 * time.Millisecond, 2 * time.Second} }
 

@@ -17,7 +17,7 @@ const (
 	// These are the minimum timeouts of one attempt. They are long enough for a node under load to respond.
 	shortestWrite = 300 * time.Millisecond
 	shortestRead  = time.Second
-	// tooLate is the remaining time below which another attempt is pointless.
+	// If a request has less time left than tooLate, another attempt is pointless.
 	tooLate = 5 * time.Millisecond
 )
 
@@ -28,9 +28,9 @@ type attempt struct {
 	timeouts int      // number of attempts that timed out
 }
 
-// bound returns the timeout of one attempt, or 0 for none. With this timeout, a hanging replica uses up only a fraction of the
-// request's time. The second attempt gets twice the timeout of the first. After two timeouts there is no limit: if other replicas
-// are slow too, more attempts would only add load. Writes to a busy group get more time; see giveUps.
+// bound returns the timeout of one attempt, or 0 for none. The timeout keeps a hanging replica from using up all of the request's time.
+// The second attempt gets twice the timeout of the first. After two timeouts, attempts get no timeout of their own: if other replicas
+// are slow too, more attempts would only add load. Writes to a busy group get more time; see the type giveUps.
 func (j *job) bound(ctx context.Context, group uint64, replicas, timeouts int) time.Duration {
 	deadline, ok := ctx.Deadline()
 	if !ok || j.first == 0 || replicas < 2 || timeouts >= 2 {
@@ -59,7 +59,8 @@ func firstBound(ctx context.Context, call Call) time.Duration {
 	}
 }
 
-// try sends a part's call to one replica, and hedges it if it is a slow read. It stores the response and returns the node that responded.
+// try sends the call for one Part to one replica. If the call is a read and is slow, try also sends it to a second replica (a hedge). It
+// stores the response and returns the node that responded.
 func (j *job) try(ctx context.Context, m *clusterv1.Map, p Part, a attempt) (string, error) {
 	if err := j.enter(ctx); err != nil {
 		return "", err
@@ -159,7 +160,7 @@ func (j *job) late(ctx context.Context, bound time.Duration, err error) bool {
 }
 
 // hedge calls a replica, and also a second one if the first is slow. The first success is used, and the other call is cancelled. The
-// caller must hold one call slot.
+// caller must hold one slot of the semaphore job.slots.
 func (j *job) hedge(ctx context.Context, m *clusterv1.Map, p Part, first string, a attempt, bound time.Duration) result {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -198,7 +199,7 @@ func (j *job) hedge(ctx context.Context, m *clusterv1.Map, p Part, first string,
 			if flying == 0 || v.action != elsewhere && v.action != backOffOverload {
 				return r
 			}
-			// The call that is still in flight may succeed.
+			// Keep waiting, because the other of the two calls is still in flight and may succeed.
 			_ = j.judged(r.err)
 			if v.action == elsewhere {
 				j.replicas.failed(m, j.call, p.Group, r.node, r.err)
@@ -217,7 +218,8 @@ func growStack(at int) byte {
 	return frame[at]
 }
 
-// second chooses a replica for hedging a slow call and takes a call slot for it. It returns "" if no hedge may be sent.
+// The method second chooses another replica to which a slow call is sent again (a hedge), and takes a semaphore slot for that call. It
+// returns "" if no hedge may be sent.
 func (j *job) second(m *clusterv1.Map, p Part, first string, a attempt) string {
 	node := j.replicas.another(m.Group(p.Group), first, a.tried)
 	if node == "" {

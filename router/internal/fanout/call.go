@@ -10,15 +10,15 @@ type Call struct {
 	once bool
 }
 
-// target says which replica of a group gets a call. With the zero value, the call goes to any replica, and never to two at once.
+// target selects which replica of a group gets a call. With the zero value, the call goes to any one replica at a time.
 type target int
 
 const (
-	// hedgedReplica calls also go to a second replica if the first is slow. Only reads may be hedged.
+	// hedgedReplica sends a call to any replica, and also to a second one if the first is slow. Only reads may use it.
 	hedgedReplica target = iota + 1
-	// preferLeader calls go to the leader if the router knows it. Followers may answer them too.
+	// preferLeader sends a call to the group's leader if the router knows the leader. Followers may answer such a call too.
 	preferLeader
-	// onlyLeader calls can only be answered by the leader, so a successful response also tells the router which node leads.
+	// onlyLeader marks a call that only the leader can answer. A successful response therefore also tells the router which node leads.
 	onlyLeader
 )
 
@@ -52,8 +52,8 @@ var (
 	ImportCall  = Call{Name: "ImportTombstones", target: preferLeader}
 	// WaitingCall is not marked onlyLeader, because followers that run an older release answer it too.
 	WaitingCall = Call{Name: "TransferStatus", target: preferLeader}
-	// Retention calls prefer the leader, because retention depends on the clock jumps that the leader has seen. A follower that
-	// started after a jump does not know about it.
+	// Retention calls prefer the leader, because retention's decisions depend on which jumps of the wall clock the leader has seen. A
+	// follower that started after a jump does not know about that jump.
 	PlanRetentionCall    = Call{Name: "PlanRetention", target: preferLeader}
 	ApproveRetentionCall = Call{Name: "ApproveRetention", target: preferLeader}
 

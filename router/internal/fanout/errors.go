@@ -21,7 +21,7 @@ type action int
 const (
 	// accept uses the response.
 	accept action = iota
-	// reroute corrects the range map with the group's hints, and resends the call to the new owner.
+	// reroute corrects the range map with the range descriptors in the group's error, and resends the call to the new owner.
 	reroute
 	// repeat retries on the same replica after a backoff.
 	repeat
@@ -67,7 +67,7 @@ func judge(err error) verdict {
 		case clusterv1.RouteError_REASON_OVERLOADED:
 			return verdict{action: backOffOverload, outcome: "overloaded"}
 		case clusterv1.RouteError_REASON_AMBIGUOUS:
-			// Try another replica, because one that is cut off from its group would keep returning this error.
+			// Try another replica, because this replica may be cut off from its group, and would then keep returning this error.
 			return verdict{action: elsewhere, outcome: "ambiguous"}
 		}
 	}
@@ -159,9 +159,9 @@ func (f *Fanout) edge(caller, inner context.Context, name string, err error) err
 	return status.Error(codes.Internal, s.Message())
 }
 
-// Ended returns the error for a request that ran out of time. If the caller's deadline expired, that is the caller's context error.
-// If the router's own timeout expired, it is UNAVAILABLE. To tell the two apart, Ended checks which deadline is earlier, not which
-// has passed, because a node may report an expired deadline slightly before the router's timer fires.
+// Ended returns the error for a request that ran out of time. If the caller's deadline expired, it returns the caller's context error.
+// If the router's own timeout expired, it returns UNAVAILABLE. Ended tells the two cases apart by which deadline is earlier. It cannot
+// rely on which deadline has passed, because a node may report an expired deadline slightly before the router's timer fires.
 func (f *Fanout) Ended(caller, inner context.Context, name string, err error) error {
 	if caller.Err() != nil {
 		return status.FromContextError(caller.Err()).Err()

@@ -93,8 +93,8 @@ type Fanout struct {
 	metrics    *fanoutMetrics
 }
 
-// New returns a Fanout that makes at most limit concurrent calls for each request. Reads prefer replicas in the zone, unless it is
-// empty. The tracer may be nil.
+// New returns a Fanout. The parameter limit is the maximum number of concurrent node calls for each request. If a zone is given, reads
+// prefer the replicas in that zone. The tracer may be nil.
 func New(
 	source *rangemap.Source, nodes nodeclient.Nodes, background *tasks.Group, limit int, zone string, tracer trace.TracerProvider, log *zap.Logger,
 ) *Fanout {
@@ -104,15 +104,15 @@ func New(
 	}
 }
 
-// Run calls the groups that own the spans, until each point in the spans is covered by exactly one successful response. If that
-// fails, it returns an error that can be passed to the client (see edge). The parameter budget is the timeout of the whole request.
+// Run calls the groups that own the spans, until each point in the spans is covered by exactly one successful response. On failure it
+// returns an error that can be passed to the client (see the method edge). The parameter budget is the timeout of the whole request.
 func (f *Fanout) Run(ctx context.Context, call Call, budget time.Duration, spans []Span, ask Ask) error {
 	return f.Rounds(ctx, call, budget, spans, nil, func() ([]Span, error) { return nil, nil }, ask)
 }
 
-// Rounds is like Run, but can run several rounds. After each round it calls the function next, which returns the spans of the next
-// round, or none to stop. One timeout covers all rounds. No response is stored after its round has ended. If cost is not nil, the
-// calls are counted in it.
+// Rounds is like Run, but can make several rounds of calls. After each round it calls the callback next, which returns the spans for the
+// following round, or no spans to stop. One timeout covers all rounds. A response that arrives after its round has ended is not stored.
+// If the parameter cost is not nil, Rounds counts the calls in it.
 func (f *Fanout) Rounds(ctx context.Context, call Call, budget time.Duration, spans []Span, cost *Cost, next func() ([]Span, error), ask Ask) error {
 	inner, cancel := context.WithTimeout(ctx, budget)
 	defer cancel()
@@ -129,8 +129,8 @@ func (f *Fanout) Rounds(ctx context.Context, call Call, budget time.Duration, sp
 	return nil
 }
 
-// RunEach is like Run, for requests whose parts are independent. A failed part does not cancel the others. Instead, the callback
-// lost receives the spans and the error of that part. The callback may be called concurrently.
+// RunEach is like Run, for requests whose parts are independent. A failed part does not cancel the others. Instead, RunEach passes the
+// spans and the error of that part to the callback in its last parameter. The callback may be called concurrently.
 func (f *Fanout) RunEach(ctx context.Context, call Call, spans []Span, ask Ask, lost func([]Span, error)) {
 	if len(spans) == 0 {
 		return
@@ -227,7 +227,7 @@ func (j *job) serve(ctx context.Context, spans []Span, pauses backoff.Backoff) e
 					continue
 				}
 			} else {
-				// The group's hints did not change the route, so fetch the directory's map.
+				// The range descriptors in the group's error did not change where the call would go, so fetch the directory's map.
 				_ = j.Source.Refresh(ctx)
 				if reroutes <= immediateReroutes && j.moved(spans, p) {
 					continue
@@ -241,7 +241,7 @@ func (j *job) serve(ctx context.Context, spans []Span, pauses backoff.Backoff) e
 	}
 }
 
-// moved reports whether the current map routes the spans differently from the part that was just sent.
+// moved reports whether the current map routes the spans differently than when the given Part was sent.
 func (j *job) moved(spans []Span, asked Part) bool {
 	parts := Cover(j.Source.Map(), spans)
 	return len(parts) != 1 || parts[0].Group != asked.Group ||
@@ -280,7 +280,7 @@ func (j *job) guarded(ctx context.Context, spans []Span, pauses backoff.Backoff)
 	return j.serve(ctx, spans, pauses)
 }
 
-// Cover divides spans by owner, in order of the group ids.
+// Cover divides the spans into one Part for each group that owns some of them. The parts are sorted by group id.
 func Cover(m *clusterv1.Map, spans []Span) []Part {
 	if len(spans) == 1 { // fast path, taken by every AddBlock
 		if pieces := m.Cover(spans[0].Keyspace, spans[0].Lo, spans[0].Hi); len(pieces) == 1 {

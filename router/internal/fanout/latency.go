@@ -74,8 +74,8 @@ func (h *hedges) allow() bool {
 }
 
 const (
-	// giveUpShare is the average fraction of writes that may be abandoned and retried. giveUpBurst is how many may be abandoned at
-	// once. It is large enough for all writes that are in flight when a leader starts to hang.
+	// giveUpShare is the average fraction of writes that may be abandoned and retried. giveUpBurst is how many writes may be abandoned
+	// at once. The burst is large enough for all writes that are in flight when a leader starts to hang.
 	giveUpShare = 0.05
 	giveUpBurst = 256
 )
@@ -94,8 +94,9 @@ type groupCall struct {
 	call  string
 }
 
-// after counts a write and returns the timeout of its attempt: twice the group's 95th percentile latency, or the given minimum if
-// that is longer. It returns 0, meaning no timeout, if too many writes have been abandoned recently.
+// The method after returns the timeout for one attempt of a write: twice the group's 95th percentile latency, or the given minimum if
+// that is longer. It returns 0 (no timeout) if too many writes have been abandoned recently. Each call also counts as one write for
+// giveUpShare.
 func (g *giveUps) after(write groupCall, least time.Duration) time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -51,7 +51,8 @@ type replicas struct {
 	// rests holds the time until which each failed replica is avoided.
 	rests map[replicaKey]time.Time
 	turns int64
-	// The map fronts holds each group's highest applied index. The map behind records whether a replica was lagging at its last status call.
+	// Two maps track replication lag. fronts holds the highest log index that any replica of each group has applied. The field behind
+	// records whether each replica was lagging at its last GroupStatus call.
 	fronts map[uint64]front
 	behind map[replicaKey]bool
 }
@@ -147,7 +148,7 @@ func (r *replicas) suspected(node string) bool {
 	return r.host(node).suspect
 }
 
-// answered records the node as the group's leader if only a leader can serve the call.
+// answered handles a successful call. If only a leader can serve that kind of call, it records the node as the group's leader.
 func (r *replicas) answered(call Call, group uint64, node string) {
 	if call.leaderOnly() {
 		r.mu.Lock()
@@ -184,7 +185,7 @@ func (r *replicas) failed(m *clusterv1.Map, call Call, group uint64, node string
 	}
 }
 
-// overtaken records that a replica was much slower than the second replica to which its call was hedged.
+// overtaken records that a replica was much slower than a second replica that got the same call as a hedge.
 func (r *replicas) overtaken(m *clusterv1.Map, group uint64, node string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -266,8 +267,8 @@ func (r *replicas) leader(m *clusterv1.Map, group *clusterv1.Group) string {
 	}
 	known, age := r.leaders[id], leaderAge
 	node := known.node
-	// Check that the cached leader still has a replica of the group. A node without one returns NOT_OWNER, and that error does not
-	// clear the cache.
+	// Check that the cached leader still has a replica of the group. A node that no longer has a replica returns NOT_OWNER, and that
+	// error does not clear the cached leader.
 	member := slices.ContainsFunc(group.GetReplicas(), func(replica *clusterv1.Replica) bool { return replica.GetNodeId() == node })
 	if !member || !r.isUsable(id, node) {
 		node = ""
@@ -299,8 +300,8 @@ func (r *replicas) leads(group uint64, node string) {
 }
 
 // suspect makes the router avoid an unresponsive node, for calls to all groups, until the node responds to a health probe. The first
-// probe is sent at once, so a live node on which only one group hangs is used again within milliseconds. If the node has stopped,
-// each request in flight wastes one attempt on it and later requests waste none, however many groups the node has.
+// probe is sent at once. So if the node is alive and only one of its groups hangs, the node is used again within milliseconds. If the
+// node has stopped, only the requests that were already in flight waste an attempt on it, one each, however many groups the node has.
 func (r *replicas) suspect(m *clusterv1.Map, node string) {
 	h := r.host(node)
 	if h.suspect {
@@ -322,7 +323,7 @@ func (r *replicas) suspect(m *clusterv1.Map, node string) {
 				return
 			}
 			if m.Node(node).Gone() {
-				uncount() // the node may still have replicas, but it is not expected to respond
+				uncount() // stop counting the node as suspect: it may still have replicas, but it is not expected to respond
 			}
 		}
 	})

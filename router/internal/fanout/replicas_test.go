@@ -25,7 +25,7 @@ func TestOnlyVotersAreAsked(t *testing.T) {
 	}
 }
 
-// Writes do not go to the last known leader once the map has taken its replica away.
+// Writes do not go to the last known leader once the map no longer lists a replica of the group on that node.
 func TestLeaderThatLeftIsNotAsked(t *testing.T) {
 	group := &clusterv1.Group{GroupId: 2}
 	for _, node := range []string{"a", "b", "c"} {
@@ -42,7 +42,7 @@ func TestLeaderThatLeftIsNotAsked(t *testing.T) {
 	}
 }
 
-// A replica that stops applying entries is detected as lagging, however far apart in time the status calls to the different nodes are.
+// The router detects that a replica has stopped applying entries, even if its status calls to the different nodes are far apart in time.
 func TestFrozenReplicasAreBehind(t *testing.T) {
 	for later := time.Duration(0); later < progressAge; later += progressAge / 10 {
 		r := newReplicas(nil, nil, nil, "zone", nil)

@@ -10,22 +10,24 @@ import (
 )
 
 const (
-	// While a router with a zone serves reads, it polls nodes for their applied indexes, at a rate of progressNodes nodes per
-	// progressAge. In a larger cluster each node is therefore polled less often. Otherwise the total number of these calls would
-	// grow with the square of the cluster size.
+	// A router that has a zone polls nodes for their applied log indexes while it serves reads. It polls only progressNodes nodes in
+	// each interval of length progressAge, so in a larger cluster each node is polled less often. Without this limit, the total number
+	// of these calls would grow with the square of the cluster size.
 	progressAge   = time.Second
 	progressNodes = 3
 	// A replica counts as lagging if it has not applied an entry that another replica applied at least behindAfter ago.
 	behindAfter = progressAge / 2
-	// Reads go to another zone when the node in the router's zone has spillCalls more calls in flight than a node in that other zone.
+	// A read goes to another zone if the node in the router's zone is much busier than a node there. spillCalls is the required
+	// difference in the number of calls in flight.
 	spillCalls = 16
 )
 
 // front tracks the highest log index that any replica of a group has applied.
 type front struct {
-	// due is an index that was seen long enough ago that every replica should have applied it.
+	// due is a log index that every replica should have applied by now, because some replica applied it long enough ago.
 	due uint64
-	// The field next is the future value of the field due. It is the highest index that was known at the time stored in the field at.
+	// These two fields hold a sample of the highest known index, and the time of that sample. Once the sample is behindAfter old, it is
+	// moved to the field due.
 	next   uint64
 	at     time.Time
 	newest uint64
@@ -73,7 +75,7 @@ func (r *replicas) near(m *clusterv1.Map, group *clusterv1.Group, tried []string
 	return best
 }
 
-// Received adds the size of a response to the metric for the zone that it came from, and returns the size.
+// Received counts the size of a response in the metric of received bytes, under the zone of the responding node. It returns the size.
 func (p Part) Received(bytes int) int {
 	if p.received != nil {
 		p.received.Add(float64(bytes))

@@ -28,7 +28,7 @@ type Blocks struct {
 	marks watermarks
 }
 
-// NewBlocks returns an empty collection whose bytes count towards size.
+// NewBlocks returns an empty collection. The blocks that are added to it count towards the given size limit.
 func NewBlocks(size *Size) *Blocks { return &Blocks{size: size} }
 
 // Add stores one group's response, whose blocks must be sorted.
@@ -70,8 +70,8 @@ func placeOf(block *nodev1.EncodedBlock) (clusterv1.Keyspace, uint64) {
 }
 
 // visible merges the lists of blocks. It omits a block in a stream's outbox if the tenant's group had already accepted that block's
-// transfer, because the response of the tenant's group then holds the same data. The caller must first reread all points that the
-// method stale returns.
+// transfer, because the response of the tenant's group then holds the same data. Before calling visible, the caller must reread all
+// points that Blocks.stale returns.
 func (f *Blocks) visible() ([]*nodev1.EncodedBlock, error) {
 	waiting := func(block *nodev1.EncodedBlock) bool { return block.GetTransfer() != 0 }
 	if slices.ContainsFunc(f.lists, func(list []*nodev1.EncodedBlock) bool { return slices.ContainsFunc(list, waiting) }) {
@@ -131,8 +131,7 @@ func CompareBlocks(a, b *nodev1.EncodedBlock) int {
 	)
 }
 
-// mergeBlocks merges sorted lists and drops entries with a key that was
-// already seen. The lists are consumed.
+// mergeBlocks merges sorted lists of blocks, and drops duplicates. It consumes the lists.
 func mergeBlocks(lists [][]*nodev1.EncodedBlock) []*nodev1.EncodedBlock {
 	heads := make(blockHeads, 0, len(lists))
 	total := 0
@@ -159,7 +158,7 @@ func mergeBlocks(lists [][]*nodev1.EncodedBlock) []*nodev1.EncodedBlock {
 	return merged
 }
 
-// blockHeads is a heap of non-empty lists by their first element.
+// blockHeads is a heap of non-empty block lists, ordered by the first block of each list.
 type blockHeads [][]*nodev1.EncodedBlock
 
 func (h blockHeads) Len() int           { return len(h) }

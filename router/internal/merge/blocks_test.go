@@ -13,7 +13,8 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// The merged result has the latest read of each point, without the outbox blocks of accepted transfers.
+// The merged result holds the blocks from the latest read of each hash space point. It omits blocks that are still in an outbox although
+// their transfer has been accepted.
 func TestVisibleBlocksAgainstASimpleList(t *testing.T) {
 	tenants := []string{"a", "ab", "b"}
 	rapid.Check(t, func(t *rapid.T) {

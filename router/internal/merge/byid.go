@@ -11,9 +11,9 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// ByID looks up blocks of one tenant and shard by id, in up to three rounds. It reads the tenant's group first, then the outbox of the
-// stream for any missing blocks, and then the tenant's group again, because blocks may have moved there between the first two reads.
-// Usually the first round finds all blocks.
+// ByID looks up blocks of one tenant and shard by id, in up to three rounds. It reads the tenant's group first. If blocks are missing,
+// it reads the outbox of the shard's stream. Finally it reads the tenant's group again, because blocks may have moved there between the
+// first two reads. Usually the first round finds all blocks.
 type ByID struct {
 	size *Size
 	ids  []string // in the order of the response
@@ -35,7 +35,7 @@ func NewByID(list *metastorev1.BlockList, size *Size) *ByID {
 	return f
 }
 
-// First returns the span of the first round, which is the blocks' own point.
+// First returns the span to read in the first round: the hash space point of the blocks' tenant and shard.
 func (f *ByID) First() []fanout.Span { return f.places[:1] }
 
 // Missing returns the ids that have not been found yet. It takes the lock because the slower of two hedged calls may still be
@@ -61,7 +61,7 @@ func (f *ByID) Add(blocks [][]byte) error {
 	return f.size.Add(bytes)
 }
 
-// Next ends a round and returns where to look for what is still missing.
+// Next ends a round. It returns the span in which to look for the missing blocks, or nil if the lookup is finished.
 func (f *ByID) Next() ([]fanout.Span, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -20,10 +20,11 @@ import (
 )
 
 const (
-	// maxRereads limits the extra reads that a query makes until the sending and receiving groups of each transfer give consistent
-	// responses. A second reread is needed only if a transfer was issued and accepted during the first reread.
+	// maxRereads limits how often a query rereads data to get consistent responses from the sending and the receiving group of each
+	// transfer. A second reread is needed only if a transfer was issued and accepted during the first reread.
 	maxRereads = 5
-	// maxCollects limits how often a strict query reads all its data. Such a query succeeds once two consecutive reads give the same result.
+	// maxCollects limits how often a strict query (one that asks for a consistent snapshot) reads all its data. Such a query succeeds
+	// once two consecutive reads give the same result.
 	maxCollects = 5
 )
 
@@ -58,7 +59,7 @@ func NewReader(fanout *fanout.Fanout, log *zap.Logger) *Reader {
 	return &Reader{fanout, log, newRoundMetrics()}
 }
 
-// agreement decides after each round of a query which spans must be read again.
+// agreement holds the state of one query between read rounds, and decides which spans must be read again.
 type agreement struct {
 	*Reader
 	call   string
@@ -194,7 +195,7 @@ type Size struct {
 // NewSize returns a Size with a limit in bytes.
 func NewSize(limit int) *Size { return &Size{limit: int64(limit)} }
 
-// Left returns how many bytes a node may still send. It never returns 0, because nodes treat 0 as no limit.
+// Left returns how many more bytes fit into the response, as a limit to send to a node. It never returns 0, because nodes treat 0 as no limit.
 func (a *Size) Left() uint64 { return uint64(max(1, a.limit-a.used.Load())) }
 
 // Add counts bytes, and returns an error if the total exceeds the limit. The error has the code INVALID_ARGUMENT, because a retry
@@ -210,10 +211,11 @@ func (a *Size) Add(bytes int) error {
 // release subtracts bytes that Add has counted.
 func (a *Size) release(bytes int) { a.used.Add(-int64(bytes)) }
 
-// Hold reserves memory for the merged response in the process's budget for responses.
+// Hold reserves memory for the merged response. The memory counts towards the process-wide limit for responses.
 func (a *Size) Hold(ctx context.Context) error { return takeMemory(ctx, int(a.used.Load())) }
 
-// TakeIn reserves memory for a response from a remote node. A node in this process has already reserved its own.
+// TakeIn reserves memory for a response from a remote node. It does nothing for a node in this process, because that node has already
+// reserved the memory.
 func TakeIn(ctx context.Context, node nodev1.NodeServiceClient, bytes int) error {
 	if nodeclient.IsDirect(node) {
 		return nil
@@ -221,7 +223,7 @@ func TakeIn(ctx context.Context, node nodev1.NodeServiceClient, bytes int) error
 	return takeMemory(ctx, bytes+bytes/2)
 }
 
-// takeMemory reserves bytes in the process's budget for responses, on behalf of the current call.
+// takeMemory reserves bytes for the current call. They count towards the process-wide memory limit for responses.
 func takeMemory(ctx context.Context, bytes int) error {
 	if err := wirecodec.ShareOf(ctx).TakeComplete(ctx, int64(bytes)); err == wirecodec.ErrNoMemory {
 		return fanout.Overloaded(status.Error(codes.ResourceExhausted, err.Error()))

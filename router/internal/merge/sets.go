@@ -24,7 +24,7 @@ type Labels struct {
 	marks  watermarks
 }
 
-// NewLabels returns an empty collection whose bytes count towards size.
+// NewLabels returns an empty collection. The label sets that are added to it count towards the given size limit.
 func NewLabels(size *Size) *Labels { return &Labels{size: size} }
 
 func (f *Labels) Add(answer *nodev1.QueryLabelsResponse) error {

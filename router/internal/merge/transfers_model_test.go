@@ -34,7 +34,7 @@ const (
 // modelSource is the state of a stream's group.
 type modelSource struct {
 	segments [modelMax]uint8
-	// The transfer that a segment went into.
+	// transfers holds, for each segment, the number of the transfer that carries the segment's data.
 	transfers        [modelMax]uint8
 	issued, finished uint8
 }
@@ -239,7 +239,8 @@ func (s modelState) segmentsOf(x int) (set uint8) {
 	return set
 }
 
-// collect builds the router's view from the reads so far. Each block's content is the set of its segments.
+// collect builds the results that the router would have collected from the reads so far. In place of real content, each block holds the
+// bit set of the segments that it was compacted from.
 func (m model) collect(s modelState) Collected {
 	marks := &nodev1.Watermarks{}
 	var source, tenant []*nodev1.EncodedBlock
@@ -338,8 +339,8 @@ func (m model) check(s modelState) string {
 			return fmt.Sprintf("duplicate: segment %d, %d times", i, counts[i])
 		case counts[i] == 0 && s.must&bit != 0 && retired&bit == 0:
 			return fmt.Sprintf("missing: segment %d", i)
-		// A label query may return removed data, because a stream keeps reporting the labels in its outbox until it learns that the
-		// transfer was accepted.
+		// A label query may return the labels of removed data, because a stream keeps reporting the labels of the blocks in its outbox
+		// until it learns that their transfer was accepted.
 		case counts[i] > 0 && s.mustNot&bit != 0 && !m.labels:
 			return fmt.Sprintf("back again: segment %d", i)
 		}

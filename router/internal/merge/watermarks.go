@@ -21,8 +21,8 @@ type transferPair struct {
 func (p transferPair) source() fanout.Span      { return fanout.PointSpan("", p.stream) }
 func (p transferPair) destination() fanout.Span { return fanout.PointSpan(p.tenant, p.stream) }
 
-// watermark is the sequence number of a transfer. Numbering restarts with each incarnation of a stream. The zero watermark is less
-// than all others.
+// watermark is the sequence number of a transfer. When a stream is reset to an older state, its incarnation increases and the numbering
+// restarts. The zero watermark is less than all others.
 type watermark struct{ incarnation, number uint64 }
 
 func (w watermark) less(other watermark) bool {
@@ -33,8 +33,8 @@ func issuedOf(row *nodev1.IssuedWatermark) watermark {
 	return watermark{row.GetIncarnation(), row.GetIssued()}
 }
 
-// finishedOf returns the last transfer that a stream has finished. If the stream's current incarnation has finished none, it returns
-// the zero watermark, so that any response from the tenant's group counts as recent enough.
+// finishedOf returns the last transfer that a stream has finished, that is, removed from its outbox. If no transfer has finished in the
+// stream's current incarnation, it returns the zero watermark, so that any response from the tenant's group counts as recent enough.
 func finishedOf(row *nodev1.IssuedWatermark) watermark {
 	if row.GetFinished() == 0 {
 		return watermark{}
@@ -57,7 +57,7 @@ func (w *watermarks) add(more *nodev1.Watermarks) {
 	w.accepted = append(w.accepted, more.GetAccepted()...)
 }
 
-// forget drops the watermarks that lie in the spans.
+// forget drops the watermarks of the streams and tenants that lie in the given spans.
 func (w *watermarks) forget(spans spanSet) {
 	w.issued = slices.DeleteFunc(w.issued, func(row *nodev1.IssuedWatermark) bool {
 		return spans.holds(clusterv1.Keyspace_KEYSPACE_STREAM, clusterv1.StreamPoint(row.GetStream()))
@@ -67,8 +67,8 @@ func (w *watermarks) forget(spans spanSet) {
 	})
 }
 
-// acceptedByPair returns the last accepted transfer of each pair that has one. A pair has at most one row, because only the latest
-// read of each point is kept.
+// acceptedByPair returns the last accepted transfer for each pair of stream and tenant that has one. The responses hold at most one
+// watermark for each pair, because only the latest read of each hash space point is kept.
 func (w *watermarks) acceptedByPair() map[transferPair]watermark {
 	found := make(map[transferPair]watermark, len(w.accepted))
 	for _, row := range w.accepted {
@@ -85,19 +85,20 @@ func (w *watermarks) issuedByPair() map[transferPair]*nodev1.IssuedWatermark {
 	return found
 }
 
-// stale lists the points of the hash space that must be read again: they were read before a transfer that the response from the
-// transfer's other side already reflects. The lists are sorted and have no duplicates.
+// stale lists the points of the hash space that a query must read again. A point is stale if it was read before a transfer, while the
+// group at the other end of that transfer was read after it. The lists are sorted and have no duplicates.
 type stale struct{ streams, tenants []fanout.Span }
 
 func (s stale) spans() []fanout.Span { return slices.Concat(s.streams, s.tenants) }
 
-// stale checks this invariant for each pair of stream and tenant (see "Consistency" in router/DESIGN.md):
+// stale finds the points to read again. For each pair of stream and tenant, it checks this invariant on the numbers of the last
+// finished, accepted and issued transfer (see "Consistency" in router/DESIGN.md):
 //
 //	finished ≤ accepted ≤ issued
 //
-// If accepted is too low, the query missed data that moved from the stream to the tenant between the two reads. If accepted is too
-// high, the query saw data twice: in the tenant's blocks and in the stream's segments. The upper bound is checked only if twiceMatters
-// is set.
+// If the accepted number is too low, the query missed data that moved from the stream to the tenant between the two reads. If it is
+// too high, the query saw data twice: in the tenant's blocks and in the stream's segments. The upper bound is checked only if
+// twiceMatters is set.
 func (w *watermarks) stale(twiceMatters bool) stale {
 	streams, tenants := map[fanout.Span]bool{}, map[fanout.Span]bool{}
 	accepted := w.acceptedByPair()

@@ -30,8 +30,7 @@ const (
 	placesMax = 16
 )
 
-// MaxMessageBytes bounds a message in either direction, as Pyroscope's clients
-// and servers do.
+// MaxMessageBytes is the maximum size of a request or response. Pyroscope's clients and servers use the same limit.
 const MaxMessageBytes = 100 << 20
 
 // These constants configure connections between routers and nodes. gRPC does not let a client ping more often than every 10 s.
@@ -59,7 +58,7 @@ func (p *Pool) Seeds(addresses []string, first ...nodev1.NodeServiceClient) Seed
 	return func() []nodev1.NodeServiceClient {
 		clients := slices.Clone(first)
 		for _, address := range p.Resolve(context.Background(), addresses) {
-			// Skip an address that has no client. The other seeds can still be used.
+			// Skip an address for which the pool cannot create a client. The other seeds can still be used.
 			if client, err := p.Client(address); err == nil {
 				clients = append(clients, client)
 			}
@@ -68,12 +67,13 @@ func (p *Pool) Seeds(addresses []string, first ...nodev1.NodeServiceClient) Seed
 	}
 }
 
-// Resolve expands each host name that has several IP addresses, such as a headless service, into one address for each node. An
-// expanded address has the form NAME:PORT@IP: Client connects to the IP, and verifies the certificate against the name. All other
-// addresses are returned unchanged. So is a name whose lookup takes more than a second and has never succeeded before.
+// Resolve expands each host name that has several IP addresses, such as a headless service, into one address for each node. An expanded
+// address has the form NAME:PORT@IP. Given such an address, Pool.Client connects to the IP and verifies the certificate against the
+// name. All other addresses are returned unchanged. A name is also returned unchanged if its lookup takes more than a second and has
+// never succeeded before.
 //
-// Callers use Resolve to search for nodes, so it also reconnects to the returned addresses, at most about once a second. That lets a
-// TCP load balancer choose another node.
+// Resolve also reconnects to the returned addresses, at most about once per second. Its callers are searching for nodes, and a new
+// connection lets a TCP load balancer choose another node.
 func (p *Pool) Resolve(ctx context.Context, addresses []string) []string {
 	found := resolve(ctx, p.resolver.LookupNetIP, addresses)
 	for _, address := range found {
@@ -117,7 +117,7 @@ func splitPlace(address string) (name, dialed string) {
 	name, ip, fixed := strings.Cut(address, "@")
 	_, port, err := net.SplitHostPort(name)
 	if !fixed || err != nil {
-		return address, address // the dialer looks up names for each connection
+		return address, address // the address has no fixed IP, so the dialer resolves the name for each connection
 	}
 	return name, net.JoinHostPort(ip, port)
 }

@@ -90,8 +90,8 @@ type PoolOptions struct {
 	MaxConnections int
 }
 
-// Pool keeps one connection for each node address. It connects in the background on the first call, and retries about once a second or
-// sooner after a failure. It is safe for concurrent use.
+// Pool keeps one connection for each node address. It connects in the background on the first call. If connecting fails, it tries again
+// within about a second. It is safe for concurrent use.
 type Pool struct {
 	dial     []grpc.DialOption
 	max      int
@@ -210,8 +210,8 @@ func (p *Pool) connection(address string) (*connection, error) {
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", address, err)
 	}
-	// This client's calls are not addressed to a specific node id. Their headers still tell the node that the caller runs a release
-	// that supports such addressing.
+	// This client's calls do not name the id of the intended node. Their headers still tell the node that the caller runs a release that
+	// is able to send that id.
 	c.channel, c.client = channel, nodev1.NamedClient(channel, nodev1.Names{}, false)
 	p.connections[address] = c
 	return c, nil

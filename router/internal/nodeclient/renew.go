@@ -9,16 +9,16 @@ import (
 	"google.golang.org/grpc/resolver"
 )
 
-// renewAfter is the minimum interval between two renewals of a connection, before jitter. Without jitter, processes that reconnect
-// in turn through a round-robin load balancer could always get the same backend.
+// renewAfter is the minimum interval between two reconnects to the same address. Random jitter is applied to it. Without jitter,
+// processes that take turns to reconnect through a round-robin load balancer could each get the same backend every time.
 const renewAfter = time.Second
 
-// renewalKey is the key of an attribute whose change makes gRPC treat an address as new and reconnect.
+// renewalKey is the key of a gRPC address attribute. Changing the attribute's value makes gRPC treat the address as new and reconnect.
 type renewalKey struct{}
 
 // renew makes later calls to a seed address use a new connection. The address may belong to a TCP load balancer, which pins each
-// connection to one backend. That backend may be useless as a seed: the caller itself, or a node without a cluster. Calls in flight
-// finish on the old connection. Connections to a specific node are never renewed.
+// connection to one backend. That backend may be useless as a seed, because it is the calling process itself or a node without a
+// cluster. Calls in flight finish on the old connection. Connections to a specific node are never renewed.
 func (p *Pool) renew(address string) {
 	p.mu.Lock()
 	c, now := p.connections[address], time.Now()

@@ -16,17 +16,20 @@ import (
 )
 
 const (
-	// A hint (a group's cached amount of due work) expires after hintLifePerGroup times the number of groups, clamped between
-	// hintLifeMin and hintLifeMax. The group is then probed again. With up to 20 groups, a router therefore sends at most four
-	// probes a second in total, and a probe finds about as many new jobs in a large cluster as in a small one.
+	// A hint is the router's cached view of the work that is due in a group. Its lifetime is hintLifePerGroup times the number of
+	// groups, clamped between hintLifeMin and hintLifeMax. When a hint expires, the router asks the group again (a probe). With up to 20
+	// groups, a router therefore sends at most four probes per second in total, and a probe finds about as many new jobs in a large
+	// cluster as in a small one.
 	hintLifePerGroup         = 250 * time.Millisecond
 	hintLifeMin, hintLifeMax = time.Second, 5 * time.Second
 	// A group whose call failed is probed again after this time.
 	failureRest = 2 * time.Second
-	// After this many offers in a row have returned no job, a group's hint is ignored until the group is probed or receives job
-	// reports. Otherwise every poll would offer its slots to a group that claims to have due work but never assigns it.
+	// If a group assigns no job in this many consecutive offers of worker slots, the router ignores the group's claim to have due work,
+	// until it next probes the group or sends it job reports. Otherwise every poll would offer its slots to a group that claims to have
+	// due work but never assigns it.
 	emptyOffersMax = 2
-	// If a call that combines job reports with an offer of slots fails, reports and offers go to that group in separate calls for this long.
+	// The router can send job reports and an offer of worker slots to a group in one call. After such a call has failed, it uses
+	// separate calls for that group for the duration apartFor.
 	apartFor = 30 * time.Second
 )
 
@@ -34,7 +37,7 @@ const (
 // cache only causes extra probes.
 type hints struct {
 	mu     sync.Mutex
-	m      *clusterv1.Map // the map whose groups are listed
+	m      *clusterv1.Map // the range map from which the list of groups was taken
 	groups map[uint64]*hint
 }
 
@@ -52,7 +55,7 @@ type hint struct {
 
 func newHints() *hints { return &hints{groups: map[uint64]*hint{}} }
 
-// follow updates the set of hints to the groups that own ranges in the map.
+// follow adds and removes hints, so that there is one for each group that owns ranges in the given map.
 func (h *hints) follow(m *clusterv1.Map) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -100,9 +103,9 @@ func (g *hint) lastCall() time.Time {
 	return g.updated
 }
 
-// startOffers divides a worker's free slots among groups. reportsTo is the group that receives the poll's job reports, or 0. Other
-// polls treat the jobs that would fill these slots as taken, until the caller ends each offer by calling hints.finishOffer,
-// hints.fail or hints.withdraw.
+// startOffers divides a worker's free slots among groups, and returns the resulting offers. reportsTo is the group that receives the
+// poll's job reports, or 0. While an offer is open, other polls assume that it will take as many of the group's due jobs as it has
+// slots. The caller must end each offer by calling hints.finishOffer, hints.fail or hints.withdraw.
 func (h *hints) startOffers(slots int, reportsTo uint64) []offers.Offer {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -119,8 +122,8 @@ func (h *hints) startOffers(slots int, reportsTo uint64) []offers.Offer {
 	return chosen
 }
 
-// change releases the slots of an offer, if any, and calls the function update on the group's hint. It does nothing if the group has
-// left the map.
+// change applies the given callback to the hint of the offer's group, and stops counting the offer's slots as offered to that group. It
+// does nothing if the group has left the map.
 func (h *hints) change(offer offers.Offer, update func(*hint)) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -158,14 +161,14 @@ func (h *hints) fail(offer offers.Offer) {
 	h.change(offer, func(g *hint) { g.Due, g.updated, g.failed, g.probing = nil, time.Time{}, time.Now(), false })
 }
 
-// keepApart makes a group get reports and offers in separate calls for a while.
+// keepApart makes the router send job reports and slot offers to a group in separate calls, for the duration apartFor.
 func (h *hints) keepApart(group uint64) {
 	h.change(offers.Offer{Group: group}, func(g *hint) { g.failedTogether = time.Now() })
 }
 
-// keptApart reports whether job reports must be sent to a group without an offer in the same call. This is true for a while after
-// keepApart. It is also true while the group has never responded, or has not responded since a failure: an offer would then need a
-// probe first, which would delay the reports.
+// keptApart reports whether the router must send job reports to a group in a call of their own, without an offer of slots. That is the
+// case for a while after keepApart. It is also the case if the group has never responded, or has not responded since a failure. The
+// router would have to probe such a group before making an offer, and the probe would delay the reports.
 func (h *hints) keptApart(group uint64) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -191,7 +194,7 @@ func (g *hint) update(response *nodev1.PollCompactionResponse) {
 // manyJobs stands for a number of due jobs that is larger than any poll can take.
 const manyJobs = math.MaxInt32
 
-// dueWork converts a group's due work, turning ages into times on the router's clock.
+// dueWork converts the due work that a group reported into the form that package offers uses. Ages become times on the router's clock.
 func dueWork(due *nodev1.DueWork, now time.Time) []offers.Work {
 	var work []offers.Work
 	for _, level := range due.GetLevels() {

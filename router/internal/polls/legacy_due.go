@@ -9,8 +9,9 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// guessDue estimates a group's due work from its backlog, for leaders that run an older release and do not report due work. Every
-// waiting job counts as due. A level's queued blocks count as one more job, unless the last offer to the group returned no job.
+// guessDue estimates a group's due work from its backlog. It is needed for leaders that run an older release and do not report due work.
+// Every waiting job counts as due. The queued blocks of each compaction level count as one more job, unless the group assigned no job
+// when it was last offered slots.
 func guessDue(backlog []*nodev1.LevelBacklog, afterEmptyOffer bool, now time.Time) []offers.Work {
 	var due []offers.Work
 	for _, level := range backlog {

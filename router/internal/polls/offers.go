@@ -15,10 +15,11 @@ import (
 )
 
 const (
-	// offerRounds limits the rounds of offers in one poll. One round is enough unless a hint was wrong, or a leader of an earlier
-	// release created jobs without assigning them.
+	// offerRounds limits how many times one poll offers the worker's remaining slots to groups. One round is enough, unless the router's
+	// cached view of the due work was wrong, or a leader that runs an earlier release created jobs without assigning them.
 	offerRounds = 4
-	// reportsWithOffer limits the reports that share a call with an offer. With more, the call could time out and lose the assigned jobs.
+	// reportsWithOffer is the maximum number of job reports in a call that also offers slots. With more reports, the call could time
+	// out, and the jobs assigned in its response would be lost.
 	reportsWithOffer = 128
 	// withReportsMin is the minimum timeout of a call with both reports and an offer.
 	withReportsMin = time.Second
@@ -69,8 +70,8 @@ func (p *poll) withdrawUnsent() {
 }
 
 // reportWithOffer sends the worker's job reports and an offer of its free slots in one call, which saves the group a Raft entry. It
-// returns whether the group accepted the reports. The calls are combined only if all reports go to one group. With several groups,
-// one could fail the poll after another had assigned jobs, and the worker would never receive those jobs.
+// returns whether the group accepted the reports. The two are combined only if all reports go to one group. With several groups, an
+// error from one group could fail the poll after another group had assigned jobs, and the worker would never receive those jobs.
 func (p *poll) reportWithOffer(ctx context.Context, slots int) bool {
 	m := p.fanout.Source.Map()
 	if slots == 0 || m == nil || len(p.updates) > reportsWithOffer || timeWithOffer(ctx) < withReportsMin {
@@ -116,7 +117,7 @@ func timeWithOffer(ctx context.Context) time.Duration {
 	return time.Until(deadline) / 2
 }
 
-// offerGroup offers slots to one group and returns how many it took.
+// offerGroup offers worker slots to one group, and returns how many slots the group filled with jobs.
 func (p *poll) offerGroup(ctx context.Context, calls chan struct{}, offer offers.Offer) (taken int) {
 	response, err := p.sendOffer(ctx, calls, offer, nil)
 	if err != nil {
@@ -125,7 +126,7 @@ func (p *poll) offerGroup(ctx context.Context, calls chan struct{}, offer offers
 	return p.takeOffered(offer, 0, response)
 }
 
-// sendOffer makes the call, and ends the offer if the call fails.
+// sendOffer sends an offer of worker slots to a group. If the call fails, it ends the offer.
 func (p *poll) sendOffer(
 	ctx context.Context, calls chan struct{}, offer offers.Offer, updates []*metastorev1.CompactionJobStatusUpdate,
 ) (*nodev1.PollCompactionResponse, error) {
@@ -143,8 +144,8 @@ func (p *poll) sendOffer(
 	return response, err
 }
 
-// takeOffered adds the jobs in a group's response to the poll, and ends the offer. Besides the offered slots, the group may have
-// filled the slots that the worker's reports freed.
+// takeOffered adds the jobs that a group assigned to the poll's result, and ends the offer. The group may have assigned more jobs than
+// the offer had slots, because it may also fill the slots that the worker's reports freed.
 func (p *poll) takeOffered(offer offers.Offer, freed int, response *nodev1.PollCompactionResponse) (taken int) {
 	taken = p.take(offer.Group, offer.Slots+freed, response.GetPoll())
 	p.hints.finishOffer(offer, taken, response)
@@ -156,7 +157,8 @@ func (p *poll) takeOffered(offer offers.Offer, freed int, response *nodev1.PollC
 	return taken
 }
 
-// probe asks the groups with expired hints how much work is due, at most once in each poll. A probe uses no slot and no Raft entry.
+// probe asks groups how much work is due, if the router's cached answer (the hint) has expired. It runs at most once in each poll.
+// Probing uses neither a worker slot nor a Raft entry.
 func (p *poll) probe(ctx context.Context, m *clusterv1.Map) {
 	if p.probed {
 		return
@@ -191,8 +193,8 @@ func (p *poll) probe(ctx context.Context, m *clusterv1.Map) {
 	all.Wait()
 }
 
-// call sends a request to the leader of the request's group. After an error it may try another replica, but only if the function
-// again is nil or returns true for that error.
+// call sends a request to the leader of the request's group. After an error it may try another replica. The optional callback named
+// again restricts such retries to the errors for which it returns true.
 func (p *poll) call(
 	ctx context.Context, call fanout.Call, calls chan struct{}, again func(error) bool, request *nodev1.PollCompactionRequest,
 ) (response *nodev1.PollCompactionResponse, err error) {

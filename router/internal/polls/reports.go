@@ -28,7 +28,7 @@ type place struct {
 	point    uint64
 }
 
-// reports is a batch of job status updates that is sent with one call to each group.
+// reports is a batch of job status updates. Each group gets its share of the batch in a single call.
 type reports struct {
 	// byPoint maps the hash space point of each job to the indexes of the job's updates. The field spans lists the same points.
 	byPoint map[place][]int
@@ -46,7 +46,7 @@ func (r *reports) add(at fanout.Span, update int) {
 	r.byPoint[key] = append(r.byPoint[key], update)
 }
 
-// of returns the indexes of the updates that belong to a part, in ascending order.
+// The method of returns the indexes of the updates whose jobs lie in the given Part, in ascending order.
 func (r *reports) of(part fanout.Part) []int {
 	var mine []int
 	for _, ref := range part.Refs {
@@ -56,7 +56,8 @@ func (r *reports) of(part fanout.Part) []int {
 	return mine
 }
 
-// report sends each update to the group that owns its job. Groups are independent: reachable groups renew their leases even if others fail.
+// report sends each status update to the group that owns the update's job. Groups are independent: reachable groups renew the leases of
+// their jobs even if calls to other groups fail.
 func (p *poll) report(ctx context.Context) {
 	if len(p.reports.spans) == 0 {
 		return
@@ -75,8 +76,8 @@ func (p *poll) report(ctx context.Context) {
 	all.Wait()
 }
 
-// divide splits the updates into batches. The groups whose updates fit into a single call share one batch. Every other group gets
-// its own queue of batches.
+// divide splits the status updates into batches. If all updates for a group fit into a single call, they go into the shared batch, which
+// is the first result. Every other group gets its own queue of batches.
 func (p *poll) divide(m *clusterv1.Map) (together *reports, queues [][]*reports) {
 	together = &reports{}
 	for _, part := range fanout.Cover(m, p.reports.spans) {
@@ -92,7 +93,8 @@ func (p *poll) divide(m *clusterv1.Map) (together *reports, queues [][]*reports)
 	return together, queues
 }
 
-// queue splits a group's updates into batches. Updates of the same job stay together and in order, because the group uses only the first.
+// queue splits a group's status updates into batches. Updates of the same job stay in one batch and in order, because the group uses
+// only the first update of each job.
 func (p *poll) queue(mine []int) []*reports {
 	var names []string
 	jobs := map[string][]int{}
@@ -176,8 +178,8 @@ func (p *poll) updatesAt(places []int) []*metastorev1.CompactionJobStatusUpdate 
 	return updates
 }
 
-// reported records a group's response to a batch of updates, and returns how many slots the updates freed. Assignments in the
-// response count as lease renewals, except those for which the response also contains the job itself: these are new jobs.
+// reported records a group's response to a batch of status updates, and returns how many worker slots the updates freed. An assignment
+// in the response counts as a lease renewal, unless the response also contains the job itself, which means that the job is new.
 func (p *poll) reported(mine []int, answer *nodev1.PollCompactionResponse) (freed int) {
 	p.metrics.updates.WithLabelValues("routed").Add(float64(len(mine)))
 	given := map[string]bool{}

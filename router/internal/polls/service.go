@@ -25,8 +25,8 @@ import (
 const (
 	// pollSlotsMax caps the slots that one poll fills, whatever the worker requests. No real worker has this many threads.
 	pollSlotsMax = 1024
-	// keptLease is the lease duration in the assignments that the router returns on behalf of a group that does not respond. The
-	// router does not know the real expiry time, but workers ignore the value anyway.
+	// If a group does not respond, the router itself returns assignments for that group's running jobs. keptLease is the lease duration
+	// in those assignments. The router does not know the real expiry time, but workers ignore the value anyway.
 	keptLease = 15 * time.Second
 )
 
@@ -112,10 +112,11 @@ func (s *Service) PollCompactionJobs(ctx context.Context, request *metastorev1.P
 type poll struct {
 	*Service
 	updates []*metastorev1.CompactionJobStatusUpdate
-	points  []fanout.Span // the point of each update's job; zero for ignored updates
+	points  []fanout.Span // the hash space point of each update's job; zero for ignored updates
 	reports reports
 	probed  bool
-	// unsent holds the offers that were chosen before the reports were sent. They are held back until the groups have accepted all reports.
+	// unsent holds the slot offers that were chosen before the job reports were sent. The poll sends these offers only after the groups
+	// have accepted all reports.
 	unsent []offers.Offer
 
 	mu       sync.Mutex
@@ -138,8 +139,8 @@ func newPoll(s *Service, updates []*metastorev1.CompactionJobStatusUpdate) *poll
 		tenant, shard, _, err := metastorev1.ParseJobName(update.GetName())
 		switch {
 		case err != nil || !utf8.ValidString(update.GetName()):
-			// No job can have this name, so count its slot as free. Skip that for a SUCCESS update, whose slot the worker has
-			// already counted as free.
+			// The job name is malformed, so no such job exists, and the worker's slot for it counts as free. A SUCCESS update is the
+			// exception, because the worker has already counted that slot as free.
 			p.answered[i] = true
 			if !strange[update.GetName()] && update.GetStatus() != metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS {
 				p.freed++
@@ -174,7 +175,7 @@ func readable(result *metastorev1.CompactedBlocks) bool {
 }
 
 // checkReports fails the poll if a job result did not reach its group. If only a progress update was lost, the worker keeps the job.
-// That is safe even if the group has reassigned the job, because the old token is then rejected.
+// That is safe even if the group has reassigned the job, because the group then rejects this worker's outdated token.
 func (p *poll) checkReports(caller context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

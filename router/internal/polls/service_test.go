@@ -9,7 +9,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Malformed job names free their slots, once for each name. A SUCCESS frees none, because the worker has already counted it.
+// Each distinct malformed job name frees one worker slot. A SUCCESS update frees none, because the worker has already counted that slot as free.
 func TestSlotsOfStrangeNames(t *testing.T) {
 	s := New(nil, Options{}, zap.NewNop())
 	names := []string{"", "x", "-T-S-L", "1-Tacme-S1", "1-Tacme-S1-L", "1-Tacme-S99999999999-L0", "1-T%zz-S1-L0", "1-T%4-S1-L0", "1-T%61-S1-L0",

@@ -17,8 +17,8 @@ var (
 	errOwnNode     = errors.New("the range map is from a cluster that the node in this process has not joined")
 )
 
-// take adopts a map that a node has sent. The first map permanently decides which cluster the router serves, so its cluster is first
-// checked by the same rules that a new node applies before it joins one.
+// take adopts a map that a node has sent. The first map permanently decides which cluster the router serves. Before adopting that map,
+// take therefore checks its cluster by the same rules that a new node applies before it joins a cluster.
 func (s *Source) take(ctx context.Context, m *clusterv1.RangeMap) error {
 	if s.cluster == "" && s.Map() == nil {
 		err := s.checkFirstCluster(ctx, m.GetCluster().GetClusterId())

@@ -19,13 +19,13 @@ var (
 	errStranded = errors.New("the router's cluster is gone")
 )
 
-// strandedAfter is how long the router's own cluster must be unresponsive before Fault returns errStranded. A healthy watched node
-// responds more often than that.
+// strandedAfter is how long the router's own cluster must be unresponsive before Fault returns errStranded. While the router watches the
+// map on a healthy node, it gets responses at shorter intervals.
 const strandedAfter = watchPing + watchPingTimeout
 
-// Fault returns the reason why the router cannot serve, or nil. Once the router has a map, the reason is that its cluster was
-// superseded, or that another cluster has taken over the addresses of its nodes. A router never switches clusters by itself, because
-// the other cluster may be a test copy. Before the first map, Fault returns an error if the seeds belong to two clusters.
+// Fault returns the reason why the router cannot serve, or nil. Before the router has a map, the only reason is that the seeds belong to
+// two clusters. Afterwards there are two reasons: the router's cluster was superseded, or another cluster has taken over the addresses
+// of its nodes. A router never switches clusters by itself, because the other cluster may be a test copy.
 func (w *Watcher) Fault() error {
 	if conflict := w.source.conflict.Load(); conflict != nil && !w.source.Ready() {
 		return *conflict

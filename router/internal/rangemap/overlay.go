@@ -13,9 +13,9 @@ import (
 // ErrOtherCluster means that a node's map belongs to another cluster.
 var ErrOtherCluster = errors.New("range map of another cluster")
 
-// learn overlays hints (range descriptors from groups) on a map. At each point the range with the higher epoch wins, and the map
-// wins a tie, so a hint from a lagging replica never replaces newer information. If a hint covers only part of a range, the rest of
-// the range keeps its old epoch. If that is wrong, the group corrects it when the router next calls it for that part.
+// learn overlays hints (range descriptors from groups) on a map. At each point the range with the higher epoch wins, and the map wins a
+// tie, so a hint from a lagging replica never replaces newer information. If a hint covers only part of a range, the rest of the range
+// keeps its old epoch. If that epoch is outdated, the owning group corrects it at the router's next call for the rest of the range.
 //
 // It returns the map itself if no point changed its owner or epoch.
 func learn(m *clusterv1.Map, hints []*clusterv1.Range) (*clusterv1.Map, error) {
@@ -67,8 +67,8 @@ func in(ranges []*clusterv1.Range, keyspace clusterv1.Keyspace) []*clusterv1.Ran
 	return found
 }
 
-// overlay cuts the hash space at every boundary in base and hints, and picks the range with the highest epoch for each piece. It then
-// joins adjacent pieces of the same range.
+// overlay cuts the hash space at every range boundary in the two lists, and picks the range with the highest epoch for each piece. It
+// then joins adjacent pieces of the same range.
 func overlay(base, hints []*clusterv1.Range) (result []*clusterv1.Range, changed bool) {
 	if len(hints) == 0 {
 		return base, false

@@ -130,7 +130,7 @@ func TestSucceedKeepsGroupsThatAreAhead(t *testing.T) {
 	if got := merged.Lookup(tenants, 0); got.GetEpoch() != 7 || got.GetGroupId() != 3 {
 		t.Errorf("went back to %v", got)
 	}
-	// An older map adds nothing but higher epochs.
+	// Merging an older map changes only those ranges for which it has a higher epoch. Here there are none.
 	again, err := succeed(merged, old)
 	if err != nil || again != merged {
 		t.Errorf("an older map changed a newer one: %v", err)

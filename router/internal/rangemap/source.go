@@ -31,7 +31,7 @@ var ErrNoMap = errors.New("no range map")
 // NoClusterError means that nodes respond, but none of them belongs to a cluster yet.
 type NoClusterError struct {
 	told string
-	// certain is set if every seed responded. Waiting longer then cannot help, because an operator must first create a cluster.
+	// The field certain is true if every seed responded. Waiting longer then cannot help, because an operator must first create a cluster.
 	certain bool
 }
 
@@ -48,7 +48,7 @@ const noClusterTimeout = 3 * time.Second
 type Source struct {
 	seeds nodeclient.Seeds
 	nodes nodeclient.Nodes
-	// cluster is the required cluster id. If it is empty, the first map decides.
+	// cluster is the id of the only cluster whose maps are accepted. If it is empty, the first map that is read sets the cluster.
 	cluster    string
 	timeout    time.Duration
 	background *tasks.Group
@@ -59,9 +59,9 @@ type Source struct {
 	mu      sync.Mutex    // guards changes of current
 	changed chan struct{} // closed on the next change; nil if there is no waiter
 	reads   singleflight.Group
-	// conflict holds the error if the first map was rejected because the seeds belong to two clusters; see take.
+	// conflict holds the error if the first map was rejected because the seeds belong to two clusters; see Source.take.
 	conflict atomic.Pointer[error]
-	start    int // index of the seed to try first; used only by the running read
+	start    int // index of the seed to try first; only the map read in progress uses it
 }
 
 type mapMetrics struct {
@@ -97,7 +97,8 @@ func newMapMetrics() *mapMetrics {
 	}
 }
 
-// New returns a Source that has no map yet. If cluster is empty, the first map decides the cluster. The timeout applies to each call to a node.
+// New returns a Source that has no map yet. If the given cluster id is empty, the Source serves the cluster of the first map that it
+// reads. The timeout applies to each call to a node.
 func New(seeds nodeclient.Seeds, nodes nodeclient.Nodes, cluster string, timeout time.Duration, background *tasks.Group, log *zap.Logger) *Source {
 	return &Source{
 		seeds: seeds, nodes: nodes, cluster: cluster, timeout: timeout,
@@ -201,8 +202,8 @@ func (s *Source) read(ctx context.Context) error {
 	return err
 }
 
-// ask tries the seeds and then the nodes of the map, until one returns a map. The whole search gets four times the timeout of one
-// node. After a failure, the next search starts with another seed.
+// ask tries the seeds and then the nodes of the map, until one returns a map. The timeout of the whole search is four times the timeout
+// for one node. After a failure, the next search starts with another seed.
 func (s *Source) ask(ctx context.Context) (err error) {
 	defer func() {
 		if r := recover(); r != nil {

@@ -29,11 +29,11 @@ const (
 	watchPingTimeout = 2 * time.Second
 	// watchStable is how long a watch must last to reset the backoff.
 	watchStable = 10 * time.Second
-	// While a watch is open, the map is also polled once in this many refresh intervals.
+	// While a watch is open, the router still polls the map, but watchedPollTurns times less often.
 	watchedPollTurns = 10
-	// watchAvoidFor is how long a node is tried last as the node to watch, after a watch on it has failed.
+	// After a watch on a node has failed, that node is the last choice for a new watch for the duration watchAvoidFor.
 	watchAvoidFor = time.Minute
-	// watchLag is how long the watch may take to deliver a map version that the router has already got by other means.
+	// If the router gets a new map version from another source, watchLag is how long the watch may take to deliver that version too.
 	watchLag = 2 * time.Second
 )
 
@@ -42,7 +42,7 @@ func watchPace() backoff.Pace {
 	return backoff.Pace{First: 50 * time.Millisecond, Last: 5 * time.Second}
 }
 
-// These errors end a watch whose stream has not failed by itself.
+// These errors are the reasons for which the router ends a watch although the stream is still open.
 var (
 	errSilentWatch = errors.New("the watched node does not answer")
 	errLateWatch   = errors.New("the watched node's map is out of date")
@@ -54,7 +54,7 @@ type Watcher struct {
 	interval time.Duration
 
 	mu sync.Mutex
-	// end cancels the open stream. It is nil if there is none.
+	// The function end cancels the open stream. It is nil if no stream is open.
 	end context.CancelCauseFunc
 	// version is the last map version received on the stream.
 	version uint64
@@ -163,7 +163,7 @@ func (w *Watcher) suspectWatch(ctx context.Context) {
 func (w *Watcher) watchNodes(ctx context.Context) {
 	var (
 		candidates []candidate
-		base       *clusterv1.RangeMap // the directory's map, without hints
+		base       *clusterv1.RangeMap // the directory's map, without corrections from groups
 		failures   int
 		failed     = map[string]time.Time{} // time of the last failure, by node id
 	)
@@ -231,7 +231,8 @@ func (w *Watcher) candidates(failed map[string]time.Time) []candidate {
 	return all
 }
 
-// watchNode applies one node's map updates until the stream ends. It returns the directory's latest map, as the base for the next watch.
+// watchNode applies one node's map updates until the stream ends. It returns the latest version of the directory's map, to which the
+// next watch applies its updates.
 func (w *Watcher) watchNode(
 	life context.Context, open func() (nodev1.NodeServiceClient, error), base *clusterv1.RangeMap,
 ) (last *clusterv1.RangeMap, err error) {
@@ -271,7 +272,7 @@ func (w *Watcher) watchNode(
 	}
 }
 
-// updated applies an update to base. An empty update is a heartbeat and changes nothing.
+// updated returns the result of applying an update to the given map. An empty update is a heartbeat and changes nothing.
 func updated(base *clusterv1.RangeMap, update *clusterv1.MapUpdate) (*clusterv1.RangeMap, error) {
 	switch {
 	case update.GetSnapshot() != nil:
@@ -315,7 +316,7 @@ func (w *Watcher) checkHealth(ctx context.Context, client nodev1.NodeServiceClie
 			end(fmt.Errorf("%w: %q", ErrOtherCluster, response.GetClusterId()))
 			return
 		case response.GetMapVersion() < have:
-			// The node has an older map, perhaps after a restart. Polling will detect it if other nodes have a newer one.
+			// The node's map is older than ours, perhaps because the node restarted. If other nodes have a newer map, polling will find it.
 		case response.GetMapVersion() == have:
 			late = false
 			w.confirmed()

@@ -11,9 +11,10 @@ import (
 const (
 	// callBytes is the memory overhead of a call apart from its request: a goroutine, a stream and contexts.
 	callBytes = 16 << 10
-	// smallBytes is the memory up to which a call counts as small. Adding a segment takes far less.
+	// A call counts as small if it needs at most smallBytes of memory. An AddBlock call for a segment needs far less.
 	smallBytes = 2 << 20
-	// tinyBytes is the memory up to which a public call counts as tiny. Tiny calls may fill the Budget further than other public calls.
+	// A public call counts as tiny if it needs at most tinyBytes of memory. Tiny calls are still admitted when the Budget is too full
+	// for other public calls.
 	tinyBytes = 512 << 10
 )
 
@@ -75,7 +76,7 @@ func (b *Budget) Collectors() []prometheus.Collector {
 	}, func() float64 { return float64(b.used.Load()) })}
 }
 
-// mark returns the level up to which a call of the given size may fill the budget.
+// mark returns the maximum total memory use, in bytes, at which a call of the given size is still admitted. The total includes that call.
 func (m *method) mark(bytes int64) int64 {
 	var sixteenths int64
 	switch {

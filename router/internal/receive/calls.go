@@ -40,7 +40,7 @@ func newCallMetrics() callMetrics {
 	return m
 }
 
-// RestoreHeader marks an AddBlock that restores a block, as opposed to one from a segment-writer.
+// RestoreHeader marks an AddBlock call that restores a block, as opposed to a call from a segment-writer.
 const RestoreHeader = "skerry-restore"
 
 func (m callMetrics) observe(ctx context.Context, route string, err error, seconds float64) {

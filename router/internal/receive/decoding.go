@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	// maxReceivedBlock bounds the requests that take the fast paths for adds and polls.
+	// maxReceivedBlock is the size of the largest AddBlock or PollCompactionJobs request that is decoded on a fast path.
 	maxReceivedBlock = 1 << 20
-	// addBlockField is AddBlockRequest.block.
+	// addBlockField is the protobuf field number of AddBlockRequest.block.
 	addBlockField = 1
 )
 
@@ -26,8 +26,8 @@ func keepsData(message any) bool {
 	return add
 }
 
-// decode reserves the memory that the decoded request will need, and then decodes it. The encoded size stays reserved, to cover the
-// copy that handlers send to nodes.
+// decode reserves the memory that the decoded request will need, and then decodes the request. The memory for the encoded request stays
+// reserved too, because handlers send an encoded copy to nodes.
 func (c *call) decode(data []byte, message any) error {
 	request, ok := message.(proto.Message)
 	if !ok {
@@ -44,7 +44,7 @@ func (c *call) decode(data []byte, message any) error {
 	if err := c.unmarshal(data, request); err != nil {
 		return c.undecodable(fmt.Errorf("decode %T: %w", request, err))
 	}
-	// A short regular expression can compile to megabytes.
+	// Also reserve memory for the compiled selector, because a short regular expression can compile to megabytes.
 	switch query := request.(type) {
 	case interface{ GetQuery() string }:
 		return c.hold(size + selector.CompiledBytes(query.GetQuery()))

@@ -187,7 +187,7 @@ func (h *held) add(tenant string, n int) {
 	}
 }
 
-// free reports whether a tenant may take one more slot. Requests without a tenant, such as segment adds, may use all slots.
+// free reports whether a tenant may take one more slot. Requests without a tenant, such as AddBlock calls for segments, may use all slots.
 func (h *held) free(tenant string, places int) bool {
 	return h.all < places && (tenant == "" || h.of[tenant] < (3*places+3)/4)
 }

@@ -29,9 +29,9 @@ import (
 //	                                  length   as it      what decoding allocates
 //	                                           grows
 
-// wire holds the methods that this package uses on the stream that gRPC stores in a call's context. The stream's type is internal to
-// gRPC, so these methods may disappear in a later gRPC release. Requests would then be received by gRPC itself, without counting
-// towards the memory budget, and this package's tests would fail.
+// wire is the stream that gRPC stores in a call's context, reduced to the methods that this package uses. The stream's type is internal
+// to gRPC, so these methods may disappear in a later gRPC release. gRPC would then receive requests itself, they would not count towards
+// the memory budget, and this package's tests would fail.
 type wire interface {
 	// ReadMessageHeader fills a buffer of any length, as io.ReadFull does.
 	ReadMessageHeader([]byte) error
@@ -42,11 +42,11 @@ type wire interface {
 }
 
 const (
-	// pieceBytes is how much of a request must arrive within the port's timeout.
+	// Requests are read in pieces of pieceBytes. Each piece must arrive within Port.Timeout.
 	pieceBytes = 256 << 10
 	// Requests up to pooledBytes are read into a pooled buffer. A larger request would take the pool's next buffer size, which is 1 MiB.
 	pooledBytes = 32 << 10
-	// unpackerBytes covers the state of a decompressor, and the buffer that it fills.
+	// unpackerBytes is the memory that is reserved for the state of a decompressor and for its output buffer.
 	unpackerBytes = 192 << 10
 )
 
@@ -143,7 +143,7 @@ func (c *call) readRest(data []byte) error {
 	return err
 }
 
-// read fills a buffer, and fails if the port's timeout expires first. Otherwise a client that stops sending would keep its reserved memory.
+// read fills a buffer, and fails if Port.Timeout expires first. Without the timeout, a client that stops sending would keep its reserved memory.
 func (c *call) read(into []byte) error {
 	if c.timer == nil {
 		c.timer = time.AfterFunc(c.port.Timeout, c.timeOut)

@@ -19,9 +19,9 @@ type Port struct {
 	Inner bool
 	// MaxBytes limits every request, both compressed and decompressed.
 	MaxBytes int
-	// MaxBytesOf returns the limit of one RPC.
+	// MaxBytesOf returns the request size limit of one RPC.
 	MaxBytesOf func(route string) int
-	// Timeout is how long a client may take for the next piece of its request.
+	// Timeout is how long a client may take to send the next piece of its request.
 	Timeout time.Duration
 }
 
