@@ -24,7 +24,7 @@ func Check(settings config.Server) error {
 
 // checkParts reads certificates, tokens and the access file, and has the node and the router check their options.
 func checkParts(settings config.Server) error {
-	settings.AuditFile = "" // opening it would create it
+	settings.AuditFile = "" // skip the audit file, because opening it would create it
 	s := &server{settings: settings, log: zap.NewNop(), metrics: prometheus.NewRegistry()}
 	var err error
 	s.security, err = openSecurity(settings, s.log, s.metrics)
@@ -97,7 +97,7 @@ func tryListening(address string) error {
 		return nil
 	}
 	if err != nil {
-		return errors.Unwrap(err) // the outer error would show the substituted port
+		return errors.Unwrap(err) // the outer error would show port 0 instead of the configured port
 	}
 	return listener.Close()
 }

@@ -50,7 +50,7 @@ func (s *server) serveHTTP(failed chan<- error) error {
 	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
 	s.http = &http.Server{
 		Handler: withBodyTimeout(s.security.gate.HTTP(mux, statuspage.Paths()...)), ConnState: bounded.ConnState,
-		// pprof extends the write timeout by the duration of the requested profile.
+		// The write timeout does not cut off long profiles, because pprof extends it by the duration of the requested profile.
 		ReadHeaderTimeout: httpReadTimeout, WriteTimeout: time.Minute, IdleTimeout: 2 * time.Minute,
 	}
 	if s.security.certs != nil {

@@ -11,7 +11,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// namesInterval is the longest time between two checks for names whose lookups fail or are slow.
+// namesInterval is the longest time between two checks for host names whose DNS lookups fail or are slow.
 const namesInterval = 10 * time.Second
 
 // prefetchInterval is the time after which the names of all nodes are looked up again. DNS may learn the address of a node
@@ -24,9 +24,9 @@ func (s *server) startWatchingNames() {
 	s.background.Go(func() { s.watchNames(s.streams, gauge) })
 }
 
-// watchNames looks up the host names of each node that has started, and reports DNS problems. It resolves the names before they
-// are needed: followers connect to each other only for an election, and the failure that took out the leader may have taken out
-// DNS too.
+// watchNames looks up the host names of each node that has started, and reports DNS problems. It resolves the names before they are
+// needed. Followers first connect to each other when their leader has failed, to hold an election, and the same failure may have
+// taken out DNS too.
 func (s *server) watchNames(ctx context.Context, gauge prometheus.Gauge) {
 	var boots map[string]uint64
 	var reported map[string]string
@@ -57,8 +57,8 @@ func (s *server) watchNames(ctx context.Context, gauge prometheus.Gauge) {
 	}
 }
 
-// prefetchNames starts DNS lookups for the nodes that are new or have restarted, compared with the given earlier boot counts. It
-// returns the current boot counts.
+// prefetchNames starts DNS lookups for the nodes that are new or have restarted. It detects a restart by comparing each node's boot
+// count (its number of starts) with the counts from the previous call. It returns the current boot counts.
 func (s *server) prefetchNames(nodes []*clusterv1.Node, before map[string]uint64) map[string]uint64 {
 	boots := map[string]uint64{}
 	for _, node := range nodes {
@@ -72,8 +72,8 @@ func (s *server) prefetchNames(nodes []*clusterv1.Node, before map[string]uint64
 		if s.node != nil {
 			dns.Default.Prefetch(node.GetRaftAddress())
 		} else {
-			// Only a router without a node calls Expect here. A node calls it from its address book, which learns of restarts
-			// sooner than the range map does.
+			// Call Expect here only in a router that has no node. In a process with a node, the node's address book calls Expect,
+			// because the address book learns of restarts sooner than the range map does.
 			dns.Default.Expect(node.GetIp(), node.GetApiAddress())
 		}
 	}

@@ -7,8 +7,9 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// openObjects opens the object store. An unusable folder fails the start, because it means a wrong setting or a broken disk. A remote
-// bucket is only checked in the background, because it may be down for a while and adds and queries do not need it.
+// openObjects opens the object store. If the store is a folder and is unusable, the start fails, because that means a wrong setting
+// or a broken disk. A remote bucket is only checked in the background, because it may be down for a while, and neither AddBlock
+// calls nor queries need it.
 func (s *server) openObjects() error {
 	bucket, err := objects.Open(s.settings.ObjectStore(), s.metrics)
 	if err != nil {

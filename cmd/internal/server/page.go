@@ -82,8 +82,8 @@ func onlyReads(ctx context.Context, request any, call *grpc.UnaryServerInfo, han
 	return handler(ctx, request)
 }
 
-// needsMap is an interceptor that fails a call immediately if there is no range map yet, and reports why. Without it, the router
-// would wait for a map.
+// needsMap is an interceptor that fails a call immediately if there is no range map yet, and reports why. Without this interceptor,
+// the router would make the call wait for a map.
 func (s *server) needsMap(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	if s.routerMap() == nil {
 		if err := s.ready(); err != nil {

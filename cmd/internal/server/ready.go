@@ -27,7 +27,8 @@ type readyWatch struct {
 func (w *readyWatch) look(now time.Time, stdout io.Writer) error {
 	s := w.server
 	s.router.SetServing(s.router.Ready())
-	// Only a router without a node exits here. If the process has a node, the node triggers the exit, after marking its data directory.
+	// A router exits here only if the process has no node. If it has one, the node triggers the exit, after recording in its data
+	// directory that its cluster was superseded.
 	if err := s.router.Fault(); errors.Is(err, router.ErrSuperseded) && s.node == nil {
 		return err
 	}

@@ -16,9 +16,9 @@ import (
 // rejoins reports whether a removed node should join again as a new node. If the settings allow that, it moves the node's data
 // directory aside.
 //
-// A decommissioned node may be restarted once more before its final shutdown, and must not rejoin then. Such a restart is
-// recognized in one of two ways: little time has passed since the removal, or the file named by -rejoin-unless, which lasts as
-// long as the pod, still exists.
+// A decommissioned node may be restarted once more before its final shutdown, and must not rejoin then. Such a restart is recognized
+// in one of two ways. Either little time has passed since the removal, or the marker file named by -rejoin-unless still exists. That
+// file disappears only together with the pod.
 func rejoins(settings config.Server, refusal error, now time.Time, log *zap.Logger) (bool, error) {
 	at, known := shardgroup.RemovedAt(refusal)
 	switch {

@@ -58,7 +58,8 @@ func (s security) certificateOptions(settings config.Server) certs.Options {
 			options.Hosts = append(options.Hosts, host)
 		}
 	}
-	// A router with a token needs no role in its certificate. A node always does, because Raft uses no tokens.
+	// The certificate needs the node role, unless this process is only a router and has a token. A node always needs that role in
+	// its certificate, because Raft uses no tokens.
 	if s.gate != nil && (settings.HasNode() || settings.TokenFile == "") {
 		options.CheckRole = s.gate.CheckNode
 	}
@@ -116,9 +117,9 @@ func (s security) serverOptions() ([]grpc.ServerOption, error) {
 	return append(options, grpc.Creds(transport)), nil
 }
 
-// signed is an interceptor that sets an operation's actor, the name that is stored with the operation, to the caller's
-// authenticated name. The audit interceptor runs earlier, and records both the claimed and the authenticated name. Node API calls
-// are not changed, because the router has already set their actor.
+// signed is an interceptor that sets an operation's actor to the caller's authenticated name. The actor is the name that is stored
+// with the operation. The audit interceptor runs earlier, so it records both the name that the caller claimed and the authenticated
+// name. Node API calls are not changed, because the router has already set their actor.
 func signed(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	identity, _ := access.FromContext(ctx)
 	if operate, ok := request.(*adminv1.OperateRequest); ok && operate.GetOperation() != nil && identity.Name != "" {

@@ -39,9 +39,9 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// These are the intervals between readiness checks: the first while the process is unready, the second while it is ready. The
-// second is longer, because a check queries every replica. At shutdown the process becomes unready at once, without waiting for
-// the next check.
+// These are the intervals between readiness checks. The first applies while the process is unready, and the second while it is
+// ready. The second interval is longer, because each check queries every replica. At shutdown the process becomes unready at once,
+// without waiting for the next check.
 const (
 	lookInterval      = 50 * time.Millisecond
 	readyLookInterval = time.Second
@@ -79,7 +79,7 @@ type server struct {
 	tracing     trace.TracerProvider // nil if off
 	stopTracing func(context.Context) error
 
-	// phase, if not empty, makes the process unready regardless of its node and router, and gives the reason.
+	// phase, if not empty, is a reason why the process is unready. The process is then unready regardless of its node and router.
 	phase atomic.Pointer[string]
 	// streams is cancelled at shutdown, to end long-running streams and background work.
 	streams    context.Context
@@ -241,8 +241,8 @@ func (s *server) serve(ctx context.Context, stdout io.Writer, failed <-chan erro
 	}
 }
 
-// A removed node keeps serving for removalDelays times -shutdown.delay. Load balancers get no advance warning of this stop, so
-// they need several failed probes to notice it.
+// After its removal from the cluster, a node keeps serving for this multiple of -shutdown.delay. Load balancers get no advance
+// warning that a removed node will stop, so they need several failed probes to notice it.
 const removalDelays = 3
 
 // leaveBalancers makes a removed node unready, and keeps its router serving until load balancers have noticed.
@@ -269,7 +269,7 @@ func (s *server) startRouter() error {
 	if s.router, err = router.New(s.routerOptions(), s.nodes(), s.seeds(), s.log.Named("router"), s.metrics); err != nil {
 		return err
 	}
-	s.router.SetServing(false) // until there is a map
+	s.router.SetServing(false) // not serving until the router has a range map
 	s.describeIndex()
 	s.startWatchingNames()
 	return nil
@@ -289,7 +289,7 @@ func (s *server) routerOptions() router.Options {
 		options.ID = s.node.ID()
 	}
 	if options.SlowQuery == 0 {
-		options.SlowQuery = -1 // never
+		options.SlowQuery = -1 // log no query as slow
 	}
 	return options
 }

@@ -49,8 +49,8 @@ func startForBench(b *testing.B, groups int) (*server, metastorev1.IndexServiceC
 	return s, metastorev1.NewIndexServiceClient(connection)
 }
 
-// benchBlock is a segment of 1.6 KB: 10 datasets of 8 out of 20 tenants in one
-// of 16 shards, over 7 days.
+// benchBlock returns a segment of 1.6 KB, with 10 datasets that belong to 8 out of 20 tenants. The segments are spread over 16
+// shards and 7 days.
 func benchBlock(n uint64) *metastorev1.BlockMeta {
 	var id ulid.ULID
 	if err := id.SetTime(1735787040000 + n*97%(7*24*3600*1000)); err != nil {

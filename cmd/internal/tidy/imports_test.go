@@ -24,7 +24,7 @@ type border struct {
 	ours []string
 	// deny lists external packages that may not be imported, including their subpackages.
 	deny []string
-	// allow lists exact import paths that are exempt from deny.
+	// The field allow lists exact import paths that may be imported even though the field deny covers them.
 	allow []string
 	// calls lists forbidden functions by package. The rest of each package stays allowed.
 	calls map[string][]string

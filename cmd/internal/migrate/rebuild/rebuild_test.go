@@ -90,8 +90,9 @@ func nameOf(block *metastorev1.BlockMeta) string {
 
 var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// block builds a block's metadata. The parameter "second" is the block's creation time and the start of its data. The parameter
-// "to" is the exclusive end of its data. Both are in seconds after epoch. Each dataset is given as "tenant/service".
+// block builds a block's metadata. The parameter "second" is the block's creation time and the start of its data. The parameter "to"
+// is the exclusive end of its data. Both are in seconds after the time in the variable epoch. Each dataset is given as
+// "tenant/service".
 func block(tenant string, shard, level uint32, second, to int, datasets ...string) *metastorev1.BlockMeta {
 	made := epoch.Add(time.Duration(second) * time.Second)
 	id := ulid.ULID{}

@@ -45,10 +45,10 @@ func (r *run) doubled(repeat Repeat) {
 
 // holds reports whether the duplicate and all blocks that hold its profiles (the holders) are indexed at the same time.
 //
-// Blocks of different tenants cannot be looked up atomically, and compaction may replace blocks between two lookups. Looking up
-// the duplicate first covers both cases. If the duplicate is a compaction result of the holders, the later lookups no longer find
-// the holders. If the holders are compaction results of the duplicate, the first lookup no longer finds the duplicate, because
-// the holders were seen in the index before this call.
+// Blocks of different tenants cannot be looked up atomically, so compaction may replace blocks between two lookups. Looking up the
+// duplicate first is safe, whichever way the compaction went. If the holders were compacted into the duplicate, the later lookups no
+// longer find the holders. If the duplicate was compacted into the holders, that happened before this call, because the scan has
+// already seen the holders in the index. The first lookup then no longer finds the duplicate.
 func (r Repeat) holds(ctx context.Context, index Index) (bool, error) {
 	byTenant := map[string][]string{}
 	for _, ref := range r.In {

@@ -51,7 +51,7 @@ const comparedMax = 8
 type comparison struct {
 	*run
 	cover cover
-	// gone marks the blocks that are skipped or duplicates. They no longer count as holding any profile.
+	// gone marks the blocks that are duplicates, or that the rebuild does not add. They no longer count as holding any profile.
 	gone map[*object]bool
 }
 
@@ -108,8 +108,8 @@ func (c *comparison) conclude(ctx context.Context, s *suspect) error {
 	}
 	repeat := repeatOf(s.object, in)
 	if s.indexed {
-		// Check the index again. Compaction continued during the scan, so a block may have been listed together with its own
-		// sources.
+		// Check that all these blocks are still indexed. Compaction continued during the scan, so the scan may have seen both a
+		// compaction result and the sources that it replaced.
 		if holds, err := repeat.holds(ctx, c.index); err != nil || !holds {
 			delete(c.gone, s.object)
 			return err
@@ -145,13 +145,15 @@ func names(of []*object) string {
 	return strings.Join(ids, ", ")
 }
 
-// suspected reports whether a block may duplicate others.
+// suspected reports whether a block may duplicate others, and so must be compared in full.
 //
-// If a block is fully contained in others, each of its datasets has a close neighbour in another block. A close neighbour
-// overlaps the dataset by at least half of the shorter of their two time ranges, or touches its start or end. (None of 722
-// consecutive blocks of real tenants had such a neighbour.) Only the largest dataset is tested. If it has a close neighbour, its
-// profile ids decide whether the whole block is compared. After a restore only few blocks are missing, so any overlap in time
-// counts as close.
+// If a block is fully contained in others, each of its datasets has a close neighbour: a dataset in another block that overlaps it
+// by at least half of the shorter of their two time ranges, or that touches its start or end. (None of 722 consecutive blocks of
+// real tenants had such a neighbour.) After a restore, any overlap in time counts as close, because only few blocks are missing and
+// need comparing.
+//
+// Only the block's largest dataset is tested. If that dataset has a close neighbour, its profile ids are read, and decide whether
+// the whole block is compared.
 func (c *comparison) suspected(ctx context.Context, o *object) (bool, error) {
 	datasets := profileDatasets(o.block)
 	if len(datasets) == 0 {
@@ -206,8 +208,8 @@ func (c *comparison) parts(ctx context.Context, o *object, datasets []*metastore
 		if err != nil {
 			return err
 		}
-		// The slice "of" gives, for each profile, the index in "sets" of the set of blocks that hold it. There are few distinct
-		// sets, because compaction takes whole segments.
+		// Each profile is held by some set of other blocks. sets[of[i]] is that set for profile i. There are few distinct sets,
+		// because compaction takes whole segments.
 		sets, of := []part{{}}, make([]int, len(own))
 		for _, s := range c.beside(o, dataset) {
 			theirs, err := c.profiles(ctx, s.of, s.dataset)

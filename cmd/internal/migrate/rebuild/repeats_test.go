@@ -35,8 +35,8 @@ func profile(second int, dataset string, n int) (id profileids.ID) {
 // made describes a block that a worker compacted from the segments of the given seconds.
 type made struct {
 	level uint32
-	// job distinguishes different jobs' results for the same segments. A killed job has written only the first service, as if the
-	// second belonged to another tenant.
+	// The field job distinguishes the results of different jobs over the same segments. If the field killed is set, the job has
+	// written only the first service's profiles, as if the second service belonged to another tenant.
 	job     byte
 	seconds []int
 	indexed bool
@@ -132,7 +132,8 @@ func TestJobsThatOverlap(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		all  []made
-		// The fields twice and never list the segments, by their second, that unavoidably end up duplicated or missing.
+		// The field twice lists the segments that unavoidably end up indexed twice, and the field never lists those that end up
+		// missing. Each segment is identified by the second in which it was written.
 		twice, never []int
 	}{
 		{name: "the same segments", all: []made{

@@ -15,8 +15,9 @@ import (
 type Restored struct {
 	Index interface {
 		Catalog
-		// Forget removes blocks from the index without deleting their objects, and returns the ids that it removed. If the
-		// parameter replaced is true, the index also ignores adds of these blocks for a day, even of those that it did not have.
+		// Forget removes blocks from the index without deleting their objects, and returns the ids that it removed. If the parameter
+		// "replaced" is true, the index also ignores requests to add any of the given blocks for a day. That includes blocks that
+		// the index did not have.
 		Forget(ctx context.Context, tenant string, shard uint32, ids []string, replaced bool) ([]string, error)
 	}
 	// At is the time of the backup.
@@ -26,8 +27,8 @@ type Restored struct {
 	DropAbsent bool
 }
 
-// listEntries records the object location and tenant of each block in a restored index. It runs before the bucket is listed, so
-// that all these objects have been written by the time of the listing.
+// listEntries records the object location and tenant of each block in a restored index. It runs before the bucket is listed, so the
+// object of every recorded block was written before the bucket listing starts.
 func (r *run) listEntries(ctx context.Context) error {
 	r.entries = map[uint32]map[blockobject.Location]string{}
 	if r.options.Restored == nil {
@@ -99,8 +100,8 @@ func (r *run) replaceSources(ctx context.Context, shard uint32, all []*object, b
 		return slices.ContainsFunc(o.holders, stays) && (c.covers(o) || !before.covers(o))
 	}
 	going := map[batch][]*object{}
-	// Also mark unindexed segments as replaced: a writer may retry the add of a segment that was written and compacted after the
-	// backup.
+	// Also mark compacted segments as replaced if they are not in the restored index. A segment may have been written and compacted
+	// after the backup, and its writer may still retry the AddBlock call.
 	for _, o := range all {
 		if !o.indexed && !o.judged && o.succeeded && o.block.CompactionLevel == 0 && held(o) {
 			key := batch{blockobject.Tenant(o.block), Replaced}
@@ -108,7 +109,7 @@ func (r *run) replaceSources(ctx context.Context, shard uint32, all []*object, b
 		}
 	}
 	for _, o := range append(filter(all, func(o *object) bool { return o.indexed && o.succeeded }), absent...) {
-		// If the bucket has no compaction result for one of a segment's tenants, that tenant was deleted.
+		// If the bucket has compaction results for only some of a segment's tenants, the other tenants were deleted.
 		key, gone := batch{blockobject.Tenant(o.block), Replaced}, !o.succeeded
 		switch {
 		case gone && c.covers(o), held(o):

@@ -140,9 +140,9 @@ func (o *lived) object() (b *metastorev1.BlockMeta, content []byte) {
 	return b, append(content, footer...)
 }
 
-// The segments and each tenant's blocks are restored to different points in time, as after the loss of a Raft majority. The
-// histories include late data, partly deleted sources and interrupted jobs. After the rebuild, each profile must be indexed
-// exactly once.
+// The index of the segments and the index of each tenant's blocks are restored to different points in time, as after the loss of a
+// Raft majority. The simulated histories include late data, partly deleted sources and interrupted jobs. After the rebuild, each
+// profile must be indexed exactly once.
 func TestRestoredIndexCatchesUp(t *testing.T) {
 	slowtest.Skip(t)
 	seeds := []uint64{1023, 1391, 1712, 3287} // cases of failed jobs whose sources were deleted or partly compacted

@@ -14,7 +14,7 @@ import (
 )
 
 // coverMargin is how much older the id of a compaction result may be than the id of one of its sources. A result's id has the
-// timestamp of its oldest source, and the jobs of all levels together span less time than this.
+// timestamp of its oldest source. Even added up over all compaction levels, the sources of jobs span less time than this margin.
 const coverMargin = 48 * time.Hour
 
 // listsMax bounds how many directories are listed at a time.
@@ -33,7 +33,8 @@ func (r *run) shard(ctx context.Context, shard uint32) error {
 	return r.bringBack(ctx, shard, all)
 }
 
-// bringBack classifies objects, and adds the missing ones. Afterwards they count as indexed, even in a dry run.
+// bringBack gives the objects their verdicts, and adds the missing blocks to the index. Afterwards those blocks count as indexed,
+// even in a dry run.
 func (r *run) bringBack(ctx context.Context, shard uint32, all []*object) error {
 	found := r.judge(all)
 	if !r.options.Doubtful {

@@ -26,9 +26,9 @@ type succession struct {
 	ids   map[*metastorev1.Dataset]func() ([]profileids.ID, error)
 }
 
-// settle determines which of the given blocks were compacted into others. The blocks that remain must not share profiles. If a
-// compaction result does share profiles with them, and has no profile of its own, it comes from a failed or interrupted job.
-// settle discards such a result, and examines its sources again.
+// settle determines which of the given blocks were compacted into others. The blocks that were not compacted stay in the index, and
+// must not share profiles with each other. If one of them is a compaction result whose profiles are all in other blocks that stay,
+// it comes from a failed or interrupted job. settle discards such a result, and examines that result's sources again.
 func (s *succession) settle(ctx context.Context, open []*object) error {
 	for {
 		c := newCover(s.live)
@@ -44,7 +44,8 @@ func (s *succession) settle(ctx context.Context, open []*object) error {
 	}
 }
 
-// without removes the matching blocks from s.live. It returns the remaining blocks that have a removed block among their holders.
+// The method without removes from s.live the blocks that the given function selects. It returns those of the remaining blocks whose
+// holders (the higher-level blocks with their profiles) include a removed block.
 func (s *succession) without(out func(*object) bool) []*object {
 	s.live = slices.DeleteFunc(s.live, out)
 	return filter(s.live, func(o *object) bool { return slices.ContainsFunc(o.holders, out) })
@@ -54,8 +55,8 @@ func filter(all []*object, are func(*object) bool) []*object {
 	return slices.DeleteFunc(slices.Clone(all), func(o *object) bool { return !are(o) })
 }
 
-// failed returns the result of a failed or interrupted job, or nil if there is none. Among competing results it prefers the one
-// that was written first.
+// The method failed returns a block that a failed or interrupted job has written, or nil if there is none. If several compaction
+// results share profiles, it considers the one that was written first before the others.
 func (s *succession) failed(ctx context.Context, c cover) (*object, error) {
 	var holders []*object
 	for _, o := range s.live {
@@ -78,8 +79,8 @@ func (s *succession) failed(ctx context.Context, c cover) (*object, error) {
 		if errors.Is(err, profileids.ErrUnreadable) {
 			continue
 		}
-		// A segment cannot serve as the remaining copy of one tenant's profiles if a completed job has compacted it for another
-		// tenant, and that job's result is kept.
+		// mayStay reports whether a block can serve as the remaining copy of the examined result's profiles. A segment cannot if a
+		// completed job has compacted it, even for another tenant, and that job's result is kept.
 		mayStay := func(in *object) bool {
 			return in.block.CompactionLevel > 0 || !slices.ContainsFunc(in.holders, completed)
 		}
@@ -98,8 +99,9 @@ func leftBehind(source, result *object) bool {
 	})
 }
 
-// rivals returns the compaction results that would be added, but share profiles with another remaining block. The search starts
-// from the given blocks, and continues with every block that shares profiles with a result that it has found.
+// rivals returns the compaction results that the rebuild would add, although they share profiles with another block that stays. The
+// search starts from the given blocks. Whenever it finds such a result, it also examines every block that shares profiles with that
+// result.
 func (s *succession) rivals(ctx context.Context, open []*object) (found []*object, err error) {
 	last, seen := newCover(filter(s.live, func(o *object) bool { return !o.succeeded })), map[*object]bool{}
 	for ; len(open) > 0; open = open[1:] {
@@ -119,7 +121,8 @@ func (s *succession) rivals(ctx context.Context, open []*object) (found []*objec
 	return found, nil
 }
 
-// sharers returns the other blocks in c that share a profile with o. Each pair of datasets is compared only once.
+// sharers returns the other blocks in the given cover that share a profile with the given block. Each pair of datasets is compared
+// only once.
 func (s *succession) sharers(ctx context.Context, c cover, o *object) (found []*object, err error) {
 	var mu sync.Mutex
 	err = each(ctx, min(s.options.Concurrency, comparedMax), profileDatasets(o.block), func(ctx context.Context, dataset *metastorev1.Dataset) error {
@@ -149,9 +152,9 @@ func (s *succession) sharers(ctx context.Context, c cover, o *object) (found []*
 // completed reports whether the job that compacted a block's segments is known to have written all its results.
 func completed(o *object) bool { return o.indexed || o.block.CompactionLevel > 1 }
 
-// trace finds the higher-level blocks that hold a block's profiles, and determines whether they hold all of them. A job compacts
-// whole blocks, so checking one dataset per tenant is enough. For a segment whose job completed, even one tenant is enough: any
-// tenant for which that job left no result has been deleted.
+// trace finds the higher-level blocks that hold a block's profiles, and determines whether they hold all of its profiles. A job
+// compacts whole blocks, so checking one dataset per tenant is enough. For a segment whose compaction job completed, checking one
+// tenant is enough: if a completed job left no result for another tenant, that tenant has been deleted.
 func (s *succession) trace(ctx context.Context, c cover, o *object) error {
 	o.holders, o.succeeded = nil, false
 	whole, seen := c.covers(o), map[string]bool{}
@@ -174,11 +177,11 @@ func (s *succession) trace(ctx context.Context, c cover, o *object) error {
 	return nil
 }
 
-// holders returns the higher-level blocks that have most of a dataset's profiles. It does not require all of the profiles,
-// because compaction drops identical ones.
+// holders returns the higher-level blocks that have most of a dataset's profiles. It does not require all of the profiles, because
+// compaction drops identical ones.
 //
-// If the profile ids cannot be read, holders goes by time ranges alone, and returns proven == false. A higher-level block is then
-// not counted if the backup already had both that block and the dataset's own block in its index.
+// If the profile ids cannot be read, holders goes by time ranges alone, and returns proven == false. In that case it leaves out a
+// higher-level block that was in the backup's index together with the dataset's own block.
 func (s *succession) holders(ctx context.Context, c cover, o *object, dataset *metastorev1.Dataset) (found []*object, proven bool, err error) {
 	own := sync.OnceValues(func() ([]profileids.ID, error) { return s.profiles(ctx, o, dataset) })
 	proven = true
@@ -201,8 +204,8 @@ func unreadable(err error) bool {
 	return errors.Is(err, profileids.ErrUnreadable) || errors.Is(err, objects.ErrNotFound)
 }
 
-// common returns how many of one dataset's profiles are also in another dataset, and the total number of profiles in the first.
-// The function own loads the profile ids of the first dataset.
+// common returns how many of one dataset's profiles are also in another dataset, and the total number of profiles in the first
+// dataset. The parameter "own" is a function that loads the profile ids of the first dataset.
 func (s *succession) common(ctx context.Context, own func() ([]profileids.ID, error), other span) (common, of int, err error) {
 	mine, err := own()
 	if err != nil {

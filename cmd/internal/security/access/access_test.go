@@ -145,7 +145,7 @@ func bearer(ctx context.Context, values ...string) context.Context {
 	return ctx
 }
 
-// calls makes one call for each role and one open call, and returns the status codes by name.
+// calls makes one call for each role, and one call to a method that needs no role. It returns the status codes by name.
 func calls(ctx context.Context, conn *grpc.ClientConn) map[string]codes.Code {
 	got := map[string]codes.Code{}
 	_, err := adminv1.NewAdminServiceClient(conn).Status(ctx, &adminv1.StatusRequest{})
@@ -166,7 +166,8 @@ func calls(ctx context.Context, conn *grpc.ClientConn) map[string]codes.Code {
 	return got
 }
 
-// check requires the allowed calls and the open call to succeed, and all other calls to fail with the given code.
+// check requires that the allowed calls succeed, as well as the call that needs no role. All other calls must fail with the given
+// code.
 func check(t *testing.T, got map[string]codes.Code, other codes.Code, allowed ...string) {
 	t.Helper()
 	for name, code := range got {

@@ -173,8 +173,9 @@ func parseHash(text string) ([sha256.Size]byte, error) {
 	return [sha256.Size]byte(hash), nil
 }
 
-// hashes returns three hashes: of the token alone, of the token plus LF, and of the token plus CRLF. This way the hash of a whole
-// token file also matches. It is unambiguous, because no token ends in a line break.
+// hashes returns three hashes: of the token alone, of the token plus LF, and of the token plus CRLF. This way the access file may
+// also hold the hash of a whole token file, with its final line break. Two tokens cannot be confused, because no token ends in a
+// line break.
 func hashes(token string) [][sha256.Size]byte {
 	return [][sha256.Size]byte{sha256.Sum256([]byte(token)), sha256.Sum256([]byte(token + "\n")), sha256.Sum256([]byte(token + "\r\n"))}
 }

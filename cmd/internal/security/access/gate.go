@@ -33,8 +33,8 @@ type Options struct {
 	File string
 	// ReloadInterval is how often the file is re-read. 0 means DefaultReloadInterval, and a negative value disables reloading.
 	ReloadInterval time.Duration
-	// Denied, if not nil, is called for every denied gRPC call. It blocks that call, and may be called concurrently and very
-	// often.
+	// Denied, if not nil, is called for every denied gRPC call, which waits until the callback returns. The callback may be called
+	// concurrently and very often.
 	Denied func(Denial)
 }
 

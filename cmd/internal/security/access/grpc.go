@@ -79,7 +79,8 @@ func (g *Gate) enter(ctx context.Context, method string) (context.Context, error
 		var refused *refusal
 		headers, _ := metadata.FromIncomingContext(ctx)
 		identity, refused = g.policy.Load().identify(headers.Get("authorization"), state)
-		// Open methods ignore invalid credentials, because load balancers call them with arbitrary headers.
+		// Ignore invalid credentials for methods that need no role, because load balancers call those methods with arbitrary
+		// headers.
 		if role, ok := MethodRole(method); refused != nil && !(ok && role == Open) {
 			return ctx, g.refuse(ctx, identity, method, refused)
 		}

@@ -32,8 +32,8 @@ func (g *Gate) HTTP(next http.Handler, pages ...string) http.Handler {
 			next.ServeHTTP(w, request)
 			return
 		}
-		// Browsers cannot send a bearer token, so they send it as a basic auth password. That is accepted only on read-only
-		// paths, because a browser also sends the password with cross-site requests.
+		// Browsers cannot send a bearer token, so they send the token as a basic auth password. Such a password is accepted only on
+		// read-only paths, because a browser also sends it with cross-site requests.
 		authorization := request.Header.Values("Authorization")
 		if _, token, basic := request.BasicAuth(); basic && role == Read && len(authorization) == 1 {
 			authorization = []string{"Bearer " + token}

@@ -66,7 +66,7 @@ func reading(otherwise Roles) func(string) (Roles, bool) {
 			}
 		}
 		for _, suffix := range readSuffixes {
-			// Accept only known nouns before the suffix, because any other word could be a verb.
+			// Accept only known nouns before the suffix. Any other word could be a verb that changes something, as in SetState.
 			if noun, ok := strings.CutSuffix(method, suffix); ok &&
 				(noun == "Compaction" || noun == "Transfer" || noun == "Cluster" || noun == "Group" || noun == "Node") {
 				return Read, true

@@ -220,7 +220,7 @@ func TestWho(t *testing.T) {
 	}
 }
 
-// The attempt is on disk while the action runs.
+// The record of the attempt is already on disk while the action runs.
 func TestAttemptComesFirst(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit.log")
 	seen := 0

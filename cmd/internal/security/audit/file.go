@@ -110,8 +110,9 @@ func (l *Log) reopen() error {
 	return l.openFile()
 }
 
-// rotate renames the current file and starts a new one. A rotation that fails halfway is retried when the next line is written.
-// Files are shifted only up to the first unused number (PATH.N), so that a retry never deletes additional old files.
+// rotate renames the current file and starts a new one. A rotation that fails halfway is retried when the next line is written. The
+// rotated files (PATH.1, PATH.2, ...) are renumbered only up to the first unused number, so that a retry never deletes additional
+// old files.
 func (l *Log) rotate() error {
 	if err := l.file.Sync(); err != nil {
 		return err

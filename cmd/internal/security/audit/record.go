@@ -46,8 +46,8 @@ type Record struct {
 	// Action summarizes the request, if the method name alone does not describe it.
 	Action string `json:"action,omitempty"`
 	DryRun bool   `json:"dry_run,omitempty"`
-	// Request is the request in protobuf JSON, and is set in Attempt records. A long request is replaced by a string that holds
-	// its start, or only its size.
+	// Request is the request in protobuf JSON, and is set in Attempt records. A long request is replaced by a string that holds only
+	// the start of the JSON. For a very large request, the string holds only its size.
 	Request json.RawMessage `json:"request,omitempty"`
 	// Response is the response in the same form, in the Outcome of a call that succeeded.
 	Response json.RawMessage `json:"response,omitempty"`
@@ -112,7 +112,7 @@ func Read(path string, limit int) ([]Record, error) {
 	for i := 0; i <= keepMax && left > 0 && missing < 2; i++ {
 		records, info, err := readFile(rotated(path, i), last, left)
 		if errors.Is(err, os.ErrNotExist) {
-			missing++ // a rotation may be in progress
+			missing++ // tolerate one missing file, because a rotation may be in progress
 			continue
 		}
 		if err != nil {
@@ -131,8 +131,8 @@ func Read(path string, limit int) ([]Record, error) {
 	return all, nil
 }
 
-// readFile returns the last records of one file. It returns none if this is the same file as the one read before (the parameter
-// last), which happens if a rotation renamed the file between the two reads.
+// readFile returns the last records of one file. The parameter "last" describes the file that was read just before. If both are the
+// same file, because a rotation renamed it between the two reads, readFile returns no records.
 func readFile(path string, last os.FileInfo, limit int) ([]Record, os.FileInfo, error) {
 	file, err := os.Open(path)
 	if err != nil {

@@ -368,7 +368,7 @@ func TestKubernetesSwap(t *testing.T) {
 	}
 }
 
-// A reload error is logged once while it lasts and counted each time, and the last good files stay in use.
+// A reload error is counted at every attempt, but logged only once as long as it persists. The last good files stay in use.
 func TestFaultyReload(t *testing.T) {
 	ca := certstest.NewCA(t)
 	dir := t.TempDir()

@@ -26,7 +26,8 @@ func (m *material) findChain(now time.Time) []*x509.Certificate {
 			return best[1:]
 		}
 	}
-	// Verification failed: the chain has expired, or the CA file is only meant for the peers' certificates.
+	// The certificate could not be verified: either its chain has expired, or the CA file holds only the CAs of the peers'
+	// certificates.
 	roots := m.issuers()
 	if len(roots) == 0 {
 		roots = m.bundle

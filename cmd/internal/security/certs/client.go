@@ -89,8 +89,8 @@ func (c certErrorConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Write returns the certificate error instead of a write error, if the server sent that error and closed the connection before
-// the client read it.
+// Write reports the server's rejection of the client's certificate in place of a plain write error. That applies if the server sent
+// the rejection and closed the connection before the client had read the rejection.
 func (c certErrorConn) Write(p []byte) (int, error) {
 	n, err := c.Conn.Write(p)
 	if errors.Is(err, syscall.EPIPE) || errors.Is(err, syscall.ECONNRESET) {

@@ -23,7 +23,7 @@ var handshakeReasons = []struct{ text, reason string }{
 	{"tls: ", "other"},
 }
 
-// Each reason is logged this many times a minute at most. The metric counts every failure.
+// handshakeLinesMax is how many failed handshakes are logged per minute for each reason. The metric counts every failure.
 const handshakeLinesMax = 3
 
 // handshakes reports the failed handshakes of the gRPC and HTTP ports. Raft's transport reports its own.
@@ -52,8 +52,8 @@ func (h handshakes) failed(peer, message string) {
 	for _, known := range handshakeReasons {
 		if strings.Contains(message, known.text) {
 			h.failures.WithLabelValues(known.reason).Inc()
-			// The sampler counts per message, so a flood of one reason does not hide others. The error is truncated, because the
-			// caller controls parts of it.
+			// The log's rate limit applies to each message text separately. The reason is part of the text, so a flood of failures
+			// with one reason does not hide other reasons. The error is truncated, because the remote client controls parts of it.
 			h.log.Warn("TLS handshake failed: "+known.reason, zap.String("peer", peer), zap.String("error", message[:min(len(message), 500)]))
 			return
 		}

@@ -23,8 +23,8 @@ type Options struct {
 	// ServerName is the name that a server's certificate must match, regardless of the dialled address. If it is empty, the
 	// dialled host is used.
 	ServerName string
-	// Hosts are the names that this process advertises. A reload rejects a new certificate that is no longer valid for one of
-	// them, or for a name that callers have used.
+	// Hosts are the names that this process advertises. A reload rejects a new certificate that no longer covers one of these names,
+	// or that no longer covers a name by which callers have reached this process.
 	Hosts []string
 	// CheckRole, if not nil, returns an error if peers would reject a certificate even though it passes TLS verification. A
 	// reload never replaces a certificate that passes this check with one that fails it.

@@ -167,7 +167,8 @@ func (r *Reloader) Reload() error {
 	}
 	// Warn about expiry even if the new files are rejected, because the old ones then stay in use.
 	defer r.warnOfEnds(now)
-	// Parse the content even if it was rejected before, because its validity period may have started since.
+	// Parse the files even if the same content was rejected before, because a certificate that was not yet valid then may be valid
+	// now.
 	next, err := r.options.parse(read, now)
 	if err != nil {
 		return r.fail(err)

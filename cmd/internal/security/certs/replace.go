@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// checkReplacement rejects new certificate files if peers would refuse them for a reason that does not apply to the current
-// files. If the current files fail the same check, keeping them would not help, so that check is ignored.
+// checkReplacement rejects new certificate files if peers would refuse them for a reason that does not apply to the current files. A
+// check that the current files also fail is ignored, because keeping the current files would not help.
 func (r *Reloader) checkReplacement(used, next *material, now time.Time) error {
 	if used.leaf == nil || now.After(used.leaf.NotAfter) {
 		return nil

@@ -66,8 +66,8 @@ func (r *Reloader) serverNow(port Port) *tls.Config {
 	config := &tls.Config{
 		MinVersion: tls.VersionTLS12, NextProtos: port.Protocols, Time: r.now,
 		Certificates: []tls.Certificate{*now.certificate},
-		// A resumed session would keep a client's identity after the CAs change. Full handshakes cost little, because connections
-		// are few and long-lived.
+		// Disable session resumption: a resumed session would keep a client's identity even after the trusted CAs change. Full
+		// handshakes cost little, because connections are few and long-lived.
 		SessionTicketsDisabled: true,
 	}
 	if now.authorities != nil {
@@ -80,7 +80,7 @@ func (r *Reloader) serverNow(port Port) *tls.Config {
 	if port.Peer != nil {
 		config.VerifyConnection = func(state tls.ConnectionState) error {
 			if len(state.VerifiedChains) == 0 {
-				return nil // allowed by ClientAuth
+				return nil // the client sent no certificate, which config.ClientAuth has allowed
 			}
 			return port.Peer(state.VerifiedChains[0][0])
 		}

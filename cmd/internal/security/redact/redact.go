@@ -63,7 +63,8 @@ func followsSecretFlag(args []string, i int) bool {
 	if i == 0 || !secretFlag.MatchString(args[i-1]) {
 		return false
 	}
-	// If a flag follows NAME=, the secret is empty and that flag is not its value.
+	// If the previous argument ends in "=" and this argument is a flag, the secret is empty. The flag is then not the secret's
+	// value.
 	return !strings.HasSuffix(args[i-1], "=") || !strings.HasPrefix(args[i], "-")
 }
 
@@ -80,7 +81,7 @@ func Message(message string, args []string) string {
 			message = hideWord(hideWord(message, secret), quoted[1:len(quoted)-1])
 		}
 		if afterSecret {
-			// The shell has split a secret that contains spaces.
+			// This argument follows a secret. It is probably the rest of a secret with spaces, which the shell has split.
 			message = strings.ReplaceAll(message, "unexpected argument "+strconv.Quote(arg), "unexpected argument after a secret: put the secret in quotes")
 		}
 		afterSecret = len(secrets) > 0 || afterSecret && !strings.HasPrefix(arg, "-")

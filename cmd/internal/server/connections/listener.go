@@ -18,8 +18,8 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// idleLeast is how long a connection must be idle before it may be closed to make room. A connection counts as idle until a
-// request has been read from it, so this must be longer than reading a request takes.
+// idleLeast is how long a connection must be idle before it may be closed to make room for a new one. A connection still counts as
+// idle while the server is reading a request from it, so this duration must exceed the time needed to read a request.
 const idleLeast = 10 * time.Second
 
 // Options configures a Listener.
@@ -44,8 +44,8 @@ type Listener struct {
 	turnedAway, closed prometheus.Counter
 
 	mu sync.Mutex
-	// conns is keyed by the pointer that RemoteAddr returns, and not by the address itself. The address is not unique, because a
-	// peer may reconnect from the same port before the end of its previous connection is noticed.
+	// conns is keyed by the pointer that RemoteAddr returns, not by the address that it points to. An address is not unique, because
+	// a peer may reconnect from the same port before the server notices that the peer's previous connection has ended.
 	conns map[net.Addr]*conn
 	// idle lists the connections without calls, longest idle first.
 	idle list.List

@@ -14,8 +14,8 @@ type Shares struct {
 	Tables int
 }
 
-// Divide divides a limit of open files. If the parameter public is not 0, it becomes the connection limit of the public port,
-// capped at half of all files.
+// Divide splits the process's limit of open files into Shares. If the parameter "public" is not 0, it becomes the connection limit
+// of the public port, capped at half of the limit of open files.
 func Divide(files, public int) Shares {
 	share := func(part, most int) int { return max(4, min(files/part, most)) }
 	s := Shares{

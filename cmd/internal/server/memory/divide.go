@@ -19,8 +19,9 @@ type Sizes struct {
 // Ample holds the default sizes, which apply if memory is not limited.
 var Ample = Sizes{StoreCache: 256 << 20, Memtable: 64 << 20, IndexCache: 64 << 20, Answers: 512 << 20, Requests: 512 << 20}
 
-// least holds the minimum automatic sizes. Answers must fit one response, which may take 100 MiB. Requests must fit an add of the
-// largest block, which takes 96 MiB and may use only 13/16 of the memory for requests.
+// least holds the minimum of each automatic size. Its field Answers must fit one response, which may take 100 MiB. Its field
+// Requests must fit an AddBlock call with the largest block: that call takes 96 MiB, and may use only 13/16 of the memory for
+// requests.
 var least = Sizes{StoreCache: 8 << 20, Memtable: 4 << 20, IndexCache: 8 << 20, Answers: 100 << 20, Requests: 128 << 20}
 
 const (
@@ -65,8 +66,8 @@ func Divide(limit int64, set Sizes, stores bool) Plan {
 	return p
 }
 
-// stores returns the memory that the node's store takes outside the Go heap. Only two memtables add to the block cache's size,
-// because a third and a fourth take their memory from the cache.
+// stores returns the memory that the node's store takes outside the Go heap. It counts the block cache and only two memtables,
+// because a third and a fourth memtable take their memory out of the block cache.
 func (s Sizes) stores() int64 { return max(s.StoreCache+2*s.Memtable, 4*s.Memtable) }
 
 // Or replaces each automatic (zero) size with the corresponding size from the argument.
@@ -82,8 +83,8 @@ func (s Sizes) Or(other Sizes) Sizes {
 	return s
 }
 
-// part returns the explicit size if one is set. Otherwise it returns the default size. If less memory is available than is
-// wanted, it scales the default by the ratio room/wanted, but not below the minimum size.
+// part returns one size: the explicit setting if there is one, and otherwise the default. If the available memory is less than the
+// memory wanted, the default is scaled down by the ratio of the two, but not below the minimum size.
 func part(set, ample, least, room, wanted int64) int64 {
 	switch {
 	case set != 0:

@@ -8,13 +8,14 @@ import (
 )
 
 const (
-	// headroom is extra garbage that may accumulate between collections. By default Go collects whenever the heap doubles. That
-	// is too often for a node, whose live heap is only about 50 MiB, and which allocates four times as much each second under
-	// load. Unlike a higher GOGC, the headroom does not grow with the heap.
+	// headroom is extra garbage that may accumulate between collections. By default Go collects whenever the heap doubles. That is
+	// too often for a node: its live heap is only about 50 MiB, but under load it allocates about 200 MiB per second. Unlike a
+	// higher GOGC, the headroom does not grow with the heap.
 	headroom = 64 << 20
 	// headroomFrom is the smallest Go memory limit at which the headroom is used.
 	headroomFrom = 16 * headroom
-	// smallHeap is the minimum heap size in the GOGC calculation, so that an idle process gets less headroom and stays small.
+	// smallHeap is the smallest heap size that is assumed when the headroom is converted to a GOGC percentage. An idle process with
+	// a smaller heap therefore gets less headroom, and stays small.
 	smallHeap = 32 << 20
 )
 

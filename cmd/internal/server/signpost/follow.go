@@ -62,7 +62,8 @@ type reached struct {
 type follower struct {
 	address string
 	options []grpc.DialOption
-	// Older releases send no referrals. If such a server is called at routerPort, its node API is assumed to be at nodePort.
+	// Older releases send no referrals. If such a server was called on the port routerPort, its node API is assumed to be on the
+	// port nodePort of the same host.
 	routerPort, nodePort string
 
 	mu sync.Mutex
@@ -134,8 +135,8 @@ func (f *follower) follow(ctx context.Context, service string, at *place, refuse
 		if service != adminService || port != f.routerPort || refused.Message() != "unknown service "+adminService {
 			return nil, refused.Err()
 		}
-		// The server that refused the call runs an older release, which sends no identity. So a server that does send an identity
-		// is a different process, and is not accepted.
+		// The server that refused the call runs an older release, and such releases send no Identity. If the server on the assumed
+		// node port does send an Identity, it must be a different process, so it is not accepted.
 		next, err := f.probeAll(ctx, []string{net.JoinHostPort(host, f.nodePort)}, func(_ context.Context, _ *grpc.ClientConn, is Identity) bool {
 			return is == Identity{}
 		})
@@ -173,7 +174,7 @@ func (r Referral) means(service string, is Identity) bool {
 	case service == nodeService:
 		return false
 	case is == Identity{}:
-		return r.ToNodes // a node of an older release
+		return r.ToNodes // a server without an Identity runs an older release; accept it only as one of a router's nodes
 	default:
 		return is.Cluster != "" && is.Cluster == r.From.Cluster
 	}
@@ -192,7 +193,8 @@ func mayBeNodeOf(ctx context.Context, conn *grpc.ClientConn, cluster string) boo
 // A serverCheck reports whether the server of a connection is the one that is looked for.
 type serverCheck func(context.Context, *grpc.ClientConn, Identity) bool
 
-// probeAll probes the addresses concurrently, and returns the first one with a wanted server. Probes never carry the token.
+// probeAll probes the addresses concurrently, and returns the first one whose server passes the given check. Probes never carry the
+// caller's token.
 func (f *follower) probeAll(ctx context.Context, addresses []string, wanted serverCheck) (*place, error) {
 	ctx, cancel := context.WithTimeout(access.WithoutToken(ctx), probeTimeout)
 	defer cancel()
@@ -274,7 +276,8 @@ func (f *follower) forget(service string, broken *place) {
 
 func (p *place) closeLater() { time.AfterFunc(closeDelay, func() { _ = p.conn.Close() }) }
 
-// closeWith waits until the first connection is closed, and closes the others.
+// closeWith waits until the connection that Dial returned is closed. It then closes the connections that were opened to follow
+// referrals.
 func (f *follower) closeWith(first *grpc.ClientConn) {
 	for state := first.GetState(); state != connectivity.Shutdown; state = first.GetState() {
 		first.WaitForStateChange(context.Background(), state)

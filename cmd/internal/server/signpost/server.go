@@ -57,9 +57,9 @@ func Refer(server grpc.ServiceRegistrar, service *grpc.ServiceDesc, where func(c
 	server.RegisterService(&standIn, nil)
 }
 
-// AddressesOf returns the addresses at which the caller may reach another port of this process. If the port listens on the host
-// that the caller has used, that host is included, because its name matches the certificate and an IP address may not. The
-// advertised address may be empty.
+// AddressesOf returns the addresses at which the caller may reach another port of this process. If that port listens on the host
+// that the caller has dialled, the result includes that host, because its name matches the server's certificate and an IP address
+// may not. The parameter "advertised" may be empty.
 func AddressesOf(ctx context.Context, port net.Addr, advertised string) []string {
 	listening := addrPort(port)
 	_, number, _ := net.SplitHostPort(port.String())
@@ -98,8 +98,8 @@ func onLoopback(address string) bool {
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
-// ForCommands returns a registrar whose services accept only CLI commands. This catches a misconfiguration and is not a security
-// measure: if Pyroscope used a node port, it could add blocks but would never get compaction jobs.
+// ForCommands returns a registrar whose services accept calls only from CLI commands. This is not a security measure. It catches a
+// misconfiguration: if Pyroscope were connected to a node's port, it could add blocks but would never get compaction jobs.
 func ForCommands(server grpc.ServiceRegistrar) grpc.ServiceRegistrar { return forCommands{server} }
 
 type forCommands struct{ server grpc.ServiceRegistrar }

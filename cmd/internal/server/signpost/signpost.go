@@ -7,8 +7,8 @@
 //
 // The command connects there itself, with the same TLS settings, and sends its token only after the check. No server
 // passes a call on, so a referral gives nobody access to a port that they could not reach before.
-//
-// The opposite direction needs no referral, because every process has a router: the ports for nodes and operators serve
+// A command that calls a port for nodes or operators needs no referral to the public port. Every process has a router, so those
+// ports also serve the index to commands. See ForCommands.
 // the index to commands. See ForCommands.
 package signpost
 
@@ -36,7 +36,7 @@ const (
 // Identity lets a command check that an address leads to the process that a referral meant. Behind a load balancer or a forwarded
 // port, it may lead to another process or cluster.
 type Identity struct {
-	// Cluster is empty while the process has none.
+	// Cluster is the id of the process's cluster. It is empty while the process belongs to no cluster.
 	Cluster string
 	// Process is a random id that changes with each start.
 	Process string
@@ -55,7 +55,7 @@ type Referral struct {
 	From Identity
 	// Addresses are HOST:PORT. An empty host stands for the host that the command has called.
 	Addresses []string
-	// ToNodes is set by a router without a node: the addresses are those of other processes.
+	// ToNodes is true if the referral comes from a router without a node. The addresses are then those of nodes in other processes.
 	ToNodes bool
 }
 

@@ -93,7 +93,8 @@ func oldest[Row any](v *compactionView, rows []Row, at func(Row) int64) []Row {
 	return rows[:min(len(rows), maxRows)]
 }
 
-// workersOf lists each worker once. If this process is a node, its workers are in the response twice.
+// workersOf lists each compaction worker once. It must drop duplicates: if this process is a node, the response lists its workers
+// twice.
 func workersOf(activity *adminv1.GetActivityResponse) []*nodev1.Worker {
 	workers := activity.GetWorkers()
 	for _, node := range activity.GetNodes() {

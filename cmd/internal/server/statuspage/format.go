@@ -41,7 +41,7 @@ func span(d time.Duration) string {
 	return zeroUnit.ReplaceAllString(output.Span(d), "$1")
 }
 
-// ago formats the time since at, which is in Unix nanoseconds. It returns a dash if at is 0.
+// ago formats how long ago an event happened, given the event's time in Unix nanoseconds. It returns a dash if that time is 0.
 func ago(now time.Time, at int64) string {
 	if at == 0 {
 		return "–"

@@ -20,7 +20,7 @@ type sample struct {
 	at time.Time
 	// adds and queries are calls per second.
 	adds, queries float64
-	// The 99th percentiles in milliseconds; negative if there was no call.
+	// These are the 99th percentile latencies in milliseconds. They are negative if there was no call.
 	addLatency, queryLatency float64
 	lag                      time.Duration
 	deadLetters              uint64
@@ -32,7 +32,7 @@ type history struct {
 	samples []sample
 	// cpu is the fraction of its CPUs that each node used between the last two polls.
 	cpu map[string]float64
-	// counters holds the last poll's counters by process id, and looked is the time of that poll.
+	// counters holds the last poll's counters by process id. The field looked is the time of that poll.
 	counters map[string]*nodev1.ActivityResponse
 	looked   time.Time
 }
@@ -48,7 +48,7 @@ func (p *Pages) collectHistory(ctx context.Context) {
 		limited, cancel := context.WithTimeout(ctx, callTimeout)
 		response, err := p.admin.GetActivity(limited, &nodev1.ActivityRequest{})
 		cancel()
-		if err == nil { // The charts show a gap otherwise.
+		if err == nil { // A failed poll leaves a gap in the charts.
 			p.history.add(time.Now(), response.GetNodes())
 		}
 	}

@@ -18,13 +18,13 @@ import (
 )
 
 const (
-	// A tenant count is reused for countFresh, or for restFactor times as long as the counting took, whichever is longer. It is
-	// dropped once it has not been used for countKept.
+	// A count of the tenants' sizes is reused for the duration countFresh, or for restFactor times as long as the counting took,
+	// whichever is longer. The count is dropped once it has been unused for the duration countKept.
 	countFresh, countKept = 10 * time.Second, 10 * time.Minute
 	restFactor            = 20
-	// countWait is how long a page waits for a new count, before it shows the last one.
+	// countWait is how long a page waits for a new count of the tenants' sizes, before it shows the previous count.
 	countWait = 150 * time.Millisecond
-	// countTimeout bounds one count.
+	// countTimeout limits the time for counting the sizes of all tenants.
 	countTimeout = 10 * time.Minute
 	// maxTenantBytes limits the memory of a tenant count. Each tenant takes tenantBytes plus the length of its name.
 	maxTenantBytes, tenantBytes = 64 << 20, 160
@@ -150,7 +150,7 @@ func (p *Pages) count(ctx context.Context) *count {
 	}
 	c.bySize, c.byGrowth = by((*nodev1.TenantSize).GetObjectBytes), by((*nodev1.TenantSize).GetRecentBytes)
 	c.at = time.Now()
-	if len(c.errors) == 0 { // A failed count may have been slow only because of timeouts, so it does not delay the next one.
+	if len(c.errors) == 0 { // A failed count does not delay the next count: it may have been slow only because of timeouts.
 		c.took = c.at.Sub(started)
 	}
 	return c

@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// isLocal reports whether a request comes from a browser on this machine. The Host header must name this machine too:
-// otherwise any website could read the pages, by a name that resolves to 127.0.0.1. A proxy on this machine forwards
-// the requests of others, so those are not local.
+// isLocal reports whether a request comes from a browser on this machine. The Host header must name this machine too: otherwise any
+// website could read the pages, through a domain name that resolves to 127.0.0.1. A request that a proxy on this machine has
+// forwarded does not count as local, because it comes from another client.
 func isLocal(r *http.Request) bool {
 	peer, err := netip.ParseAddrPort(r.RemoteAddr)
 	if err != nil || !peer.Addr().IsLoopback() {

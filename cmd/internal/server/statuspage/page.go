@@ -112,7 +112,7 @@ func (p *Pages) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 type route struct {
 	path, template, tab string
-	// private pages are refused to viewers who may not see tenant names.
+	// A private page is refused to viewers who may not see tenant names.
 	private bool
 	// refresh is the page's refresh interval in seconds; 0 means never.
 	refresh int

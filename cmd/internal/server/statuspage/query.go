@@ -29,7 +29,7 @@ const (
 	maxDrawn, maxListed = 1000, 100
 	// A block's page shows at most maxDatasets datasets, and at most maxLabelSets label sets for each.
 	maxDatasets, maxLabelSets = 200, 10
-	// lanesPerLevel bounds the rows over which the blocks of one level are spread, so that they do not hide each other.
+	// To keep the blocks of one compaction level from hiding each other, the timeline spreads them over up to lanesPerLevel rows.
 	lanesPerLevel, laneHeight = 8, 12
 	// minMarkWidth is a percentage of the timeline. It keeps short blocks visible.
 	minMarkWidth = 0.4

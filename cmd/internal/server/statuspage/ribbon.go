@@ -37,11 +37,11 @@ type ribbon struct {
 	Name   string
 	Ranges int
 	Pieces []piece
-	// Bars is an SVG path of ribbonBins by 100 units.
+	// Bars is an SVG path that is ribbonBins units wide and 100 units high.
 	Bars string
 }
 
-// piece is a run of neighbouring ranges of one group.
+// piece is a part of a ribbon: a run of neighbouring ranges that belong to the same group.
 type piece struct {
 	Group    *groupView
 	X, Width float64
