@@ -15,9 +15,9 @@ const (
 	idTimeLength = 10
 )
 
-// Recognises reports whether the bucket has one of the sample blocks, or a block of the same shard whose id has the same
-// timestamp. A compaction result takes that timestamp from its oldest source, so this also recognizes samples that have been
-// compacted.
+// Recognises reports whether the bucket has one of the sample blocks, or a block with the same shard and the same id timestamp as a
+// sample. The second case recognizes samples that have been compacted, because a compaction result takes the timestamp in its id
+// from its oldest source.
 func Recognises(ctx context.Context, bucket objects.Bucket, samples []blockobject.Location) (bool, error) {
 	r := &run{bucket: bucket}
 	for _, sample := range samples[:min(len(samples), maxSamples)] {
