@@ -35,8 +35,8 @@ func profile(second int, dataset string, n int) (id profileids.ID) {
 // made describes a block that a worker compacted from the segments of the given seconds.
 type made struct {
 	level uint32
-	// The field job distinguishes the results of different jobs over the same segments. The constant killed, as its value, marks a
-	// job that has written only the first service's profiles, as if the second service belonged to another tenant.
+	// The field job distinguishes the results of different jobs over the same segments. A job whose number is at least the constant
+	// "killed" has written only the first service's profiles, as if the second service belonged to another tenant.
 	job     byte
 	seconds []int
 	indexed bool

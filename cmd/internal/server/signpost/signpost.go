@@ -6,7 +6,10 @@
 //	command ── call ──► -grpc.address ── referral ──► command ── health check, then the call ──► -node.address
 //
 // The command connects there itself, with the same TLS settings, and sends its token only after the check. No server
-// a referral
+// passes a call on, so a referral gives nobody access to a port that they could not reach before.
+//
+// A command that calls a port for nodes or operators needs no referral to the public port. Every process has a router, so those
+// ports also serve the index to commands. See ForCommands.
 package signpost
 
 import (
