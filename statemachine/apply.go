@@ -96,7 +96,8 @@ type update struct {
 	index *index.Writer
 	heads *heads.Writer
 	cache *index.GroupCache
-	// blocks decodes the blocks in commands. It can reuse its memory, because the index keeps only a block's strings.
+	// The field blocks decodes the blocks in commands. The decoder can reuse its memory for the next block, because the index keeps
+	// nothing of a decoded block except its strings.
 	blocks *metastorev1.BlockDecoder
 	// tables is opened on first use; see openCompaction.
 	tables *compaction
@@ -106,7 +107,8 @@ type update struct {
 	tombstonesAdded int
 	// indexed counts the unindexed blocks that the current command has moved into the index.
 	indexed int
-	// The field mark is the request id of the MARK command that AwaitMark waits for. The field marked is set once it is applied.
+	// The field mark is the request id of the MARK command that AwaitMark waits for. The field marked becomes true when that
+	// command is applied.
 	mark   []byte
 	marked bool
 }
@@ -171,7 +173,8 @@ func (u *update) command(entry *raftlogv1.Entry, command *raftlogv1.Command) (*r
 	return known.handle(u, command)
 }
 
-// enter records that rows of a data format are about to be written.
+// enter must be called before rows of the given data format are written. If the format is new to the group, enter runs the
+// beforeFormat callback and records the format in the header.
 func (u *update) enter(format uint32) error {
 	if format <= max(u.header.format, first) {
 		return nil
@@ -250,7 +253,7 @@ type compaction struct {
 	queue      *queue.Writer
 	tombstones *tombstones.Writer
 	replaced   replaced.Writer
-	// jobs and outbox are nil as long as the update has only added blocks; see openWaiting.
+	// The fields jobs and outbox stay nil while the current Update call has done nothing but add blocks; see openWaiting.
 	jobs   *jobs.Writer
 	outbox *outbox.Writer
 }

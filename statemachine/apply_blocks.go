@@ -46,13 +46,14 @@ func addBlock(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) 
 	if tables.tombstones.Compacted(tenant, shard, id) {
 		return results.Already(), nil // the block was compacted, so its data is in another block
 	}
-	// Only commands of data format 8 or later fill the replaced table, so this check does not change the results of older logs.
+	// Only commands of data format 8 or later write to the table of replaced blocks, so this check does not change the results of
+	// commands in older Raft logs.
 	owner := replaced.Owner{Tenant: tenant, Shard: shard}
 	if known, err := tables.replaced.Has(owner, id); known || err != nil {
 		return results.Already(), err
 	}
 	if u.deletedBefore(keyspace, tenant, id) {
-		return results.Already(), nil // the block is older than its tenant's deletion
+		return results.Already(), nil // the block was created before its tenant was deleted
 	}
 	if command.GetKind() == raftlogv1.Kind_KIND_ADD_TENANT_BLOCK {
 		if err := tables.replaced.NoteAdd(owner, u.header.logTime); err != nil {

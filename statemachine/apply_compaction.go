@@ -26,9 +26,9 @@ func (u *update) stale(epoch uint64) *raftlogv1.Result {
 	}
 }
 
-// decidePackedCompaction applies the leader's decision on one poll of a worker. The decision is applied as a whole, or refused if
-// the state has changed since the decision was made. "Packed" means that the blocks which jobs make from segments are stored
-// inside their transfers, and not in the index.
+// decidePackedCompaction applies what the leader has decided in response to one poll from a compaction worker. The decision is
+// applied as a whole, or refused if the state has changed since the decision was made. "Packed" refers to the blocks that jobs make
+// from segments: these blocks are stored inside their transfers, and not in the index.
 func decidePackedCompaction(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	return u.decideCompaction(command, true)
 }
@@ -70,22 +70,23 @@ func (u *update) decideCompaction(command *raftlogv1.Command, packs bool) (*raft
 	return results.OK(), tables.replaced.Expire(u.header.logTime, expiredRowsPerJob*(1+len(decision.GetComplete())))
 }
 
-// expiredRowsPerJob limits how many expired rows a decision deletes from the table of replaced blocks: this many, plus this many
-// for each job that the decision completes. A completed job usually adds only one row, so rows are deleted at least as fast as
-// they are added.
+// expiredRowsPerJob limits the cleanup of the table of replaced blocks. A decision that completes n jobs deletes at most (n+1) *
+// expiredRowsPerJob expired rows. A completed job usually adds only one row, so rows are deleted at least as fast as they are
+// added.
 const expiredRowsPerJob = 16
 
-// decided applies one compaction decision.
+// decided holds the state of one compaction decision while it is checked and applied.
 type decided struct {
 	*update
 	*compaction
-	// packs is true if blocks are stored inside their transfers, and not in the index.
+	// packs is true if blocks made from segments are stored inside their transfers, and not in the index.
 	packs bool
-	// bundles is true if streams store the transfers of a job together.
+	// bundles is true if the outbox stores all transfers of one job together, as a "bundle".
 	bundles bool
 	// remembers is true if the ids of replaced blocks are kept after their tombstone is gone.
 	remembers bool
-	// awaitsConfirmation is true if tombstones of deleted tenants are kept after their job has completed; see confirmDeletions.
+	// awaitsConfirmation is true if a tombstone of a deleted tenant is kept after its job has completed, until its objects are
+	// confirmed to be gone; see confirmDeletions.
 	awaitsConfirmation bool
 	// seen holds the jobs that the decision names, in their state before the decision.
 	seen map[string]*raftlogv1.JobState
@@ -198,7 +199,7 @@ func checkCompletion(state *raftlogv1.JobState, completion *raftlogv1.JobComplet
 	return left.giveBack(completion.GetReturn())
 }
 
-// unclaimed holds the sources of a job that the decision has not accounted for yet.
+// unclaimed holds those source blocks of a job that the decision has not yet listed as replaced, missing or returned.
 type unclaimed struct {
 	job  string
 	left map[string]bool
@@ -222,8 +223,8 @@ func (u unclaimed) take(ids []string) error {
 	return nil
 }
 
-// giveBack accounts for the source blocks that the job returns in batches. A batch must record at least one attempt, because only
-// the attempt count distinguishes a returned batch from normally queued blocks.
+// giveBack marks the source blocks in a job's returned batches as accounted for. Each batch must have an attempt count of at least
+// 1, because only that count distinguishes a returned batch from normally queued blocks.
 func (u unclaimed) giveBack(batches []*raftlogv1.BlockBatch) error {
 	for _, batch := range batches {
 		if batch.GetAttempts() == 0 || len(batch.GetBlocks()) == 0 {
@@ -395,8 +396,8 @@ func (d *decided) create(job *raftlogv1.CompactionJob) error {
 			return err
 		}
 		if held == nil {
-			// The tombstone was dropped to protect the object of a result block in this same decision. Leaders avoid proposing
-			// such decisions, because replicas of older releases cannot apply them.
+			// This same decision also stores a result block whose object the tombstone would have deleted, so the tombstone has
+			// been dropped. Leaders avoid proposing such decisions, because replicas of older releases cannot apply them.
 			continue
 		}
 		if err := d.tombstones.Carry(held, job.GetName()); err != nil {

@@ -24,7 +24,7 @@ func (u *update) ofDeletedTenant(t *raftlogv1.Tombstone) bool {
 	if len(t.GetBlocks()) > 0 {
 		oldest, err := ulid.ParseStrict(slices.Min(t.GetBlocks()))
 		if err != nil {
-			return false // the table holds only valid ids
+			return false // cannot happen: stored tombstones hold only valid ids
 		}
 		created = oldest.Time()
 	}

@@ -25,9 +25,9 @@ const deletionShards = 500
 
 var errNoTenant = errors.New("a deletion needs a tenant")
 
-// deleteTenant deletes the data of a tenant that was created up to a given time, within one range. The tenant's own blocks are
-// removed at once, and their objects get tombstones. The tenant's datasets in segments are hidden, and are dropped when the
-// segments are compacted. Repeating the command changes nothing.
+// deleteTenant deletes a tenant's data within one range. Only data that was created up to the command's cutoff time is deleted. The
+// tenant's own blocks are removed at once, and their objects get tombstones. The tenant's datasets in segments are hidden, and are
+// dropped when the segments are compacted. Repeating the command changes nothing.
 func deleteTenant(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	request := &raftlogv1.DeleteTenant{}
 	if err := request.UnmarshalVT(command.GetPayload()); err != nil {
@@ -50,8 +50,8 @@ func deleteTenant(u *update, command *raftlogv1.Command) (*raftlogv1.Result, err
 	return result, err
 }
 
-// delete applies a tenant's deletion to a span. The parameter budget counts down how many more index shards the command may
-// change, and delete stops early when it reaches 0.
+// delete applies a tenant's deletion to a span. The parameter budget points to the number of index shards that the command may
+// still change. The method decrements that number as it works, and stops early at 0.
 func (u *update) delete(span *clusterv1.RangeRef, request *raftlogv1.DeleteTenant, budget *int) (*raftlogv1.DeletionOutcome, error) {
 	err := deletions.Put(u.tx, span.GetKeyspace(), request.GetTenant(), &raftlogv1.Deletion{Until: request.GetUntil(), At: u.header.logTime})
 	if err != nil {
@@ -93,7 +93,7 @@ func (u *update) deleteFirst(stream uint32, tenant string, mark *accepted.Mark, 
 		return true, nil
 	}
 	keyspace, point := clusterv1.BlockPoint(tenant, stream)
-	span := &clusterv1.RangeRef{Keyspace: keyspace, Lo: point, Hi: point + 1} // Hi wraps to 0, which means the end of the keyspace
+	span := &clusterv1.RangeRef{Keyspace: keyspace, Lo: point, Hi: point + 1} // if Hi wraps to 0, it means the end of the keyspace
 	outcome, err := u.delete(span, &raftlogv1.DeleteTenant{Tenant: tenant, Until: until}, budget)
 	if err != nil || outcome.GetMore() {
 		return false, err
@@ -111,7 +111,8 @@ type deletion struct {
 	outcome raftlogv1.DeletionOutcome
 	// gone holds the blocks to remove from the compaction queue, by data shard.
 	gone map[uint32]*forgotten
-	// younger holds the outbox blocks to keep because their jobs already knew of the deletion, by data shard.
+	// younger holds, by data shard, the outbox blocks that must be kept. The jobs that made these blocks already knew of the
+	// deletion, so the blocks hold no deleted data.
 	younger map[uint32]map[ulid.ULID]bool
 	// goneFromOutbox holds the blocks to remove from the outbox, by data shard.
 	goneFromOutbox map[uint32]map[ulid.ULID]bool
@@ -176,8 +177,8 @@ func (d *deletion) run(span *clusterv1.RangeRef) error {
 	return nil
 }
 
-// blocksPerShard is the number of blocks that take as long to index as one index shard takes to delete. Indexing this many blocks
-// therefore counts as one index shard towards the limit deletionShards.
+// blocksPerShard converts indexing work into the unit of the limit deletionShards. Indexing this many blocks takes as long as
+// deleting one index shard, and so counts as one index shard.
 const blocksPerShard = 8
 
 // indexOld moves unindexed blocks into the index, so that they can be deleted there. It does so for each head row that lists a
@@ -307,7 +308,8 @@ func (d *deletion) shard(key index.ShardKey) (bool, error) {
 	return len(old) > 0, d.addTombstones(key, old)
 }
 
-// spared returns the outbox blocks that hold only data from after the deletion, even if their ids are older.
+// spared returns the outbox blocks that the deletion must keep. These blocks hold only data from after the deletion, even if their
+// ids are older than the deletion.
 func (d *deletion) spared(key index.ShardKey) (map[ulid.ULID]bool, error) {
 	if !key.Outbox() {
 		return nil, nil
@@ -323,9 +325,9 @@ func (d *deletion) spared(key index.ShardKey) (map[ulid.ULID]bool, error) {
 	return younger, nil
 }
 
-// forgotten returns the set in which the caller collects the index shard's blocks that must leave the compaction queue. For an
-// outbox shard it returns a throwaway set: outbox blocks are not queued, and the queue of the same tenant and data shard holds
-// other blocks, which must stay.
+// forgotten returns a set that the caller fills with the blocks to remove from the compaction queue of the given index shard. For
+// an outbox shard it returns a throwaway set, because outbox blocks are not queued. The queue of the same tenant and data shard
+// holds other blocks, which must stay.
 func (d *deletion) forgotten(key index.ShardKey) *forgotten {
 	if key.Outbox() {
 		return &forgotten{map[uint64]bool{}, map[ulid.ULID]bool{}}

@@ -141,7 +141,8 @@ func changeDirectory(u *update, command *raftlogv1.Command) (*raftlogv1.Result, 
 	if err != nil {
 		return nil, err
 	}
-	// The directory refuses changes that need a newer data format than the active one, so no row needs a newer format either.
+	// The directory refuses changes that need a newer data format than the active one. So recording the active format in the header
+	// covers every row that the change has written.
 	return result, u.enter(format)
 }
 

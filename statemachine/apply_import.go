@@ -15,10 +15,10 @@ import (
 
 var errTombstone = errors.New("malformed tombstone")
 
-// importYieldingTombstones stores tombstones from another metastore. It skips tombstones that the group already has, and
-// tombstones that would delete the object of an indexed block. A live block may also still be in transit from its stream.
-// Therefore the imported tombstones "yield": if one of their blocks arrives later, it is taken off the tombstone and keeps its
-// object.
+// importYieldingTombstones stores tombstones from another metastore. It skips tombstones that the group already has, and tombstones
+// that would delete the object of an indexed block. That check misses a live block that is still on its way from its stream to this
+// group. Therefore the imported tombstones "yield": if a block that they cover arrives later, the block is taken off the tombstone
+// and keeps its object.
 //
 // The proposer chooses the tombstones' names. A tombstone of blocks has a space in its name, so it cannot collide with a job name.
 // A tombstone of a partition has the name that retention would give it, so that a partition has only one tombstone.

@@ -163,7 +163,7 @@ func (d *decided) keep(transfer *raftlogv1.Transfer, id ulid.ULID, block *metast
 		outbox.PackEncoded(transfer, block, encoded)
 		return true, err
 	}
-	size := block.SizeVT() // measure first, because indexing consumes the block
+	size := block.SizeVT() // take the size first, because fileBlock modifies the block
 	added, err := d.fileBlock(index.OutboxKey(id, block.TenantName(), block.GetShard()), id, block)
 	if added {
 		transfer.Blocks = append(transfer.Blocks, id.String())

@@ -66,7 +66,7 @@ func (u *update) move(step *raftlogv1.MoveStep, verdict moves.Verdict, outcome *
 		if err := moves.Receive(u.tx, step.GetCopy()); err != nil {
 			return err
 		}
-		if !outcome.GetMove().GetAgain() { // on a repeated copy, keep the jobs that an earlier copy of the range has brought
+		if !outcome.GetMove().GetAgain() { // if the range is copied again, keep the jobs that came with the earlier copy
 			if err := u.clear(step.GetAfter()); err != nil {
 				return err
 			}
@@ -156,7 +156,7 @@ func (u *update) adoptJobs(of *clusterv1.Range, marks *raftlogv1.MoveMarks) erro
 	if err != nil {
 		return err
 	}
-	u.header.logTime++ // make the jobs later than all deletions
+	u.header.logTime++ // so that the jobs' new creation time is later than all deletions
 	for _, was := range came {
 		if was.GetCreatedAt() <= marks.GetDeletedAt() || !bytes.Equal(known, marks.GetDeletions()) {
 			if err := u.cancelJob(was); err != nil {
@@ -225,9 +225,9 @@ func (u *update) cancelJob(state *raftlogv1.JobState) error {
 	return u.removeJob(state, nil)
 }
 
-// retainMoved updates the retention record so that moved data counts as data that retention has already seen. Otherwise retention
-// would remove the moved data without an operator's approval in two cases: if the retention period was shortened in the meantime,
-// or if an operator had undone the removal of that data.
+// retainMoved updates the retention record when a range arrives, so that the range's data counts as already seen by an earlier
+// retention pass. Without this update, retention would remove the moved data without an operator's approval in two cases: if the
+// retention period was shortened in the meantime, or if an operator had undone the removal of that data.
 func (u *update) retainMoved(marks *raftlogv1.MoveMarks) error {
 	record, err := loadRetention(u.tx)
 	if err != nil {
@@ -256,8 +256,8 @@ func (u *update) marksOf(operation uint64) *raftlogv1.MoveMarks {
 	return nil
 }
 
-// exchange removes one range from the group and adds another; either may be nil. It drops the caches, because a move writes and
-// deletes rows without updating them.
+// exchange removes one range from the group and adds another; either range may be nil. It also drops the group's caches, because a
+// move writes and deletes rows without updating the caches.
 func (u *update) exchange(lost, gained *clusterv1.Range) error {
 	if err := u.settle(); err != nil {
 		return err
@@ -316,7 +316,7 @@ func (u *update) changeRows(step *raftlogv1.MoveStep, change func(*moves.Writer)
 	if !w.Deletions {
 		return nil
 	}
-	u.header.logTime++ // jobs created from now on must be later than the deletions
+	u.header.logTime++ // jobs created from now on must have a later log time than the copied deletions
 	if u.deleted, err = deletions.Load(u.tx); err != nil {
 		return err
 	}
@@ -326,8 +326,9 @@ func (u *update) changeRows(step *raftlogv1.MoveStep, change func(*moves.Writer)
 
 var errMoving = errors.New("its range is moving or has moved to another group")
 
-// decides returns an error if a move forbids changes to a data shard: its range is being copied in, is fenced against writes, or
-// is being purged. A command that names no range must call decides for each data shard that it changes.
+// decides checks that the group may change a data shard. It returns an error if the shard's range is part of a move and is being
+// copied in, is fenced against writes, or is being purged. If a command names no range, its handler must make this check for each
+// data shard that it changes.
 func (u *update) decides(tenant string, shard uint32) error {
 	keyspace, point := clusterv1.BlockPoint(tenant, shard)
 	if moves.Settled(u.moves, keyspace, point) {

@@ -213,14 +213,14 @@ func (u *update) restoreUnindexed(block *metastorev1.BlockMeta) error {
 func (u *update) restoreQueue(key queue.Key, saved *raftlogv1.SavedQueue) error {
 	ids, err := parseIDs(saved.GetBlocks())
 	for i, id := range ids {
-		if err == nil && u.index.Has(index.KeyOf(id, key.Tenant, key.Shard), id) { // a job's source may have been removed
+		if err == nil && u.index.Has(index.KeyOf(id, key.Tenant, key.Shard), id) { // skip missing blocks: a job's source may have been removed
 			err = u.tables.queue.Push(key, id, saved.GetSince()[i])
 		}
 	}
 	return err
 }
 
-// reissue puts a transfer from a backup into the outbox, under the stream's next number.
+// reissue puts a transfer from a backup into the outbox, and gives it the stream's next transfer number.
 func (u *update) reissue(saved *raftlogv1.OutgoingTransfer) error {
 	transfer := &raftlogv1.Transfer{MadeAt: u.header.logTime, DeletedUntil: saved.GetDeletedUntil()}
 	for _, block := range saved.GetBlocks() {

@@ -51,10 +51,10 @@ func refuseRetention(u *update, decision *raftlogv1.RetentionDecision) *raftlogv
 	return nil
 }
 
-// applyRetention removes expired index shards and takes their blocks out of the compaction queue. Each index shard gets a
-// tombstone, and the parameter kept is the extra delay before that tombstone takes effect. An index shard that has changed since
-// the decision stays until the next sweep. Jobs whose sources are removed keep running, but their results are dropped (see
-// complete).
+// applyRetention removes expired index shards and takes their blocks out of the compaction queue. Each removed index shard gets a
+// tombstone, which takes effect after an extra delay (the parameter named kept). If an index shard has changed since the leader
+// made the decision, it stays until the next retention sweep. If a job's sources are removed, the job keeps running, but its
+// results are dropped (see decided.complete).
 func applyRetention(u *update, decision *raftlogv1.RetentionDecision, kept time.Duration, spared *sparing) (*raftlogv1.RetentionOutcome, error) {
 	if _, err := u.openCompaction(); err != nil {
 		return nil, err
@@ -108,8 +108,9 @@ func (u *update) indexUpTo(key index.ShardKey) (bool, error) {
 	return true, u.indexBlocksOf(head)
 }
 
-// expireShard removes one index shard and adds a tombstone for it. A delayed tombstone is marked as yielding, so that a new block
-// in its partition cancels it. An import or a rebuild may bring a block back during the delay, and that block needs its object.
+// expireShard removes one index shard and adds a tombstone for it. If the tombstone is delayed, it gets the Yields flag, which
+// means that a new block in the same partition cancels the tombstone. The reason is that an import or a rebuild may bring a block
+// back during the delay, and that block needs its object.
 func expireShard(u *update, expired *raftlogv1.ExpiredShard, key index.ShardKey, kept time.Duration, outcome *raftlogv1.RetentionOutcome) error {
 	blocks, objectBytes, err := u.index.Drop(key)
 	if err != nil {
@@ -137,8 +138,9 @@ var (
 var retentionKey = []byte("retention")
 
 // sweepRetention removes expired index shards, and records the progress of retention. The sweep is refused if the retention record
-// has changed since the sweep was planned, because an approval may have ended. A sweep can carry a RetentionMark, which records a
-// complete retention pass and ends all approvals. That mark is stored only if no index shard was skipped.
+// has changed since the sweep was planned, because the sweep may rely on an operator's approval that has ended. A sweep can carry a
+// RetentionMark, which records a complete retention pass and ends all approvals. That mark is stored only if no index shard was
+// skipped.
 func sweepRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	sweep := &raftlogv1.RetentionSweep{}
 	if err := sweep.UnmarshalVT(command.GetPayload()); err != nil {
@@ -225,14 +227,16 @@ func storeRetention(u *update, record *raftlogv1.RetentionRecord) error {
 }
 
 const (
-	// RetentionKept is the extra delay of a sweep's tombstones. During this time the objects stay, and the sweep can be undone.
+	// RetentionKept is the extra delay before the tombstones of a retention sweep take effect. During this time the objects stay in
+	// the bucket, and the sweep can be undone.
 	RetentionKept = 24 * time.Hour
 	// undoneMax limits the tombstones that one command withdraws.
 	undoneMax = 1000
 )
 
-// undoRetention withdraws the tombstones that sweeps have created since a given time. After that, retention needs an operator's
-// approval to continue. Otherwise it would remove the re-added blocks again, because they are still expired.
+// undoRetention withdraws the tombstones that retention sweeps have created since a given time, so that their blocks can be added
+// again. After an undo, retention needs an operator's approval to continue. Otherwise it would remove the re-added blocks again,
+// because they are still expired.
 func undoRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	undo := &raftlogv1.RetentionUndo{}
 	if err := undo.UnmarshalVT(command.GetPayload()); err != nil {
@@ -269,9 +273,9 @@ func undoRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, er
 	return result, err
 }
 
-// Undoable returns the tombstones that an undo would withdraw at the given log time, and the response of that undo. It considers
-// only tombstones that are still delayed, that is, whose Since is in the future. Only retention sweeps create such tombstones, and
-// none of them is assigned to a job yet.
+// Undoable is a dry run of undoing retention sweeps at the given log time. It returns the tombstones that the undo would withdraw,
+// and the response that it would give. It considers only tombstones that are still delayed, that is, whose Since field is in the
+// future. Only retention sweeps create such tombstones, and none of them is assigned to a job yet.
 func Undoable(held tombstones.View, since, logTime int64) ([]*raftlogv1.Tombstone, *raftlogv1.RetentionUndone, error) {
 	kept := int64(RetentionKept)
 	first := max(logTime+1, min(since, logTime)+kept)
@@ -307,11 +311,12 @@ func Undoable(held tombstones.View, since, logTime int64) ([]*raftlogv1.Tombston
 	return withdrawn, outcome, nil
 }
 
-// sparing decides which unchanged index shards a sweep must keep. It is nil for sweeps of data format 1, which keep none.
+// sparing decides which expired index shards a retention sweep must keep even though they have not changed since the sweep was
+// planned. Sweeps of data format 1 keep no such shards, and use a nil *sparing.
 type sparing struct {
-	// compacted holds the partitions with segments that a worker is compacting. Removing those segments would mean deleting the
-	// objects of the job's results. That is unsafe, because live blocks may have the same ids, and only the tenant's own group can
-	// know that.
+	// compacted holds the partitions with segments that a worker is compacting. If retention removed those segments, the job's
+	// results would be discarded and their objects deleted. That is unsafe, because live blocks may have the same ids as the
+	// results, and only the tenant's own group can know whether such blocks exist.
 	compacted map[dataShard]map[uint64]bool
 	// stuck is true for data shards in which a partition is kept. Later partitions must stay too, because their tombstones would
 	// also delete the objects of the kept partition.
@@ -342,8 +347,8 @@ func newSparing(u *update) (*sparing, error) {
 	return s, nil
 }
 
-// spares reports whether an index shard must be kept. An index shard that has changed is always kept. Call spares for the index
-// shards in partition order.
+// spares reports whether the sweep must keep an expired index shard. A shard that has changed since the sweep was planned is always
+// kept. The caller must pass the index shards in partition order.
 func (s *sparing) spares(expired *raftlogv1.ExpiredShard, changed bool) bool {
 	if s == nil {
 		return changed

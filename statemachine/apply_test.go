@@ -213,7 +213,7 @@ func TestRefusalsAreResults(t *testing.T) {
 	}
 }
 
-// An entry that this release does not understand stops the replica before it can diverge.
+// If this release does not understand a Raft entry, the replica stops before it can diverge from the other replicas.
 func TestUnknownLogStops(t *testing.T) {
 	r := newReplica(t)
 	r.apply(initCommand())

@@ -23,8 +23,8 @@ import (
 var errTransfer = errors.New("malformed transfer")
 
 // acceptTransfers stores the blocks that streams have transferred to tenants of this group. The transfers from one stream to one
-// tenant are accepted in order, each exactly once. A transfer that arrives too early or again changes nothing. For each transfer,
-// the result has the number of the last accepted transfer of that stream and tenant.
+// tenant are accepted in order, each exactly once. A transfer changes nothing if it arrives before its predecessor, or if it is a
+// repeat. For each transfer, the result has the number of the last accepted transfer of that stream and tenant.
 func acceptTransfers(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	request, err := raftlogv1.DecodeTransfers(command.GetPayload(), u.blocks)
 	if err != nil {
@@ -82,9 +82,9 @@ func checkTransfer(transfer *raftlogv1.OutgoingTransfer, span *clusterv1.RangeRe
 	return nil
 }
 
-// acceptTransfer stores the blocks of a transfer if it is next in order, and returns the mark of the last accepted transfer. A
-// tenant deletion that precedes the transfer is applied first. If that deletion must change more index shards than the parameter
-// budget allows, the transfer is not accepted yet, and the stream will send it again.
+// acceptTransfer stores the blocks of a transfer if it is next in order, and returns the mark of the last accepted transfer. If the
+// tenant was deleted before the transfer, that deletion is applied first. The parameter budget limits how many index shards the
+// deletion may change. If the deletion needs more, the transfer is not accepted yet, and the stream will send it again.
 func acceptTransfer(u *update, transfer *raftlogv1.OutgoingTransfer, budget *int) (accepted.Mark, error) {
 	stream, tenant, incarnation := transfer.GetStream(), transfer.GetTenant(), transfer.GetIncarnation()
 	head, err := u.heads.Open(heads.Pair{Tenant: tenant, Shard: stream})
@@ -123,7 +123,8 @@ func acceptTransfer(u *update, transfer *raftlogv1.OutgoingTransfer, budget *int
 		// If the stream already knew of the tenant's deletion, the block holds no deleted data, even if its id is older than the deletion.
 		deleted := deletion.GetUntil() > transfer.GetDeletedUntil() && id.Time() <= deletion.GetUntil()
 		if !deleted && head.Started && id.Compare(head.Floor) > 0 {
-			// No block with an id above head.Floor is indexed, is recorded as replaced or has a tombstone, so skip those lookups.
+			// head.Floor is an upper bound on the ids in the index, in the table of replaced blocks and in tombstones. This block's
+			// id is greater, so skip the lookups in those tables.
 			err = takeBlock(u, head, id, block)
 			if err != nil {
 				return mark, err
@@ -166,8 +167,8 @@ func acceptTransfer(u *update, transfer *raftlogv1.OutgoingTransfer, budget *int
 	return next, nil
 }
 
-// spare protects a new block's object from the tombstones that yield to new blocks. Imports and retention sweeps create such
-// tombstones without knowing of the block.
+// spare protects a new block's object from tombstones that have the Yields flag, which means that they give way to new blocks.
+// Imports and retention sweeps create such tombstones without knowing of the block.
 func (u *update) spare(tenant string, shard uint32, id ulid.ULID) error {
 	if err := u.tables.tombstones.SpareBlock(tenant, shard, id); err != nil {
 		return err
@@ -175,9 +176,9 @@ func (u *update) spare(tenant string, shard uint32, id ulid.ULID) error {
 	return u.tables.tombstones.SparePartition(tenant, shard, index.PartitionOf(id))
 }
 
-// indexedPerAccept limits how many blocks one command moves into the index because their head rows list too many blocks. During a
-// compaction backlog, thousands of head rows fill up together, and indexing all their blocks at once would stall the group for
-// seconds.
+// When a head row lists too many unindexed blocks, they are moved into the index. indexedPerAccept limits how many blocks one
+// command moves for that reason. During a compaction backlog, thousands of head rows fill up together, and indexing all their
+// blocks at once would stall the group for seconds.
 const indexedPerAccept = 2048
 
 // takeBlock stores a tenant's block and queues it for compaction. It indexes the block only if the head row cannot hold it.
@@ -262,7 +263,8 @@ func forgetTransfers(u *update, ack *raftlogv1.TransferAck) error {
 			return err
 		}
 	}
-	// Drop index shards that are now empty. The tenant's group keeps the time bounds from here on.
+	// Drop the outbox's index shards that are now empty. From now on, the tenant's group keeps the time bounds of the transferred
+	// data.
 	for _, id := range ids {
 		if err := u.index.Tidy(index.OutboxKey(id, tenant, stream)); err != nil {
 			return err

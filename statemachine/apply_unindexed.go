@@ -17,9 +17,9 @@ import (
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
-// Accepted blocks of level 1 stay outside the index (see package heads). The commands that accept transfers and compact blocks
-// work directly on these unindexed blocks. Before any other command changes a pair (a tenant and a data shard), it moves all
-// blocks of that pair into the index.
+// Blocks of compaction level 1 that arrive in a transfer stay outside the index (see package heads). The commands that accept
+// transfers and compact blocks work directly on these unindexed blocks. Any other command that changes a pair (a tenant and a data
+// shard) first moves all blocks of that pair into the index.
 
 // IndexPairsMax limits the pairs of tenant and shard in one INDEX_BLOCKS command, so that applying the command is quick.
 const IndexPairsMax = 8
@@ -153,7 +153,7 @@ func (u *update) indexBlocksOf(head *heads.Open) error {
 	return nil
 }
 
-// queueHead returns the head row that may hold the compaction queue of a key, or nil.
+// queueHead returns the head row that may hold the given compaction queue, or nil if no head row can hold it.
 func (u *update) queueHead(key queue.Key) (*heads.Open, error) {
 	if key.Level != heads.Level {
 		return nil, nil
@@ -179,7 +179,7 @@ func (u *update) enqueue(key queue.Key, id ulid.ULID, at int64) error {
 	return u.tables.queue.Push(key, id, at)
 }
 
-// allQueued reports whether all the given blocks are in the queue of a key.
+// allQueued reports whether all the given blocks are in the given compaction queue.
 func (u *update) allQueued(key queue.Key, ids []ulid.ULID) (bool, error) {
 	head, err := u.queueHead(key)
 	if err != nil {
@@ -191,7 +191,7 @@ func (u *update) allQueued(key queue.Key, ids []ulid.ULID) (bool, error) {
 	return !slices.ContainsFunc(ids, func(id ulid.ULID) bool { return !head.Queues(id) }), nil
 }
 
-// dequeue takes blocks out of the queue of a key.
+// dequeue takes blocks out of the given compaction queue.
 func (u *update) dequeue(key queue.Key, ids []ulid.ULID) error {
 	head, err := u.queueHead(key)
 	if err != nil {

@@ -20,10 +20,11 @@ import (
 
 // tables is a naive model of the compaction state: where each block is, and what each job holds.
 type tables struct {
-	// blocks holds the indexed blocks. outbox marks those that are in the outbox.
+	// The field blocks holds the indexed blocks. The field outbox is true for those blocks that are in the outbox.
 	blocks map[string]*metastorev1.BlockMeta
 	outbox map[string]bool
-	// queued maps each queued block to its arrival time. returned holds the returned batches, by their first block.
+	// The field queued maps each queued block to its arrival time. The field returned holds the batches that jobs have given back,
+	// keyed by the first block of each batch.
 	queued   map[string]int64
 	returned map[string]*raftlogv1.BlockBatch
 	jobs     map[string]*raftlogv1.JobState
@@ -239,7 +240,8 @@ func (d *decider) jobs() map[string]*raftlogv1.JobState {
 	return found
 }
 
-// blind proposes a decision that is based on the replica's state and not on the model. It ignores the decision's result.
+// blind proposes a compaction decision that it derives from the replica's actual state instead of the model's. It does not check
+// whether the decision is applied.
 func (d *decider) blind() {
 	d.m.jobs = d.jobs()
 	d.r.lookup(statemachine.Inspect{Fn: func(v statemachine.View) error {

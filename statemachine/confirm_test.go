@@ -21,9 +21,9 @@ func (r *replica) heldNames() (names []string) {
 	return names
 }
 
-// A tombstone is kept after its job has completed only if two things hold: its objects are older than a tenant's deletion, and the
-// decision is of data format 8 and asks for confirmation. A confirmation does not drop a tombstone that no worker has reported
-// yet.
+// A tombstone is kept after its job has completed only if two conditions hold. Its objects are older than a tenant's deletion. And
+// the compaction decision has data format 8 and asks for a confirmation that the objects are gone. Such a confirmation drops a
+// tombstone only if a worker has already reported the tombstone as done.
 func TestTombstonesAwaitConfirmation(t *testing.T) {
 	before, after := []string{inPartition(10, 1, "", 0).Id}, []string{inPartition(12, 1, "", 0).Id}
 	all := map[string]*raftlogv1.Tombstone{

@@ -10,8 +10,8 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Culprit returns the first command that makes the next entry fail or panic, or nil if no command is to blame. It changes
-// nothing.
+// Culprit finds out which command makes the next Raft entry fail or panic. It returns the first such command, or nil if no command
+// is to blame. It changes nothing.
 //
 // Tables write some rows only at the end of a transaction, so the command that was running when an error occurred may not be the
 // cause. Culprit therefore uses trial runs to find the shortest prefix of the entry's commands that fails.

@@ -240,7 +240,7 @@ func testDeterministic(t *testing.T, maker machineMaker, log []*raftlogv1.Entry)
 			source := newReplica(t)
 			source.update(log, at)
 			snapshot := save(t, source, func() {
-				source.update(log, len(log)-at) // the snapshot must not see this
+				source.update(log, len(log)-at) // the snapshot must not include these entries
 			})
 			fresh, dirty := newReplica(t), newReplica(t)
 			addUnrelatedState(t, dirty, log[0].Commands[0].GetKind() == raftlogv1.Kind_KIND_BOOTSTRAP_DIRECTORY)
@@ -252,8 +252,8 @@ func testDeterministic(t *testing.T, maker machineMaker, log []*raftlogv1.Entry)
 				if r.applied != uint64(at) {
 					t.Fatalf("recovered at %d, want %d", r.applied, at)
 				}
-				if r == fresh { // the other replica keeps running, so it must drop its caches
-					r.crash() // an installed snapshot is durable
+				if r == fresh { // only the fresh replica restarts; the dirty one must drop its caches while it runs
+					r.crash() // an installed snapshot must survive a crash
 				}
 				if r.applied != uint64(at) {
 					t.Fatalf("recovered at %d, opened at %d", at, r.applied)

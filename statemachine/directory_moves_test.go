@@ -56,7 +56,7 @@ func TestMoveRange(t *testing.T) {
 		t.Errorf("operation 1 is %v", op)
 	}
 	d.run([]changeStep{
-		// A paused move can still be decided, because its copy may have been complete before the pause.
+		// The outcome of a move can be recorded while the move is paused, because the copying may have finished before the pause.
 		{0, decide(1, ""), "OK v5 g2 op1", ""},
 		{0, decide(1, ""), "ALREADY v5 g2 op1", ""},
 		{0, decide(1, "no"), "CONFLICT v5", "group 3 owns the range; move it back instead"},

@@ -49,7 +49,7 @@ type directoryWalk struct {
 	*directoryReplica
 	random *rand.Rand
 	was    statemachine.Directory
-	// ids holds every id that was ever allocated, as its kind and number.
+	// ids holds every id that was ever allocated. A key consists of the kind of record and the id's number.
 	ids      map[string]bool
 	founders map[uint64]*clusterv1.Group
 	last     *raftlogv1.Command

@@ -53,7 +53,7 @@ func safeguards(t *testing.T) []*raftlogv1.Entry {
 		{0, loaded, "ALREADY", "v"},
 	})
 	ask := command(raftlogv1.Kind_KIND_CHANGE_DIRECTORY, &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_AskComparisons{AskComparisons: 1}})
-	wantStatus(t, d.apply(ask), raftlogv1.Result_STATUS_ALREADY) // the restore has already requested this round
+	wantStatus(t, d.apply(ask), raftlogv1.Result_STATUS_ALREADY) // the restore has already requested these comparisons
 	m := d.directory().Map
 	for _, r := range m.GetRanges() {
 		if r.GetGroupId() != 4 || r.GetEpoch() != 4 || r.GetOperationId() != 0 {
@@ -74,7 +74,8 @@ func TestGroupsAreRecovered(t *testing.T) {
 	})
 }
 
-// The predecessor clusters in the first map survive directory changes, and reach routers in a map delta.
+// The cluster's first map lists the clusters that it has superseded. That list survives directory changes, and reaches routers in a
+// map delta.
 func TestPredecessorsAreKept(t *testing.T) {
 	first := newDirectoryWith(t, clusterv1.EighthFormat).directory().Map
 	if !first.GetCluster().Supersede(&clusterv1.Cluster{ClusterId: "old", Predecessors: []string{"older"}}) {

@@ -237,7 +237,8 @@ func TestAdmitNode(t *testing.T) {
 		{0, admit("a", "b", 1, start("b", 0)), "OK v3", ""},
 		{0, admit("b", "c", 1, start("new", 1)), "OK v4", ""},
 		{0, admit("c", "a", 1), "OK v5", ""},
-		// A start that is already registered cannot take its old address back, but it can register a free address.
+		// The node has already registered with this start count, so it cannot take its old address back from another node. It can
+		// still register a free address.
 		{0, admit("new", "c", 1, start("b", 1)), "CONFLICT v5", "address c:1 is registered to node b"},
 		{0, admit("new", "d", 1), "OK v6", ""},
 		{0, admit("new", "e", 1), "CONFLICT v6", "the data directory was copied"},

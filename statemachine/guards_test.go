@@ -86,8 +86,8 @@ func TestNameGuards(t *testing.T) {
 	}
 }
 
-// Two returned batches that start with the same block id stay separate if their shards differ. They are merged if they belong to
-// the same queue.
+// Failed jobs return their source blocks in batches. Two batches that start with the same block id stay separate if their shards
+// differ. They are merged if they belong to the same queue.
 func TestBatchesWithOneBeginning(t *testing.T) {
 	cancel := func(r *replica, name string) {
 		wantStatus(t, r.apply(command(raftlogv1.Kind_KIND_CONTROL_COMPACTION, &raftlogv1.ControlCompaction{
@@ -189,7 +189,8 @@ func TestRepeatedDeletionDuringCompaction(t *testing.T) {
 		t.Errorf("found %v", got)
 	}
 
-	// A worker that reads the objects' own metadata can build a result entirely from deleted data. That result must be dropped.
+	// A worker that reads the metadata inside the segment objects can build a result block entirely from deleted data. That result
+	// must be dropped.
 	r = filled(t, old)
 	epoch = r.apply(claim("a", 1)).GetLeaderEpoch()
 	r.apply(deletionOf("acme", 1, createdAt(old)))
@@ -215,8 +216,8 @@ func TestDeletionsInOneEntry(t *testing.T) {
 	}
 }
 
-// Hidden datasets do not bring a deleted tenant back into the tenant list, even if they arrive late or their index shard is
-// renumbered.
+// A deleted tenant's hidden datasets do not bring the tenant back into the tenant list. That holds even if the datasets arrive
+// after the deletion, or if their index shard is renumbered.
 func TestDeletedTenantsStayUnknown(t *testing.T) {
 	r := newReplica(t)
 	r.apply(initCommand())

@@ -38,8 +38,8 @@ const (
 
 func partition(n int) uint64 { return uint64(n * index.PartitionSeconds) }
 
-// An imported tombstone starts waiting for a job at the time of the import. It prevents its blocks from being added, and is stored
-// only once.
+// An imported tombstone starts waiting for a job at the time of the import. It prevents its blocks from being added. Importing it
+// twice stores it only once.
 func TestImportTombstones(t *testing.T) {
 	alive, dead := inPartition(12, 1, "acme", 1), inPartition(10, 1, "acme", 1)
 	r := filled(t, alive)

@@ -80,8 +80,9 @@ func TestImportedTombstoneOfOneBlockYields(t *testing.T) {
 	r.check()
 }
 
-// Three kinds of tombstones do not yield to a block that arrives later: those imported in data format 1, those that the cluster
-// created itself, and those that were ever assigned to a job. In the last case a worker may already have deleted the objects.
+// A tombstone "yields" if it lets a block that arrives later keep its object. Three kinds of tombstones do not yield: those
+// imported in data format 1, those that the cluster created itself, and those that were ever assigned to a job. In the last case a
+// worker may already have deleted the objects.
 func TestTombstonesThatDoNotYield(t *testing.T) {
 	for name, hold := range map[string]func(t *testing.T, r *replica, tombstone *raftlogv1.Tombstone){
 		"first format": func(t *testing.T, r *replica, tombstone *raftlogv1.Tombstone) { imported(t, r, tombstone) },
@@ -90,7 +91,7 @@ func TestTombstonesThatDoNotYield(t *testing.T) {
 			epoch, token := r.leadership()
 			job := &raftlogv1.CompactionJob{Name: "job", Tenant: "acme", Shard: 1, Tombstones: []string{tombstone.Name}}
 			r.decide(&raftlogv1.CompactionDecision{LeaderEpoch: epoch, LastToken: token, Create: []*raftlogv1.CompactionJob{job}}, raftlogv1.Result_STATUS_OK)
-			// The tombstone waits again, but a worker may already have deleted its objects.
+			// After the release the tombstone waits for a job again, but a worker may already have deleted its objects.
 			r.decide(&raftlogv1.CompactionDecision{Release: []*raftlogv1.JobRelease{{Job: &raftlogv1.JobRef{Name: "job", Revision: r.applied}}}},
 				raftlogv1.Result_STATUS_OK)
 		},
@@ -122,13 +123,14 @@ func TestTombstonesThatDoNotYield(t *testing.T) {
 			t.Errorf("found %s, whose object goes", ids)
 		}
 		if _, partitions := toDelete(t, r); !slices.Equal(partitions, []uint64{partition(10), partition(11)}) {
-			t.Errorf("to be deleted: partitions %v", partitions) // if one tombstone does not yield, both must stay
+			t.Errorf("to be deleted: partitions %v", partitions) // one tombstone does not give way to the block, so both must stay
 		}
 		r.check()
 	})
 }
 
-// A block that is added to a partition with an imported tombstone keeps its object. Dead letters and rebuilds rely on this.
+// If a block is added to a partition that has an imported tombstone, the block keeps its object. Dead letters and rebuilds rely on
+// this.
 func TestImportedTombstonesYieldToAdds(t *testing.T) {
 	r, block, segment := claimed(t), inPartition(10, 1, "acme", 1), inPartition(10, 2, "", 0)
 	importedYielding(t, r, &raftlogv1.Tombstone{Name: "p10", Tenant: "acme", Shard: 1, Partition: partition(10)})
@@ -142,8 +144,8 @@ func TestImportedTombstonesYieldToAdds(t *testing.T) {
 	r.check()
 }
 
-// A job's result can have the same id as a block that another metastore made from the same sources and later compacted. The
-// imported tombstone of that block must not delete the result's object.
+// Another metastore may have made a block from the same sources as a job here, and so with the same id as the job's result. If that
+// metastore later compacted its block, the imported tombstone of that block must not delete the result's object.
 func TestImportedTombstonesYieldToResults(t *testing.T) {
 	source, result := inPartition(10, 1, "acme", 1), inPartition(10, 2, "acme", 2)
 	r := claimed(t)
@@ -158,7 +160,8 @@ func TestImportedTombstonesYieldToResults(t *testing.T) {
 	r.check()
 }
 
-// If a result cancels a tombstone, a job that the same decision creates must not get that tombstone.
+// One decision completes a job, whose result block cancels a tombstone, and also creates a job for that tombstone. The new job must
+// not get the cancelled tombstone.
 func TestTombstoneOfANewJobYieldsToAResult(t *testing.T) {
 	source, result := inPartition(10, 1, "acme", 1), inPartition(10, 2, "acme", 2)
 	r := claimed(t)

@@ -228,7 +228,8 @@ func (q ListTenants) read(v *view) (any, error) {
 	return v.withWaiting(q.Context, found, points.Of(q.Ranges))
 }
 
-// TenantStats returns a *nodev1.TenantStatsResponse. The empty tenant selects the segments themselves.
+// TenantStats returns a *nodev1.TenantStatsResponse. If Tenant is empty, the response describes whole segments instead of one
+// tenant's data.
 type TenantStats struct {
 	Context context.Context
 	Ranges  []*clusterv1.RangeRef

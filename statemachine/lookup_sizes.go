@@ -12,9 +12,9 @@ import (
 // recentPartitions is the maximum age of a partition that counts as recent, measured from its start.
 const recentPartitions = 24 * time.Hour
 
-// TenantSizes returns the number and size of each tenant's blocks, for the points in [lo, hi). A hi of 0 means the end of the
-// keyspace. Once it has read the given number of index shards, it finishes the current point, and returns the point at which the
-// caller can continue. That point is 0 if nothing is left.
+// TenantSizes returns the number and size of each tenant's blocks, for the points in [lo, hi). If hi is 0, it means the end of the
+// keyspace. After the given number of index shards, it reads only the remaining shards at the current point. It then returns the
+// point at which the caller can continue, or 0 if nothing is left.
 func (v View) TenantSizes(ctx context.Context, lo, hi uint64, shards int, now time.Time) (sizes []*nodev1.TenantSize, next uint64, err error) {
 	byName := map[string]*nodev1.TenantSize{}
 	count := func(point uint64, tenant string, partition, blocks, bytes uint64) {
@@ -55,7 +55,8 @@ func (v View) TenantSizes(ctx context.Context, lo, hi uint64, shards int, now ti
 	return sizes, next, nil
 }
 
-// ownsTenantPoint is false for the rows of a range that is being copied in, or removed after a move.
+// ownsTenantPoint reports whether the group owns a point of the tenant keyspace. The group can also have rows at other points,
+// while a range is being copied in or is being removed after a move.
 func (v View) ownsTenantPoint(point uint64) bool {
 	for _, r := range v.Ranges {
 		if r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT && r.Contains(point) {

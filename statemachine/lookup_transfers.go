@@ -163,7 +163,8 @@ func oldestOf(table outbox.View, stream uint32) (int64, error) {
 	return 0, nil
 }
 
-// OutboxChains returns an []OutboxChain, sorted by the age of each chain's oldest transfer, oldest first.
+// OutboxChains returns an []OutboxChain, with one element for each stream and tenant that have waiting transfers. The chain with
+// the oldest transfer comes first.
 type OutboxChains struct{ Context context.Context }
 
 // OutboxChain summarises the transfers to one tenant in the outbox of one stream.
@@ -205,8 +206,8 @@ func (q OutboxChains) read(v *view) (any, error) {
 	return chains, nil
 }
 
-// watermarks returns the issued, finished and accepted transfer numbers of the tenants at the given points. Accepted numbers are
-// stored in head rows, so it also returns the heads that list unindexed blocks.
+// watermarks returns the numbers of the last issued, finished and accepted transfers of the given tenants, within the given set of
+// points. It reads the accepted numbers from head rows. It also returns those head rows that list unindexed blocks.
 //
 // It takes a point set because a request can have a span for each tenant, and comparing each row with each span would be slow.
 func (v *view) watermarks(in points.Set, tenants ...string) (marks *nodev1.Watermarks, unindexed []*heads.Head, err error) {

@@ -16,7 +16,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/outbox"
 )
 
-// packed lists the waiting packed transfers of each stream and tenant in the given watermarks. It stops when the context ends.
+// packed lists the waiting transfers that hold their blocks themselves ("packed" transfers). It covers each stream and tenant that
+// the given watermarks name, and stops when the context ends.
 func (v *view) packed(ctx context.Context, marks *nodev1.Watermarks) iter.Seq2[outbox.Entry, error] {
 	return func(yield func(outbox.Entry, error) bool) {
 		table, looked := v.outbox, 0
@@ -131,7 +132,7 @@ func (v *view) waitingBounds(ctx context.Context, marks *nodev1.Watermarks, unin
 	return w, nil
 }
 
-// join merges a tenant's time range in w with the given time range from the index. The parameter found is false if the index has
+// join merges a tenant's time range in w with the given time range from the index. The boolean argument is false if the index has
 // no time range for the tenant.
 func (w waitingBounds) join(tenant string, bounds index.Bounds, found bool) (index.Bounds, bool) {
 	waiting, waits := w[tenant]

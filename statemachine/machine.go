@@ -76,8 +76,8 @@ func (m *Machine) Open(<-chan struct{}) (uint64, error) {
 	return applied, err
 }
 
-// Update applies entries in one transaction, or in two if they include the MARK that AwaitMark waits for. Each entry's result
-// holds an encoded raftlog.v1.Results.
+// Update applies Raft entries in one transaction. If they include the MARK command that AwaitMark waits for, the entries after that
+// command go into a second transaction. Each entry's result holds an encoded raftlog.v1.Results.
 func (m *Machine) Update(entries []sm.Entry) ([]sm.Entry, error) {
 	m.applying.Lock()
 	defer m.applying.Unlock()
@@ -95,7 +95,8 @@ func (m *Machine) Update(entries []sm.Entry) ([]sm.Entry, error) {
 	return entries, err
 }
 
-// apply applies entries in one transaction. If it reaches the awaited MARK, it stops and returns the number of entries applied.
+// apply applies entries in one transaction. If it reaches the MARK command that AwaitMark waits for, it stops and returns the
+// number of entries applied. Otherwise it returns 0.
 func (m *Machine) apply(entries []sm.Entry) (marked int, err error) {
 	err = m.memory.update(func(tx *kv.Tx, known *groupState) error {
 		m.follow(tx)

@@ -17,23 +17,23 @@ type awaited struct {
 	reached func(index uint64, state *kv.Tx)
 }
 
-// AwaitMark registers a callback for the MARK command with the given request id. The callback gets the state right after that
-// command. This lets replicas be compared at the same index, however they batch entries. The callback must not block, and must
-// close the transaction. A later call to AwaitMark replaces an earlier one.
+// AwaitMark registers a callback for the MARK command with the given request id. The callback gets a read transaction on the state
+// right after that command. This lets replicas be compared at the same index, however they batch entries. The callback must not
+// block, and must close the transaction. A later call to AwaitMark replaces an earlier one.
 func (m *Machine) AwaitMark(mark []byte, reached func(index uint64, state *kv.Tx)) {
 	m.applying.Lock()
 	defer m.applying.Unlock()
 	m.awaited = awaited{mark, reached}
 }
 
-// mark ends the transaction after the current entry, if AwaitMark is waiting for this command.
+// mark applies a MARK command. If AwaitMark is waiting for this command, the transaction ends after the current entry.
 func mark(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	u.marked = u.marked || u.mark != nil && bytes.Equal(u.mark, command.GetRequestId())
 	return results.OK(), nil
 }
 
-// DigestTables returns an order-independent checksum of each table that has rows. A table that the disk fails to read gets an
-// empty checksum. DigestTables passes the size of each row to the callback, and stops if the callback returns an error.
+// DigestTables returns an order-independent checksum of each table that has rows. If a table cannot be read from the disk, its
+// checksum is empty. DigestTables passes the size of each row to the callback, and stops if the callback returns an error.
 func DigestTables(tx *kv.Tx, read func(bytes int) error) (map[string][]byte, error) {
 	return DigestReadable(tx, read, func(error) {})
 }
@@ -58,7 +58,7 @@ func DigestReadable(tx *kv.Tx, read func(bytes int) error, unreadable func(error
 	})
 	if errors.Is(err, kv.ErrRead) {
 		unreadable(err)
-		return digests, nil // the remaining tables have no checksum, so the comparison shows a difference
+		return digests, nil // the remaining tables get no checksum, so they will differ from those of other replicas
 	}
 	return digests, err
 }

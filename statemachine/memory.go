@@ -20,7 +20,7 @@ import (
 // memory owns all caches that a replica keeps between transactions. The caches never change a row or a response.
 //
 //	cache                            valid for                     size limit
-//	group state                      the next update               8,192 to 16,384 keys a table; see also outbox.Issued
+//	group state                      the next update               8,192 to 16,384 keys per table; see also outbox.Issued
 //	ranges after the last update     readers of that state         all ranges
 //	incarnations of streams          all states                    1,024 streams
 //	finished transfers of streams    that state and later ones     1,024 streams
@@ -55,7 +55,7 @@ type groupState struct {
 	ranges ranges.Table
 	// moves lists the range moves in which the group is the source or the target.
 	moves []*raftlogv1.Move
-	// received is the highest copy number that any move into this group has used.
+	// received is the highest copy number of any range that this group has started to receive; see moves.Group.Received.
 	received uint64
 	deleted  deletions.Known
 	restored *raftlogv1.RestoreProgress

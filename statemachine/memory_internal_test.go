@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
-// Each update reuses the state that the previous update cached, unless that one failed. With NoMemory nothing is cached.
+// Each update reuses the state that the previous update cached, unless the previous update failed. With NoMemory nothing is cached.
 func TestWhatIsRemembered(t *testing.T) {
 	whole := &clusterv1.RangeRef{Keyspace: clusterv1.Keyspace_KEYSPACE_STREAM, Epoch: 1}
 	segment := &metastorev1.BlockMeta{Id: "01JGJFGR480W3GE1R70W3GE1R7", StringTable: []string{""}}

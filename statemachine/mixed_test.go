@@ -317,8 +317,8 @@ func small(bytes int) func(*kv.DB, *statemachine.Cache) *statemachine.Machine {
 	}
 }
 
-// Replicas that apply the same random log must end with the same rows, the same responses and a consistent index. They differ in
-// batching, cache size, concurrent readers, crashes, and snapshots that skip ahead.
+// Replicas that apply the same random log must end with the same rows, the same responses and a consistent index. The replicas in
+// this test differ in batching, cache size, concurrent readers, crashes, and whether they skip entries by installing snapshots.
 func TestMixedHistories(t *testing.T) {
 	slowtest.Skip(t)
 	steps := 250

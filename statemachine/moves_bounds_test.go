@@ -9,7 +9,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// A second copy may find that all rows of the first copy are stale. The target must delete all of them, in several commands.
+// When a range is copied a second time, all rows from the first attempt may be stale. The target group must delete all those rows,
+// in several commands.
 func TestOldCopiesGoInPieces(t *testing.T) {
 	slowtest.Skip(t)
 	e := newExchange(t, 1, layouts["two groups"])

@@ -19,13 +19,13 @@ import (
 	"github.com/skerrydb/skerry/statemachine/index"
 )
 
-// mover moves ranges between the groups of an exchange, one range at a time and a few rows per step, while the exchange keeps
-// running. A nil mover does nothing.
+// mover moves ranges between the groups of the test's simulated cluster (see the type exchange), while that cluster keeps running.
+// It moves one range at a time, and a few rows per step. A nil mover does nothing.
 type mover struct {
 	source, target  *replica
 	operation, copy uint64
 	template        *raftlogv1.MoveStep
-	// The following fields describe the current copy.
+	// The following fields describe the current attempt to copy the range.
 	watch  *statemachine.Watch
 	state  *statemachine.RangeState
 	after  []byte
@@ -47,7 +47,7 @@ func (m *mover) busy() bool { return m != nil && m.template != nil }
 // fills reports whether a group is the target of the running move, and so has an incomplete range.
 func (m *mover) fills(r *replica) bool { return m.busy() && r == m.target }
 
-// crashes ends the current copy if its source is about to crash.
+// crashes is called before a group crashes. If that group is the source of the range being copied, it ends the copying.
 func (m *mover) crashes(e *exchange, r *replica) {
 	if m.busy() && r == m.source {
 		m.end(e)
@@ -114,8 +114,8 @@ func (m *mover) step(e *exchange) {
 	}
 }
 
-// dangerous reports whether a step belongs to the current copy. Such steps are not repeated, because the driver knows that they
-// have arrived.
+// dangerous reports whether a move step belongs to the current attempt to copy the range. The test does not deliver such a step
+// again, because its sender knows that it has arrived.
 func (m *mover) dangerous(old sentStep) bool {
 	return m.busy() && old.step.OperationId == m.operation && old.step.Copy == m.copy
 }
@@ -194,7 +194,7 @@ func (m *mover) start(e *exchange, source, target *replica, before *clusterv1.Ra
 	m.restart(e)
 }
 
-// restart starts a new copy, as a new leader would.
+// restart starts copying the range anew, as a new leader would.
 func (m *mover) restart(e *exchange) {
 	m.end(e)
 	m.copy++

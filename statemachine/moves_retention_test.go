@@ -8,8 +8,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/index"
 )
 
-// Moved data counts as seen by the last retention pass. Otherwise the target would treat it as new, and remove it without an
-// approval.
+// Data that has moved to a group counts as already seen by that group's last retention pass. Otherwise the group would treat the
+// data as new, and remove it without an operator's approval.
 func TestMovedDataIsSeenByRetention(t *testing.T) {
 	for name, test := range map[string]struct{ source, target, want int64 }{
 		"neither has begun":    {0, 0, 0},
@@ -58,7 +58,8 @@ func TestMovedDataIsSeenByRetention(t *testing.T) {
 	}
 }
 
-// Data that an operator has brought back with an undo is still expired. Retention must keep it after a move too.
+// An operator can undo a retention sweep, but the data that comes back is still expired. Retention must keep that data even after
+// it has moved to another group.
 func TestMovedDataIsKeptAfterAnUndo(t *testing.T) {
 	e := newExchange(t, 1, layouts["two groups"])
 	source, target := e.groups[0], e.groups[1]

@@ -8,8 +8,8 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// A job can have tombstones of any range. If the job moves to another group without them, the tombstones must wait for another
-// job. Otherwise their objects would never be deleted.
+// A job can carry tombstones that belong to any range. If the job moves to another group and its tombstones stay behind, they must
+// wait for another job. Otherwise their objects would never be deleted.
 func TestTombstonesStayWhenTheirJobMoves(t *testing.T) {
 	e := newExchange(t, 1, layouts["two groups"])
 	source := e.groups[0]

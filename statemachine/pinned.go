@@ -55,7 +55,8 @@ func (p Pinned) Marks(spans []*clusterv1.RangeRef) iter.Seq2[*raftlogv1.Saved, e
 	return p.save(spans, (*saving).issued, (*saving).accepted)
 }
 
-// Items yields the group's data in the spans, except for the watermarks, in the order in which it must be restored.
+// Items yields the group's data in the spans, in the order in which it must be restored. It leaves out the transfer watermarks; see
+// Marks.
 func (p Pinned) Items(spans []*clusterv1.RangeRef) iter.Seq2[*raftlogv1.Saved, error] {
 	return p.save(spans, (*saving).shards, (*saving).unindexed, (*saving).deletions, (*saving).queue, (*saving).jobs,
 		(*saving).tombstones, (*saving).transfers, (*saving).replaced)
@@ -131,7 +132,7 @@ func (s *saving) unindexed() error {
 			return err
 		}
 		if !s.in.Has(ofTenants, head.Point()) {
-			continue // rows outside the spans may belong to an incomplete move
+			continue // rows outside the spans may belong to a range that is only partly moved
 		}
 		err = table.Read(head, head.IDs(), func(_ ulid.ULID, encoded []byte) error {
 			block := &metastorev1.BlockMeta{}
@@ -158,7 +159,7 @@ func (s *saving) deletions() error {
 	return err
 }
 
-// savedQueue limits the queued blocks in one backup item.
+// savedQueue limits the number of queued blocks in one backup item.
 const savedQueue = 1000
 
 func (s *saving) waiting(key queue.Key, blocks []string, since []int64) bool {
@@ -204,8 +205,8 @@ func (s *saving) queued(table queue.View, key queue.Key) error {
 	return nil
 }
 
-// jobs saves the sources of jobs as queued blocks. The jobs are not saved, because their workers cannot report to a restored
-// group.
+// jobs saves the source blocks of compaction jobs as queued blocks. The jobs themselves are not saved, because their workers cannot
+// report to a restored group.
 func (s *saving) jobs() error {
 	return jobs.NewView(s.tx).All(func(state *raftlogv1.JobState) error {
 		job := state.GetJob()
@@ -214,8 +215,8 @@ func (s *saving) jobs() error {
 	})
 }
 
-// tombstones saves all tombstones except those that yield to blocks which arrive later. A block that arrives after the backup can
-// cancel such a tombstone, and restoring the tombstone would then delete that block's object.
+// tombstones saves all tombstones except those with the Yields flag. A block that arrives after the backup can cancel such a
+// tombstone, and restoring the tombstone would then delete that block's object.
 func (s *saving) tombstones() error {
 	return tombstones.NewView(s.tx).All(func(t *raftlogv1.Tombstone) bool {
 		keyspace, point := tombstones.Of(t)
@@ -238,7 +239,7 @@ func (s *saving) transfers() error {
 			return err
 		}
 		if stream.Transfers == 0 || !s.in.Has(ofStreams, clusterv1.StreamPoint(stream.Shard)) {
-			continue // a stream outside the spans may belong to an incomplete move
+			continue // a stream outside the spans may belong to a range that is only partly moved
 		}
 		for at, err := range s.outbox.Of(outbox.Position{Stream: stream.Shard}) {
 			if err != nil {

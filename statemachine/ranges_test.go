@@ -20,7 +20,7 @@ func replace(before, after []*clusterv1.Range) *raftlogv1.Command {
 	return command(raftlogv1.Kind_KIND_REPLACE_RANGES, &raftlogv1.ReplaceRanges{OperationId: 5, Before: before, After: after})
 }
 
-// cut returns the ranges that result from splitting r at the given points. The parameter first is the id of the first new range.
+// cut returns the ranges that result from splitting r at the given points. The second argument is the id of the first new range.
 func cut(r *clusterv1.Range, first uint64, at ...uint64) []*clusterv1.Range {
 	var parts []*clusterv1.Range
 	lo := r.GetLo()
@@ -47,7 +47,7 @@ func refOf(r *clusterv1.Range) *clusterv1.RangeRef {
 	return &clusterv1.RangeRef{Keyspace: r.GetKeyspace(), Lo: r.GetLo(), Hi: r.GetHi(), Epoch: r.GetEpoch()}
 }
 
-// asked reads with a range reference, and returns the group's routing error, or nil.
+// asked runs a read that names the given span and epoch. It returns the group's routing error, or nil.
 func (r *replica) asked(ref *clusterv1.RangeRef) *clusterv1.RouteError {
 	r.t.Helper()
 	_, err := r.machine.Lookup(statemachine.ListTenants{Context: r.t.Context(), Ranges: []*clusterv1.RangeRef{ref}})
@@ -282,7 +282,8 @@ func mustID(t *testing.T, block *metastorev1.BlockMeta) ulid.ULID {
 	return id
 }
 
-// askOld reads with a replaced range, and compares the refusal with the one that a scan of all ranges predicts.
+// askOld runs a read that names a range which has been replaced. It compares the refusal with the one that a scan of all ranges
+// predicts.
 func (w *rangeWalk) askOld(old *clusterv1.Range) {
 	w.t.Helper()
 	ref := refOf(old)
@@ -309,7 +310,7 @@ func (w *rangeWalk) askOld(old *clusterv1.Range) {
 	}
 	add := addCommand(w.blocks[i])
 	add.Range.Epoch = old.GetEpoch()
-	// An add names a single point, which is always in one range, so only the epoch can be wrong.
+	// Adding a block involves a single point, which is always in one range, so only the epoch can be wrong.
 	if result := w.apply(add); result.GetRoute().GetReason() != clusterv1.RouteError_REASON_STALE_EPOCH {
 		w.t.Errorf("a command that believes in range %v: %v", old, result)
 	}

@@ -76,8 +76,8 @@ func TestRemoveBlocks(t *testing.T) {
 	r.check()
 }
 
-// A job's source blocks cannot be removed. The job's results would then be deleted, and with them the objects of any live blocks
-// that have the same ids. Blocks that a job has returned can be removed.
+// A job's source blocks cannot be removed. If they were, the objects of the job's results would be deleted, and any live block with
+// the same id as a result would lose its object. Blocks that a job has returned can be removed.
 func TestRemovalsSpareSourcesOfJobs(t *testing.T) {
 	first, second, free := inPartition(10, 1, "acme", 1), inPartition(10, 2, "acme", 1), inPartition(10, 3, "acme", 1)
 	r := filled(t, first, second, free)

@@ -40,7 +40,7 @@ func (r *replica) compactAndDelete(source, result *metastorev1.BlockMeta) {
 	}
 }
 
-// clientAdd returns the command that nodes propose for a client's add in data format 8.
+// clientAdd returns the command that nodes propose for a client's AddBlock call in data format 8.
 func clientAdd(block *metastorev1.BlockMeta) *raftlogv1.Command {
 	c := addCommand(block)
 	if block.TenantName() != "" {
@@ -89,7 +89,8 @@ func rememberedRows(r *replica) (rows int) {
 
 func TestRepeatedAddsOutliveTombstones(t *testing.T) { repeats(t) }
 
-// Replaced blocks are not recorded by decisions of earlier data formats, or for a tenant to which no client has added blocks.
+// Compaction does not record the blocks that it replaces in two cases: if the decision has a data format before 8, or if the blocks
+// belong to a tenant to which no client has added blocks.
 func TestWhatIsNotRemembered(t *testing.T) {
 	for kind, tenant := range map[raftlogv1.Kind]string{packing[0]: "", remembering: "acme"} {
 		t.Run(fmt.Sprint(kind), func(t *testing.T) {
@@ -102,7 +103,8 @@ func TestWhatIsNotRemembered(t *testing.T) {
 	}
 }
 
-// Blocks that a rebuild has forgotten, or that retention has removed, can be added again. Only compacted blocks cannot.
+// A block can be added again after a rebuild has dropped it with FORGET_BLOCKS, or after retention has removed it. Only a compacted
+// block cannot be added again.
 func TestForgottenBlocksComeBack(t *testing.T) {
 	r, m := claimed(t, remembering), newTables()
 	forgotten, source, result := m.fresh("", 0), m.fresh("", 0), m.fresh("acme", 1)
@@ -116,7 +118,7 @@ func TestForgottenBlocksComeBack(t *testing.T) {
 }
 
 // After a restore, the cluster catches up with the bucket: it adds the blocks that were compacted from segments, and then marks
-// those segments as replaced. The segments cannot be added again, whether or not the backup had them.
+// those segments as replaced. The segments cannot be added again, whether or not they were in the backup.
 func TestForgottenReplacedBlocksStayOut(t *testing.T) {
 	r, m := claimed(t, remembering), newTables()
 	indexed, younger := m.fresh("", 0), m.fresh("", 0)
@@ -130,8 +132,8 @@ func TestForgottenReplacedBlocksStayOut(t *testing.T) {
 	want(t, r.status().Blocks, 0)
 }
 
-// A rebuild can add a block before its transfer arrives. If the block was compacted in between, the transfer must not bring it
-// back.
+// A rebuild of the index can add a block before the transfer with that block arrives. If the block is compacted in between, the
+// transfer must not bring it back.
 func TestTransfersLeaveReplacedBlocksOut(t *testing.T) {
 	r := claimed(t, remembering)
 	source, result := inPartition(10, 1, "acme", 1), inPartition(10, 2, "acme", 2)

@@ -29,7 +29,8 @@ type replica struct {
 	// recorded holds all entries that were passed to applyEntry.
 	recorded []*raftlogv1.Entry
 	make     machineMaker
-	// kinds lists the command kinds that compaction decisions use in rotation. If it is empty, they use DECIDE_COMPACTION.
+	// kinds lists the command kinds that the replica's compaction decisions use in turn. If the list is empty, all decisions use
+	// DECIDE_COMPACTION.
 	kinds   []raftlogv1.Kind
 	decided int
 }
@@ -53,7 +54,7 @@ func eachWay(t *testing.T, test func(t *testing.T, kinds []raftlogv1.Kind)) {
 	}
 }
 
-// decision wraps a compaction decision in a command of the replica's next kind.
+// decision wraps a compaction decision in a command. The command gets the next kind from r.kinds.
 func (r *replica) decision(d *raftlogv1.CompactionDecision) *raftlogv1.Command {
 	kind := indexing[0]
 	if len(r.kinds) > 0 {

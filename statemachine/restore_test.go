@@ -69,7 +69,7 @@ func emptyGroup(t *testing.T, id uint64) *replica {
 	return r
 }
 
-// restored restores a backup of the replica into a new group. Some steps are sent twice or too early.
+// restored restores a backup of the replica into a new group. It deliberately sends some restore steps twice or too early.
 func (r *replica) restored() *replica {
 	items, end := r.saved()
 	target := emptyGroup(r.t, r.status().GroupID)

@@ -138,7 +138,8 @@ func TestLateCompletion(t *testing.T) {
 	}
 }
 
-// The results of a segment job become visible at the moment its segments disappear. A compacted segment cannot be added again.
+// When a job that compacts segments completes, its results become visible at the same moment as the segments disappear. A compacted
+// segment cannot be added again.
 func TestCompletionOfSegments(t *testing.T) {
 	a, b := inPartition(10, 1, "", 0), inPartition(10, 2, "", 0)
 	again := inPartition(10, 1, "", 0)

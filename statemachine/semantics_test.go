@@ -64,8 +64,8 @@ const (
 	id3 = "01JGJ6J3X8000000000000000A"
 )
 
-// newBlock returns a block with one dataset of tenant "acme" and service "checkout", at times 1000 to 2000. labels encodes the
-// dataset's label sets as indexes into the block's string table.
+// newBlock returns a block with one dataset of tenant "acme" and service "checkout", at times 1000 to 2000. The variadic argument
+// encodes the dataset's label sets as indexes into the block's string table.
 func newBlock(id string, labels ...int32) *metastorev1.BlockMeta {
 	return &metastorev1.BlockMeta{
 		Id: id, MinTime: 1000, MaxTime: 2000, CreatedBy: 9, Shard: 1,
@@ -295,7 +295,8 @@ func TestReadsByIDAreBounded(t *testing.T) {
 	}
 }
 
-// The size limit of a label response also counts repeated names, and labels that a query requests several times.
+// A response's size limit also counts label names: both a very long name, and every copy of a name that the query requests many
+// times.
 func TestLabelAnswersAreBoundedWhileBuilt(t *testing.T) {
 	r := filled(t, newBlock(id1, 1, 3, 4))
 	long := string(make([]byte, 10_000))

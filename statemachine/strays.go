@@ -13,7 +13,8 @@ import (
 // moves leave strays behind. Workers send their reports to the group that owns a point, so a stray must be handed over to that
 // group.
 
-// stray reports whether a tombstone is a stray. It returns false while the tombstone's point is moving to or from the group.
+// stray reports whether a tombstone is at a point that the group does not own. It returns false while the range with that point is
+// moving to or from the group.
 func stray(t *raftlogv1.Tombstone, owned ranges.Table, under []*raftlogv1.Move) bool {
 	keyspace, point := tombstones.Of(t)
 	return tombstones.MadeAnywhere(t.GetName()) && moves.Settled(under, keyspace, point) &&
@@ -22,7 +23,7 @@ func stray(t *raftlogv1.Tombstone, owned ranges.Table, under []*raftlogv1.Move) 
 
 // ReadStrays returns the tombstones at points that the group does not own, as a []*raftlogv1.Tombstone sorted by name.
 type ReadStrays struct {
-	// After is the name after which the list starts, and Max limits its length.
+	// The list starts after the tombstone name in After, and has at most Max elements.
 	After string
 	Max   int
 }
@@ -41,8 +42,8 @@ func (q ReadStrays) list(v *view) (found []*raftlogv1.Tombstone, err error) {
 	return found, nil
 }
 
-// forgetStrays drops strays that the owning group has imported. If a named tombstone is no longer a stray, it is kept. Both groups
-// then have it, which is safe because deleting an object twice is harmless.
+// forgetStrays drops stray tombstones (see above) once the group that owns their point has imported them. If a tombstone in the
+// command is no longer a stray, it is kept. Both groups then have it, which is safe because deleting an object twice is harmless.
 func forgetStrays(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	request := &raftlogv1.ForgetStrays{}
 	if err := request.UnmarshalVT(command.GetPayload()); err != nil {

@@ -32,8 +32,8 @@ func (r *replica) approve(approval *raftlogv1.RetentionApproval) *raftlogv1.Resu
 	return r.apply(command(raftlogv1.Kind_KIND_APPROVE_RETENTION, approval))
 }
 
-// A sweep is refused if the retention record has changed since the sweep was planned. A sweep that completes a retention pass ends
-// all approvals, unless it has skipped an index shard.
+// A retention sweep is refused if the retention record has changed since the sweep was planned. A sweep that completes a retention
+// pass ends all approvals that operators have given, unless the sweep has skipped an index shard.
 func TestSweepKeepsToItsRecord(t *testing.T) {
 	first, second := inPartition(10, 1, "acme", 1), inPartition(11, 1, "acme", 1)
 	r := filled(t, first, second)
@@ -117,8 +117,8 @@ func TestSweepsRefused(t *testing.T) {
 	}
 }
 
-// An undo withdraws the tombstones of sweeps since a given time, unless another tombstone covers the same objects. Further sweeps
-// then need an approval.
+// Undoing retention withdraws the tombstones that sweeps have created since a given time. A tombstone stays if another tombstone
+// would still delete the same objects. After the undo, further sweeps need an operator's approval.
 func TestUndoRetention(t *testing.T) {
 	const hour = int64(time.Hour)
 	older, old, young := inPartition(10, 1, "acme", 1), inPartition(11, 1, "acme", 1), inPartition(12, 1, "acme", 1)
@@ -174,7 +174,7 @@ func TestUndoRetention(t *testing.T) {
 	if left := lines(stored(t, r), "tombstone"); len(left) != 2 {
 		t.Errorf("left %v", left)
 	}
-	// Tombstones cannot be withdrawn once their extra delay has ended, because their objects may be deleted.
+	// A tombstone cannot be withdrawn once its extra delay (RetentionKept) has ended, because its objects may already be deleted.
 	if got := undo(125*hour, 0); got.GetIndexShards()+got.GetLate() != 1 {
 		t.Errorf("undone %v", got)
 	}
@@ -183,8 +183,8 @@ func TestUndoRetention(t *testing.T) {
 	}
 }
 
-// If a partition has changed, a sweep must keep the later partitions too. Their tombstones would also delete the objects of the
-// changed partition.
+// If a partition has changed since a retention sweep was planned, the sweep must keep that partition and all later ones. The
+// tombstones of the later partitions would also delete the objects of the changed partition.
 func TestSweepSparesWhatFollows(t *testing.T) {
 	r := filled(t, inPartition(10, 1, "acme", 1), inPartition(11, 1, "acme", 1), inPartition(11, 1, "other", 1))
 	epoch := r.apply(claim("a", 1)).GetLeaderEpoch()

@@ -26,8 +26,8 @@ func tenantNames(n int) []string {
 	return names
 }
 
-// manyTenants returns a group in which each tenant has one block, a dataset in a segment of 100 tenants, and an accepted
-// transfer.
+// manyTenants returns a group in which each tenant has three things: a block of its own, an accepted transfer, and a dataset in a
+// segment that 100 tenants share.
 func manyTenants(t testing.TB, names []string) *statemachine.Machine {
 	db := kvtest.Of(t, kvtest.Engine(t, kv.EngineOptions{Durability: kv.NoWAL}), group)
 	machine := statemachine.NewData(db, statemachine.NewCache(64<<20))

@@ -30,8 +30,8 @@ func waitingBlock(serial byte) (ulid.ULID, *metastorev1.BlockMeta) {
 	return id, &metastorev1.BlockMeta{Id: id.String(), Tenant: 1, Shard: 1, StringTable: []string{"", "acme"}}
 }
 
-// withTransfers calls fn on a store that has transfers 1 to 3 from stream 1 to acme, of which the first is finished. The store
-// also has an accepted mark for stream 4.
+// withTransfers calls fn on a store that has transfers 1 to 3 from stream 1 to tenant acme. Transfer 1 is finished. The store also
+// has the record of a transfer that was accepted from stream 4.
 func withTransfers(t *testing.T, fn func(*kv.Tx) error) {
 	t.Helper()
 	db := kvtest.DB(t, 1)
@@ -321,7 +321,7 @@ func TestFullOutbox(t *testing.T) {
 	}
 }
 
-// Reads and deletions terminate however a packed transfer is corrupted. They return an error if they need the corrupt part.
+// No corruption of a packed transfer may make reads or deletions hang. They return an error if they need the corrupt part.
 func TestDamagedPackedTransfers(t *testing.T) {
 	m, db := withPacked(t, 1)
 	applied := uint64(1)
@@ -411,7 +411,8 @@ func TestDamagedPackedTransfers(t *testing.T) {
 	}
 }
 
-// Forget removes indexed blocks from their transfers. A packed transfer must keep its block, even if that has the same id.
+// Forget removes indexed blocks from their transfers. A packed transfer, which holds its block itself, must keep that block even if
+// it has the same id as a removed one.
 func TestForgettingSparesPackedTransfers(t *testing.T) {
 	_, db := withPacked(t, 1)
 	id := ulid.ULID{0, 1, 2}

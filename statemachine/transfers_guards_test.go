@@ -219,7 +219,8 @@ func testWatermarksOfSpans(t *testing.T, kinds []raftlogv1.Kind) {
 	r.check()
 }
 
-// A deletion removes only the old enough blocks from waiting transfers. The transfers are still sent, so the chain has no gaps.
+// A tenant's deletion removes from waiting transfers only the blocks that were created up to its cutoff time. The transfers are
+// still sent, so that the chain of transfers has no gaps.
 func TestDeletionOfWaitingBlocks(t *testing.T) { eachWay(t, testDeletionOfWaitingBlocks) }
 
 func testDeletionOfWaitingBlocks(t *testing.T, kinds []raftlogv1.Kind) {
@@ -275,9 +276,10 @@ func testRepeatedDeletionSparesYoungerTransfers(t *testing.T, kinds []raftlogv1.
 	a.check()
 }
 
-// The stream learns of a deletion before the tenant's group does. Accepting the transfer then deletes the tenant's older blocks.
-// The transfer's own blocks hold newer data, although their ids carry the time of their first source. These blocks must survive
-// when the deletion reaches the tenant's group late or repeatedly, even after they were compacted.
+// In this test the stream learns of a tenant's deletion before the tenant's group does. When the group accepts the stream's next
+// transfer, it deletes the tenant's older blocks. The transfer's own blocks hold newer data, although their ids carry the time of
+// their first source. These blocks must survive when the deletion reaches the tenant's group late or repeatedly, even after they
+// were compacted.
 func TestDelayedDeletionSparesYoungerTransfers(t *testing.T) {
 	const until = 20*partitionMillis + 5
 	b := claimed(t)
@@ -293,7 +295,7 @@ func TestDelayedDeletionSparesYoungerTransfers(t *testing.T) {
 	aware.DeletedUntil = until
 	want(t, b.accept(aware), "[2]")
 	want(t, found(t, b, "acme"), []string{younger.Id, others.Blocks[0].Id})
-	want(t, b.accept(transferOf(3, late)), "[3]") // this transfer was made without knowing of the deletion
+	want(t, b.accept(transferOf(3, late)), "[3]") // the job that made this transfer did not know of the deletion
 	wantStatus(t, b.apply(addCommand(inPartition(19, 5, "acme", 1))), raftlogv1.Result_STATUS_ALREADY)
 	b.deleteTenant("acme", until-1) // another deletion with an earlier cutoff
 	b.deleteTenant("acme", until)
@@ -308,8 +310,8 @@ func TestDelayedDeletionSparesYoungerTransfers(t *testing.T) {
 	b.check()
 }
 
-// A transfer may first have to apply a deletion of many index shards. That work is spread over several short commands, and only
-// the last one accepts the transfer.
+// Before a group accepts a transfer, it may have to apply a tenant's deletion to many index shards. That work is spread over
+// several short commands, and only the last one accepts the transfer.
 func TestDelayedDeletionInParts(t *testing.T) {
 	slowtest.Skip(t)
 	const until = 5000 * partitionMillis

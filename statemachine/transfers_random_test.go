@@ -23,7 +23,7 @@ const (
 	streams = clusterv1.Keyspace_KEYSPACE_STREAM
 )
 
-// span is a range in a layout. A hi of 0 means the end of the keyspace.
+// span is a range in one of the test's layouts. If hi is 0, it means the end of the keyspace.
 type span struct {
 	keyspace clusterv1.Keyspace
 	lo, hi   uint64
@@ -49,8 +49,8 @@ type running struct {
 	completion *raftlogv1.JobCompletion
 	sources    []*metastorev1.BlockMeta
 	stream     uint32
-	// The field begun is the event number at which the job started. The fields oldest and newest are the times of its first and
-	// last source.
+	// begun is the number of the test event at which the job started. The fields oldest and newest are the times of the job's first
+	// and last source.
 	begun          int
 	oldest, newest uint64
 }
@@ -82,13 +82,13 @@ type exchange struct {
 	serial   int
 	events   int
 
-	// The map alive holds the blocks that queries must see. The map issued counts the transfers of each stream and tenant. The
-	// field deleted holds the cutoff time and the event number of the deletions that the streams have applied.
+	// e.alive holds the blocks that queries must see. e.issued counts the transfers of each stream and tenant. e.deleted holds the
+	// cutoff time and the event number of each deletion that the streams have applied.
 	alive   map[string]made
 	issued  map[string]int
 	deleted map[string][2]uint64
-	// The map dying holds deleted blocks that queries may still see. The field deletions holds all deletions, which any group may
-	// receive again at any time. The field pending holds the deletions that the streams have not applied yet.
+	// e.dying holds deleted blocks that queries may still see. e.deletions holds all deletions, which any group may receive again
+	// at any time. e.pending holds the deletions that the streams have not applied yet.
 	dying     map[string]bool
 	deletions []deleted
 	pending   map[string]uint64
@@ -179,7 +179,8 @@ func (e *exchange) start(stream uint32) {
 	e.jobs = append(e.jobs, running{e.home(stream).startJob(sources), sources, stream, e.events, createdAt(sources[0]), createdAt(sources[len(sources)-1])})
 }
 
-// finish completes a job with blocks of some tenants. Blocks of tenants that were deleted in the meantime must stay invisible.
+// finish completes a job, whose results are blocks for some of the tenants. Blocks of tenants that were deleted while the job ran
+// must stay invisible.
 func (e *exchange) finish() {
 	if len(e.jobs) == 0 {
 		return
@@ -260,7 +261,8 @@ func (e *exchange) send() {
 	}
 }
 
-// acceptKind switches the tenants' groups to data format 9 after some time, if the streams' groups switch too.
+// acceptKind returns the kind of command with which transfers are accepted. If the streams' groups switch to data format 9, it
+// makes the tenants' groups switch too after some time.
 func (e *exchange) acceptKind() raftlogv1.Kind {
 	if slices.Contains(e.groups[0].kinds, bundling[0]) && e.events > 100 {
 		return raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS
@@ -350,8 +352,8 @@ func (e *exchange) forget() {
 	e.clock++
 }
 
-// remind applies a deletion to a random range, possibly as a repeat. If that is a stream range, all stream ranges get the deletion
-// at once, and from then on the deletion affects jobs.
+// remind applies a tenant's deletion to a random range, which may have applied it before. If the chosen range is in the stream
+// keyspace, all stream ranges get the deletion at once, and from then on the deletion affects jobs.
 func (e *exchange) remind(d deleted) {
 	r := e.groups[e.random.IntN(len(e.groups))]
 	rows := r.status().Ranges
@@ -431,7 +433,8 @@ func (e *exchange) step() {
 // watermark holds the transfer numbers that the stream and the tenant's group report.
 type watermark struct{ issued, finished, accepted uint64 }
 
-// look merges the responses of all groups by their watermarks, and checks against the model that each block is seen exactly once.
+// look queries all groups, and merges the responses with the help of their transfer watermarks. It then checks against the model
+// that each block is seen exactly once.
 func (e *exchange) look() {
 	e.t.Helper()
 	marks, seen := map[string]watermark{}, map[string]string{}

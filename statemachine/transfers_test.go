@@ -80,7 +80,7 @@ func (r *replica) tenants() []string {
 	return r.lookup(statemachine.ListTenants{Context: r.t.Context(), Ranges: wholeSpans()}).([]string)
 }
 
-// times returns the time range of a tenant's data. It queries the tenant both alone and together with others.
+// times returns the time range of a tenant's data. It asks twice: for this tenant alone, and in a query of several tenants.
 func (r *replica) times(tenant string) string {
 	r.t.Helper()
 	one := r.lookup(statemachine.TenantStats{Context: r.t.Context(), Ranges: wholeSpans(), Tenant: tenant}).(*nodev1.TenantStatsResponse).GetStats()

@@ -41,7 +41,8 @@ type layoutPair struct {
 
 var layoutTenants = []string{"acme", "a", "b"}
 
-// apply applies a format-8 command to both groups. After the switch, the second group gets the command's format-9 kind.
+// apply applies a command of data format 8 to both groups. Once the second group has switched to format 9, that group gets the
+// format-9 equivalent of the command.
 func (p *layoutPair) apply(c *raftlogv1.Command) *raftlogv1.Result {
 	p.t.Helper()
 	newer := proto.CloneOf(c)
@@ -78,7 +79,8 @@ func (p *layoutPair) pair() (tenant string, shard uint32) {
 	return layoutTenants[p.random.IntN(len(layoutTenants))], uint32(p.random.IntN(2))
 }
 
-// block makes a block of a tenant. Some are late, some too large to stay unindexed, and some repeat an earlier block.
+// block makes a block of a tenant. Some of these blocks are late, some are too large to stay unindexed, and some repeat an earlier
+// block.
 func (p *layoutPair) block(tenant string, shard, level uint32) *metastorev1.BlockMeta {
 	if level == 1 && p.random.IntN(6) == 0 {
 		earlier := p.some(tenant, shard)
@@ -352,7 +354,7 @@ func (p *layoutPair) visible(r *replica, requests []request) (lines []string) {
 		}
 		for _, encoded := range r.lookup(get).([][]byte) {
 			block, err := metastorev1.DecodeBlock(encoded)
-			add(text(block), err) // only the index renumbers a block's strings
+			add(text(block), err) // compare as text, because only indexed blocks get their strings renumbered
 		}
 	}
 	r.lookup(statemachine.Inspect{Fn: func(v statemachine.View) error {
@@ -403,7 +405,7 @@ func (p *layoutPair) compare() {
 	if diff != "" {
 		p.t.Fatalf("after entry %d (-format 8 +format 9): %s", p.new.applied, diff)
 	}
-	// The bounds of an index shard only widen, so the old layout may report wider ones.
+	// The time bounds of an index shard never shrink, so the group in data format 8 may report wider bounds.
 	for _, tenant := range layoutTenants {
 		q := statemachine.TenantStats{Context: p.t.Context(), Ranges: wholeSpans(), Tenant: tenant}
 		got := p.new.lookup(q).(*nodev1.TenantStatsResponse).GetStats()

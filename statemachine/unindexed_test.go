@@ -97,8 +97,8 @@ func TestFullHeadsAreIndexedInSteps(t *testing.T) {
 	want(t, fmt.Sprint(r.unindexed(), r.status().Blocks), fmt.Sprint(0, shards*(heads.MaxBlocks+1)))
 }
 
-// A partition's tombstone deletes the objects of that partition and of all earlier ones. So if a sweep was planned without seeing
-// an unindexed block in those partitions, it must remove nothing of that tenant and shard.
+// A partition's tombstone deletes the objects of that partition and of all earlier ones. So if one of those partitions has an
+// unindexed block that the planner of a retention sweep did not see, the sweep must remove nothing of that tenant and shard.
 func TestSweepSparesUnindexedBlocks(t *testing.T) {
 	for name, created := range map[string]uint64{"earlier partition": partitionMillis, "same partition": 3*partitionMillis - 1} {
 		t.Run(name, func(t *testing.T) {
@@ -125,8 +125,8 @@ func TestSweepSparesUnindexedBlocks(t *testing.T) {
 	want(t, r.acmeBlocks(), 1) // the new block is dropped, because the partition's tombstone covers it
 }
 
-// When a head row is converted to format 9, its Floor must be at least the id of every block that the group already knows.
-// Otherwise a block that is sent again would look like a new block.
+// When a head row is converted to data format 9, its Floor field must become an upper bound on the ids of all blocks that the group
+// already knows. Otherwise a block that is sent again would look like a new block.
 func TestFloorCoversOlderRows(t *testing.T) {
 	block := tenantBlock(1, 1, 2*partitionMillis+5)
 	removal := func(kind raftlogv1.Kind) *raftlogv1.Command {

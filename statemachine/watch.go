@@ -77,7 +77,7 @@ func (w *Watch) note(tx *kv.Tx, change kv.Change) {
 type RangeState struct {
 	tx   *kv.Tx
 	rows moves.Rows
-	// changed holds the sorted names of the rows that have changed since the previous state.
+	// changed holds the sorted names of the rows that have changed since the previous call of Watch.Next.
 	changed []string
 	// last is the name that was passed to SentUpTo, or nil.
 	last []byte
@@ -102,8 +102,8 @@ func (w *Watch) Next() (*RangeState, error) {
 // Close releases the state.
 func (s *RangeState) Close() error { return s.tx.Rollback() }
 
-// SentUpTo tells the state the name of the last row that was sent, and drops the changes of all later rows. Those rows were not
-// sent yet, so the method Whole will read their current values.
+// SentUpTo records the name of the last row that was sent to the target group, and drops the recorded changes of all later rows.
+// Those rows were not sent yet, so RangeState.Whole will read their current values.
 func (s *RangeState) SentUpTo(last []byte) {
 	behind, _ := slices.BinarySearch(s.changed, string(last)+"\x00")
 	s.changed, s.last = s.changed[:behind], last
@@ -116,13 +116,13 @@ func (s *RangeState) Changes() int { return len(s.changed) }
 // hold ten times as many small rows as large ones, and applying it would block the target group that much longer.
 const rowCost = 256
 
-// digestCost is the fixed cost in bytes of a row that is only checksummed.
+// digestCost takes the place of rowCost for a row that is only checksummed and not sent.
 const digestCost = 64
 
 func costOf(name, value []byte) int { return len(name) + len(value) + rowCost }
 
-// Whole returns the rows that sort after the given row name, up to about the given size in bytes. It also returns the span of
-// names that these rows cover completely. The span's end is empty if no rows are left.
+// Whole returns the rows that sort after the given row name, up to about the given size in bytes. It also returns a span of row
+// names in which there are no other rows than the returned ones. The span's end is empty if no rows are left.
 func (s *RangeState) Whole(after []byte, size int) ([]*raftlogv1.MovedRow, *raftlogv1.MovedSpan, error) {
 	span := &raftlogv1.MovedSpan{After: after}
 	var rows []*raftlogv1.MovedRow

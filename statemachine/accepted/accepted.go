@@ -1,12 +1,13 @@
 // Package accepted stores the last accepted transfer for each tenant and stream. The rows are keyed by the tenant's point in the
 // hash space, so they move with the tenant's blocks. They are never deleted, because a transfer can be repeated at any time.
 //
-// A row takes 17 bytes on disk, so 64 streams with 10,000 tenants each take 11 MB. A per-stream lower bound on acknowledged
-// numbers would save that space, but it would have to follow every split of a tenant range, and every query would have to check it.
+// A row takes 17 bytes on disk, so 64 streams with 10,000 tenants each take 11 MB. That space could be saved by storing one lower
+// bound on the acknowledged transfer numbers per stream. But such a bound would have to follow every split of a tenant range, and
+// every query would have to check it.
 //
 //	"accepted"  point (8) shard (4) tenant → incarnation (8), number (8), and, if any, deleted until (8)
 //
-// From data format 9 on, the mark is followed by a list of unindexed blocks.
+// From data format 9 on, this value (the "mark") is followed by a list of the tenant's unindexed blocks from that stream.
 //
 // This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
 package accepted
@@ -31,7 +32,8 @@ var (
 
 // Mark identifies the last accepted transfer from a stream to a tenant. The zero mark sorts first.
 type Mark struct {
-	// Incarnation is the stream's incarnation. Transfer numbers start over in each incarnation.
+	// Incarnation starts at 1, and grows when the stream is restored from a backup. Transfer numbers start over in each
+	// incarnation.
 	Incarnation uint64
 	Number      uint64
 	// DeletedUntil is the cutoff time, in Unix milliseconds, of the latest tenant deletion that was applied to the blocks from
@@ -111,12 +113,12 @@ func Put(tx *kv.Tx, stream uint32, tenant string, mark Mark) error {
 	return rows.Put(key(stream, tenant), append(b, rest...))
 }
 
-// Of lists the marks of a tenant. It includes only the marks whose points are in the given spans.
+// Of lists the marks of a tenant, one for each stream. It skips marks whose points in the hash space are outside the given spans.
 func Of(tx *kv.Tx, spans []*clusterv1.RangeRef, tenant string) iter.Seq2[Stream, error] {
 	return At(tx, points.Of(spans), tenant)
 }
 
-// At is like Of, but takes a point set, which a caller can reuse for many tenants.
+// At is like Of, but takes the spans as a points.Set. A caller can build that set once and reuse it for many tenants.
 func At(tx *kv.Tx, in points.Set, tenant string) iter.Seq2[Stream, error] {
 	return func(yield func(Stream, error) bool) {
 		rows := tx.Bucket(rowsName)

@@ -92,7 +92,8 @@ func (k Known) Until(keyspace clusterv1.Keyspace, tenant string) (uint64, bool) 
 	return until, deleted
 }
 
-// Hidden returns the same map as the package-level function Hidden does for all tenants.
+// Hidden returns, for each deleted tenant, the time in Unix milliseconds up to which its datasets in segments are hidden. It is the
+// in-memory form of the package-level function Hidden.
 func (k Known) Hidden() map[string]uint64 { return k[clusterv1.Keyspace_KEYSPACE_STREAM] }
 
 // Hidden returns, for each deleted tenant, the time in Unix milliseconds up to which its datasets in segments are hidden. If
@@ -153,8 +154,8 @@ func Summary(tx *kv.Tx, keyspace clusterv1.Keyspace) (last int64, digest []byte,
 // Name returns the name of the table's bucket. Its keys start with the keyspace.
 func Name() []byte { return rowsName }
 
-// Install stores a deletion row that was copied from another group, unless this group has a later deletion of the tenant. The
-// parameter at is the log time at which the deletion counts as applied.
+// Install stores a deletion row that was copied from another group, unless this group has a later deletion of the tenant. The last
+// argument is stored as the log time at which this group applied the deletion.
 func Install(tx *kv.Tx, key, value []byte, at int64) error {
 	deletion := &raftlogv1.Deletion{}
 	if err := deletion.UnmarshalVT(value); err != nil || len(key) < 2 {

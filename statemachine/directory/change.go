@@ -15,7 +15,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// These limits keep the map small, because it is sent to every router.
+// These limits keep the range map small, because the map is sent to every router.
 const (
 	maxNodes = 1_000 // not counting REMOVED nodes
 	// maxNodeRecords includes REMOVED nodes, whose records are kept so that they cannot rejoin.
@@ -24,7 +24,7 @@ const (
 	maxRanges      = 10_000
 	// maxEnded is the number of ended operations that are kept.
 	maxEnded = 256
-	// maxChange limits an encoded change, and maxText each text in it, in bytes.
+	// maxChange limits the size of an encoded change, and maxText limits the size of each string in a change. Both are in bytes.
 	maxChange = 64 << 10
 	maxText   = 1 << 10
 )
@@ -177,7 +177,8 @@ func (c *change) decide() (step, error) {
 	return badChange("the directory change is empty, or unknown to this release")
 }
 
-// of calls the function decide if the data format that the feature needs is active. Otherwise it refuses the change.
+// The method of checks that the data format of a feature is active. If so, it calls the given function. Otherwise it refuses the
+// change.
 func (c *change) of(feature clusterv1.Feature, decide func() (step, error)) (step, error) {
 	if !c.cluster.Supports(feature) {
 		return refuse("the change needs data format %d, but the cluster uses %d: once all nodes run this release, run skerry upgrade finalize",
@@ -228,7 +229,8 @@ func allocate(counter *uint64) uint64 {
 	return id
 }
 
-// minRepairAfter is long enough that a restarting node is not mistaken for a dead one.
+// minRepairAfter is the shortest allowed delay before a repair. It is long enough that a restarting node is not mistaken for a dead
+// one.
 const minRepairAfter = int64(10 * time.Second)
 
 // changeSettings replaces the settings as a whole. The checks in this function must never change. Settings that were added later,
@@ -256,8 +258,8 @@ func (c *change) changeSettings(settings, before *clusterv1.Settings) (step, err
 // activateFormat raises the data format if all nodes support it. It checks only the nodes' records and never the running build,
 // because replicas of different releases must reach the same result.
 //
-// Data format 1 had no record that a cluster has taken over the bucket. If the parameter takenOver is true, such a record is added
-// when the cluster leaves format 1.
+// Data format 1 did not record whether the cluster has taken ownership of the objects in the bucket. If the parameter takenOver is
+// true, that ownership is recorded when the cluster leaves format 1.
 func (c *change) activateFormat(format uint32, takenOver bool) (step, error) {
 	if format == 0 {
 		return badChange("the change names no data format")

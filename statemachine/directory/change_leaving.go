@@ -17,8 +17,8 @@ func groupStateName(group *clusterv1.Group) string {
 	return strings.ToLower(strings.TrimPrefix(group.GetState().String(), "GROUP_STATE_"))
 }
 
-// leaveGroup marks a group as LEAVING, so that the controller moves its ranges to other groups. If p.Stays is set, it cancels the
-// group's leaving instead.
+// leaveGroup marks a group as LEAVING, so that the controller moves its ranges to other groups. If p.Stays is set, leaveGroup
+// instead cancels an earlier request to leave.
 func (c *change) leaveGroup(p *raftlogv1.LeaveGroup) (step, error) {
 	groups, err := c.w.Groups()
 	if err != nil {

@@ -17,8 +17,8 @@ const (
 	failed  = clusterv1.Operation_STATE_FAILED
 )
 
-// startMove starts to move a range to another group. The range gets a new id whether the move succeeds or is given up. So a move
-// step that reaches a group late names a range that no longer exists, and does nothing.
+// startMove starts to move a range to another group. The range gets a new id whether the move succeeds or is given up. So if a step
+// of the move reaches a group late, the step names a range id that no longer exists, and has no effect.
 func (c *change) startMove(p *raftlogv1.StartMove) (step, error) {
 	if s, repeat, err := c.started(); repeat || err != nil {
 		return s, err
@@ -52,8 +52,9 @@ func (c *change) startMove(p *raftlogv1.StartMove) (step, error) {
 	}}, nil
 }
 
-// decideMove replaces the range with its successor in the target group, or in the source group if the move is given up. The
-// successor stays marked with the operation until EndMove, because the groups may still have rows to remove.
+// decideMove records the outcome of a move. It replaces the range with a new range in the target group, or in the source group if
+// the move is given up. The new range stays marked with the operation's id until EndMove, because the groups may still have rows to
+// remove.
 //
 // decideMove works even if the move is paused. Once the copy is complete, clients of the range are blocked, and finishing the move
 // is the fastest way to unblock them.
@@ -91,7 +92,7 @@ func (c *change) decideMove(p *raftlogv1.DecideMove) (step, error) {
 	}}, nil
 }
 
-// endMove ends a decided move, which frees its range for other operations.
+// endMove ends a move after decideMove has recorded its outcome. The range is then free for other operations.
 func (c *change) endMove(p *raftlogv1.EndMove) (step, error) {
 	op, refusal, err := c.move(p.GetOperationId())
 	if op == nil {
@@ -124,7 +125,7 @@ func (c *change) endMove(p *raftlogv1.EndMove) (step, error) {
 	}}, nil
 }
 
-// pauseMove pauses or resumes a move that is not decided yet.
+// pauseMove pauses or resumes a move whose outcome has not been recorded yet.
 func (c *change) pauseMove(p *raftlogv1.PauseMove) (step, error) {
 	op, refusal, err := c.move(p.GetOperationId())
 	switch {
@@ -167,7 +168,8 @@ func decided(op *clusterv1.Operation) string {
 	return fmt.Sprintf("the range stays in group %d; start another move instead", op.GetGroupId())
 }
 
-// inPlace returns the range that has replaced the original range of a decided move.
+// inPlace returns the new range that a move has left in place of the original one. It is in the target group if the move succeeded,
+// and in the source group if the move was given up.
 func inPlace(op *clusterv1.Operation) []*clusterv1.Range {
 	if op.GetState() == moved {
 		return op.GetAfter()

@@ -13,12 +13,12 @@ import (
 // maxNodeID has room for a UUID, and for the longer names that tests use.
 const maxNodeID = 64
 
-// admitNode is like registerNode, but the node may take the address of a stopped node. The proposer has checked which node
-// responds at the address, and passes the stopped node's id and start count in the parameter over. The stopped node's addresses
-// are cleared until it starts again.
+// admitNode is like registerNode, but the node may take the address of a stopped node. The proposer has checked which node responds
+// at the address, and passes the stopped node's id and start count in the last argument. The stopped node's addresses are cleared
+// until it starts again.
 //
-// A node cannot take another node's address if its current start count is already registered. This keeps two running processes
-// from taking an address from each other again and again.
+// A node can take another node's address only on the first registration after each start, that is, with a new start count. This
+// keeps two running processes from taking an address from each other again and again.
 func (c *change) admitNode(came *clusterv1.Node, over []*raftlogv1.NodeStart) (step, error) {
 	known, err := c.w.Node(came.GetNodeId())
 	if err != nil {
@@ -100,8 +100,9 @@ func (c *change) enterNode(came *clusterv1.Node, over []*raftlogv1.NodeStart) (s
 	}}, nil
 }
 
-// restarted refuses a registration that cannot come from a restart of the known node. A lower start count means an older process
-// or an old copy of the disk. An equal count from another address means a copied disk, unless the node's addresses were cleared.
+// restarted refuses a registration that cannot come from a restart of the known node. If the start count is lower than the
+// registered one, the sender is an older process or runs on an old copy of the disk. If the count is equal but the address differs,
+// the disk was copied, unless the node's registered addresses were cleared.
 func restarted(known, came *clusterv1.Node) *raftlogv1.Result {
 	id := known.GetNodeId()
 	switch {

@@ -103,8 +103,8 @@ func (c *change) freeRange(id, epoch uint64) (*clusterv1.Range, *raftlogv1.Resul
 	return row, nil, nil
 }
 
-// start returns the step that starts a split or a merge. The parameter rows holds the old ranges. The new ranges cover the same
-// points, and are divided at the points listed in the parameter cuts.
+// start returns the step that starts a split or a merge of the given ranges. The new ranges cover the same part of the hash space
+// as the old ones. The variadic argument lists the boundaries between the new ranges.
 func (c *change) start(kind clusterv1.Operation_Kind, rows []*clusterv1.Range, cuts ...uint64) (step, error) {
 	return step{apply: func() error {
 		op, err := c.begin(kind, rows)
@@ -184,7 +184,8 @@ func (c *change) finishOperation(p *raftlogv1.FinishOperation) (step, error) {
 	}}, nil
 }
 
-// settle replaces the operation's ranges if it succeeded, and removes its mark from them if it failed.
+// settle updates the ranges when an operation ends. If the operation succeeded, the new ranges replace the old ones. If it failed,
+// the operation's id is cleared from the old ranges.
 func (c *change) settle(op *clusterv1.Operation) error {
 	for _, before := range op.GetBefore() {
 		row, err := c.w.Range(before.GetRangeId())

@@ -11,7 +11,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// recordBackup records a successful backup, or the error of a backup that failed after the last successful one.
+// recordBackup records the outcome of a backup. A failed backup only adds its error to the record of the last successful backup.
 func (c *change) recordBackup(p *clusterv1.BackupRecord) (step, error) {
 	if (p.GetId() == "") == (p.GetError() == "") {
 		return badChange("a backup record must have either an id or an error")
@@ -77,9 +77,9 @@ func (c *change) advanceRestoration(p *clusterv1.Restoration) (step, error) {
 	}}, nil
 }
 
-// changesRanges reports whether the change affects ranges, and so must wait until a restore has ended. There are two reasons to
-// wait. Groups get their ranges only when the backup is fully loaded. And a group that received a range would compact blocks that
-// the rebuild still has to recognise.
+// changesRanges reports whether the change affects ranges. Such a change must wait until a restore has ended, for two reasons.
+// First, groups get their ranges only when the backup is fully loaded. Second, a group that received a range would compact its
+// blocks, but the rebuild of the index still has to recognise those blocks.
 func (c *change) changesRanges() bool {
 	return c.GetStartSplit() != nil || c.GetStartMerge() != nil || c.GetStartMove() != nil || c.GetLeaveGroup() != nil || c.GetBeginRebalance() != nil
 }
@@ -133,7 +133,7 @@ func distinct[T cmp.Ordered](all []T, most int) bool {
 	return len(all) > 0 && len(all) <= most && len(slices.Compact(slices.Sorted(slices.Values(all)))) == len(all)
 }
 
-// within applies a step as part of another change. It ignores a step that is a refusal or a repeat.
+// within applies a step as part of another change. It does nothing if the step is a refusal, or if the step was already applied.
 func within(s step, err error) error {
 	if err != nil || s.apply == nil {
 		return err
@@ -141,7 +141,8 @@ func within(s step, err error) error {
 	return s.apply()
 }
 
-// succeed gives the ranges of a lost group to a new group. The ranges keep their ids, because unfinished moves refer to them.
+// succeed replaces a group that has lost its majority: it creates a new group, and gives it the old group's ranges. The ranges keep
+// their ids, because unfinished moves refer to those ids.
 func (c *change) succeed(old, id uint64, nodes []string) error {
 	if err := c.giveUpOperations(old); err != nil {
 		return err

@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// numbered returns a segment with a few strings of its own.
+// numbered returns a segment in which a few strings are unique to that segment.
 func numbered(n int) *metastorev1.BlockMeta {
 	block := segment()
 	block.Id = fmt.Sprintf("01JGJFGR48%016d", n)
@@ -20,7 +20,8 @@ func numbered(n int) *metastorev1.BlockMeta {
 	return block
 }
 
-// BenchmarkAdd measures adds to one hot shard, one per transaction, for different numbers of blocks and strings in the shard.
+// BenchmarkAdd measures adding blocks to one busy shard, one block per transaction. It varies how many blocks and strings the shard
+// already holds.
 func BenchmarkAdd(b *testing.B) {
 	for _, size := range []struct{ blocks, strings int }{{0, 0}, {10_000, 50}, {10_000, 10_000}} {
 		b.Run(fmt.Sprintf("blocks=%d/strings=%d", size.blocks, size.strings), func(b *testing.B) {
@@ -48,8 +49,8 @@ func BenchmarkAdd(b *testing.B) {
 	}
 }
 
-// Creating and dropping a shard must leave the same rows in one transaction as in two, because replicas batch Raft entries
-// differently.
+// Creating a shard and then dropping it must leave the same rows whether it happens in one transaction or in two, because replicas
+// batch Raft entries differently.
 func TestShardsOfOneTransaction(t *testing.T) {
 	block := segment()
 	id, err := metastorev1.ParseID(block.Id)

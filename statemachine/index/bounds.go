@@ -39,7 +39,8 @@ func (r Reader) EachTenantBounds(ctx context.Context, spans []*clusterv1.RangeRe
 type boundsReader struct {
 	Reader
 	in points.Set
-	// shared caches the segment shards that were read, and asked is the set of requested tenants. Only EachTenantBounds sets them.
+	// The field shared caches the segment shards that were read. The field asked is the set of requested tenants. Only
+	// EachTenantBounds sets these two fields.
 	shared map[ShardKey]*segmentBounds
 	asked  map[string]struct{}
 }
@@ -118,7 +119,7 @@ func (row timelineRow) end() int64 {
 	return int64(uint64(row.start) + length)
 }
 
-// exact reads the bounds of an owner's data in a shard.
+// exact reads the exact time bounds of one tenant's data in the shard that a timeline row refers to.
 func (r *boundsReader) exact(row timelineRow, owner string) (Bounds, error) {
 	if known := r.shared[row.shard]; known != nil {
 		bounds, err := known.of(owner)
@@ -145,7 +146,8 @@ func (r *boundsReader) exact(row timelineRow, owner string) (Bounds, error) {
 	return bounds, shard.wrap(err)
 }
 
-// segments reads a segment shard's unsettled blocks, and collects the bounds of owner and of the other requested tenants.
+// segments reads a segment shard's newest ("unsettled") blocks. From these it collects the time bounds of the given tenant and of
+// all other requested tenants.
 func (r *boundsReader) segments(s *shardView, owner string) (*segmentBounds, error) {
 	found := &segmentBounds{s, map[string]Bounds{}}
 	if s.record.Settled == s.record.Next {

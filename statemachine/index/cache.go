@@ -9,7 +9,8 @@ import (
 // Cache keeps the dictionaries of index shards in memory for all groups of a node, so that adds and queries need not read them
 // again. It is an LRU cache with a limit in bytes, and is safe for concurrent use.
 //
-// State that only writers need may use a quarter of the limit, because a shard is written for hours but read for weeks.
+// The cache also holds state that is needed only for writing. That state is limited to a quarter of the cache, because a shard is
+// written for hours but read for weeks.
 //
 // A dictionary is identified by its shard and its generation (Record.Born). Each reader or writer extends the dictionary to match
 // the shard record in its own transaction. So a cached dictionary is never used by mistake after the shard was renumbered or
@@ -40,8 +41,8 @@ type cachedShard struct {
 	key        cacheKey
 	dictionary *dictionary
 	bytes      int
-	// The field writing is the writer's state for this shard, or nil. writerBytes is its size, including the writer's part of the
-	// dictionary. The field left is the shard's element in the list Cache.writers. Readers do not use these fields.
+	// The field writing is the writer's state for this shard, or nil. writerBytes is the size of that state, including the writer's
+	// part of the dictionary. The field left is the shard's element in the list Cache.writers. Readers do not use these fields.
 	writing     *writing
 	writerBytes int
 	left        *list.Element
@@ -67,8 +68,8 @@ func (c *Cache) Bytes() int {
 	return c.bytes + c.writerBytes
 }
 
-// StreamLoads returns how often a writer had to load a segment shard from the store after a cache miss. One load takes as long
-// as tens of adds, so steady growth means that the cache is too small.
+// StreamLoads returns how often a writer had to load a segment shard from the store after a cache miss. One load takes as long as
+// adding tens of blocks, so a steadily growing count means that the cache is too small.
 func (c *Cache) StreamLoads() uint64 { return c.streamLoads.Load() }
 
 // GroupCache is one group's part of a Cache.
@@ -113,8 +114,8 @@ func (g *GroupCache) grown(shard string, d *dictionary) {
 	}
 }
 
-// take removes the writer's cached state for an existing shard, and returns it with the matching dictionary. The state is
-// still current, because only the writer changes the store.
+// take removes the writer's state for an existing shard from the cache, and returns that state with the matching dictionary. The
+// state cannot be stale, because only the writer changes the store.
 func (g *GroupCache) take(shard string) (*dictionary, *writing) {
 	c := g.cache
 	c.mu.Lock()

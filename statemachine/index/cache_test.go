@@ -17,7 +17,7 @@ import (
 )
 
 // These tests cover each way in which the cache could disagree with the state that a reader or the writer sees. Block n has labels
-// derived from n, so using cached data of the wrong state gives wrong or missing labels.
+// derived from n. So if the index uses cached data that belongs to another state, the tests see wrong or missing labels.
 
 func labelled(n int) *metastorev1.BlockMeta {
 	block := numbered(n)
@@ -113,8 +113,8 @@ func TestReadersOfOlderStates(t *testing.T) {
 	see(t, s, view(t, s), 12)
 }
 
-// The frontier, where a search starts, is cached too. Each reader must still see only the removals, postings nodes and blocks of
-// its own snapshot.
+// The cache also holds each shard's frontier, which is the starting point of a search. Each reader must still see only the
+// removals, postings nodes and blocks of its own snapshot.
 func TestFrontiersOfOlderStates(t *testing.T) {
 	numbers := func(from, to int) (all []int) {
 		for n := from; n < to; n++ {
@@ -333,7 +333,8 @@ func TestReadersBesideTheWriter(t *testing.T) {
 	readers.Wait()
 }
 
-// A stream's label sets take about 45 bytes each in the cache. As long as they fit, no add reloads them.
+// Each label set of a stream takes about 45 bytes in the cache. As long as the label sets fit in the cache, adding a block does not
+// reload them from the store.
 func TestLabelSetsOfStreamsStayInMemory(t *testing.T) {
 	slowtest.Skip(t)
 	const segments, sets = 100, 400

@@ -126,7 +126,7 @@ func (c *checker) postings(s *shardView, h head, number uint32) {
 	for _, number := range series {
 		wanted.add(number)
 	}
-	whole := Bounds{Min: h.Max, Max: h.Min} // reversed on purpose: it overlaps only bounds that contain the block's whole time range
+	whole := Bounds{Min: h.Max, Max: h.Min} // reversed on purpose, to overlap only bounds that contain the block's whole time range
 	for level := range postingsLevels {
 		at := number / span(level)
 		if len(series) == 0 || uint64(at+1)*uint64(span(level)) > uint64(s.record.Next) {
@@ -197,7 +197,7 @@ func (c *checker) timeline(ctx context.Context, tx *kv.Tx) error {
 	return nil
 }
 
-// Waiting calls fn for each block that is filed under an OutboxKey.
+// Waiting calls fn for each indexed block that waits in a stream's outbox, that is, each block stored under an OutboxKey.
 func Waiting(ctx context.Context, tx *kv.Tx, fn func(stream uint32, tenant string, id ulid.ULID)) error {
 	root := tx.Bucket(rootName(clusterv1.Keyspace_KEYSPACE_STREAM))
 	if root == nil {

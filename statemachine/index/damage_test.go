@@ -65,7 +65,7 @@ func read(t *testing.T, db *kv.DB) map[string]bool {
 
 // A corrupt row must fail the reads that need it. It must never be skipped or cause a panic.
 func TestDamagedEntries(t *testing.T) {
-	// The shard's only block is unsettled, so even the bounds query reads its entry.
+	// The stored per-tenant time bounds do not cover the shard's only block yet, so even the bounds query reads the block's entry.
 	everything := []string{"block", "blocks", "labels", "bounds"}
 	for name, test := range map[string]struct {
 		tag    byte
@@ -114,7 +114,7 @@ func TestDamagedEntries(t *testing.T) {
 	}
 }
 
-// Once a tenant's bounds row exists, corruption in it must be reported.
+// If a tenant has a stored row of time bounds, corruption in that row must be reported.
 func TestDamagedBounds(t *testing.T) {
 	s := newStore(t, 0)
 	s.change(t, func(w *index.Writer) error {

@@ -35,9 +35,9 @@ func (w *Writer) Owned(span *clusterv1.RangeRef, tenant string, fn func(ShardKey
 	return nil
 }
 
-// Disown recomputes a tenant's bounds in a segment shard without its hidden datasets, and reports whether they changed. If no
-// visible dataset remains, the shard no longer lists the tenant, and the tenant's queries skip it. entry is the index of the
-// Raft entry being applied.
+// Disown recomputes a tenant's time bounds in a segment shard, leaving out the tenant's hidden datasets. It reports whether the
+// bounds changed. If no visible dataset remains, the shard no longer lists the tenant, and the tenant's queries skip the shard. The
+// parameter entry is the index of the Raft entry being applied.
 func (w *Writer) Disown(key ShardKey, tenant string, entry uint64) (bool, error) {
 	shard, err := w.open(key, entry)
 	if err != nil {

@@ -26,8 +26,8 @@ func keyspaceOf(root []byte) (keyspace clusterv1.Keyspace, timeline, known bool)
 	return 0, false, false
 }
 
-// DescribeShard formats the name of an index shard's bucket as readable text. root is the name of the parent bucket. It
-// returns false if the bucket is not an index shard.
+// DescribeShard formats the name of an index shard's bucket as readable text. The parameter root is the name of the parent bucket.
+// DescribeShard returns false if the bucket is not an index shard.
 func DescribeShard(root, name []byte) (string, bool) {
 	keyspace, timeline, known := keyspaceOf(root)
 	if !known || timeline {
@@ -42,8 +42,8 @@ func describeKey(key ShardKey) string {
 	return fmt.Sprintf("point %016x, partition %s, shard %d, tenant %q", key.Point, partition, key.Shard, key.Tenant)
 }
 
-// DescribeRow formats the key and the value of an index row as readable text. path is the path of the row's bucket. It returns
-// false if the row is corrupt or does not belong to the index.
+// DescribeRow formats the key and the value of an index row as readable text. The parameter path names the row's bucket.
+// DescribeRow returns false if the row is corrupt or does not belong to the index.
 func DescribeRow(path [][]byte, key, value []byte) (string, string, bool) {
 	if len(path) == 0 || len(key) == 0 {
 		return "", "", false

@@ -36,7 +36,8 @@ func newDictionary(born uint64) *dictionary {
 
 var errDictionary = errors.New("index: malformed dictionary")
 
-// extend loads the strings and series that the record counts but the dictionary lacks. It returns the number of bytes read.
+// extend loads the strings and series that the dictionary still lacks, according to the counts in the shard's record. It returns
+// the number of bytes read.
 func (d *dictionary) extend(rows *rowCursor, record Record) (int, error) {
 	d.mu.RLock()
 	complete := d.covers(record)
@@ -66,7 +67,8 @@ type loader struct {
 	read int
 }
 
-// chunks reads consecutive rows with the given tag and passes each to fn, until the function count returns the wanted number.
+// chunks reads consecutive rows with the given tag, and passes each row to fn. It stops when count() has reached the wanted number
+// of strings or series.
 func (l *loader) chunks(tag byte, count func() uint32, want uint32, fn func([]byte) error) error {
 	for count() < want {
 		key := numberedKey(tag, count())
@@ -106,8 +108,8 @@ func (d *dictionary) appendStrings(chunk []byte) error {
 	return nil
 }
 
-// appendSeries decodes a chunk with the series that one block added; see seriesList.decode. The parameter all is the shard's total
-// number of series, which is used to preallocate.
+// appendSeries decodes a chunk with the series that one block added; see seriesList.decode. The second argument is the shard's
+// total number of series, which is used to preallocate memory.
 func (d *dictionary) appendSeries(chunk []byte, all uint32) error {
 	known := d.series.len()
 	if !d.series.decode(chunk, len(d.strings)) {
@@ -212,7 +214,8 @@ type terms struct {
 	series     seriesList
 }
 
-// terms returns the prefix that the record describes. The dictionary must already be extended to that record.
+// terms returns the dictionary's first strings and series, as many as the shard's record counts. The caller must have called extend
+// with that record.
 func (d *dictionary) terms(record Record) terms {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
@@ -249,7 +252,7 @@ func (t terms) number(s string) int32 {
 	return number
 }
 
-// of calls fn for each series that belongs to one of the tenants.
+// The method of calls fn for each series that belongs to one of the given tenants.
 func (t terms) of(tenants *tenantNumbers, fn func(number int32)) {
 	if t.series.len() < worthIndexingSeries {
 		begin := uint32(0)

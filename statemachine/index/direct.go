@@ -30,15 +30,18 @@ type direct struct {
 	blockExporter
 	query *Query
 	cost  *nodev1.QueryCost
-	// needles are the label values that a block's bytes must contain in order to match.
+	// needles holds label values that the query requires. A block can match only if its encoded bytes contain all of these values.
 	needles [][]byte
-	// labels groups the matchers by label name. The field required counts the labels that a label set must have in order to match.
+	// The field labels groups the matchers by label name. The field required is the number of labels that must be present in a
+	// matching label set.
 	labels   map[string]*labelRule
 	required int
-	// rules caches, for each string of the current block, its entry in the labels map. The field sets counts the label sets tested so far.
+	// The field rules caches the result of looking up each string of the current block in the map d.labels. The field sets counts
+	// the label sets tested so far.
 	rules []*labelRule
 	sets  uint64
-	// set is a buffer for one label set, and projected is a buffer for the labels that the response keeps from it.
+	// The field set is a buffer for one label set. The field projected is a buffer for those of its labels that go into the
+	// response.
 	set, projected []int32
 }
 
@@ -48,7 +51,8 @@ type labelRule struct {
 	required bool
 	// verdicts caches the match result for each value. It is nil if the rule is a single = or != matcher.
 	verdicts map[string]bool
-	// seenIn is the number of the last set that had the label. Only a label's first occurrence in a set counts.
+	// seenIn is the sequence number (see direct.sets) of the last label set that contained this label. It is used to ignore all but
+	// the first occurrence of the label in a label set.
 	seenIn uint64
 }
 
@@ -124,7 +128,7 @@ func (d *direct) selects(set []int32) bool {
 	return present == d.required
 }
 
-// open parses a block, and reports whether it may have selected datasets.
+// open parses a block. It returns false if the query certainly selects none of the block's datasets.
 func (d *direct) open(ctx context.Context, e Encoded) (bool, error) {
 	d.cost.BlocksTested++
 	if d.cost.BlocksTested%contextInterval == 0 {
@@ -154,7 +158,7 @@ func (d *direct) open(ctx context.Context, e Encoded) (bool, error) {
 	return true, nil
 }
 
-// eachSelected calls fn with the selected label sets of a dataset of the current block, until fn returns false.
+// eachSelected calls fn for each label set that the query selects in one dataset of the current block, until fn returns false.
 func (d *direct) eachSelected(of *dataset, fn func(set []int32) bool) error {
 	_, asked := slices.BinarySearch(d.query.Tenants, d.block.strings[of.tenant])
 	if !asked || !of.overlaps(d.query.Time) {
@@ -209,7 +213,8 @@ func (d *direct) selected() ([]byte, error) {
 				}
 			}
 			d.addSet(d.projected)
-			// A query can repeat a label name many times, which inflates the result. So check the size after each set.
+			// A query can repeat a label name many times, which inflates the result. So check the result's size after each label
+			// set.
 			fits = uint64(len(d.out)+len(d.export.packed)) <= room
 			return fits
 		})
@@ -230,7 +235,7 @@ func (d *direct) selected() ([]byte, error) {
 	return d.out, d.export.err
 }
 
-// directBlocks returns the selected blocks among those outside the index.
+// directBlocks searches the blocks that are not in the index, and returns those that the query selects.
 func (q *Query) directBlocks(ctx context.Context, cost *nodev1.QueryCost) ([]*nodev1.EncodedBlock, error) {
 	var d *direct
 	var blocks []*nodev1.EncodedBlock
@@ -258,7 +263,8 @@ func (q *Query) directBlocks(ctx context.Context, cost *nodev1.QueryCost) ([]*no
 	return found.finish(current, blocks), err
 }
 
-// directProjections adds the projections of the selected label sets among the blocks outside the index.
+// directProjections searches the blocks that are not in the index. It reduces each selected label set to the labels in q.Labels,
+// and adds the result (a "projection") to the response.
 func (q *Query) directProjections(ctx context.Context, cost *nodev1.QueryCost, found *distinctProjections) error {
 	var d *direct
 	var key []byte

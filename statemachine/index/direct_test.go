@@ -16,7 +16,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// oddWords are used as tenants, label names and values alike, so that these collide.
+// oddWords are used as tenants, label names and label values alike, so that the same string often appears in several roles.
 var oddWords = []string{"", "a", "b", "ab", "acme", "svc", "cpu"}
 
 // oddBlock has repeated and unused strings, repeated labels, empty label sets, reversed times and unknown fields. One
@@ -66,7 +66,8 @@ func oddBlock(random *rand.Rand, serial int) *metastorev1.BlockMeta {
 
 func oddQuery(random *rand.Rand) index.Query {
 	word := func() string { return oddWords[random.IntN(len(oddWords))] }
-	// Both tenants are always named, because the caller of a query chooses the unindexed blocks by their tenants.
+	// Always query both tenants, "a" and "b". In production the caller selects the unindexed blocks by tenant, so the index never
+	// gets unindexed blocks of other tenants.
 	q := index.Query{Spans: whole(), Tenants: []string{"b", word(), "a"}, Time: index.Bounds{Min: int64(random.IntN(35) - 10), Max: int64(random.IntN(40) - 5)}}
 	for range random.IntN(4) {
 		kind, value := labels.MatchType(random.IntN(4)), word()

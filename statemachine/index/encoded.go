@@ -15,14 +15,16 @@ var errEncoded = errors.New("index: malformed unindexed block")
 type encodedBlock struct {
 	head head
 	body body
-	// datasets holds the parsed datasets. Here their series field contains the packed label references.
+	// datasets holds the parsed datasets. Unlike in an index entry, their series field contains the packed string references of
+	// their labels.
 	datasets []dataset
 	strings  []string
 	// other holds the protobuf fields that are copied unchanged. It is preallocated, so slices of it stay valid during parse.
 	other []byte
 
-	// A block's string table may contain duplicates, but the table of an exported block must not. So for each string reference,
-	// canonical holds 1 plus the first used reference that has the same text. Zero means not looked up yet.
+	// A block's string table may contain duplicates, but the table of an exported block must not. So references to equal strings
+	// are all mapped to the one that was used first. The slice canonical holds that reference plus 1, indexed by the original
+	// reference. Zero means not looked up yet.
 	canonical []int32
 	used      []int32
 	byText    map[string]int32
@@ -116,7 +118,7 @@ func (b *encodedBlock) nextSet(r *reader, set []int32) []int32 {
 // fewStrings is the number of strings up to which a linear search is faster than a map.
 const fewStrings = 48
 
-// canon returns the same reference for all references to the same text.
+// canon maps a string reference to its canonical form, so that references to equal strings become equal.
 func (b *encodedBlock) canon(ref int32) int32 {
 	if b.canonical[ref] == 0 {
 		b.canonical[ref] = b.firstUse(ref) + 1
@@ -155,7 +157,8 @@ const wireBytes = 2
 type fieldReader struct {
 	reader
 	tag uint64
-	// value is set for a varint field, and content for a length-delimited field. field is the whole field, including its tag.
+	// The field value is set for a varint, and the field content for length-delimited data. The slice named field holds the whole
+	// encoded protobuf field, including its tag.
 	value          uint64
 	content, field []byte
 }

@@ -38,7 +38,7 @@ var (
 type head struct {
 	Bounds
 	id ulid.ULID
-	// series holds the block's series numbers, ascending and delta-encoded; the method list decodes them.
+	// series holds the block's series numbers, ascending and delta-encoded. Use head.list to decode them.
 	series []byte
 	body   []byte
 }
@@ -80,11 +80,12 @@ type body struct {
 	tenant, creator int32
 	other           []byte
 	datasets        reader
-	// The field only is a tenant filter. If it is not nil, the method next skips the datasets of all other tenants.
+	// If the tenant filter b.only is not nil, body.next skips the datasets of all tenants that are not in the filter.
 	only *tenantNumbers
 }
 
-// tenantNumbers holds the string numbers of a query's tenants in one shard, and that shard's string count.
+// tenantNumbers identifies a query's tenants in one shard, by the numbers that their names have in the shard's dictionary. It also
+// holds the number of strings in that dictionary.
 type tenantNumbers struct {
 	numbers []int32 // ascending
 	strings int
@@ -147,7 +148,7 @@ func readBody(h head) (body, error) {
 type dataset struct {
 	tenant, name int32
 	Bounds
-	// series holds one series number for each label set; the method each decodes them.
+	// series holds one series number for each label set. Use dataset.each to decode them.
 	series []byte
 	other  []byte
 }
@@ -194,8 +195,9 @@ func (d *dataset) each(fn func(number int32) bool) {
 	}
 }
 
-// newEntry encodes a block, and also returns its distinct series. The block's string references must already be translated to
-// the shard's numbers, and sets holds each dataset's series. newEntry clears fields of block, so the caller must not reuse it.
+// newEntry encodes a block, and also returns its distinct series. The block's string references must already be translated to the
+// shard's string numbers. The parameter sets holds the series numbers of each dataset. newEntry clears some fields of the block, so
+// the caller must not reuse the block.
 func newEntry(id ulid.ULID, block *metastorev1.BlockMeta, sets [][]int32) ([]byte, []int32, error) {
 	distinct := slices.Concat(sets...)
 	slices.Sort(distinct)

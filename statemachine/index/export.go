@@ -17,8 +17,8 @@ const (
 	datasetMinTime, datasetMaxTime, datasetLabels    = 3, 4, 8
 )
 
-// keptDataset is a dataset selected for a response, with the label sets to return. The sets are flattened into counts and
-// references to the shard's strings.
+// keptDataset is a dataset selected for a response, with the label sets to return. The label sets are flattened into one list: each
+// is a label count, followed by references to the shard's strings.
 type keptDataset struct {
 	dataset
 	labels []int32
@@ -36,7 +36,7 @@ type exporter struct {
 	// scratch and packed buffer the fields and the labels of the current dataset.
 	scratch, packed []byte
 	err             error
-	// encoded is the output buffer of the method whole. It is reused, because entries have similar sizes.
+	// encoded is the output buffer of exporter.whole. It is reused, because entries have similar sizes.
 	encoded []byte
 }
 

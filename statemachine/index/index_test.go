@@ -171,8 +171,8 @@ func count(t *testing.T, s *store) index.Record {
 	return record
 }
 
-// Queries on disjoint spans, including spans that split a tenant, must together return every block once, every tenant, and the
-// full bounds.
+// The test runs the same query on disjoint spans, some of which split a tenant. Taken together, the results must contain every
+// block exactly once, every tenant, and the full time bounds.
 func TestSpansDivideAnswers(t *testing.T) {
 	s, random := newStore(t, 1<<20), rand.New(rand.NewPCG(1, 9))
 	var points []uint64

@@ -25,7 +25,7 @@ type compiledMatcher struct {
 	matcher       *labels.Matcher
 	needsPresence bool
 	name          int32
-	// value is the string number of the operand of = or !=.
+	// value identifies the string that an = or != matcher compares with, by its number in the shard's dictionary.
 	value int32
 	// others holds the operands of further != matchers on the same label.
 	others map[int32]struct{}
@@ -37,14 +37,14 @@ type compiledMatcher struct {
 // of the shard can satisfy them.
 func compile(t terms, matchers []*labels.Matcher) ([]compiledMatcher, bool) {
 	compiled := make([]compiledMatcher, 0, len(matchers))
-	excluding := map[int32]int{} // for each label name, the index of the matcher into which all its != matchers are merged
+	excluding := map[int32]int{} // the != matchers of a label name are merged into one; this is its index in compiled
 	for _, matcher := range matchers {
 		c := compiledMatcher{matcher: matcher, needsPresence: selector.NeedsPresence(matcher), name: t.number(matcher.Name)}
 		if c.name == absent {
 			if c.needsPresence {
 				return nil, false
 			}
-			continue // the label is absent from every set: != and !~ pass
+			continue // no label set of the shard has this label, so a != or !~ matcher always passes
 		}
 		switch matcher.Type {
 		case labels.MatchEqual, labels.MatchNotEqual:
@@ -53,7 +53,7 @@ func compile(t terms, matchers []*labels.Matcher) ([]compiledMatcher, bool) {
 				if c.needsPresence {
 					return nil, false
 				}
-				continue // no set has the value: != passes
+				continue // no label set of the shard has this value, so a != matcher always passes
 			}
 			if matcher.Type == labels.MatchNotEqual {
 				if at, some := excluding[c.name]; some {
@@ -153,9 +153,9 @@ func (k *keeper) reset(room uint64) {
 	k.kept, k.labels, k.room = k.kept[:0], k.labels[:0], room
 }
 
-// dataset keeps d if the query selects one of its label sets. If the query requests no label names, the kept dataset has no
-// labels. Otherwise it has one label set for each selected set, in stored order. Each of these holds only the requested labels, in
-// the order of the request, and may be empty.
+// dataset keeps the dataset d if the query selects at least one of its label sets. If the query requests no label names, the kept
+// dataset has no labels. Otherwise it has the selected label sets, in stored order. Each label set is reduced to the requested
+// labels, in the order of the request, and may become empty.
 func (k *keeper) dataset(d dataset) error {
 	matched := false
 	first := len(k.labels)
@@ -173,8 +173,8 @@ func (k *keeper) dataset(d dataset) error {
 			return false
 		}
 		k.project(k.terms.series.set(number))
-		// A query can repeat a label name many times, which inflates the result. So check the size after each set. Each reference
-		// takes at least one byte in the response.
+		// A query can repeat a label name many times, which inflates the result. So check the result's size after each label set.
+		// Each string reference takes at least one byte in the response.
 		fits = uint64(len(k.labels)) <= k.room
 		return fits
 	})
@@ -242,7 +242,7 @@ type distinctProjections struct {
 // pairOverhead is the minimum protobuf overhead of a label pair, in addition to its two strings.
 const pairOverhead = 6
 
-// add records a projection unless it is already known. key must be projectionKey(values).
+// add records the label values of one result, unless they are already known. The key must be projectionKey(values).
 func (d *distinctProjections) add(key string, values []string) error {
 	if _, known := d.values[key]; known {
 		return nil

@@ -128,7 +128,7 @@ func tenantKey(tenant string) []byte { return append([]byte{tagTenant}, tenant..
 // Bounds is an inclusive range of data time, in Unix milliseconds. A shard's bounds never shrink.
 type Bounds struct{ Min, Max int64 }
 
-// emptyBounds contains no time. Widening it by other bounds gives those bounds, and it overlaps no query.
+// emptyBounds is the empty time range. It overlaps no query, and widening it to include some bounds b gives exactly b.
 var emptyBounds = Bounds{math.MaxInt64, math.MinInt64}
 
 func (b *Bounds) widen(other Bounds) {
@@ -152,7 +152,8 @@ type Record struct {
 	Series uint32
 	// Next is the number that the next added block will get.
 	Next uint32
-	// Settled is used for segment shards. The stored per-tenant time bounds cover the blocks whose numbers are below Settled.
+	// Settled is used only for segment shards. It is the number of the first block that the stored per-tenant time bounds do not
+	// cover yet.
 	Settled uint32
 	// Born identifies the shard's generation: it is the index of the Raft entry at which the numbering of strings, series and
 	// blocks last started from zero. Within a generation, numbers are never changed or reused.
@@ -286,7 +287,7 @@ type rowCursor struct {
 
 func newRowCursor(shard *kv.Bucket) *rowCursor { return &rowCursor{cursor: shard.LendingCursor()} }
 
-// get returns a row's value, valid until the next call, nil if there is none.
+// get returns a row's value, or nil if there is no such row. The value is valid until the next call.
 func (c *rowCursor) get(key []byte) []byte {
 	if c.placed && c.key != nil && bytes.Compare(c.key, key) < 0 {
 		c.key, c.value = c.cursor.Next()

@@ -22,8 +22,8 @@ func (c *countingContext) Err() error {
 	return c.Context.Err()
 }
 
-// A query must look up each tenant once per keyspace, however many spans it covers. The test counts lookups through the
-// context, which is checked once for each.
+// A query must look up each tenant once per keyspace, however many spans it covers. Each lookup checks the context once, so the
+// test counts those checks.
 func TestTenantsAreLookedUpOnceForAllSpans(t *testing.T) {
 	const tenants, pieces = 50, 64
 	s := newStore(t, 1<<20)

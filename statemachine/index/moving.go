@@ -70,7 +70,7 @@ func Install(tx *kv.Tx, keyspace clusterv1.Keyspace, shard, key, value []byte, e
 	}
 	sums.Blocks += record.Blocks
 	sums.ObjectBytes += record.ObjectBytes
-	if err := enlist(tx, name); err != nil { // list the shard only now, because every listed shard must have a record
+	if err := enlist(tx, name); err != nil { // add the shard to the partition list only now: a listed shard must have a record
 		return err
 	}
 	// Start a new generation, so that readers and writers do not use anything that they cached for this shard.

@@ -6,13 +6,13 @@ import (
 	"slices"
 )
 
-// seriesNumbers maps a series to its number in a seriesList. It is an open-addressing hash table that stores only the numbers,
-// at 5 to 11 bytes per series. A node's streams can have millions of series, and an add may refer to any of them. A Go map
-// keyed by the encoded series takes ten times the memory. See TestLabelSetsOfStreamsStayInMemory.
+// seriesNumbers maps a series to its number in a seriesList. It is an open-addressing hash table that stores only the numbers, at 5
+// to 11 bytes per series. The size matters because a node's streams can have millions of series, and a new block may refer to any
+// of them. A Go map keyed by the encoded series takes ten times the memory. See TestLabelSetsOfStreamsStayInMemory.
 type seriesNumbers struct {
-	// Each slot holds a series number plus one, or 0 if it is empty. The length is a power of two, and the table is at most three
-	// quarters full. The unused upper bits hold part of the series' hash, so a probe rarely has to read another series, which
-	// would miss the CPU cache.
+	// Each slot holds a series number plus one, or 0 if it is empty. The number of slots is a power of two, and the table is at
+	// most three quarters full. A slot's unused upper bits hold part of the series' hash. So a probe rarely has to read a series
+	// that does not match, which would cause a CPU cache miss.
 	slots []uint32
 }
 
@@ -21,7 +21,7 @@ type seriesNumbers struct {
 var seriesSeed = maphash.MakeSeed()
 
 func (s series) hash() uint64 {
-	// Hash three labels at a time, because most sets have no more than that.
+	// Hash three labels at a time, because most label sets have at most three.
 	type piece struct {
 		before uint64
 		refs   [6]int32
@@ -64,7 +64,7 @@ func (n *seriesNumbers) put(list *seriesList, number int32) {
 	*slot = tag | uint32(number+1)
 }
 
-// of returns the number of a series, or absent if it is not in the list.
+// The method of returns the number of a series, or the constant absent if the series is not in the list.
 func (n *seriesNumbers) of(list *seriesList, s series) int32 {
 	slot, tag := n.slot(list, s)
 	return int32(*slot&^tag) - 1

@@ -134,8 +134,8 @@ func encodeNode(children []child) (row, masks []byte, all child) {
 	return row, masks, all
 }
 
-// word is a bitmap for 64 consecutive series numbers. The field first is the position of the word's first series in the node's
-// list of masks.
+// word is a bitmap for 64 consecutive series numbers. A node stores one mask per series, in a list. The field first is the position
+// in that list of the lowest series in this bitmap.
 type word struct {
 	set   uint64
 	first int
@@ -165,7 +165,8 @@ func eachWord(children []child, words map[int32]*word, fn func(w *word, number i
 	}
 }
 
-// posting is one series in a node. The field place is the index of the series' mask. The field mask is filled in by readMasks.
+// posting is one series in a postings node. Its field place is the position of the series in the node's list of masks. Its field
+// mask is filled in by readMasks.
 type posting struct {
 	number int32
 	place  int
@@ -255,7 +256,7 @@ func (n *node) takeMasks(masks []byte) error {
 	return nil
 }
 
-// mask returns the children that hold series that are still wanted.
+// mask returns a bit mask of the node's children that contain at least one of the wanted series.
 func (n *node) mask(wanted *seriesSet) uint64 {
 	all := uint64(0)
 	for _, p := range n.found {
@@ -312,8 +313,8 @@ func childOf(shard *kv.Bucket, level int, number uint32) (child, error) {
 	return readAll(row)
 }
 
-// post adds a block to the tail: the newest blocks, which no postings node covers yet. When the tail reaches 64 blocks, post
-// writes new nodes. The caller must load the tail before it posts the block that completes a node.
+// post adds a block to the tail, which is the list of the newest blocks that no postings node covers yet. When the tail reaches 64
+// blocks, post writes new nodes. The caller must call loadTail before it adds the 64th block.
 func (s *openShard) post(number uint32, c child) error {
 	if s.writing.tail == nil {
 		return nil

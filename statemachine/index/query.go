@@ -20,7 +20,8 @@ type Query struct {
 	Spans []*clusterv1.RangeRef
 	// Tenants selects the datasets of these tenants, both in their own blocks and in shared segments.
 	Tenants []string
-	// Time is the inclusive range of data time. If Min is greater than Max, the query selects data that covers both instants.
+	// Time is the inclusive range of data time. If Min is greater than Max, the query selects data whose time range contains both
+	// Min and Max.
 	Time Bounds
 	// Matchers select the label sets. A label set is selected only if it satisfies all of them.
 	Matchers []*labels.Matcher
@@ -38,8 +39,8 @@ type Query struct {
 	Transfer func(stream uint32, tenant, id string) (uint64, error)
 	// Loose supplies decoded blocks that are not in the index. It may be nil.
 	Loose LooseBlocks
-	// Outside, if not nil, must call the function search for each unindexed block of the query's tenants. It may skip blocks
-	// outside the query's time range.
+	// Outside supplies the blocks that are not in the index, and may be nil. It must call its argument for each such block of the
+	// query's tenants. It may skip blocks outside the query's time range.
 	Outside func(search func(Encoded) error) error
 	// Worked, if not nil, receives the work done in each keyspace. One unit is the cost of testing one block.
 	Worked func(keyspace clusterv1.Keyspace, work uint64)
@@ -192,7 +193,8 @@ func compareBlocks(a, b *nodev1.EncodedBlock) int {
 	return cmp.Or(cmp.Compare(a.Id, b.Id), cmp.Compare(a.Transfer, b.Transfer))
 }
 
-// mergeBlocks sorts two lists and merges them. Sorting them separately is faster, because the first is long and nearly sorted.
+// mergeBlocks sorts two lists and merges them. This is faster than sorting their concatenation, because the first list is long and
+// nearly sorted.
 func mergeBlocks(indexed, outside []*nodev1.EncodedBlock) []*nodev1.EncodedBlock {
 	slices.SortFunc(indexed, compareBlocks)
 	slices.SortFunc(outside, compareBlocks)

@@ -142,15 +142,17 @@ type exportView struct {
 	*shardView
 	*exporter
 	hidden hidden
-	// number reads an ID row, and entry reads a block's entry row.
+	// The function number reads the row that maps a block's ID to its number. The function entry reads the row with the block's
+	// entry.
 	number, entry func(key []byte) []byte
 }
 
-// worthWalking is the minimum number of rows for which a cursor is faster than separate point reads.
+// worthWalking is the minimum number of rows for which a cursor is faster than a separate lookup of each key.
 const worthWalking = 6
 
-// walk switches to cursors for reading ascending IDs, because a job's source blocks are usually adjacent. It falls back to
-// point reads at the first missing ID, because a cursor would have to skip all deleted rows after it.
+// walk makes the view read rows with cursors, for IDs in ascending order. That is faster because a job's source blocks are usually
+// adjacent. At the first missing ID the view falls back to separate lookups, because a cursor would have to skip all deleted rows
+// after that ID.
 func (s *exportView) walk() (leave func()) {
 	numbers, entries := newRowCursor(s.bucket), newRowCursor(s.bucket)
 	s.entry = entries.get
@@ -223,8 +225,8 @@ func (r Reader) Tenants(ctx context.Context, spans []*clusterv1.RangeRef) ([]str
 	return slices.Compact(found), nil
 }
 
-// hidden maps a tenant's string number to the time at which its data was deleted. Readers must not see that tenant's datasets
-// in segments created up to that time.
+// hidden maps a deleted tenant to the cutoff time of its deletion. The key is the number of the tenant's name in the shard's
+// dictionary. Readers must not see that tenant's datasets in segments created up to the cutoff time.
 type hidden map[int32]uint64
 
 // hide translates Query.Hidden to the shard's string numbers. It returns nil unless the shard holds segments.

@@ -59,7 +59,8 @@ func scaleBlock(n, of int) *metastorev1.BlockMeta {
 	return b
 }
 
-// The probe is an additional tenant that always has the same few blocks in the last hour, regardless of the index's size.
+// probeBlocks is the number of blocks of an additional tenant, the "probe". That tenant always has the same few blocks in the last
+// hour, regardless of the index's size.
 const probeBlocks = 8
 
 func scaleStore(b *testing.B, blocks int) *store {
@@ -93,8 +94,8 @@ func scaleStore(b *testing.B, blocks int) *store {
 	return s
 }
 
-// BenchmarkScale measures single-tenant queries at different index sizes. For comparison, a full scan would decode as many
-// blocks for any selector as the index decodes for {}.
+// BenchmarkScale measures single-tenant queries at different index sizes. The empty selector {} serves as a baseline: without the
+// index, every selector would have to decode as many blocks as {} does.
 func BenchmarkScale(b *testing.B) {
 	sizes := []int{10_000, 100_000, 1_000_000}
 	sizes = slices.DeleteFunc(sizes, func(n int) bool { return n > *scaleBlocks })

@@ -173,12 +173,14 @@ func (c *entryCursor) take(key, value []byte) {
 // A frontier is immutable. It stays valid within a generation of the shard, because nodes never change and a query checks that
 // each listed block still exists. But a frontier that omits a removed block cannot serve a snapshot from before the removal.
 type frontier struct {
-	// The frontier covers the blocks with numbers below f.next. The tail starts at block number f.first.
+	// The frontier covers the blocks with numbers below f.next. The blocks from number f.first on have no postings node yet, and
+	// are listed in f.tail.
 	first, next uint32
 	roots       []root
 	// tail summarizes each block that has no node yet. The summary of a removed block is empty.
 	tail []child
-	// gaps is the shard's revision at the time when removed blocks were found in the tail. It is 0 if none were found.
+	// If some blocks of the tail were already removed when it was read, gaps is the shard's revision at that moment. Otherwise gaps
+	// is 0.
 	gaps uint64
 }
 
@@ -230,7 +232,7 @@ func (s *shardView) readFrontier() (f *frontier, read int, err error) {
 	return f, read + more, err
 }
 
-// readRoots fills in f.roots, and reuses the roots that the known frontier already has.
+// readRoots fills in f.roots. It reuses the roots of the previously cached frontier, which is the second argument.
 func (s *shardView) readRoots(f, known *frontier) (read int, err error) {
 	rows := newRowCursor(s.bucket)
 	defer rows.cursor.Release()

@@ -27,10 +27,10 @@ func (l *seriesList) add(s series) {
 	l.ends = append(l.ends, uint32(len(l.refs)))
 }
 
-// decode appends a chunk of encoded series. Each series consists of a reference count, which must be even, a tenant, and the
-// string references. The parameter strings is the size of the string table, and all references must be below it. If the chunk is
-// malformed, decode returns false and appends nothing. This is a hot path: a one-week query on a cold cache decodes half a million
-// series.
+// decode appends a chunk of encoded series. Each series is encoded as three parts: the number of its string references (always
+// even), its tenant, and the string references. All references must be less than the second argument, which is the size of the
+// string table. If the chunk is malformed, decode returns false and appends nothing. This is a hot path: a one-week query on a cold
+// cache decodes half a million series.
 func (l *seriesList) decode(chunk []byte, strings int) bool {
 	refs, ends := l.refs, l.ends
 	r := reader{rest: chunk}
@@ -101,8 +101,8 @@ func (l seriesList) at(number int32) series { return series{l.tenant(number), l.
 // bytes estimates the list's memory size.
 func (l seriesList) bytes() int { return 4 * (cap(l.refs) + cap(l.ends)) }
 
-// setReader walks flattened label sets: a count, then count pairs of string
-// references (name, value).
+// setReader iterates over flattened label sets. Each label set is stored as its number of labels, followed by that many pairs of
+// string references (name, value).
 type setReader struct{ rest []int32 }
 
 func labelSets(flat []int32) setReader { return setReader{flat} }
@@ -177,7 +177,7 @@ type interner struct {
 	block *metastorev1.BlockMeta
 	// known maps the block's string numbers to the shard's string numbers. Zero means not translated yet, or the empty string.
 	known []int32
-	// set is a buffer for the current label set. numbers collects the series numbers of all sets so far.
+	// The field set is a buffer for the current label set. The field numbers collects the series numbers of all label sets so far.
 	set, numbers []int32
 }
 

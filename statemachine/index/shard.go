@@ -21,8 +21,9 @@ type openShard struct {
 	writing    *writing
 	dirty      bool
 
-	// These fields record where the timeline rows were before this transaction. The field place is for the shard's own row, and
-	// the map moved is for the rows of the tenants whose bounds have changed. A nil position means that there was no row.
+	// These fields record the positions that the shard's timeline rows had before this transaction. s.place is the position of the
+	// shard's own row. s.moved has the positions for those tenants whose time bounds have changed. A nil position means that there
+	// was no row.
 	place *place
 	live  bool
 	moved map[string]*place
@@ -38,7 +39,8 @@ type openShard struct {
 type writing struct {
 	// record is a copy of the stored record.
 	record Record
-	// ids lets most lookups of absent blocks skip the store. It may still include removed blocks.
+	// ids caches the greatest block IDs, so that most lookups of absent blocks need not read the store. It may still include
+	// removed blocks.
 	ids recent.IDs
 	// tenants holds the time bounds of the tenants seen so far. The field unsettled lists the tenants whose stored bounds are out of date.
 	tenants   map[string]Bounds
@@ -253,8 +255,9 @@ func (s *openShard) flush(tx *kv.Tx) error {
 		return err
 	}
 	if live != s.live && s.place != nil {
-		// The shard became empty or non-empty, so the timeline rows of the unchanged tenants must also move to or from the dormant level.
-		tenants, err := settledTenants(s.bucket) // unsettled tenants are in s.moved, and are handled below
+		// The shard became empty or non-empty. The timeline keeps empty shards at a special level (dormant), so even the rows of
+		// tenants whose bounds have not changed must move to or from that level.
+		tenants, err := settledTenants(s.bucket) // tenants with unwritten bounds are in s.moved, and are handled below
 		if err != nil {
 			return err
 		}
@@ -279,7 +282,8 @@ func (s *openShard) flush(tx *kv.Tx) error {
 	return nil
 }
 
-// leaveTimeline deletes the timeline rows of the shard and its tenants, at their positions from before this transaction.
+// leaveTimeline deletes the timeline rows of the shard and its tenants. It looks for each row where it was stored before this
+// transaction changed the shard.
 func (s *openShard) leaveTimeline(tx *kv.Tx) error {
 	if s.place == nil {
 		// The shard was never flushed, so it has no rows. Still create the timeline bucket, as a flush would have done.

@@ -16,8 +16,8 @@ import (
 const blockRowsBytes, termBytes, shardRowsBytes = 250, 24, 200
 
 // Sizes calls fn with the estimated size of each index shard of a range, in point order. The estimate is extrapolated from the
-// shard's first block. One call visits at most the given number of shards, and returns the position at which to continue, or nil
-// after the last shard. Pass that position to the next call as the parameter from.
+// shard's first block. One call visits at most the given number of shards. It returns the position at which to continue, or nil
+// after the last shard. To continue, pass that position as the second argument of the next call.
 func (r Reader) Sizes(of *clusterv1.Range, from []byte, shards int, fn func(point, blocks, bytes uint64)) (next []byte, err error) {
 	root := r.tx.Bucket(rootName(of.GetKeyspace()))
 	if root == nil {
@@ -53,9 +53,9 @@ func (r Reader) Sizes(of *clusterv1.Range, from []byte, shards int, fn func(poin
 	return nil, nil
 }
 
-// TenantRecords calls fn for each tenant index shard whose point is in [lo, hi). A hi of 0 means no upper limit. Once it has
-// visited the given number of shards, it finishes the shards of the current point, and returns the next point so that the caller
-// can continue there. It returns 0 when it has reached the end.
+// TenantRecords calls fn for each index shard in the tenant keyspace whose point is in [lo, hi). If hi is 0, there is no upper
+// limit. After the given number of shards, it visits only the remaining shards at the current point. It then returns the next
+// point, so that the caller can continue there. It returns 0 when it has reached the end.
 func (r Reader) TenantRecords(ctx context.Context, lo, hi uint64, shards int, fn func(ShardKey, Record)) (next uint64, err error) {
 	root := r.tx.Bucket(rootName(clusterv1.Keyspace_KEYSPACE_TENANT))
 	if root == nil {

@@ -20,8 +20,8 @@ type tenantBounds struct {
 	Bounds
 }
 
-// boundsIn returns the time bounds of each tenant's datasets in a new segment. They are needed so that a tenant is listed as soon
-// as its first profile arrives. Hidden datasets are ignored, and the result anyHidden reports whether there were any.
+// boundsIn returns the time bounds of each tenant's datasets in a new segment. The bounds are needed so that a tenant is listed as
+// soon as its first profile arrives. Hidden datasets are ignored, and the return value anyHidden is true if the segment has any.
 func (s *openShard) boundsIn(block *metastorev1.BlockMeta, createdAt uint64) (found []tenantBounds, anyHidden bool) {
 	if !s.key.Segments() {
 		return nil, false
@@ -86,7 +86,7 @@ func (s *openShard) boundsOf(tenant string) (Bounds, bool, error) {
 	return bounds, true, err
 }
 
-// settle writes the tenants' pending bounds to their rows.
+// settle writes the tenants' time bounds that have changed in memory to their rows.
 func (s *openShard) settle() error {
 	if s.record.Settled == s.record.Next {
 		return nil
@@ -101,7 +101,8 @@ func (s *openShard) settle() error {
 	return nil
 }
 
-// loadUnsettled rebuilds the tenants' pending bounds from the shard's unsettled blocks.
+// loadUnsettled recomputes the tenants' time bounds that were not written yet, by reading the blocks that the stored bounds do not
+// cover.
 func (s *openShard) loadUnsettled() error {
 	pending, err := unsettled(s.bucket, s.dictionary.terms(s.record), s.record)
 	if err != nil {
@@ -119,7 +120,8 @@ func (s *openShard) loadUnsettled() error {
 	return nil
 }
 
-// unsettled returns each tenant's bounds in the unsettled blocks, in order of first occurrence.
+// unsettled reads the newest blocks, which the stored per-tenant time bounds do not cover yet. It returns each tenant's bounds in
+// those blocks, in the order in which the tenants first occur.
 func unsettled(shard *kv.Bucket, t terms, record Record) ([]tenantBounds, error) {
 	if record.Settled == record.Next {
 		return nil, nil
@@ -159,8 +161,8 @@ func unsettled(shard *kv.Bucket, t terms, record Record) ([]tenantBounds, error)
 	return found, nil
 }
 
-// settledTenants returns the stored bounds of the shard's tenants, sorted by name. The result is complete only if the shard is
-// settled.
+// settledTenants returns the stored time bounds of the shard's tenants, sorted by name. The result is complete only if the stored
+// bounds cover all blocks (see openShard.settle).
 func settledTenants(shard *kv.Bucket) ([]tenantBounds, error) {
 	var found []tenantBounds
 	cursor := shard.Cursor()

@@ -26,8 +26,8 @@ import (
 // per level, however many shards exist at other times. Each level's window is four times as long as that of the level below, so
 // about a fifth or more of the scanned rows overlap the query.
 //
-// Shards without blocks stay at a special level, the constant dormant, until they are dropped. Queries and tenant listings skip
-// that level.
+// A shard without blocks has its rows at a special level (see the constant dormant) until the shard is dropped. Queries and tenant
+// listings skip that level.
 
 const (
 	timelineQuantum = 15 * 60 * 1000 // milliseconds
@@ -162,14 +162,15 @@ func moveInTimeline(tx *kv.Tx, owner string, shard ShardKey, from, to *place) er
 	return rows.Put(timelineKey(owner, *to, shard), nil)
 }
 
-// owned calls fn for each shard of an owner whose data may overlap the query. It may include shards that miss the query by up
-// to one window.
+// owned calls fn for each of an owner's shards that may have data in the query's time range. It may also include shards that miss
+// that range by up to the window of their timeline level.
 func owned(tx *kv.Tx, keyspace clusterv1.Keyspace, owner string, query Bounds, fn func(ShardKey) error) error {
 	rows := tx.Bucket(timelineName(keyspace))
 	if rows == nil {
 		return nil
 	}
-	// Rows of segment shards are deleted all the time. A prefix cursor avoids skipping over the deleted rows of later owners.
+	// Rows of segment shards are deleted all the time. With a prefix cursor, the store does not have to step over the deleted rows
+	// of the owners that sort after this one.
 	prefix := ownerKey(owner)
 	cursor := rows.PrefixCursor(prefix)
 	defer cursor.Release()
@@ -213,7 +214,7 @@ func ownedBy(key, prefix []byte) bool {
 	return len(key) > len(prefix) && string(key[:len(prefix)]) == string(prefix)
 }
 
-// allOwned calls fn for every row of an owner, dormant ones too.
+// allOwned calls fn for every timeline row of an owner, including the rows of shards that have no blocks.
 func allOwned(tx *kv.Tx, keyspace clusterv1.Keyspace, owner string, fn func(timelineRow) error) error {
 	rows := tx.Bucket(timelineName(keyspace))
 	if rows == nil {
@@ -243,7 +244,8 @@ func owners(tx *kv.Tx, span *clusterv1.RangeRef, fn func(owner string) error) er
 	cursor := rows.Cursor()
 	key, _ := cursor.First()
 	if span.GetKeyspace() != clusterv1.Keyspace_KEYSPACE_STREAM {
-		// The rows are sorted by tenant span. A range may start in the middle of a tenant's span, so round down.
+		// The rows are sorted by each tenant's first point in the hash space. A range may start in the middle of a tenant's points,
+		// so round its start down.
 		key, _ = cursor.Seek(binary.BigEndian.AppendUint64(nil, span.GetLo()&^(1<<16-1)))
 	}
 	for key != nil {
@@ -258,7 +260,7 @@ func owners(tx *kv.Tx, span *clusterv1.RangeRef, fn func(owner string) error) er
 			key, _ = cursor.Next()
 			continue
 		}
-		if row.level != dormant { // the dormant level sorts last, so if an owner's first row has it, the owner has no blocks in the span
+		if row.level != dormant { // rows of empty shards sort last, so if one comes first, the owner has no blocks in the span
 			if err := fn(row.owner); err != nil {
 				return err
 			}
@@ -271,8 +273,8 @@ func owners(tx *kv.Tx, span *clusterv1.RangeRef, fn func(owner string) error) er
 // beyondOwner, appended to an owner's key, sorts after all rows of that owner.
 var beyondOwner = bytes.Repeat([]byte{0xff}, placeSize+shardKeyFixed+2)
 
-// withinTenant reports whether the given point belongs to the same tenant span as the range's last point. If so, other shards of
-// that tenant may still be inside the range.
+// withinTenant reports whether the given point and the last point of the span lie in the same tenant's part of the hash space. If
+// so, other shards of that tenant may still be inside the span.
 func withinTenant(point uint64, span *clusterv1.RangeRef) bool {
 	return span.GetHi() != 0 && point>>16 == (span.GetHi()-1)>>16
 }

@@ -22,14 +22,14 @@ type Writer struct {
 	hidden map[string]uint64
 }
 
-// NewWriter returns a writer for a write transaction. Call Flush before the transaction commits. The writer takes its state out of
-// the cache, and Flush puts the changed state back. So call cache.Clear if the transaction does not commit.
+// NewWriter returns a writer for a write transaction. Call Flush before the transaction commits. If the transaction does not
+// commit, call cache.Clear, because the writer takes its state out of the cache and Flush puts the changed state back.
 func NewWriter(tx *kv.Tx, cache *GroupCache) *Writer {
 	return &Writer{tx: tx, cache: cache, shards: map[ShardKey]*openShard{}}
 }
 
-// Add adds a block to the shard with the given key (see KeyOf and OutboxKey). entry is the index of the Raft entry being
-// applied. Add returns false and changes nothing if the block already exists. The block must be valid
+// Add adds a block to the shard with the given key (see KeyOf and OutboxKey). The parameter entry is the index of the Raft entry
+// being applied. Add returns false and changes nothing if the block already exists. The block must be valid
 // (metastorev1.ValidateBlock), and Add modifies it, so the caller must not reuse it.
 func (w *Writer) Add(key ShardKey, id ulid.ULID, block *metastorev1.BlockMeta, entry uint64) (bool, error) {
 	shard, err := w.open(key, entry)
@@ -63,9 +63,9 @@ func (w *Writer) Present(key ShardKey, id ulid.ULID, entry uint64) (bool, error)
 	return shard.has(id), nil
 }
 
-// Remove removes a block and returns the size of its object, or false if the block does not exist. entry is the index of the
-// Raft entry being applied. The shard and its bounds remain even if it becomes empty. Unused strings and series are reclaimed
-// once most of the shard's blocks have been removed.
+// Remove removes a block and returns the size of its object, or false if the block does not exist. The parameter entry is the index
+// of the Raft entry being applied. The shard and its bounds remain even if the shard becomes empty. Unused strings and series are
+// reclaimed once most of the shard's blocks have been removed.
 func (w *Writer) Remove(key ShardKey, id ulid.ULID, entry uint64) (objectBytes uint64, existed bool, err error) {
 	if exists, err := w.exists(key); err != nil || !exists {
 		return 0, false, err
@@ -219,8 +219,8 @@ func wrap(key ShardKey, err error) error {
 	return fmt.Errorf("index shard %s %q/%d in partition %d: %w", keyspace, key.Tenant, key.Shard, key.Partition, err)
 }
 
-// Hide sets the hidden datasets, as in Query.Hidden. Segments that are added or renumbered afterwards do not make a deleted
-// tenant reappear.
+// Hide tells the writer which datasets belong to deleted tenants, in the form of Query.Hidden. From then on, adding a segment or
+// renumbering a segment shard does not make a deleted tenant reappear.
 func (w *Writer) Hide(until map[string]uint64) {
 	w.hidden = until
 	for _, shard := range w.order {

@@ -205,8 +205,8 @@ type Total struct {
 	Jobs uint64
 }
 
-// totalsRow is the key of the one row that holds all totals. The totals change with nearly every job. If each had its own row,
-// readers would have to skip all recent versions of each row.
+// totalsRow is the key of the one row that holds all totals. The totals change with nearly every job. If each total had its own
+// row, readers would have to step over the recently overwritten versions of every row.
 var totalsRow = []byte("totals")
 
 const totalSize = 1 + 1 + 4 + 8

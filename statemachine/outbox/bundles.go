@@ -14,20 +14,22 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// From data format 9 on, a stream stores the transfers of a job in at most 16 rows, called bundles. Each bundle covers a
-// sixteenth of the tenant keyspace. The stream's job list names the bundles that exist, so readers never have to skip deleted
-// rows. For each tenant the stream stores only the last issued number. The finished number is derived from the bundles.
+// From data format 9 on, a stream stores the transfers of a job in at most 16 rows, called bundles. Each bundle covers a sixteenth
+// of the tenant keyspace. The stream's job list names the bundles that exist, so readers never have to skip deleted rows. For each
+// tenant the stream stores only the number of the last issued transfer. The number of the last finished transfer is derived from
+// the bundles.
 
-// With bundles, each transfer changes only one row of its own (the issued number), while in the older layout it changes eight. Not
-// storing the issued number either would save about 5 % of a segment's CPU time with 2,000 tenants, but has two drawbacks. Queries
-// would have to read the streams before the tenants, which made small queries on three nodes 30 % slower at the median in a
-// prototype. And a tenant's group could not detect a missing transfer.
+// With bundles, each transfer changes only one row of its own: the row with the last issued number. In the older layout a transfer
+// changes eight rows. Dropping that one row too would save about 5 % of the CPU time per segment with 2,000 tenants, but has two
+// drawbacks. Queries would have to read the streams before the tenants, which made small queries on three nodes 30 % slower at the
+// median in a prototype. And a tenant's group could not detect a missing transfer.
 const (
 	tagBundle = 'b'
 	tagJobs   = 'd'
 
 	parts = 16
-	// bundledPairBytes is the size of the row of a stream and tenant in data format 9, where it holds only the issued number.
+	// bundledPairBytes is the size of a stream-tenant pair's row in data format 9. In that format the row holds only the number of
+	// the last issued transfer.
 	bundledPairBytes = 8
 )
 
@@ -45,7 +47,7 @@ type jobList struct {
 	changed bool
 }
 
-// listedJob is a job in a job list. parts has a bit set for each of the job's bundles that exists.
+// listedJob is a job in a job list. Its field parts is a bit mask, with a 1 for each of the job's 16 bundles that exists.
 type listedJob struct {
 	number uint64
 	parts  uint16
@@ -103,7 +105,7 @@ func decodeJobList(row []byte) (*jobList, error) {
 	return l, nil
 }
 
-// bundleID identifies a bundle by its stream, its job's transfer number and its sixteenth of the keyspace.
+// bundleID identifies a bundle by its stream, its job's transfer number, and the sixteenth of the tenant keyspace that it covers.
 type bundleID struct {
 	number uint64
 	shard  uint32
@@ -287,7 +289,7 @@ func checkLink(at Position, transfer *raftlogv1.Transfer) error {
 	return nil
 }
 
-// positions yields the positions of a stream's transfers after a position.
+// positions yields the positions of a stream's transfers, starting after the given position.
 func (s *bundles) positions(list *jobList, after Position, yield func(Position, error) bool) {
 	first, _ := list.search(after.Number)
 	var tenants []string
@@ -329,8 +331,8 @@ func pairKey(shard uint32, tenant string) []byte {
 	return binary.BigEndian.AppendUint32(key, shard)
 }
 
-// issued returns the number of the last transfer that a stream with bundles has issued to a tenant. The result legacy is true if
-// the stream and tenant still have the two rows ('t' and 'w') of earlier data formats.
+// issued returns the number of the last transfer that a stream has issued to a tenant. It is for streams that use bundles. The
+// second return value is true if the stream-tenant pair still has the two rows ('t' and 'w') of earlier data formats.
 func (s *bundles) issued(key []byte) (number uint64, legacy bool, err error) {
 	s.rows.Peek(key, func(row []byte) {
 		legacy = len(row) == 16

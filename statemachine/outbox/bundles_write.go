@@ -9,8 +9,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/recent"
 )
 
-// Bundle switches a stream to bundles, unless it still has waiting transfers in the older layout. The switch is permanent, and
-// needs data format 9.
+// Bundle makes a stream store its transfers in bundles (see bundles.go). It does nothing while the stream still has waiting
+// transfers in the older layout. The switch is permanent, and needs data format 9.
 func (w *Writer) Bundle(shard uint32) error {
 	list, err := w.bundles.list(shard)
 	if list != nil || err != nil {
@@ -45,7 +45,7 @@ func (w *Writer) changeBundle(b *bundle) {
 	}
 }
 
-// issueBundled adds a transfer to its bundle, and sets its previous number.
+// issueBundled adds a transfer to its bundle, and sets the transfer's Previous field to the number of its predecessor.
 func (w *Writer) issueBundled(list *jobList, at Position, transfer *raftlogv1.Transfer) error {
 	key := pairKey(at.Stream, at.Tenant)
 	previous, err := w.lastIssued(at, key)
@@ -72,7 +72,7 @@ const issuedPairs = 32 << 10
 // NewIssued returns an empty cache.
 func NewIssued() *Issued { return &Issued{recent.New[pair, uint64](issuedPairs)} }
 
-// Use makes the writer read from and add to a cache.
+// Use gives the writer a cache of issued transfer numbers, which the writer both reads and fills.
 func (w *Writer) Use(cache *Issued) {
 	cache.pairs.Age()
 	w.issued = cache
@@ -142,7 +142,7 @@ func notIssued(at Position, p Progress) error {
 		ErrNotIssued, at.Stream, at.Tenant, at.Number, p.Finished, p.Issued)
 }
 
-// finishBundled removes a transfer from its bundle, and all earlier transfers to the same tenant.
+// finishBundled removes a transfer and all earlier transfers to the same tenant from their bundles.
 func (w *Writer) finishBundled(list *jobList, stream *Stream, at Position) error {
 	for {
 		b, place, err := w.bundles.find(list, at)

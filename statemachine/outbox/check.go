@@ -18,8 +18,8 @@ type Block struct {
 	Tenant, ID string
 }
 
-// Check verifies that the outbox is consistent, and that it matches the parameter waiting, which holds the outbox blocks found in
-// the index. It calls report for each inconsistency, and returns an error only if the context ends.
+// Check verifies that the outbox is consistent, and that it matches the index. The caller passes in the set of outbox blocks that
+// it has found in the index. Check calls report for each inconsistency, and returns an error only if the context ends.
 //
 // Each report names the broken invariant:
 //
@@ -66,11 +66,12 @@ type checker struct {
 	rows    *kv.Bucket
 	waiting map[Block]bool
 	report  func(error)
-	// The maps sums and ends accumulate the transfers seen so far, until the row of their stream or tenant is checked.
+	// These maps summarise the transfers seen so far: c.sums by stream, and c.ends by stream and tenant. Each summary is kept until
+	// it is checked against the stored row of that stream, or of that stream and tenant.
 	sums map[uint32]Stream
 	ends map[chainID]link
-	// The map lists holds the job lists of the streams that use bundles. The map listed holds the bundles that these job lists
-	// name, and that the check has not seen yet.
+	// c.lists holds the job lists of the streams that use bundles. c.listed holds the bundles that are named in these job lists but
+	// that the check has not seen yet.
 	lists  map[uint32]*jobList
 	listed map[bundleID]bool
 }

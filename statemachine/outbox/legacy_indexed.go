@@ -8,8 +8,8 @@ import (
 
 // In data formats 1 and 2, a transfer holds only block ids, and the blocks are stored in the index.
 
-// Younger returns the blocks in a tenant's transfers whose jobs already knew of a deletion with the given cutoff time. These
-// blocks hold no deleted data, even if their ids are older than the cutoff.
+// Younger returns those blocks in a tenant's transfers that are unaffected by a deletion with the given cutoff time. The jobs that
+// made these blocks already knew of the deletion. So the blocks hold no deleted data, even if their ids are older than the cutoff.
 func (w *Writer) Younger(shard uint32, tenant string, until uint64) (map[ulid.ULID]bool, error) {
 	p, err := w.progress(shard, tenant)
 	if err != nil {

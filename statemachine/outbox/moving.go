@@ -10,15 +10,15 @@ import (
 // Name returns the name of the table's bucket.
 func Name() []byte { return rowsName }
 
-// PointTags returns, in sorted order, the tags (first key bytes) of the rows whose keys have a stream's point after the tag. All
-// other rows can be derived from these rows, except for those that BundledPair selects.
+// PointTags returns the sorted tags of the rows that are keyed by a stream's point. A tag is the first byte of a key, and here the
+// point follows it. All other rows can be derived from these rows, except those for which BundledPair returns true.
 func PointTags() []byte { return []byte{tagBundle, tagJobs, tagEntry, tagOrder, tagStream, tagTenant} }
 
 // PairTag is the first byte of the keys that start with a tenant.
 const PairTag = tagOwner
 
-// BundledPair reports whether a row under PairTag has the layout of data format 9, and returns the point of its stream. Such a
-// row cannot be derived from other rows, so a move must copy it.
+// BundledPair reports whether a row whose key starts with PairTag has the layout of data format 9, and returns the point of the
+// row's stream. Such a row cannot be derived from other rows, so a move must copy it.
 func BundledPair(key, value []byte) (point uint64, bundled bool) {
 	if len(value) != bundledPairBytes || len(key) < streamSize {
 		return 0, false
@@ -26,7 +26,7 @@ func BundledPair(key, value []byte) (point uint64, bundled bool) {
 	return binary.BigEndian.Uint64(key[len(key)-8-4:]), true
 }
 
-// Bundled reports whether a key under one of the PointTags needs data format 9.
+// Bundled reports whether a row needs data format 9. The row's key must start with one of the PointTags.
 func Bundled(key []byte) bool { return len(key) > 0 && (key[0] == tagBundle || key[0] == tagJobs) }
 
 // Install stores a row that was copied from another group's outbox, or deletes the row if value is nil. Writers and caches that

@@ -266,7 +266,7 @@ func (w *Writer) putProgress(p pair, progress Progress) error {
 	return w.rows.Put(pairKey(p.shard, p.tenant), encoded)
 }
 
-// Next allocates a stream's next transfer number. All transfers of one job share it.
+// Next allocates a stream's next transfer number. All transfers of one job share that number.
 func (w *Writer) Next(shard uint32) (uint64, error) {
 	stream, err := w.stream(shard)
 	if err != nil {
@@ -315,8 +315,8 @@ func (w *Writer) put(key []byte, transfer *raftlogv1.Transfer) error {
 	return w.rows.Put(key, encoded)
 }
 
-// Check validates an acknowledgement of a tenant's transfers up to number x, and reports whether it would finish any transfer. It
-// returns ErrIncarnation or ErrNotIssued if the acknowledgement must be refused.
+// Check validates an acknowledgement of a tenant's transfers up to number x. It reports whether any of these transfers is still
+// waiting, so that Finish would delete it. It returns ErrIncarnation or ErrNotIssued if the acknowledgement must be refused.
 func (w *Writer) Check(shard uint32, incarnation uint64, tenant string, x uint64) (news bool, err error) {
 	stream, err := w.stream(shard)
 	if err != nil {
@@ -345,7 +345,8 @@ func (w *Writer) Check(shard uint32, incarnation uint64, tenant string, x uint64
 	return true, nil
 }
 
-// Finish deletes a tenant's transfers up to number x, which must have passed Check. It returns the ids of their indexed blocks.
+// Finish deletes a tenant's transfers up to number x. The caller must have validated x with Check. Finish returns the ids of those
+// blocks of the deleted transfers that are stored in the index.
 func (w *Writer) Finish(shard uint32, tenant string, x uint64) (blocks []string, err error) {
 	stream, err := w.stream(shard)
 	if err != nil {

@@ -13,9 +13,9 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/points"
 )
 
-// A packed transfer holds the metadata of its blocks itself. The blocks wait for only about a second, and creating an index shard
-// for them would cost more than all the rest of completing the job. Transfers of data formats 1 and 2 refer to blocks in the index
-// instead.
+// A packed transfer contains its blocks' metadata, instead of referring to blocks in the index as transfers of data formats 1 and 2
+// do. The blocks wait for only about a second, and creating an index shard for them would cost more than all the other work of
+// completing the job.
 
 // Pack puts a block into a new transfer.
 func Pack(transfer *raftlogv1.Transfer, block *metastorev1.BlockMeta) error {
@@ -67,7 +67,8 @@ func (v View) Packed(shard uint32, tenant string) iter.Seq2[Entry, error] {
 	}
 }
 
-// Tenants lists the tenants that have packed blocks waiting in the streams at the given points, once for each stream.
+// Tenants lists the tenants that have blocks waiting in packed transfers. It looks only at the streams whose points are in the
+// given set, and lists a tenant once for each stream that has such blocks.
 func (v View) Tenants(in points.Set) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		for s, err := range v.Streams() {
@@ -106,9 +107,10 @@ func (v View) packs(shard uint32, tenant string) (bool, error) {
 	return false, nil
 }
 
-// ForgetPacked removes the blocks that were created up to the cutoff time from a tenant's packed transfers, and returns them. It
-// skips transfers whose jobs already knew of this deletion. The parameter budget counts down how many more transfers may be
-// changed. The result done is false if that count reached 0 before all blocks were removed.
+// ForgetPacked applies a tenant's deletion to its packed transfers. It removes the blocks that were created up to the cutoff time,
+// and returns them. It skips transfers whose jobs already knew of this deletion. The parameter budget points to the number of
+// transfers that may still be changed, and is counted down. The return value done is false if that number reached 0 before all
+// blocks were removed.
 func (w *Writer) ForgetPacked(shard uint32, tenant string, until uint64, budget *int) (gone []*metastorev1.BlockMeta, done bool, err error) {
 	list, err := w.bundles.list(shard)
 	if err != nil {

@@ -52,9 +52,9 @@ func (v View) WatermarksOfStreams(in points.Set) iter.Seq2[Watermark, error] {
 	}
 }
 
-// Reincarnate sets the incarnation of a restored stream. It also creates the stream's rows for the tenant, although no transfer
-// was issued yet. Without those rows, queries would conclude that the tenant's group has accepted more transfers than the stream
-// has issued.
+// Reincarnate sets the incarnation of a stream that was restored from a backup. It also creates the stream's rows for the tenant,
+// although no transfer was issued yet. Without those rows, queries would conclude that the tenant's group has accepted more
+// transfers than the stream has issued.
 func (w *Writer) Reincarnate(shard uint32, tenant string, incarnation uint64) error {
 	stream, err := w.stream(shard)
 	if err != nil {

@@ -15,8 +15,8 @@ type settledStream struct {
 	number, applied uint64
 }
 
-// WithSettled returns a view that uses and fills a cache, which may be nil. applied is the index of the last Raft entry
-// in the view's state.
+// WithSettled returns a view that uses and fills the given cache, which may be nil. The second argument is the index of the last
+// Raft entry that was applied to the view's state.
 func (v View) WithSettled(cache *Settled, applied uint64) View {
 	v.settled, v.applied = cache, applied
 	return v

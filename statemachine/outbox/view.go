@@ -49,7 +49,7 @@ type Watermark struct {
 type View struct {
 	rows    *kv.Bucket
 	bundles *bundles
-	// settled and applied are set by WithSettled.
+	// The fields settled and applied are set by WithSettled.
 	settled *Settled
 	applied uint64
 }
@@ -81,7 +81,8 @@ func (v View) Streams() iter.Seq2[Listed, error] {
 		}
 		cursor := v.rows.PrefixCursor([]byte{tagStream})
 		defer cursor.Release()
-		// These rows change with every transfer, and Next would step over all recent versions of a row. A seek is faster.
+		// These rows change with every transfer, and cursor.Next would step over all recently overwritten versions of a row. A seek
+		// is faster.
 		for k, stored := cursor.First(); k != nil; k, stored = cursor.Seek(append(k[:len(k):len(k)], 0)) {
 			shard, rest, err := shardOf(k)
 			if err == nil && len(rest) > 0 {
@@ -149,7 +150,7 @@ func (v View) After(after Position) iter.Seq2[Position, error] {
 	}
 }
 
-// Of is like After, but stays within the position's stream.
+// Of is like After, but lists only the transfers of the given position's stream.
 func (v View) Of(after Position) iter.Seq2[Position, error] {
 	list, err := v.bundles.list(after.Stream)
 	if err != nil {
@@ -278,12 +279,14 @@ func onlyTransfer(rows *kv.Bucket, key []byte, finished uint64) (last *raftlogv1
 	return last, alone
 }
 
-// Watermarks lists a tenant's watermarks in the streams in spans that ever created a transfer to it, in point order.
+// Watermarks lists a tenant's watermarks in point order. There is one for each stream that lies in the given spans and has ever
+// created a transfer to the tenant.
 func (v View) Watermarks(spans []*clusterv1.RangeRef, tenant string) iter.Seq2[Watermark, error] {
 	return v.WatermarksAt(points.Of(spans), tenant)
 }
 
-// WatermarksAt is like Watermarks, but takes a point set, which a caller can reuse for many tenants.
+// WatermarksAt is like Watermarks, but takes the spans as a points.Set. A caller can build that set once and reuse it for many
+// tenants.
 func (v View) WatermarksAt(in points.Set, tenant string) iter.Seq2[Watermark, error] {
 	return func(yield func(Watermark, error) bool) {
 		for mark, err := range v.ProgressAt(in, tenant) {

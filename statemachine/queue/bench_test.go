@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
-// BenchmarkPush queues blocks of 16 shards in turn, with several numbers of blocks in a transaction. One operation is one block.
+// BenchmarkPush queues blocks of 16 shards in turn, and varies the number of blocks per transaction. It reports the time per block.
 func BenchmarkPush(b *testing.B) {
 	for _, batch := range []int{1, 16, 64} {
 		b.Run(fmt.Sprintf("batch=%d", batch), func(b *testing.B) {

@@ -6,8 +6,8 @@ import "github.com/oklog/ulid/v2"
 // scan answers three questions: whether a job's blocks are queued, when they arrived, and which block will be the oldest once they
 // are taken.
 type front struct {
-	// The field places lists the blocks in queue order, including those that were taken. The map came has the arrival times of the
-	// blocks that are still queued.
+	// f.places lists the blocks in queue order, including those that jobs have taken. f.came has the arrival times of the blocks
+	// that are still queued.
 	places []Place
 	came   map[ulid.ULID]int64
 }
@@ -29,7 +29,7 @@ func (w *Writer) HasAll(key Key, ids []ulid.ULID) (bool, error) {
 	return true, nil
 }
 
-// readAhead reads up to the given number of further blocks into a key's cached front.
+// readAhead reads up to the given number of further blocks from a queue into the cache of its oldest blocks.
 func (w *Writer) readAhead(k *known, blocks int) error {
 	f := w.fronts[k.key]
 	if f == nil {
@@ -78,7 +78,8 @@ func (w *Writer) cameAt(k *known, id ulid.ULID) (at int64, waits bool, err error
 	}
 }
 
-// oldestLeft returns the arrival time of a key's oldest remaining block, after some were taken. At least one must remain.
+// oldestLeft returns the arrival time of a queue's oldest remaining block, after jobs have taken some blocks. At least one block
+// must remain.
 func (w *Writer) oldestLeft(k *known) (int64, error) {
 	if at, found := w.fronts[k.key].oldest(); found {
 		return at, nil
@@ -89,7 +90,7 @@ func (w *Writer) oldestLeft(k *known) (int64, error) {
 	if at, found := w.fronts[k.key].oldest(); found {
 		return at, nil
 	}
-	return 0, errRow // the key's block count says that a block must be left
+	return 0, errRow // the queue's block count says that a block must be left
 }
 
 // oldest returns the arrival time of the first cached block that is still queued.

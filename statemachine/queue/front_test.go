@@ -12,7 +12,8 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
-// HasAll agrees with calling Has for each block, and its read-ahead changes no row, in any order of lookups, takes and pushes.
+// HasAll agrees with calling Has for each block. HasAll also reads ahead in the queue, and that must not affect any stored row, in
+// any order of lookups, Take calls and Push calls.
 func TestReadingAheadChangesNothing(t *testing.T) {
 	engine := kvtest.Engine(t, kv.EngineOptions{})
 	key := queue.Key{Shard: 1}
@@ -61,7 +62,7 @@ func TestReadingAheadChangesNothing(t *testing.T) {
 	}
 }
 
-// wantOldest checks that a key is listed under the arrival time of its first block.
+// wantOldest checks that View.Oldest lists a queue with the arrival time of the queue's first block.
 func wantOldest(t *testing.T, db *kv.DB, key queue.Key) {
 	t.Helper()
 	if err := db.View(func(tx *kv.Tx) error {

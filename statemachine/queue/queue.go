@@ -14,7 +14,7 @@ type Writer struct {
 	tx      *kv.Tx
 	known   *Known
 	changed []*known // queues that changed since the last Flush
-	// recounted is true for the levels whose totals have changed.
+	// recounted is true for the compaction levels whose totals have changed.
 	recounted [Levels]bool
 	tables    [5]*kv.Bucket // opened when needed
 	key       []byte        // reusable buffer; the store copies keys
@@ -72,7 +72,7 @@ func (w *Writer) Push(key Key, id ulid.ULID, at int64) error {
 	if err != nil || w.waits(k, id) {
 		return err
 	}
-	delete(w.fronts, key) // the new block may sort into the cached front
+	delete(w.fronts, key) // the new block may sort before blocks in the cache of the queue's oldest blocks
 	var room [placeSize]byte
 	if err := w.blocks().Put(w.row(k, tagID, id[:]), appendTime(room[:0], at)); err != nil {
 		return err
@@ -98,7 +98,7 @@ func (w *Writer) Has(key Key, id ulid.ULID) bool {
 	return w.blocks().Get(row(key.prefix(), tagID, id[:])) != nil
 }
 
-// Len returns the number of blocks that the table queues for a key.
+// Len returns the number of blocks that this table holds in the given queue.
 func (w *Writer) Len(key Key) (int, error) {
 	k := w.known.keys.Get(key)
 	if k != nil {
@@ -158,7 +158,8 @@ func (w *Writer) Take(key Key, ids []ulid.ULID) error {
 	return w.change(k, -taken, oldest)
 }
 
-// move updates a queue's row in an order table. The parameter least is the number of blocks that a queue needs to be listed there.
+// move updates a queue's row in "queue-oldest" or "queue-full". A queue is listed there only if it has a minimum number of blocks,
+// which the parameter named least gives.
 func move(order func() *kv.Bucket, key Key, before, after numbers, least uint32) error {
 	was, is := before.blocks >= least, after.blocks >= least
 	if was == is && (!is || before.oldest == after.oldest) {
@@ -254,8 +255,8 @@ func (w *Writer) Flush() error {
 	return nil
 }
 
-// Known caches rows from one writer to the next. A cache belongs to one table, and only one writer may use it at a time. Discard
-// the cache if a transaction does not commit, or if the table was changed by a writer that did not use the cache.
+// Known is a cache of rows that lasts from one Writer to the next. A cache belongs to one table, and only one writer may use it at
+// a time. Discard the cache if a transaction does not commit, or if the table was changed by a writer that did not use the cache.
 type Known struct {
 	// made is true once the tables are known to exist.
 	made    bool
@@ -264,8 +265,9 @@ type Known struct {
 	counted [Levels]bool
 }
 
-// knownKeys limits the number of cached queues, which take about 500 bytes each. knownTenantIDs limits the cached block ids in
-// each queue of a tenant. Tenants have many queues, and their blocks arrive nearly in order, so a few ids are enough.
+// knownKeys limits the number of cached queues, which take about 500 bytes each. knownTenantIDs limits the cached block ids in each
+// queue of a tenant. That limit is low because there are many such queues, and a few ids are enough because a tenant's blocks
+// arrive nearly in order.
 const knownKeys, knownTenantIDs = 8192, 8
 
 // NewKnown returns an empty cache.
@@ -275,16 +277,16 @@ func NewKnown() *Known { return &Known{keys: recent.New[Key, known](knownKeys)} 
 type known struct {
 	key    Key
 	prefix []byte
-	// The field stored is the summary in the table. The field now is the summary that Flush will write.
+	// k.stored is the queue's summary as it is in the table. k.now is the summary that Flush will write.
 	stored, now numbers
 	changed     bool
-	// blocks caches the greatest queued ids, and is valid only if the field loaded is true. Loading costs a seek, so it is put off
-	// until the second lookup in this queue.
+	// k.blocks caches the greatest ids in the queue, and is valid only if k.loaded is true. Loading the cache costs a seek, so it
+	// is put off until the second lookup in this queue.
 	blocks        recent.IDs
 	asked, loaded bool
 }
 
-// of returns the cached state of a key. It loads the key's summary if needed.
+// The method of returns the cached state of a queue. It loads the queue's summary if needed.
 func (w *Writer) of(key Key) (*known, error) {
 	if k := w.known.keys.Get(key); k != nil {
 		return k, nil

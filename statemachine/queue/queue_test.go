@@ -13,7 +13,8 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
-// Writers with and without a cache write the same rows, whether blocks arrive in order, out of order or twice, or are taken.
+// Writers with and without a cache write the same rows. That holds whether blocks arrive in order, out of order or twice, and also
+// when jobs take blocks from the queue.
 func TestKnowledgeChangesNothing(t *testing.T) {
 	engine := kvtest.Engine(t, kv.EngineOptions{})
 	random := rand.New(rand.NewPCG(3, 4))

@@ -7,10 +7,10 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/heads"
 )
 
-// Unindexed blocks are queued in their head rows. A key's queue is either entirely in its head row or entirely in this table, and
-// View merges both sources.
+// Unindexed blocks are queued in their head rows (see package heads). Each queue is either entirely in its head row or entirely in
+// this table, and View merges both sources.
 
-// withHeads merges the keys that are queued in head rows into a list of keys from the queue table.
+// withHeads merges two lists of queues: those that are stored in the queue table, and those that are stored in head rows.
 func (v View) withHeads(level uint32, order heads.Order, from int64, table iter.Seq2[Waiting, error]) iter.Seq2[Waiting, error] {
 	if level != heads.Level {
 		return table
@@ -27,8 +27,8 @@ func (v View) withHeads(level uint32, order heads.Order, from int64, table iter.
 	}
 }
 
-// headsBefore yields the walk's queues that sort before the parameter end, or all of them if end is nil. It reports whether the
-// caller should continue.
+// headsBefore yields the queues from a walk over head rows, as long as they sort before the given end. If that end is nil, it
+// yields all remaining queues. It reports whether the caller should continue.
 func (v View) headsBefore(walk *heads.Walk, end *Waiting, yield func(Waiting, error) bool) bool {
 	for ; walk.Valid; walk.Next() {
 		pair := walk.Pair
@@ -46,7 +46,8 @@ func (v View) headsBefore(walk *heads.Walk, end *Waiting, yield func(Waiting, er
 	return walk.Err == nil
 }
 
-// blocksOfHead yields the blocks that a head row queues after a position. It returns false if the key's queue is in the table.
+// blocksOfHead yields the queued blocks of a head row, starting after the given position. It returns false if the queue is stored
+// in the queue table instead.
 func (v View) blocksOfHead(key Key, after Place, yield func(Place, error) bool) bool {
 	if key.Level != heads.Level || key.Tenant == "" {
 		return false

@@ -36,7 +36,7 @@ type Waiting struct {
 	Blocks int
 }
 
-// Oldest lists the keys of a level, sorted by the arrival of their oldest block, then by data shard and tenant.
+// Oldest lists the queues of a level, sorted by the arrival of their oldest block, then by data shard and tenant.
 func (v View) Oldest(level uint32) iter.Seq2[Waiting, error] {
 	return v.withHeads(level, heads.AllQueued, math.MinInt64, v.ordered(oldestName, []byte{byte(level)}))
 }
@@ -155,5 +155,5 @@ func (v View) Totals(level uint32) (Totals, error) {
 	return totals, err
 }
 
-// Indexed returns the number of blocks that are queued for a key, without the unindexed ones.
+// Indexed returns the number of blocks in a queue. It does not count unindexed blocks, which are queued in head rows.
 func (v View) Indexed(key Key) (int, error) { return lenOf(v.tx.Bucket(blocksName), key) }

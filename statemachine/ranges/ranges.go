@@ -99,7 +99,7 @@ func (t Table) Overlapping(span *clusterv1.RangeRef) []*clusterv1.Range {
 	if span.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM {
 		rows = t.rows[t.streams:]
 	}
-	// Start with the last range that starts at or before the span, if it overlaps the span.
+	// Start with the last range that begins at or before the start of the span, provided that this range overlaps the span.
 	from := sort.Search(len(rows), func(i int) bool { return rows[i].GetLo() > span.GetLo() })
 	if from > 0 && rows[from-1].Overlaps(span) {
 		from--

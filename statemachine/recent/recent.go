@@ -47,8 +47,9 @@ func (m *Map[K, V]) Age() {
 	}
 }
 
-// IDs caches the greatest ids of a set, so that most new ids are known to be absent without reading the store. This works because
-// ids start with a timestamp and arrive roughly in order. The zero value describes an empty set.
+// IDs caches the greatest ids of a stored set. For most new ids, this is enough to tell that they are not in the set, without
+// reading the store. This works because ids start with a timestamp and arrive roughly in order. The zero value describes an empty
+// set.
 type IDs struct {
 	// Every id in the set that is greater than s.floor is listed in s.above.
 	floor ulid.ULID
@@ -58,7 +59,7 @@ type IDs struct {
 // maxIDs is the maximum number of cached ids.
 const maxIDs = 256
 
-// After returns an IDs cache for a set whose greatest id is given, and whose other ids are unknown.
+// After returns an IDs cache for a set of which only the greatest id is known.
 func After(greatest ulid.ULID) IDs { return IDs{floor: greatest} }
 
 // Absent reports whether an id is certainly not in the set. Removals are not tracked, so it can return false for an absent id.
@@ -85,7 +86,7 @@ func (s *IDs) Add(id ulid.ULID) {
 	}
 }
 
-// Keep drops all cached ids except the given number of greatest ones.
+// Keep shrinks the cache to the given number of ids. It keeps the greatest ones.
 func (s *IDs) Keep(ids int) {
 	if more := len(s.above) - ids; more > 0 {
 		s.floor = s.above[more-1]

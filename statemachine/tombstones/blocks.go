@@ -12,8 +12,8 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Known caches rows from one writer to the next. A cache belongs to one table, and only one writer may use it at a time. Discard
-// the cache if a transaction does not commit, or if the table was changed by a writer that did not use the cache.
+// Known is a cache of rows that lasts from one Writer to the next. A cache belongs to one table, and only one writer may use it at
+// a time. Discard the cache if a transaction does not commit, or if the table was changed by a writer that did not use the cache.
 type Known struct {
 	// made is true once the tables are known to exist.
 	made   bool
@@ -28,7 +28,7 @@ type owner struct {
 	shard  uint32
 }
 
-// newest holds upper bounds on the block ids and partitions that the tombstones of a tenant and shard name.
+// newest holds two upper bounds for the tombstones of one tenant and shard: one on their block ids, and one on their partitions.
 type newest struct {
 	id     ulid.ULID
 	buried uint64 // the newest partition with a tombstone, or 0
@@ -51,7 +51,7 @@ func (k *Known) bury(tenant string, shard uint32, partition uint64) {
 	}
 }
 
-// later reports whether the cache shows that a partition is newer than all partitions with a tombstone.
+// later reports whether a partition is newer than all partitions that have a tombstone, as far as the cache can tell.
 func (w *Writer) later(tenant string, shard uint32, partition uint64) bool {
 	n := w.known.owners.Get(owner{tenant, shard})
 	return n != nil && partition > n.buried
@@ -86,8 +86,8 @@ func (w *Writer) lastBuried(tenant string, shard uint32) uint64 {
 	return 0
 }
 
-// lastOf finds the last key with the given prefix, and returns the rest of that key, or nil if there is no such key. The rest
-// always has the given length.
+// lastOf finds the last key with the given prefix, and returns the part of that key after the prefix. It returns nil if there is no
+// such key, or if that part does not have the given length.
 func lastOf(rows *kv.Bucket, of []byte, length int) []byte {
 	cursor := rows.PrefixCursor(of)
 	defer cursor.Release()
@@ -120,8 +120,8 @@ func (w *Writer) Buried(tenant string, shard uint32, partition uint64) bool {
 	return len(k) == len(of)+8 && string(k[:len(of)]) == string(of)
 }
 
-// SpareBlock removes a block from the tombstone that names it, if that tombstone yields to new blocks. Call it before the block is
-// indexed, so that the block's object is not deleted.
+// SpareBlock removes a block from the tombstone that names it, if that tombstone has the Yields flag (it gives way to new blocks).
+// Call SpareBlock before the block is indexed, so that the block's object is not deleted.
 func (w *Writer) SpareBlock(tenant string, shard uint32, id ulid.ULID) error {
 	if w.younger(tenant, shard, id) {
 		return nil
@@ -142,8 +142,9 @@ func (w *Writer) SpareBlock(tenant string, shard uint32, id ulid.ULID) error {
 	return w.put(t)
 }
 
-// SparePartition protects the object of a new block in a partition. It drops the partition tombstones that would delete the
-// object, but only if all of these tombstones yield to new blocks. The other objects that they cover then stay in the bucket too.
+// SparePartition protects the object of a new block in a partition. It drops the partition tombstones that would delete the object,
+// but only if all of these tombstones have the Yields flag (they give way to new blocks). All other objects that the dropped
+// tombstones covered then stay in the bucket too.
 func (w *Writer) SparePartition(tenant string, shard uint32, partition uint64) error {
 	if w.later(tenant, shard, partition) {
 		return nil
@@ -171,8 +172,8 @@ func (w *Writer) SparePartition(tenant string, shard uint32, partition uint64) e
 	return nil
 }
 
-// Newest returns the greatest block id and the last partition that tombstones of a tenant and shard name. Each is zero
-// if there is none.
+// Newest returns the greatest block id and the newest partition that have a tombstone in a tenant's shard. Each value is zero if
+// there is no such tombstone.
 func (w *Writer) Newest(tenant string, shard uint32) (id ulid.ULID, partition uint64) {
 	return w.newest(tenant, shard), w.lastBuried(tenant, shard)
 }

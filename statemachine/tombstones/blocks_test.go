@@ -66,7 +66,7 @@ func TestKnowledgeChangesNothing(t *testing.T) {
 				}
 				seen[got]++
 			}
-			// SparePartition must drop yielding tombstones, whatever the cache holds.
+			// SparePartition must drop the tombstones that have the Yields flag, whatever the cache holds.
 			tenant, shard = owner()
 			partition := 1 + random.Uint64N(9)
 			if fresh.Buried(tenant, shard, partition) {

@@ -19,8 +19,9 @@ func CompactedName() []byte { return compactedName }
 // BuriedName returns the name of the bucket that maps partitions to their tombstones.
 func BuriedName() []byte { return buriedName }
 
-// Install stores a tombstone that was copied from another group, or deletes it if t is nil. It updates the order and the totals,
-// but not the tables of blocks and partitions, which are copied separately.
+// Install stores a tombstone that was copied from another group, or deletes it if t is nil. It also updates "tombstone-order" and
+// "tombstone-totals". It does not update the tables that map blocks and partitions to tombstones, because those are copied
+// separately.
 func (w *Writer) Install(name string, t *raftlogv1.Tombstone) error {
 	was, err := w.Get(name)
 	if err != nil {
@@ -51,13 +52,14 @@ func (w *Writer) Install(name string, t *raftlogv1.Tombstone) error {
 	return w.count(held, waiting)
 }
 
-// MovedSuffix is appended, with the operation id, to the name of a moved tombstone for which MadeAnywhere is true.
+// MovedSuffix is the format of a suffix for tombstone names, and takes the operation id of a range move. The move appends it to the
+// names for which MadeAnywhere is true.
 const MovedSuffix = " (moved %d)"
 
 // MadeAnywhere reports, from a tombstone's name, whether the tombstone may be in a group that does not own its point. Such
 // tombstones are created by the jobs of streams, and by tenant deletions in the streams' outboxes. The result is false once the
-// name has MovedSuffix. The suffix is detected by its last character only: an original name always ends with a digit, but the
-// tenant name inside it can be any text.
+// name has MovedSuffix. Only the last character is checked for that suffix. An original name always ends with a digit, whereas the
+// tenant name inside it can be any text, including the text of the suffix.
 func MadeAnywhere(name string) bool {
 	return (strings.HasPrefix(name, Late) || strings.HasPrefix(name, Deleted)) && !strings.HasSuffix(name, ")")
 }

@@ -121,8 +121,8 @@ func get(rows *kv.Bucket, name string) (*raftlogv1.Tombstone, error) {
 	return t, nil
 }
 
-// Add stores a tombstone that is not assigned to a job. It replaces any tombstone with the same name. If a job had the old
-// tombstone, that job's completion does not drop the new one.
+// Add stores a tombstone that is not assigned to a job. It replaces any tombstone with the same name. If the old tombstone was
+// assigned to a job, the new one stays when that job completes.
 func (w *Writer) Add(t *raftlogv1.Tombstone) error {
 	held, err := w.Get(t.GetName())
 	if err != nil {
@@ -203,7 +203,7 @@ func (w *Writer) Delete(t *raftlogv1.Tombstone) error {
 		}
 		key := compactedKey(t.GetTenant(), t.GetShard(), id)
 		if string(w.compacted().Get(key)) != t.GetName() {
-			continue // a newer tombstone has taken over this block
+			continue // the block now belongs to a newer tombstone
 		}
 		if err := w.compacted().Delete(key); err != nil {
 			return err

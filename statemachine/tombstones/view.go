@@ -56,7 +56,7 @@ func (v View) WaitingSince(since int64) iter.Seq2[*raftlogv1.Tombstone, error] {
 	}
 }
 
-// Taking lists the partition tombstones that would delete the objects of a partition of a tenant and shard: the tombstone of that
+// Taking lists the tombstones that would delete all objects in one partition of a tenant's shard. These are the tombstone of that
 // partition, and the tombstones of later partitions.
 func (v View) Taking(tenant string, shard uint32, partition uint64) iter.Seq2[*raftlogv1.Tombstone, error] {
 	return func(yield func(*raftlogv1.Tombstone, error) bool) {

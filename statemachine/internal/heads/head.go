@@ -7,8 +7,9 @@
 //	                   'f' time (8) shard (4) tenant                the same, only for heads with at least Full queued blocks
 //	                   'n'                                          queued blocks of all heads (8)
 //
-// A head row starts with the mark of package accepted. Before data format 9 that is the whole row. From then on it
-// continues with flags (1), the number of queued blocks (1), the floor (16), and for each block its ULID (16) and five varints.
+// A head row starts with an accepted.Mark, which identifies the last accepted transfer. Before data format 9 that is the whole row.
+// From then on the row continues with flags (1), the number of queued blocks (1), Head.Floor (16), and for each block its ULID (16)
+// and five varints.
 package heads
 
 import (
@@ -30,7 +31,7 @@ const (
 	Level = 1
 	// Full is the number of queued blocks that a head needs in order to be listed in FullQueues.
 	Full = 10
-	// UsualBlocks is the number of blocks at which a head's blocks are normally moved to the index.
+	// UsualBlocks is a soft limit: once a head lists this many blocks, they are normally moved to the index.
 	UsualBlocks = 128
 	// MaxBlocks and MaxBlockBytes limit the number and size of a head's blocks, which also limits the work of a query. MaxBlocks
 	// must fit in a byte.
@@ -200,7 +201,8 @@ func (h *Head) append(to []byte) []byte {
 	return to
 }
 
-// smallEntryBytes underestimates the encoded size of a block's entry, so that a decoded list has spare capacity.
+// smallEntryBytes is a low estimate of the encoded size of a block's entry. It is low on purpose, so that a list that is
+// preallocated with it has spare capacity.
 const smallEntryBytes = 24
 
 // decode fills an empty head from its row, which may be nil. It keeps no reference to the row.

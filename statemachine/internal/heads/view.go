@@ -43,7 +43,7 @@ func (v View) QueuedOf(pair Pair) (blocks int, err error) {
 	return blocks, err
 }
 
-// Of lists a tenant's heads at the given points.
+// Of lists those heads of a tenant whose points in the hash space are in the given set.
 func (v View) Of(in points.Set, tenant string) iter.Seq2[*Head, error] {
 	return func(yield func(*Head, error) bool) {
 		rows := v.tx.Bucket(accepted.Name())
@@ -72,7 +72,7 @@ func (v View) Of(in points.Set, tenant string) iter.Seq2[*Head, error] {
 }
 
 // After lists the heads in point order, starting at the given point. For a head without blocks it yields nil instead of skipping
-// the head, so that the caller can count the rows and limit its work.
+// the head, so that the caller can count the rows read and stop after a limit.
 func (v View) After(point uint64) iter.Seq2[*Head, error] {
 	return func(yield func(*Head, error) bool) {
 		rows := v.tx.Bucket(accepted.Name())

@@ -17,7 +17,7 @@ type Writer struct {
 	tx      *kv.Tx
 	open    map[Pair]*Open
 	changed []*Open
-	// queued is the net number of blocks that were queued since the last Flush.
+	// queued is the change in the total number of queued blocks since the last Flush.
 	queued int
 	// The store copies keys and values, so these buffers are reused.
 	key, value []byte
@@ -105,7 +105,7 @@ func (h *Open) Add(id ulid.ULID, block *metastorev1.BlockMeta, decoder *metastor
 	return true, rows.Put(h.blockKey(id), encoded)
 }
 
-// Take removes blocks from the compaction queue. The head still lists them until Remove is called.
+// Take removes blocks from the compaction queue. The head still lists them, as not queued, until Remove is called.
 func (h *Open) Take(ids []ulid.ULID) {
 	for i := range h.Blocks {
 		if slices.Contains(ids, h.Blocks[i].ID) {

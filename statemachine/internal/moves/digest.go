@@ -9,9 +9,9 @@ import (
 // Digest is the sum of the rows' SHA-256 hashes, modulo 2^256, so it does not depend on the order of the rows.
 type Digest [4]uint64
 
-// Add adds a row to the digest. It skips the tables that may rightly differ between the source group and the target group.
-// Deletion records may differ because all ranges share them. Rows that map blocks and partitions to tombstones may point to the
-// target's own tombstones. Rows of replaced blocks expire in both groups during the move.
+// Add adds a row to the digest. It skips three kinds of rows that may legitimately differ between the source group and the target
+// group. Records of deleted tenants may differ because all ranges of a group share them. Rows that map blocks and partitions to
+// tombstones may point to the target's own tombstones. Records of replaced blocks expire in both groups during the move.
 func (d *Digest) Add(row Row) {
 	switch row.Name[0] {
 	case tagDeletions, tagCompacted, tagBuried, tagReplaced:
@@ -20,7 +20,7 @@ func (d *Digest) Add(row Row) {
 	d.Count(row.Name, row.Value)
 }
 
-// Count adds a row of any table to the digest.
+// Count is like Add, but skips no table.
 func (d *Digest) Count(name, value []byte) {
 	hash := sha256.New()
 	for _, field := range [][]byte{name, value} {

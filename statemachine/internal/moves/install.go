@@ -47,9 +47,9 @@ type Writer struct {
 
 func (w *Writer) rows() Rows { return Held(w.Tx, w.Of, w.Operation) }
 
-// Take installs rows from the source group, which are sorted by name. If the parameter whole is not nil, the rows are the complete
-// contents of that span, so Take first deletes all other stored rows in the span. If the number of deletions reaches the given
-// limit, Take stops and returns true, and the caller must send the same rows again.
+// Take installs rows from the source group, which must be sorted by name. If the caller also passes a span, the rows are the
+// complete contents of that span, so Take first deletes all other stored rows in the span. If the number of deletions reaches the
+// given limit, Take stops and returns true, and the caller must send the same rows again.
 func (w *Writer) Take(rows []*raftlogv1.MovedRow, whole *raftlogv1.MovedSpan, limit int) (more bool, err error) {
 	if whole != nil {
 		gone, err := w.unlisted(rows, whole, limit)
@@ -124,7 +124,7 @@ func (w *Writer) sweep(gone [][]byte) error {
 	return nil
 }
 
-// shardRows is the cost of removing an index shard, measured in rows.
+// shardRows is the number of rows that removing one index shard counts as, towards the limit of Purge.
 const shardRows = 100
 
 // Purge removes rows that sort after the given row name, up to about the given limit. It returns the name of the last removed row,
@@ -189,7 +189,7 @@ func (w *Writer) put(name, value []byte) error {
 		}
 		return index.Install(w.Tx, w.Of.GetKeyspace(), shard, row, value, w.Entry, &w.Sums)
 	case tagQueue:
-		return w.Queue.Install(key, present(value)) // the log decodes an empty value as nil, which would delete the row
+		return w.Queue.Install(key, present(value)) // an empty value comes out of the Raft log as nil, which would delete the row
 	case tagAccepted:
 		return w.installHead(key, present(value))
 	case tagOutbox:
@@ -287,8 +287,8 @@ func (w *Writer) removeNamed(t table, name []byte, key string) error {
 	return w.Jobs.Delete(state)
 }
 
-// unload releases the tombstones of a job that is being removed. Some of them may not move with the job, and must wait for
-// another job in this group.
+// unload detaches the tombstones from a job that is being removed. This is needed because some tombstones may stay in this group
+// when the job moves, and these must wait for another job.
 func (w *Writer) unload(job *raftlogv1.CompactionJob) error {
 	for _, name := range job.GetTombstones() {
 		held, err := w.Tombstones.Get(name)

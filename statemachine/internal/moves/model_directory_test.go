@@ -43,7 +43,8 @@ func (m *model) direct(s *modelState, i int, visit modelVisit) {
 	case givenUp, failed:
 		send(source, keep)
 	}
-	// Rows that an ended operation has left in a group block the next operation, so the leader has them purged.
+	// If an ended operation has left rows in a group, those rows would prevent the next operation. So the leader tells the group to
+	// purge them.
 	if state == givenUp || state >= done || m.mistake == dropsUnknown {
 		send(target, leave, purge)
 	}

@@ -8,7 +8,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/ranges"
 )
 
-// deliver applies a step to a group, and passes the response to the driver that sent the step.
+// deliver applies a move step to a group, and passes the response to the driver (the party that copies the range) that sent the
+// step.
 func (m *model) deliver(s *modelState, e modelEvent, visit modelVisit) {
 	v := m.judge(s, e)
 	phase, sealed := v.answers(s, e)

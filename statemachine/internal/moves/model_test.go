@@ -10,7 +10,7 @@ import (
 const (
 	modelKeys   = 2
 	modelMoves  = 3 // maximum number of moves
-	modelCopies = 3 // maximum number of copies in a move
+	modelCopies = 3 // maximum number of attempts to copy the range in one move
 	modelWrites = 4 // maximum number of writes; each may need its own ROWS command
 	modelRows   = modelKeys + modelWrites
 )
@@ -141,7 +141,7 @@ func (s *modelState) place(move int) (id uint8, group int) {
 	return id, group
 }
 
-// movedBy and keptBy return the range's new id after a move has succeeded or was given up.
+// movedBy returns the range's new id after a move has succeeded, and keptBy its new id after a move was given up.
 func movedBy(move int) uint8 { return uint8(2*move + 2) }
 func keptBy(move int) uint8  { return uint8(2*move + 3) }
 

@@ -9,10 +9,11 @@ import (
 )
 
 // A stream's jobs create tombstones for tenants' objects. These tombstones are stored in the stream's group, whichever group owns
-// the tenant, so a group can have them for points that it does not own. When a range moves, such tombstones stay in the source
-// group, and the target group may already have some of its own. They are still copied to the target, because the source may also
-// have created them as the tenant's owner. The copies are sent under a separate table tag, and their names get a suffix that
-// avoids collisions in the target.
+// the tenant. So a group can have tombstones for points that it does not own.
+//
+// When a range moves, such tombstones stay in the source group. They are also copied to the target group, because the source may
+// have created some of them as the tenant's owner. The target may already have such tombstones of its own. Therefore the copies are
+// sent under a separate table tag, and their names get a suffix that avoids collisions in the target.
 
 func (r Rows) suffix() string { return fmt.Sprintf(tombstones.MovedSuffix, r.operation) }
 

@@ -41,7 +41,7 @@ func Held(tx *kv.Tx, of *clusterv1.Range, operation uint64) Rows {
 	return Rows{tx, of, operation, false}
 }
 
-// After lists the rows that follow a name. An empty name lists all rows.
+// After lists the rows whose names sort after the given name. If that name is empty, it lists all rows.
 func (r Rows) After(name []byte) iter.Seq2[Row, error] { return r.Span(name, nil) }
 
 // Span lists the rows after the first given name, up to and including the second. An empty second name means no upper limit.
@@ -71,7 +71,7 @@ func (r Rows) Span(name, last []byte) iter.Seq2[Row, error] {
 	}
 }
 
-// flat lists a table's rows that follow a key.
+// flat lists the rows of a table whose keys sort after the given key.
 func (r Rows) flat(t table, behind []byte) iter.Seq2[Row, error] {
 	return func(yield func(Row, error) bool) {
 		bucket := r.tx.Bucket(t.bucket(r.of.GetKeyspace()))
@@ -103,7 +103,7 @@ func (r Rows) flat(t table, behind []byte) iter.Seq2[Row, error] {
 	}
 }
 
-// shards lists the rows of all index shards that follow a name.
+// shards lists the rows of all index shards, starting after the given row name.
 func (r Rows) shards(t table, behind []byte) iter.Seq2[Row, error] {
 	return func(yield func(Row, error) bool) {
 		root := r.tx.Bucket(t.bucket(r.of.GetKeyspace()))
@@ -134,7 +134,7 @@ func (r Rows) shards(t table, behind []byte) iter.Seq2[Row, error] {
 	}
 }
 
-// shard lists the rows of one index shard that follow a key.
+// shard lists the rows of one index shard, starting after the given key.
 func (r Rows) shard(rows *kv.Bucket, shard, behind []byte) iter.Seq2[Row, error] {
 	return func(yield func(Row, error) bool) {
 		prefix := shardName(shard)

@@ -16,7 +16,8 @@ type Group struct {
 	Ranges ranges.Table
 	// Moves lists the moves in which the group is the source or the target.
 	Moves []*raftlogv1.Move
-	// Received is the highest copy number of any accepted RECEIVE. It is kept after the moves have ended.
+	// Received is the highest copy number of any accepted RECEIVE step. A copy is one attempt to copy a range to its target group.
+	// The number is kept after the moves have ended.
 	Received uint64
 }
 
@@ -38,24 +39,27 @@ type Verdict struct {
 // Rule names a precondition of move steps. Tests turn the rules off one at a time, to show why each is needed.
 type Rule int
 
-// The source's rules come first, then the target's.
+// The rules for the source group of a move come first, then the rules for the target group.
 const (
 	noRule Rule = iota
-	// OnlyNewerCopies refuses an OPEN of an older copy. A late OPEN would otherwise allow writes again after the fence.
+	// OnlyNewerCopies refuses an OPEN step that belongs to an earlier attempt to copy the range. A late OPEN would otherwise allow
+	// writes again after the range was fenced.
 	OnlyNewerCopies
-	// SealedStays keeps a range sealed until the directory has decided, because the target may become the owner at any moment.
+	// SealedStays keeps a range sealed (closed to reads and writes) until the directory has decided the move's outcome, because the
+	// target may become the owner at any moment.
 	SealedStays
-	// OnlyPresentCopy accepts FENCE and SEAL only for the current copy, because the target may lack the rows of any other copy.
+	// OnlyPresentCopy accepts FENCE and SEAL steps only from the current attempt to copy the range, because the target may lack the
+	// rows of any other attempt.
 	OnlyPresentCopy
-	// FencedFirst requires FENCE before SEAL, because the target has only the writes up to the fence.
+	// FencedFirst requires FENCE before SEAL, because the target group has only the writes that were made before the FENCE step.
 	FencedFirst
 	// OnlySealedLeave lets the source drop only a sealed range. A late LEAVE would otherwise drop a range that the source keeps.
 	OnlySealedLeave
 	// OnlyLeavingGo allows PURGE only after LEAVE. A late PURGE would otherwise delete data that is in use.
 	OnlyLeavingGo
 
-	// OnlyNewerReceived refuses a RECEIVE of an older copy. A late RECEIVE would otherwise discard a complete copy, or bring back
-	// a range that has since moved to another group.
+	// OnlyNewerReceived refuses a RECEIVE step that belongs to an earlier attempt to copy a range. A late RECEIVE would otherwise
+	// discard a complete copy, or bring back a range that has since moved to another group.
 	OnlyNewerReceived
 	// InTurn accepts ROWS commands only in order. An older command would otherwise overwrite newer rows.
 	InTurn

@@ -79,8 +79,8 @@ func TestMovesNeedEachRule(t *testing.T) {
 		mistake mistake
 		// want is a prefix of the expected violation, or empty if none is expected.
 		want string
-		// If the field back is true, the model moves the range there and back, with one copy each. Otherwise it has one move with
-		// two copies.
+		// If the field back is true, the model moves the range to the other group and back, and copies it once per move. Otherwise
+		// the model has one move, in which the range is copied twice.
 		back bool
 	}{
 		"OnlyNewerCopies":                   {without: OnlyNewerCopies, want: "stuck"},

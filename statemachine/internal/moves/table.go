@@ -70,8 +70,8 @@ func Route(group uint64, moves []*raftlogv1.Move, ref *clusterv1.RangeRef, refus
 		switch m.GetState() {
 		case raftlogv1.Move_STATE_FENCED, raftlogv1.Move_STATE_SEALED:
 			if refusal == nil && (!reads || m.GetState() == raftlogv1.Move_STATE_SEALED) {
-				// The move will be decided within milliseconds, so the router should retry on the same replica. Routers of all
-				// releases do that for EPOCH_AHEAD.
+				// The directory will decide the move's outcome within milliseconds, so the router should retry on the same replica.
+				// The reason EPOCH_AHEAD makes routers of all releases do that.
 				return &clusterv1.RouteError{Reason: clusterv1.RouteError_REASON_EPOCH_AHEAD}
 			}
 		case raftlogv1.Move_STATE_RECEIVING, raftlogv1.Move_STATE_COMPLETE:

@@ -39,8 +39,8 @@ const (
 type table struct {
 	tag    byte
 	bucket func(clusterv1.Keyspace) []byte
-	// parts returns the sorted key spans that contain a range's rows. The spans may contain other rows too, which the function
-	// read filters out.
+	// parts returns the sorted key spans that contain a range's rows. The spans may also contain rows of other ranges, which
+	// table.read filters out.
 	parts func(*clusterv1.Range) []part
 	// read returns a row's value in a form that does not depend on the group, or nil if the row is not in the range.
 	read func(r Rows, key, value []byte) ([]byte, error)
@@ -120,8 +120,8 @@ func outboxPoints(r *clusterv1.Range) (parts []part) {
 	return parts
 }
 
-// outboxPairs returns a span over all outbox rows that belong to a pair of stream and tenant. These rows are keyed by tenant
-// first, so a stream's rows can be anywhere among them.
+// outboxPairs returns one key span that covers the outbox rows of all stream-tenant pairs. A narrower span is not possible: these
+// rows are keyed by tenant first, so the rows of one stream can be anywhere among them.
 func outboxPairs(r *clusterv1.Range) []part {
 	if r.GetKeyspace() != clusterv1.Keyspace_KEYSPACE_STREAM {
 		return nil
@@ -144,7 +144,7 @@ func timeline(r *clusterv1.Range) []part {
 		return []part{{}}
 	}
 	const within = 1<<16 - 1
-	whole := &clusterv1.Range{Lo: r.GetLo() &^ within, Hi: (r.GetHi() + within) &^ within} // Hi wraps to 0, the end of the keyspace
+	whole := &clusterv1.Range{Lo: r.GetLo() &^ within, Hi: (r.GetHi() + within) &^ within} // if Hi wraps to 0, it means the end of the keyspace
 	return []part{points(nil, whole)}
 }
 
@@ -158,7 +158,7 @@ func readTimeline(r Rows, key, value []byte) ([]byte, error) {
 	return present(value), nil
 }
 
-// readDeletion leaves out tenants that have no point in the range.
+// readDeletion reads the record of a tenant's deletion. It returns nil if the tenant has no point in the range.
 func readDeletion(r Rows, key, value []byte) ([]byte, error) {
 	if r.of.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT {
 		lo, hi := clusterv1.TenantSpan(string(key[1:]))

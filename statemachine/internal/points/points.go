@@ -67,7 +67,8 @@ func (s Set) any(keyspace clusterv1.Keyspace, first, last uint64) bool {
 	return i < len(pieces) && pieces[i].first <= last
 }
 
-// MayHold reports whether a tenant can have data at the set's points in a keyspace. The empty owner stands for segments.
+// MayHold reports whether a tenant can have data at any of the set's points in a keyspace. The empty tenant name stands for
+// segments.
 func (s Set) MayHold(keyspace clusterv1.Keyspace, owner string) bool {
 	switch {
 	case keyspace == clusterv1.Keyspace_KEYSPACE_STREAM:

@@ -1,5 +1,5 @@
-// Package replaced remembers for a day which blocks compaction has replaced, so that a repeated add does not bring
-// one back after its tombstone is gone.
+// Package replaced remembers for a day which blocks compaction has replaced. This keeps a repeated AddBlock call from bringing such
+// a block back after its tombstone is gone.
 //
 //	"replaced"        owner | last id (16) → time of the last change (8) | ids (16 each), ascending
 //	                  owner                → time of a client's last add (8)
@@ -82,7 +82,7 @@ func (r Row) ids() []ulid.ULID {
 	return ids
 }
 
-// last returns the greatest id, or nothing for a row without ids.
+// last returns the row's greatest id, or an empty slice if the row has no ids.
 func (r Row) last() []byte { return r.IDs[max(0, len(r.IDs)-idBytes):] }
 
 func (r Row) key() []byte { return append(r.Owner.key(), r.last()...) }
@@ -135,7 +135,8 @@ func All(tx *kv.Tx) iter.Seq2[Row, error] {
 	}
 }
 
-// Check reports malformed rows, and rows that do not have exactly one entry in "replaced-order". Rows without one never expire.
+// Check reports malformed rows, and rows that do not have exactly one entry in "replaced-order". A row without such an entry would
+// never expire.
 func Check(tx *kv.Tx, report func(error)) {
 	ordered := 0
 	for row, err := range All(tx) {

@@ -16,17 +16,19 @@ import (
 
 // These values affect the results of commands, so they must never change.
 const (
-	// Kept is how long a row stays after its last change. It is one hour more than a day, to guarantee a full day even in the
-	// worst case: log time runs 1 % fast, and the stored time of a client's last add lags by up to renewAfter.
+	// Kept is how long a row stays after its last change. It is one hour more than a day, so that a full day is guaranteed even in
+	// the worst case. In that case log time runs 1 % fast, and the stored time of a client's last AddBlock call is behind by up to
+	// renewAfter.
 	Kept = 25 * time.Hour
-	// renewAfter is how old the stored time of a client's last add must be before the next add updates it.
+	// The time of a client's last AddBlock call is stored, but a new call rewrites it only if it is at least renewAfter old.
 	renewAfter = 30 * time.Minute
 )
 
 // knownOwners limits the owners that Known caches.
 const knownOwners = 8192
 
-// Known caches what earlier writers have read, so that most adds read no rows. Discard it if a transaction does not commit.
+// Known caches what earlier writers have read, so that adding a block usually reads no rows. Discard the cache if a transaction
+// does not commit.
 type Known struct {
 	owners *recent.Map[Owner, knownOwner]
 	// oldest is a lower bound on the change times of all rows.
@@ -36,7 +38,7 @@ type Known struct {
 type knownOwner struct {
 	// newest is an upper bound on the owner's replaced ids.
 	newest ulid.ULID
-	// renewAt is the earliest time at which the record of a client's add must be rewritten.
+	// renewAt is the log time from which NoteAdd must rewrite the stored time of a client's last AddBlock call.
 	renewAt int64
 }
 
@@ -105,7 +107,7 @@ func (w Writer) Has(of Owner, id ulid.ULID) (bool, error) {
 	return slices.Contains(row.ids(), id), err
 }
 
-// NoteAdd records that a client adds a block of a tenant.
+// NoteAdd records the time at which a client has added a tenant's block to a shard. Remember uses this record.
 func (w Writer) NoteAdd(of Owner, now int64) error {
 	known := w.owner(of)
 	if now < known.renewAt {
@@ -122,9 +124,9 @@ func (w Writer) NoteAdd(of Owner, now int64) error {
 	return w.Put(Row{Owner: of, ChangedAt: now})
 }
 
-// Remember records that compaction has replaced some blocks, so that a client's repeated add cannot bring them back. Nearly all
-// tenant blocks were made by compaction and not added by a client, so no such repeat can happen for them. Tenant blocks are
-// therefore recorded only in shards to which a client has recently added blocks.
+// Remember records that compaction has replaced some blocks, so that a client's repeated AddBlock call cannot bring them back.
+// Nearly all tenant blocks were made by compaction, so no client can repeat a call for them. Tenant blocks are therefore recorded
+// only in shards to which a client has recently added blocks (see NoteAdd).
 func (w Writer) Remember(of Owner, ids []ulid.ULID, now int64) error {
 	if of.Tenant != "" {
 		_, added, err := w.changedAt(of.key())
