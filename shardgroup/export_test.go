@@ -194,7 +194,7 @@ func Outboxes(ctx context.Context, v statemachine.View) delivery.Outbox {
 	return relay.NewOutboxView(ctx, v)
 }
 
-// AckCommands encodes transfer acknowledgements as Raft log commands, one command for each range in the given state.
+// AckCommands encodes transfer acknowledgements as Raft log commands, one command for each range of the given state that has any.
 func AckCommands(ctx context.Context, v statemachine.View, acks []*raftlogv1.TransferAck) ([]*raftlogv1.Command, error) {
 	var commands []*raftlogv1.Command
 	for _, group := range relay.NewOutboxView(ctx, v).ByRange(acks) {

@@ -117,7 +117,7 @@ func TestNodesChangePlaces(t *testing.T) {
 			p.ready(p.node(place))
 		}
 		if lost != "" {
-			if round%4 == 1 { // in these rounds the cluster must replace the lost node without "skerry replace"
+			if round%4 == 1 { // in these rounds the cluster must rebuild the lost node's replicas by itself, before "skerry replace" runs
 				p.settings(&clusterv1.Settings{RepairAfter: int64(10 * time.Second)})
 				p.awaitOn(p.node("a").ID(), p.node("b").ID(), p.node("c").ID())
 				p.settings(&clusterv1.Settings{})

@@ -81,7 +81,7 @@ type decided struct {
 	*compaction
 	// packs is true if blocks made from segments are stored inside their transfers, and not in the index.
 	packs bool
-	// bundles is true if the outbox stores all transfers of one job together, as a "bundle".
+	// bundles is true if the outbox stores the transfers of one job together, in at most 16 rows that are called bundles.
 	bundles bool
 	// remembers is true if the ids of replaced blocks are kept after their tombstone is gone.
 	remembers bool

@@ -325,7 +325,7 @@ func (d *deletion) spared(key index.ShardKey) (map[ulid.ULID]bool, error) {
 	return younger, nil
 }
 
-// forgotten returns a set that the caller fills with the blocks to remove from the compaction queue of the given index shard. For
+// forgotten returns a set that the caller fills with those blocks of the given index shard that must leave the compaction queue. For
 // an outbox shard it returns a throwaway set, because outbox blocks are not queued. The queue of the same tenant and data shard
 // holds other blocks, which must stay.
 func (d *deletion) forgotten(key index.ShardKey) *forgotten {

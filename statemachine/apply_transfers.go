@@ -123,8 +123,8 @@ func acceptTransfer(u *update, transfer *raftlogv1.OutgoingTransfer, budget *int
 		// If the stream already knew of the tenant's deletion, the block holds no deleted data, even if its id is older than the deletion.
 		deleted := deletion.GetUntil() > transfer.GetDeletedUntil() && id.Time() <= deletion.GetUntil()
 		if !deleted && head.Started && id.Compare(head.Floor) > 0 {
-			// head.Floor is an upper bound on the ids in the index, in the table of replaced blocks and in tombstones. This block's
-			// id is greater, so skip the lookups in those tables.
+			// head.Floor is an upper bound on the ids that this tenant and stream have in the index, in the table of replaced blocks and in
+			// tombstones. This block's id is greater, so skip the lookups in those tables.
 			err = takeBlock(u, head, id, block)
 			if err != nil {
 				return mark, err

@@ -21,7 +21,7 @@ func (r *replica) heldNames() (names []string) {
 	return names
 }
 
-// A tombstone is kept after its job has completed only if two conditions hold. Its objects are older than a tenant's deletion. And
+// A tombstone is kept after its job has completed only if two conditions hold. First, its objects are older than a tenant's deletion. Second,
 // the compaction decision has data format 8 and asks for a confirmation that the objects are gone. Such a confirmation drops a
 // tombstone only if a worker has already reported the tombstone as done.
 func TestTombstonesAwaitConfirmation(t *testing.T) {

@@ -258,8 +258,8 @@ func (c *change) changeSettings(settings, before *clusterv1.Settings) (step, err
 // activateFormat raises the data format if all nodes support it. It checks only the nodes' records and never the running build,
 // because replicas of different releases must reach the same result.
 //
-// Data format 1 did not record whether the cluster has taken ownership of the objects in the bucket. If the parameter takenOver is
-// true, that ownership is recorded when the cluster leaves format 1.
+// Data format 1 did not record whether the cluster has taken over the dead letters and placement rules in its bucket. If the parameter
+// takenOver is true, that takeover is recorded when the cluster leaves format 1.
 func (c *change) activateFormat(format uint32, takenOver bool) (step, error) {
 	if format == 0 {
 		return badChange("the change names no data format")

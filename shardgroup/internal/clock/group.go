@@ -19,7 +19,8 @@ type Group struct {
 	// wasLed is true if the replica has ever lost a leader. The field lag is the value of Clock.Lag when that last happened.
 	wasLed bool
 	lag    time.Duration
-	// The field nanos is the log time that was last computed. The field passed is the elapsed time as measured at that computation.
+	// The field nanos is the log time that was last computed. The field passed is how much time had elapsed since the Clock started,
+	// as of that computation. For a data group, it counts only the time during which some data replica of the node knew a leader.
 	nanos  int64
 	passed time.Duration
 }

@@ -33,7 +33,8 @@ type balancer struct {
 
 	weighing sync.Mutex
 	weights  map[uint64]placement.Weight
-	// steadyAt is the map version at which the groups' weights were last computed, if they were stable then. Otherwise it is 0.
+	// steadyAt is the map version at which the groups' weights were last computed, if they were stable then or if load measurements
+	// had been failing for longer than unmeasuredTimeout. Otherwise it is 0.
 	steadyAt uint64
 
 	shown shownPlans

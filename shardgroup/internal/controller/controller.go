@@ -75,7 +75,7 @@ type Options struct {
 	SilentBefore map[string]time.Duration
 }
 
-// Placement is the manager of adaptive placement, which runs alongside the controller.
+// Placement supplies the findings of adaptive placement, whose manager runs alongside the controller.
 type Placement interface {
 	Findings() []*nodev1.Finding
 }

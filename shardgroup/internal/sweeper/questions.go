@@ -43,8 +43,8 @@ func (s *Sweeper) retentionConfig(v statemachine.View) retention.Config {
 	for _, a := range v.Retention.GetApprovals() {
 		config.Record.Approvals = append(config.Record.Approvals, planApproval(a))
 	}
-	// Data that expired more than Leap ago needs an approval. Expired data normally waits up to one interval for the next sweep, so
-	// add the interval to that limit.
+	// Removals need an approval if the last pass was more than Leap ago. Passes are normally one sweep interval apart, so add the
+	// interval to that limit.
 	config.Leap += max(0, s.options.Interval)
 	return config
 }
