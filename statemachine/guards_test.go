@@ -86,7 +86,7 @@ func TestNameGuards(t *testing.T) {
 	}
 }
 
-// Failed jobs return their source blocks in batches. Two batches that start with the same block id stay separate if their shards
+// Cancelled jobs return their source blocks in batches. Two batches that start with the same block id stay separate if their shards
 // differ. They are merged if they belong to the same queue.
 func TestBatchesWithOneBeginning(t *testing.T) {
 	cancel := func(r *replica, name string) {

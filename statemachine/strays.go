@@ -13,8 +13,8 @@ import (
 // moves leave strays behind. Workers send their reports to the group that owns a point, so a stray must be handed over to that
 // group.
 
-// stray reports whether a tombstone is at a point that the group does not own. It returns false while the range with that point is
-// moving to or from the group.
+// stray reports whether a tombstone is at a point that the group does not own. It considers only the tombstones for which
+// tombstones.MadeAnywhere is true, and returns false while the range with that point is moving to or from the group.
 func stray(t *raftlogv1.Tombstone, owned ranges.Table, under []*raftlogv1.Move) bool {
 	keyspace, point := tombstones.Of(t)
 	return tombstones.MadeAnywhere(t.GetName()) && moves.Settled(under, keyspace, point) &&

@@ -20,8 +20,8 @@ func (r *replica) strays(after string, most int) (names []string) {
 	return names
 }
 
-// strayed returns the log of a group that owns only streams. The group drops the tombstones of tenants, whose points it does not
-// own ("strays"), and keeps all other tombstones.
+// strayed returns the log of a group that owns only streams. The group drops its "strays", which here are the tombstones of tenants
+// for which tombstones.MadeAnywhere is true. It keeps all other tombstones.
 func strayed(t *testing.T) []*raftlogv1.Entry {
 	r := emptyGroup(t, 2)
 	var items []*raftlogv1.Saved

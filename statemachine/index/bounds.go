@@ -119,7 +119,8 @@ func (row timelineRow) end() int64 {
 	return int64(uint64(row.start) + length)
 }
 
-// exact reads the exact time bounds of one tenant's data in the shard that a timeline row refers to.
+// exact reads the exact time bounds of one tenant's data in the shard that a timeline row refers to. If the tenant name is
+// empty, it returns the bounds of the whole segment shard.
 func (r *boundsReader) exact(row timelineRow, owner string) (Bounds, error) {
 	if known := r.shared[row.shard]; known != nil {
 		bounds, err := known.of(owner)

@@ -252,7 +252,7 @@ func (t terms) number(s string) int32 {
 	return number
 }
 
-// The method of calls fn for each series that belongs to one of the given tenants.
+// terms.of calls fn for each series that belongs to one of the given tenants.
 func (t terms) of(tenants *tenantNumbers, fn func(number int32)) {
 	if t.series.len() < worthIndexingSeries {
 		begin := uint32(0)

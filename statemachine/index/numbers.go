@@ -64,7 +64,7 @@ func (n *seriesNumbers) put(list *seriesList, number int32) {
 	*slot = tag | uint32(number+1)
 }
 
-// The method of returns the number of a series, or the constant absent if the series is not in the list.
+// seriesNumbers.of returns the number of a series, or the constant absent if the series is not in the list.
 func (n *seriesNumbers) of(list *seriesList, s series) int32 {
 	slot, tag := n.slot(list, s)
 	return int32(*slot&^tag) - 1

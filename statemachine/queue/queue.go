@@ -286,7 +286,7 @@ type known struct {
 	asked, loaded bool
 }
 
-// The method of returns the cached state of a queue. It loads the queue's summary if needed.
+// Writer.of returns the cached state of a queue. It loads the queue's summary if needed.
 func (w *Writer) of(key Key) (*known, error) {
 	if k := w.known.keys.Get(key); k != nil {
 		return k, nil

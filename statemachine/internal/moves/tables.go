@@ -39,8 +39,8 @@ const (
 type table struct {
 	tag    byte
 	bucket func(clusterv1.Keyspace) []byte
-	// parts returns the sorted key spans that contain a range's rows. The spans may also contain rows of other ranges, which
-	// table.read filters out.
+	// parts returns the sorted key spans that contain a range's rows. The spans may also contain other rows, for example those of
+	// other ranges, which table.read filters out.
 	parts func(*clusterv1.Range) []part
 	// read returns a row's value in a form that does not depend on the group, or nil if the row is not in the range.
 	read func(r Rows, key, value []byte) ([]byte, error)
