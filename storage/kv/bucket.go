@@ -23,7 +23,7 @@ type Bucket struct {
 	// The field fresh is set if this transaction created the bucket, and all writes to the bucket went through this handle. The
 	// bucket then cannot contain a name that sorts after b.top, so such a name needs no lookup.
 	fresh   bool
-	removed uint64 // the transaction's count of removed buckets (tx.removed) when this bucket was created
+	removed uint64 // value of tx.removed (which grows when buckets are deleted or moved) when this bucket was created
 	top     []byte // the last in sort order of the names written through this handle
 	used    bool   // the handle was used since the last eviction pass over tx.handles
 }

@@ -15,8 +15,8 @@ import (
 )
 
 // flushDelayDeleteRange is how long a range deletion may stay in the memtable before it forces a flush. The delay is long because
-// each flush costs as much as writing thousands of rows, and range deletions are frequent. They occur whenever the compaction of
-// Pyroscope's blocks empties an index shard (the blocks of one tenant, shard and partition).
+// each flush costs as much as writing thousands of rows, and range deletions are frequent: the compaction of
+// Pyroscope's blocks empties index shards all the time, and dropping a shard takes a range deletion unless it has very few rows.
 const flushDelayDeleteRange = time.Minute
 
 // engineEvents is Pebble's event listener and logger. It logs warnings and errors, counts write stalls, and notifies waiting

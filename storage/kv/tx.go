@@ -36,7 +36,7 @@ type Tx struct {
 	writes        uint64 // incremented on each write
 	bucketVersion uint64 // incremented when a bucket row that a handle may have cached changes
 	changed       bucketChanges
-	removed       uint64 // number of buckets removed so far; after a removal, handles of deleted buckets may exist
+	removed       uint64 // incremented when a bucket is deleted or moved, after which stale handles may exist
 
 	arena    arena
 	keyBuf   []byte // reusable buffer for building row keys
