@@ -36,8 +36,8 @@ type Range struct {
 	other uint64
 }
 
-// Find picks the stream range that holds the most data shards. The argument is the total number of shards, which are numbered from 1.
-// Find also picks a destination group, preferably one that has no stream range.
+// Find picks the stream range that holds the most data shards. The last argument is the total number of shards, which are numbered
+// from 1. Find also picks a destination group, preferably one that has no stream range.
 func Find(ctx context.Context, conn grpc.ClientConnInterface, shards int) (*Range, error) {
 	r := &Range{admin: adminv1.NewAdminServiceClient(conn)}
 	state, err := r.state(ctx)

@@ -63,8 +63,8 @@ func TestTakeoverDoublesNothing(t *testing.T) {
 	n := uint64(len(unreported))
 	for _, command := range []string{"rebuild -dry-run", "rebuild", "check objects"} {
 		got := scan(0, command)
-		// With more segments, some of the unreported results have been compacted again. The rebuild then gives those results the
-		// verdict "compacted", from their time ranges alone, instead of "repeated". So count both verdicts.
+		// With more segments, Skerry has compacted some of its own results into blocks of a higher level. An unreported result whose
+		// time range those blocks cover gets the verdict "compacted" instead of "repeated". So count both verdicts.
 		if got.Verdicts[rebuild.Repeated]+got.Verdicts[rebuild.Compacted] != n || got.Verdicts[rebuild.Added]+got.Verdicts[rebuild.Missing] > 0 {
 			t.Errorf("%s: %+v", command, got.Counts)
 		}

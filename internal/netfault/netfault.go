@@ -19,7 +19,7 @@ var (
 	// gRPC puts the inner error in quotes.
 	connection = regexp.MustCompile(`connection error: desc = ("(?:[^"\\]|\\.)*")`)
 	code       = regexp.MustCompile(`rpc error: code = (\w+) desc = `)
-	// A dial error starts with "LOCAL->" before the remote address if the dialer had a local address set.
+	// A dial error has "LOCAL->" in front of the remote address if the dialer had a local address set.
 	dialled = regexp.MustCompile(`dial tcp (?:[^\s>]+->)?(\S+): (?:connect: )?`)
 	closed  = regexp.MustCompile(`error reading server preface: (?:EOF|connection reset by peer|read tcp \S+: read: connection reset by peer)`)
 	http1   = regexp.MustCompile(`error reading server preface: http2: .*HTTP/1\.1 header`)

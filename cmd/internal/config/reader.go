@@ -66,8 +66,8 @@ func (r *yamlReader) file(name string) error {
 	if err := r.document(source); err != nil {
 		r.faults = append(r.faults, fmt.Errorf("%s: %w", name, err))
 	}
-	// First report unusual characters that come from copy and paste. They would otherwise cause confusing errors about keys and
-	// lines that look correct.
+	// If the file has errors and contains unusual characters from copy and paste, report those characters first. They cause
+	// confusing errors about keys and lines that look correct.
 	if cause := textfile.CheckPasted(source); cause != nil && len(r.faults) > 0 {
 		r.faults = slices.Insert(r.faults, 0, fmt.Errorf("%s: %w", name, cause))
 	}

@@ -18,7 +18,7 @@ const presumedShards = 64
 
 // shardAtoms divides the stream keyspace into atoms when the streams have too little load to balance by load. It starts an atom at
 // each shard that receives new blocks, and makes all of these shards count equally. If there are too few such shards for the number
-// of groups, it assumes the number in presumedShards instead.
+// of groups, it instead assumes presumedShards shards, or four shards per group if that is more.
 func (c Cluster) shardAtoms(survey Survey, groups int) []*atom {
 	var points []uint64
 	for _, s := range survey.Samples {

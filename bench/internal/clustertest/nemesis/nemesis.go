@@ -50,7 +50,7 @@ type Options struct {
 	// Backups is a directory for scheduled backups during the faults. It also turns on scheduled replica comparisons. It requires
 	// Rebalance.
 	Backups string
-	// Bucket is the directory that holds the objects of all blocks. It may be empty, but the fault named "recover" needs it.
+	// Bucket is the directory that holds the objects of all blocks. The field is optional, but the fault named "recover" needs it.
 	Bucket string
 	// BeginRecovery is called before a recovery rolls the index back. The function that it returns is called once the index is
 	// complete again. It is needed only with Bucket.

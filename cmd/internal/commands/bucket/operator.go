@@ -49,7 +49,7 @@ func (o Operator) Operate(ctx context.Context, request *nodev1.OperateRequest) (
 // operateWithRetry is Operate with retries, for long enough to outlast an election. The request must be idempotent.
 func (o Operator) operateWithRetry(ctx context.Context, request *nodev1.OperateRequest) error {
 	var last error
-	_ = retry.Transient(ctx, 3*o.Client.Timeout, func() error { // the error is returned through the variable "last", which adds hints
+	_ = retry.Transient(ctx, 3*o.Client.Timeout, func() error { // the variable "last" keeps the error, with its hints for the user
 		_, last = o.Operate(ctx, request)
 		if failed := (*client.Error)(nil); errors.As(last, &failed) {
 			return failed.Status.Err()

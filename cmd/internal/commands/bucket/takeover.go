@@ -185,7 +185,7 @@ func (t *TakeOver) Run(ctx context.Context, std cli.Streams, c *client.Client, c
 // awaitLoaded waits until the cluster reports the backup as loaded, and returns the cluster's record of the restore. It has to retry,
 // because while the directory has no leader, a router returns its own copy of the range map, which may be stale.
 func (i *clusterIndex) awaitLoaded(ctx context.Context) (restoration *clusterv1.Restoration, err error) {
-	_ = retry.Transient(ctx, loadedTimeout, func() error { // the last error is returned through err, which adds hints
+	_ = retry.Transient(ctx, loadedTimeout, func() error { // err keeps the last error, with its hints for the user
 		var m *clusterv1.RangeMap
 		m, err = i.restorer().Map(ctx)
 		restoration = m.GetCluster().GetRestoration()

@@ -171,8 +171,8 @@ func (s *setup) scaleOut(ctx context.Context) error {
 }
 
 // resized reports whether the number of nodes has changed since the last rebalance began. If there has been no rebalance, it
-// compares with the cluster's creation instead. It also reports true while a rebalance is running, so that a repeated Helm job waits
-// for that rebalance.
+// compares with the cluster's creation instead. It also reports true while a rebalance that was not started automatically is
+// running, so that a repeated Helm job waits for that rebalance.
 func resized(state cluster.State) bool {
 	last := state.GetRebalance().GetRebalance()
 	since := max(state.GetMap().GetCluster().GetCreatedAt(), last.GetStartedAt())

@@ -1,6 +1,6 @@
 package main
 
-// ruleCase describes how a cluster's metrics differ from those of a healthy cluster. The metrics are given as lines of three parts:
+// ruleCase describes how a cluster's metrics differ from those of a healthy cluster. Each line of the field series has three parts:
 // the instances (one letter each), the metric, and its values in promtool's notation, one value per minute. "…" continues the values
 // to the end of the case. The instances a, b and c are nodes, and r is a router.
 type ruleCase struct {
