@@ -26,7 +26,8 @@ type Code uint8
 const (
 	// Unknown is the zero value: no reason was given.
 	Unknown Code = iota
-	// BatchFull means that the job has the maximum number of blocks for its level. Have is that number.
+	// BatchFull means that the job has the maximum number of blocks for its level, or that another segment would exceed the job's limit
+	// on bytes. Have is the job's number of blocks.
 	BatchFull
 	// BatchAged means that the job's oldest block has waited too long. At is when that block was queued, and Have is the job's
 	// number of blocks.

@@ -186,7 +186,7 @@ func TestLateNodeIsNotWatchedForLong(t *testing.T) {
 		c.watchable["n2"].show(moved(c.truth.Proto(), 5))
 		c.move(t, tenantSpace, 0, 5)
 		c.publish()
-		time.Sleep(11 * time.Minute) // long enough for ten polls of the map
+		time.Sleep(11 * time.Minute) // during a watch, the router polls the map only once in ten refresh intervals
 		if got := ownerOfZero(r); got != 5 {
 			t.Errorf("group %d owns point 0, want what another node said", got)
 		}

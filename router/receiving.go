@@ -33,8 +33,8 @@ func (r *Router) PublicRegistrar(server grpc.ServiceRegistrar) grpc.ServiceRegis
 	return r.requests.Registrar(server, receive.Port{MaxBytes: r.options.MaxRequestBytes, MaxBytesOf: r.maxBytesOf, Timeout: receiveTimeout})
 }
 
-// NodeRegistrar returns a registrar for a server that was made with NodeServerOptions. Requests to that server count towards
-// Options.RequestsMemoryBytes, and may also use a reserved part of that memory that public requests cannot use.
+// NodeRegistrar returns a registrar for a server that was made with NodeServerOptions. Requests to the services registered through it
+// count towards Options.RequestsMemoryBytes, and may also use a reserved part of that memory that public requests cannot use.
 func (r *Router) NodeRegistrar(server grpc.ServiceRegistrar) grpc.ServiceRegistrar {
 	return r.requests.Registrar(server, receive.Port{Inner: true, MaxBytes: nodeclient.MaxNodeMessage, MaxBytesOf: r.maxBytesOf, Timeout: receiveTimeout})
 }

@@ -131,8 +131,8 @@ func (w *world) target(g *group) *node {
 	return best(w.nodes, zones(g.kept()), order, func(n *node) bool { return n.eligible() && !g.occupied(n.id) })
 }
 
-// best chooses the node for a new replica. It prefers nodes in the zone with the fewest replicas, and then nodes whose disk is not
-// slow. The given comparison function breaks the remaining ties.
+// best chooses the node for a new replica among the allowed nodes. It prefers nodes in the zone with the fewest replicas, and then
+// nodes whose disk is not slow. The given comparison function breaks the remaining ties.
 func best(nodes []*node, zones map[string]int, order func(a, b *node) int, allowed func(*node) bool) *node {
 	var chosen *node
 	for _, n := range nodes {

@@ -167,8 +167,8 @@ type progress struct {
 	due planner.Time
 }
 
-// horizon returns the most recent cutoff time, which is that of the shortest retention period. A partition cannot have expired if
-// its end plus Config.Grace is after that time.
+// horizon returns the most recent cutoff time, which is that of the shortest retention period, or that of Config.EmptyAfter if it is
+// set and shorter. A partition cannot have expired if its end plus Config.Grace is after that time.
 func (s *sweep) horizon() (last planner.Time, some bool) {
 	shortest := s.config.Periods.Shortest()
 	if empty := s.config.EmptyAfter; empty > 0 && (shortest == 0 || empty < shortest) {

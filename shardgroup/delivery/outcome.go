@@ -41,8 +41,8 @@ func (l *Loop) Delivered(now time.Time, batch *Batch, outcomes []*raftlogv1.Acce
 		}
 		switch {
 		case i+1 < len(batch.chains) && batch.chains[i+1] == c:
-			// The batch has more transfers of the same pair. Only the outcome of the pair's last transfer counts, because a gap
-			// that an earlier outcome reports may have been closed since.
+			// The batch has more transfers of the same pair. Only the outcome of the pair's last transfer counts, because the
+			// destination accepts that transfer only if it also has all earlier ones.
 		case fault == nil:
 			c.backoff, c.alone = backoff{}, false
 		default:

@@ -28,7 +28,7 @@ const (
 	nothing lack = iota
 	// room means that the pair needs space in a batch, or a free slot for a new batch.
 	room
-	// attempt means that the pair's destination group has failed, and that no slot for retrying a failed group is free.
+	// attempt means that the pair's destination group has failed, and that the pair needs a free slot for retrying that group.
 	attempt
 	lacks
 )
@@ -132,8 +132,8 @@ func (p *planner) serve() (bool, error) {
 			delete(p.pairs, c.pair)
 		}
 	}
-	// Requeue the pairs whose destination group is healthy first. Otherwise they could wait behind any number of pairs whose
-	// destination has failed.
+	// First requeue the pairs that only lack room in a batch to a healthy group. Otherwise they could wait behind any number of pairs
+	// whose destination has failed.
 	all := seen == len(p.queue)
 	p.plan.Crowded = p.plan.Crowded || len(left[room]) > 0 || len(p.plan.Acks) == p.config.Acks
 	p.queue = slices.Delete(p.queue, 0, seen)
@@ -146,8 +146,8 @@ func (p *planner) serve() (bool, error) {
 }
 
 // look plans the sends and acks of one pair, and reports whether the pair still has transfers. The second result names a missing
-// resource only if none of the transfers could be sent. Pairs that lack a resource are served first in the next plan, so a pair
-// that was served in part moves to the back of the queue.
+// resource only if none of the transfers could be sent. Pairs that lack a resource are requeued ahead of those that lack none, so a
+// pair that was served in part moves to the back of the queue.
 func (p *planner) look(c *chain) (waiting bool, lacking lack, err error) {
 	pair := c.pair
 	waits := c.inFlight || p.pausing(&c.backoff)

@@ -3,8 +3,8 @@ package clusterv1
 // FirstFormat is the first data format. A stored format number of 0 also means this format.
 const FirstFormat = 1
 
-// SecondFormat adds three things: calls carry the ids of the intended cluster and node, the directory records when the cluster took
-// over its bucket, and large removals by retention need an approval.
+// SecondFormat adds several features. Among them, calls carry the ids of the intended cluster and node, the directory records when the
+// cluster took over its bucket, and large removals by retention need an approval.
 const SecondFormat = 2
 
 // ThirdFormat stores compacted blocks inside the transfer records that carry them to their tenants' groups.

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// A router that has a zone polls nodes for their applied log indexes while it serves reads. It polls only progressNodes nodes in
+	// A router that has a zone polls nodes for their applied log indexes while it serves reads. It polls about progressNodes nodes in
 	// each interval of length progressAge, so in a larger cluster each node is polled less often. Without this limit, the total number
 	// of these calls would grow with the square of the cluster size.
 	progressAge   = time.Second

@@ -9,8 +9,9 @@ import (
 	"google.golang.org/grpc/resolver"
 )
 
-// renewAfter is the minimum interval between two reconnects to the same address. Random jitter is applied to it. Without jitter,
-// processes that take turns to reconnect through a round-robin load balancer could each get the same backend every time.
+// renewAfter is the average time for which a renewed connection is kept before it may be renewed again. The actual time is random, between
+// half and one and a half times as long. Without that jitter, processes that take turns to reconnect through a round-robin load balancer
+// could each get the same backend every time.
 const renewAfter = time.Second
 
 // renewalKey is the key of a gRPC address attribute. Changing the attribute's value makes gRPC treat the address as new and reconnect.

@@ -144,7 +144,7 @@ func (p *poll) sendOffer(
 	return response, err
 }
 
-// takeOffered adds the jobs that a group assigned to the poll's result, and ends the offer. The group may have assigned more jobs than
+// takeOffered adds the jobs in a group's response to the poll's result, and ends the offer. The group may have assigned more jobs than
 // the offer had slots, because it may also fill the slots that the worker's reports freed.
 func (p *poll) takeOffered(offer offers.Offer, freed int, response *nodev1.PollCompactionResponse) (taken int) {
 	taken = p.take(offer.Group, offer.Slots+freed, response.GetPoll())

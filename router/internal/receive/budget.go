@@ -13,8 +13,8 @@ const (
 	callBytes = 16 << 10
 	// A call counts as small if it needs at most smallBytes of memory. An AddBlock call for a segment needs far less.
 	smallBytes = 2 << 20
-	// A public call counts as tiny if it needs at most tinyBytes of memory. Tiny calls are still admitted when the Budget is too full
-	// for other public calls.
+	// A public call counts as tiny if it needs at most tinyBytes of memory. Tiny calls, except for queries, are still admitted when the
+	// Budget is too full for other public calls.
 	tinyBytes = 512 << 10
 )
 
