@@ -177,7 +177,7 @@ func (c *change) decide() (step, error) {
 	return badChange("the directory change is empty, or unknown to this release")
 }
 
-// The method of checks that the data format of a feature is active. If so, it calls the given function. Otherwise it refuses the
+// This method checks that the data format of a feature is active. If so, it calls the given function. Otherwise it refuses the
 // change.
 func (c *change) of(feature clusterv1.Feature, decide func() (step, error)) (step, error) {
 	if !c.cluster.Supports(feature) {
@@ -297,7 +297,7 @@ func CheckFormat(nodes []*clusterv1.Node, format uint32) error {
 	return nil
 }
 
-// takeOver records that the cluster now owns the objects in the bucket. This cannot be undone.
+// takeOver records that the cluster now handles the bucket's dead letters and placement rules. This cannot be undone.
 func (c *change) takeOver() (step, error) {
 	if c.cluster.GetTakenOverAt() != 0 {
 		return step{}, nil

@@ -46,7 +46,7 @@ func (c Cluster) countStreamGroups(goal *clusterv1.RebalanceGoal, have int, adds
 	case enough < have && (c.automatic() || c.nodeLeftSince(0)):
 		// Reduce the number of stream groups only if rebalancing is automatic, or after a node has left. In other cases the current
 		// number may be one that the operator chose with `skerry init`.
-		return streamCount{have: have, want: enough, why: fmt.Sprintf("the number of nodes and %.0f adds a second call for streams in %d of the groups", adds, enough)}
+		return streamCount{have: have, want: enough, why: fmt.Sprintf("streams are needed in %d of the groups, given the nodes and a load of %.0f adds/s", enough, adds)}
 	}
 	return streamCount{have: have, want: have}
 }

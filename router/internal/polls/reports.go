@@ -46,7 +46,7 @@ func (r *reports) add(at fanout.Span, update int) {
 	r.byPoint[key] = append(r.byPoint[key], update)
 }
 
-// The method of returns the indexes of the updates whose jobs lie in the given Part, in ascending order.
+// This method returns the indexes of the updates whose jobs lie in the given Part, in ascending order.
 func (r *reports) of(part fanout.Part) []int {
 	var mine []int
 	for _, ref := range part.Refs {

@@ -18,7 +18,6 @@ const datumLabel = "datum"
 // tenantName returns the tenant of a lane, which is a numbered series of data items (see history.Datum). The first Options.Tenants
 // lanes get their data in segments, and every segment has one item for each of these lanes. The remaining lanes get their data in
 // single-tenant blocks.
-
 func tenantName(lane uint32) string { return fmt.Sprintf("tenant-%d", lane) }
 
 func datumName(d history.Datum) string { return fmt.Sprintf("%d/%d", d.Lane, d.Serial) }
