@@ -29,7 +29,8 @@ type Config struct {
 	Explain bool
 	// Record is the progress of retention. If it is nil, the sweep never requires an approval.
 	Record *Record
-	// Leap limits removals without an approval: data that expired more than Leap ago needs one.
+	// Leap is the tolerance for removals without an approval. Data that had already been expired for longer than Leap at the last pass
+	// needs an approval. A last pass that is older than Leap is not trusted.
 	Leap time.Duration
 }
 
