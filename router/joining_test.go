@@ -84,7 +84,7 @@ func TestRouterChoosesItsClusterAsNodesDo(t *testing.T) {
 		other := seedOf(t, "other")
 		r := start(nil, other, seedOf(t, "live"))
 		expect(r, "")
-		if err := r.Fault(); err == nil || !strings.Contains(err.Error(), "name nodes of one cluster in -join") {
+		if err := r.Fault(); err == nil || !strings.Contains(err.Error(), "list only nodes of one cluster in -join") {
 			t.Errorf("between two clusters: %v", err)
 		}
 		other.m.Store(nil)

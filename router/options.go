@@ -128,7 +128,7 @@ func (o Options) Validate() error {
 		fault("MaxRequestBytes is %d, must be at most %d", o.MaxRequestBytes, MaxMessageBytes)
 	}
 	if o.MaxAnswerBytes > MaxMessageBytes {
-		fault("MaxAnswerBytes is %d, clients accept at most %d", o.MaxAnswerBytes, MaxMessageBytes)
+		fault("MaxAnswerBytes is %d, but clients accept at most %d", o.MaxAnswerBytes, MaxMessageBytes)
 	}
 	return errors.Join(faults...)
 }

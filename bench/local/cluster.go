@@ -57,7 +57,7 @@ type node struct {
 func New(o Options) (*Cluster, error) {
 	c := &Cluster{options: o, founded: o.Nodes == 1, given: map[string]bool{}}
 	if o.Nodes < 1 || o.Nodes%2 == 0 {
-		return nil, fmt.Errorf("%d nodes: want 1, 3 or 5", o.Nodes)
+		return nil, fmt.Errorf("the number of nodes is %d: want 1, 3 or 5", o.Nodes)
 	}
 	for range o.Nodes {
 		if _, err := c.addNode(); err != nil {

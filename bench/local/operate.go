@@ -100,7 +100,7 @@ func (c *Cluster) Leader(ctx context.Context) (at int, err error) {
 // replicas are voters, and the old node has been removed.
 func (c *Cluster) Replace(ctx context.Context) error {
 	if c.options.Nodes == 1 {
-		return errors.New("a single server cannot be replaced")
+		return errors.New("cannot replace a node in a cluster that has only one node")
 	}
 	old := c.nodes[len(c.nodes)-1]
 	id := ""

@@ -60,7 +60,7 @@ type Progress struct {
 func (o *Options) Validate() error {
 	var faults []error
 	if o.Callers < 1 || o.Callers > 1<<16 {
-		faults = append(faults, fmt.Errorf("%d callers: want 1 to %d", o.Callers, 1<<16))
+		faults = append(faults, fmt.Errorf("the number of callers is %d: want 1 to %d", o.Callers, 1<<16))
 	}
 	if o.Rate < 0 || o.Rate > 1e7 || math.IsNaN(o.Rate) {
 		faults = append(faults, fmt.Errorf("rate %g: want 0 to 10,000,000 calls per second", o.Rate))

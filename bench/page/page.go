@@ -39,7 +39,7 @@ func Write(w io.Writer, sides []result.Side, rows []result.Row) error {
 	for _, key := range result.Keys(sides) {
 		b.WriteString("<div>" + latency(sides, key).svg() + "</div>\n")
 	}
-	b.WriteString("</div>\n<h2>Throughput over time</h2>\n<p>The first repetition.</p><div class=\"plots\">\n")
+	b.WriteString("</div>\n<h2>Throughput over time</h2>\n<p>Only the first repetition is shown.</p><div class=\"plots\">\n")
 	for _, key := range result.Keys(sides) {
 		b.WriteString("<div>" + throughput(sides, key).svg() + "</div>\n")
 	}

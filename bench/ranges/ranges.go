@@ -119,7 +119,7 @@ func (r *Range) Move(ctx context.Context) (Moved, error) {
 		case ctx.Err() != nil:
 			return moved, ctx.Err()
 		case time.Since(heard) > silenceLimit:
-			return moved, errors.Join(fmt.Errorf("for %s the cluster has not reported the status of operation %d; see: skerry operations",
+			return moved, errors.Join(fmt.Errorf("the cluster has gone %s without reporting the status of operation %d; see: skerry operations",
 				silenceLimit, id), err)
 		}
 		select {

@@ -123,7 +123,7 @@ func Compare(sides []Side) ([]Row, error) {
 				sides[0].Name, a.Shape, a.Tenants, a.Shards, s.Name, b.Shape, b.Tenants, b.Shards)
 		}
 		if a.TenantShards != b.TenantShards {
-			return nil, fmt.Errorf("%s was run with -tenant-shards %d, %s with %d: they are not comparable",
+			return nil, fmt.Errorf("%s was run with -tenant-shards %d, but %s was run with %d: they are not comparable",
 				sides[0].Name, a.TenantShards, s.Name, b.TenantShards)
 		}
 		if a.LargeTenant != b.LargeTenant {

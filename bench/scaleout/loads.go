@@ -77,7 +77,7 @@ func (r *run) measureLives(ctx context.Context) error {
 		return err
 	}
 	if done.Segments == 0 {
-		return errors.New("no segment was compacted: a job takes 20 segments of one shard, so use more blocks or fewer shards")
+		return errors.New("no segment was compacted: a compaction job needs 20 segments of one shard, so use more blocks or fewer shards")
 	}
 	// The rate covers both adding and compacting a segment. For compaction, count the time only up to the last job, and not the wait
 	// for further jobs. For the adds, count only the share of the segments that were compacted, because segments that are too few to

@@ -102,7 +102,7 @@ func (s *Session) pool(ctx context.Context, kind Kind) (*pool, error) {
 		p.questions = append(p.questions, q)
 	}
 	if len(p.questions) == 0 {
-		return nil, errors.New("the kind of query has no variants")
+		return nil, errors.New("no queries were generated for this kind of query")
 	}
 	s.pools[kind.Name] = p
 	return p, nil

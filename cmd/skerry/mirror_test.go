@@ -254,7 +254,7 @@ func TestMirrorToSkerry(t *testing.T) {
 	}
 
 	finish := s.start("mirror finish", "-timeout", "5s")
-	mirror.exits(0, "skerry mirror finish has taken over")
+	mirror.exits(0, "taken over by the command: skerry mirror finish")
 	finish.says("stop all replicas of the old metastore now")
 	// The verification fails while a worker is still connected to the old metastore.
 	s.worker(old).work(s.fillJob(old)[:1])
@@ -367,7 +367,7 @@ func TestMirrorRefusals(t *testing.T) {
 	s.start("mirror", "-from", skerry, "-to", s.stock.addresses).exits(1, "are -from and -to swapped?")
 	s.start("mirror", "-from", down.addresses, "-timeout", "2s").exits(1, "is Pyroscope's metastore running")
 	s.start("mirror", "-storage.filesystem.dir", filepath.Join(s.folder, "blocks")).exits(1, "has no blocks")
-	s.start("mirror", "-storage.filesystem.dir", elsewhere, "-timeout", "5s").exits(1, "give them the same -storage settings")
+	s.start("mirror", "-storage.filesystem.dir", elsewhere, "-timeout", "5s").exits(1, "give the nodes the same -storage settings")
 	s.start("mirror finish").exits(1, "no mirror is active")
 	for _, folder := range []string{s.folder, elsewhere} {
 		records, err := filepath.Glob(filepath.Join(folder, "skerry-*"))
@@ -376,5 +376,5 @@ func TestMirrorRefusals(t *testing.T) {
 		}
 	}
 	s.add(s.skerry, s.segment(0, "new"))
-	s.start("mirror").exits(1, `already has data, such as that of tenant "new"`)
+	s.start("mirror").exits(1, `already has data (for example of tenant "new")`)
 }

@@ -10,6 +10,6 @@ import "testing"
 func Skip(t testing.TB) {
 	t.Helper()
 	if testing.Short() && !raceDetector {
-		t.Skip("slow: runs without -short")
+		t.Skip("this test is slow, so -short skips it")
 	}
 }

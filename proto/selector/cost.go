@@ -68,7 +68,8 @@ func (s *expressionsSize) measure(text string) error {
 			}
 			s.instructions += programSize(tree)
 			if s.instructions > maxInstructions {
-				return fmt.Errorf("the regular expressions are too large: their repeats would compile to %d instructions, at most %d are allowed",
+				return fmt.Errorf("the regular expressions are too large: with repetitions expanded, they compile to %d instructions, "+
+					"but at most %d are allowed",
 					s.instructions, maxInstructions)
 			}
 		}

@@ -86,7 +86,7 @@ func NewCluster(options ClusterOptions) (*Cluster, error) {
 		options.RTT = 20 * time.Millisecond
 	}
 	if count := options.Founders + options.Spares; count >= hostsEach {
-		return nil, fmt.Errorf("%d nodes, want fewer than %d", count, hostsEach)
+		return nil, fmt.Errorf("the test cluster would have %d nodes, want fewer than %d", count, hostsEach)
 	}
 	c := &Cluster{options: options, Network: faultproxy.New(), conns: map[string]*grpc.ClientConn{}}
 	prefix, first := addresses()

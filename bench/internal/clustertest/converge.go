@@ -211,7 +211,7 @@ func membersAgree(ctx context.Context, group *clusterv1.Group, client nodev1.Nod
 		voters[replica.GetReplicaId()] = replica.GetNodeId()
 	}
 	if members := answer.GetMembership(); !maps.Equal(members.GetVoters(), voters) || len(members.GetLearners()) > 0 {
-		return fmt.Errorf("members are %v, the directory says %v", members, voters)
+		return fmt.Errorf("the Raft members are %v, but the directory lists %v", members, voters)
 	}
 	return nil
 }
@@ -252,7 +252,7 @@ func groupAgrees(m *clusterv1.RangeMap, group *clusterv1.Group, told []*nodev1.G
 			fault("has applied index %d, but another replica has %d", replica.GetAppliedIndex(), told[0].GetAppliedIndex())
 		}
 		if group.GetGroupId() != clusterv1.DirectoryGroup && !sameRanges(replica.GetRanges(), owned) {
-			fault("owns %v, the directory says %v", replica.GetRanges(), owned)
+			fault("owns the ranges %v, but the directory assigns %v to its group", replica.GetRanges(), owned)
 		}
 	}
 	return errors.Join(faults...)

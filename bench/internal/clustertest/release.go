@@ -89,7 +89,7 @@ func checkOut(ctx context.Context, commit, into string) error {
 		return err
 	}
 	if _, err := in(ctx, repository, "git", "cat-file", "-e", commit+"^{commit}"); err != nil {
-		return fmt.Errorf("%s has no commit %s, fetch all of its history: %w", repository, commit, err)
+		return fmt.Errorf("the repository %s lacks commit %s; fetch its full history: %w", repository, commit, err)
 	}
 	if _, err := in(ctx, ".", "git", "clone", "--quiet", "--shared", "--no-checkout", repository, into); err != nil {
 		return err

@@ -20,7 +20,8 @@ func (s *server) shareFiles() error {
 			zap.Int("enough", filesEnough), zap.Int("client_connections_max", s.files.Public))
 	}
 	if wanted := s.settings.ConnectionsMax; wanted > s.files.Public {
-		s.log.Warn("the limit of open files is too low for -limits.max-connections: raise it to twice that value", zap.Int("files", s.files.Files),
+		s.log.Warn("the limit of open files is too low for -limits.max-connections: raise the file limit to twice that flag's value",
+			zap.Int("files", s.files.Files),
 			zap.Int("wanted", wanted), zap.Int("client_connections_max", s.files.Public))
 	}
 	var err error

@@ -37,16 +37,16 @@ func (s *server) greet(w io.Writer) error {
 		return err
 	}
 	if len(s.settings.Join) > 0 {
-		_, err = fmt.Fprintf(w, `This node has no cluster yet and asks for one at %s.
-If there is none, create one, once, with the addresses of its first nodes (1, 3 or 5):
+		_, err = fmt.Fprintf(w, `This node has no cluster yet and is trying to join one at %s.
+If no cluster exists, run this command once, with the addresses of its first nodes (1, 3 or 5):
 
   skerry init -nodes %s,...
 
 `, &listing{s.settings.Join}, s.ports.nodeAdvertised)
 		return err
 	}
-	_, err = fmt.Fprintf(w, `This node has no cluster yet. Create one, once, with the addresses of its first
-nodes (1, 3 or 5), or start this one with -join to enter a cluster:
+	_, err = fmt.Fprintf(w, `This node has no cluster yet. To join an existing cluster, restart the node with -join.
+To create a cluster, run this command once, with the addresses of its first nodes (1, 3 or 5):
 
   skerry init -nodes %s,...
 
@@ -74,7 +74,7 @@ Try next:
   skerry block add BLOCKS.pb -addr %s
   skerry query '{}' --tenant TENANT --from -1h --to now -addr %s
 
-Stop with Ctrl-C; a new start continues with the same data.
+Stop with Ctrl-C; the data is kept for the next start.
 `, len(s.router.Maps().Map().Proto().GetGroups())-1, s.node.ID(), listeners, api, api, api)
 	return err
 }

@@ -63,7 +63,7 @@ func (s *server) boundMemory(limit cgroup.Limit, plan memory.Plan) {
 	}
 	if plan.Excess > 0 {
 		s.log.Warn("the memory limit is too low for the configured sizes, and the process may be killed: raise the limit, "+
-			"or lower store.cache-bytes and store.memtable-bytes, or set them to 0",
+			"or lower store.cache-bytes and store.memtable-bytes, or set both to 0 to have them sized automatically",
 			append(fields, zap.Int64("lacking", plan.Excess))...)
 	} else {
 		s.log.Info("memory is limited: dividing the limit among the components", fields...)

@@ -20,7 +20,7 @@ const prefetchInterval = time.Minute
 
 func (s *server) startWatchingNames() {
 	gauge := s.gauge("skerry_dns_troubled_names",
-		"Names whose last lookup failed or took over a second. Their last good addresses are used; the log names them.", nil)
+		"Host names whose last DNS lookup failed or took over a second. Their last good addresses are used. The log lists the names.", nil)
 	s.background.Go(func() { s.watchNames(s.streams, gauge) })
 }
 
@@ -43,7 +43,7 @@ func (s *server) watchNames(ctx context.Context, gauge prometheus.Gauge) {
 		gauge.Set(float64(len(problems)))
 		for name, problem := range problems {
 			if reported[name] == "" {
-				s.log.Warn("DNS lookups of a name fail or are slow, so its last good addresses, if any, are used: check the name and the nameservers",
+				s.log.Warn("DNS lookups of a host name fail or are slow; its last good addresses are used, if it has any: check the name and the nameservers",
 					zap.String("name", name), zap.String("problem", problem))
 			}
 		}

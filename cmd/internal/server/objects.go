@@ -35,5 +35,5 @@ func (s *server) logObjects(bucket objects.Bucket, err error) {
 		return
 	}
 	cause := objects.CauseOf(err)
-	s.log.Error("the object store cannot be used; blocks are indexed and queried without it: "+cause.Remedy(), zap.String("cause", string(cause)), zap.Error(err))
+	s.log.Error("the object store cannot be used; blocks can still be indexed and queried: "+cause.Remedy(), zap.String("cause", string(cause)), zap.Error(err))
 }

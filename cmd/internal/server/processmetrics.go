@@ -34,12 +34,13 @@ func (s *server) describeProcess() {
 
 // describeNode registers the metrics that describe the node. The node must exist.
 func (s *server) describeNode() {
-	s.gauge("skerry_node_info", "Always 1, labelled with the node id that commands use.", prometheus.Labels{"node_id": s.node.ID()}).Set(1)
+	s.gauge("skerry_node_info", "Always 1, labelled with the id by which skerry commands refer to this node.", prometheus.Labels{"node_id": s.node.ID()}).Set(1)
 	for setting, defeats := range map[string]bool{
 		"storage.backend":                  !s.settings.ObjectsChosen() && s.settings.DeadLetters.Interval > 0,
 		"metastore.index.cleanup-interval": s.settings.Retention.Interval == 0 && s.settings.Retention.Period > 0,
 	} {
-		g := s.gauge("skerry_setting_missing", "1 if this setting is missing, so that the node cannot recover dead letters or remove expired data.",
+		g := s.gauge("skerry_setting_missing",
+			"1 if the setting in the label is missing. Without it, the node cannot recover dead letters or remove expired data.",
 			prometheus.Labels{"setting": setting})
 		if defeats {
 			g.Set(1)
@@ -56,7 +57,7 @@ func (s *server) describeCertificates() {
 	}
 	s.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "skerry_tls_renewal_due_timestamp_seconds",
-		Help: "Deadline for renewing the certificate or one of its CAs. A time in the past means that it expires soon.",
+		Help: "Deadline for renewing the certificate or one of its CAs. A time in the past means that the certificate or CA expires soon.",
 	}, func() float64 {
 		due := math.Inf(1)
 		for _, report := range reports() {

@@ -26,7 +26,7 @@ func rejoins(settings config.Server, refusal error, now time.Time, log *zap.Logg
 	case settings.RejoinAfter <= 0:
 		return false, nil
 	case !known:
-		log.Warn("the time of this node's removal is unknown, so it does not rejoin")
+		log.Warn("the time of this node's removal is unknown, so the node does not rejoin the cluster")
 		return false, nil
 	case now.Sub(at) < settings.RejoinAfter:
 		log.Info("this node was removed too recently to rejoin: if it is restarted later, it joins as a new node",
@@ -37,7 +37,7 @@ func rejoins(settings config.Server, refusal error, now time.Time, log *zap.Logg
 	if err != nil {
 		return false, err
 	}
-	log.Info("this node was removed: its data is set aside, and it joins as a new one. Delete the folder once it is no longer needed",
+	log.Info("this node was removed: its data is set aside, and it joins as a new node. Delete the set-aside folder when you no longer need it",
 		zap.Time("removed", at), zap.String("folder", aside))
 	return true, nil
 }

@@ -97,7 +97,7 @@ func Run(ctx context.Context, settings config.Server, stdout io.Writer, log *zap
 		if fault != nil {
 			return fault
 		}
-		log.Warn("this node's data is set aside, and it waits for a new cluster. Delete the folder once the new cluster works",
+		log.Warn("this node's data is set aside, and the node waits for a new cluster. Delete the set-aside folder once the new cluster works",
 			zap.String("cause", err.Error()), zap.String("folder", aside))
 		return Run(ctx, settings, stdout, log)
 	}
@@ -332,7 +332,7 @@ func (s *server) ready() error {
 
 func (s *server) whoIsAsked() string {
 	if s.node != nil {
-		return "the node has none"
+		return "the node in this process has none either"
 	}
 	return fmt.Sprintf("none of the nodes in -join returned one (%s)", (&listing{s.settings.Join}).String())
 }

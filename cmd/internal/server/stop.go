@@ -29,7 +29,7 @@ func (s *server) awaitStop(told context.Context) (<-chan struct{}, context.Cance
 		defer cancel()
 		err := s.node.AwaitStop(limited)
 		if err != nil && ctx.Err() == nil {
-			s.log.Error("the node stops although that is not safe, because -shutdown.wait-for-quorum has expired", zap.Error(err))
+			s.log.Error("it is not yet safe to stop this node, but -shutdown.wait-for-quorum has expired, so the node stops anyway", zap.Error(err))
 		}
 	})
 	return mayStop, func() {

@@ -60,7 +60,7 @@ func checkPredecessors(c *Cluster) error {
 	case len(ids) == 0:
 		return nil
 	case !c.Supports(FeatureSuccession):
-		return fmt.Errorf("a list of predecessors needs data format %d, the cluster has format %d", FeatureSuccession.Format(), c.FormatOrFirst())
+		return fmt.Errorf("a list of predecessor clusters needs data format %d, but the cluster has format %d", FeatureSuccession.Format(), c.FormatOrFirst())
 	case len(ids) > MaxPredecessors:
 		return fmt.Errorf("the cluster has %d predecessors, at most %d are allowed", len(ids), MaxPredecessors)
 	case slices.Contains(ids, "") || slices.Contains(ids, c.GetClusterId()):

@@ -73,7 +73,7 @@ func NewMap(source *RangeMap) (*Map, error) {
 func checkCover(ranges []*Range) error {
 	slices.SortFunc(ranges, func(a, b *Range) int { return cmp.Compare(a.GetLo(), b.GetLo()) })
 	if len(ranges) == 0 || ranges[0].GetLo() != 0 {
-		return errors.New("hole before the first range")
+		return errors.New("there is a hole before the first range")
 	}
 	for i, r := range ranges {
 		next := uint64(0)

@@ -84,7 +84,7 @@ func (s *Settings) CheckRebalancing(format uint32) error {
 	case s.RebalanceRateOrDefault() < MinRebalanceRate:
 		return fmt.Errorf("the rebalance rate is %d bytes per second: want %d or more", s.GetRebalanceRate(), MinRebalanceRate)
 	case s.GetRebalanceMoves() > MaxMovesAtOnce:
-		return fmt.Errorf("%d moves at a time: want 1 to %d", s.GetRebalanceMoves(), MaxMovesAtOnce)
+		return fmt.Errorf("the rebalance is set to %d moves at a time: want 1 to %d", s.GetRebalanceMoves(), MaxMovesAtOnce)
 	}
 	return CanRebalance(format)
 }

@@ -10,12 +10,12 @@ import (
 // FullFinding returns the skerry doctor finding for a node that has stopped its replicas because its disk is full. The second argument
 // lists the groups that have lost their quorum as a result. The finding names these groups, so they need no findings of their own.
 func (x *DiskReport) FullFinding(node string, halted []uint64) *Finding {
-	consequence := "its replicas are stopped, so their groups can tolerate fewer further failures"
+	consequence := "its replicas are stopped, so their groups have less redundancy"
 	if len(halted) > 0 {
 		consequence = "its replicas are stopped, so " + GroupNames(halted) + " cannot accept blocks or serve queries for recent data"
 	}
 	if slices.Contains(halted, clusterv1.DirectoryGroup) {
-		consequence += "; group 1 is the directory, so nothing is repaired, moved or changed"
+		consequence += "; group 1 is the directory, so the cluster cannot repair, move or reconfigure anything"
 	}
 	return &Finding{
 		Severity: Finding_SEVERITY_CRITICAL, Code: "disk-full", Subject: "node " + node, Cause: x.Space(), Consequence: consequence,

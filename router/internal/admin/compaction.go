@@ -139,7 +139,7 @@ func (s *Service) ControlCompaction(ctx context.Context, request *adminv1.Contro
 		case !may:
 			return nil, status.Error(codes.FailedPrecondition,
 				"cannot resume compaction: the cluster was restored from a backup and would compact the same data twice; "+
-					"skerry rebuild resumes compaction itself (see skerry doctor)")
+					"the command 'skerry rebuild' resumes compaction when that is safe (see skerry doctor)")
 		}
 	}
 	answers, err := askGroups(ctx, s, fanout.ControlCall, request.GetGroupIds(), 0, control)

@@ -22,7 +22,7 @@ const removalMax = 1000
 func (s *Service) ApproveRetention(ctx context.Context, request *adminv1.ApproveRetentionRequest) (*adminv1.ApproveRetentionResponse, error) {
 	approval := request.GetApproval()
 	if approval.GetPeriod() <= 0 || approval.GetUntil() <= 0 || !utf8.ValidString(approval.GetTenant()) {
-		return nil, status.Error(codes.InvalidArgument, "an approval needs a positive retention period, an end time, and a tenant in UTF-8")
+		return nil, status.Error(codes.InvalidArgument, "an approval needs a positive retention period, an end time, and a tenant name in valid UTF-8")
 	}
 	if err := s.needsFormat(ctx, clusterv1.FeatureRetentionApprovals, fanout.ApproveRetentionCall, "approving retention"); err != nil {
 		return nil, err

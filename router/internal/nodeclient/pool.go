@@ -37,7 +37,7 @@ type Nodes interface {
 func ByID(nodes Nodes, m *clusterv1.Map, id string) (nodev1.NodeServiceClient, error) {
 	node := m.Node(id)
 	if node == nil {
-		return nil, fmt.Errorf("node %s is not in the map", id)
+		return nil, fmt.Errorf("node %s is not in the map of the cluster", id)
 	}
 	return Of(nodes, m, node)
 }

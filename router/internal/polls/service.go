@@ -250,7 +250,7 @@ func (p *poll) take(group uint64, slots int, answer *metastorev1.PollCompactionJ
 	for _, job := range answer.GetCompactionJobs() {
 		assignment := assignments[job.GetName()]
 		if assignment == nil || taken == slots {
-			p.log.Error("a group returned a job without an assignment, or more jobs than the slots offered to it",
+			p.log.Error("a group returned a compaction job without an assignment, or more jobs than the number of free slots that the group was offered",
 				zap.Uint64("group", group), zap.Int("slots", slots))
 			break
 		}

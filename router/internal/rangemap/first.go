@@ -52,7 +52,7 @@ func (s *Source) checkFirstCluster(ctx context.Context, id string) error {
 	}
 	for _, hello := range responses {
 		if other := hello.GetClusterId(); other != "" && other != id && !superseded(other) {
-			return fmt.Errorf("%w, %.64q and %.64q (node %.256q): name nodes of one cluster in -join",
+			return fmt.Errorf("%w, %.64q and %.64q (node %.256q): list only nodes of one cluster in -join",
 				errTwoClusters, id, other, hello.GetNode().GetApiAddress())
 		}
 	}

@@ -278,7 +278,7 @@ func updated(base *clusterv1.RangeMap, update *clusterv1.MapUpdate) (*clusterv1.
 	case update.GetSnapshot() != nil:
 		return update.GetSnapshot(), nil
 	case base == nil:
-		return nil, errors.New("received a delta without a base map")
+		return nil, errors.New("received a delta of the range map before any full map")
 	case update.GetDelta() != nil:
 		return clusterv1.Apply(base, update.GetDelta())
 	default:

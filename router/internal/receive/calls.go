@@ -23,7 +23,8 @@ func newCallMetrics() callMetrics {
 		ended: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_server_calls_total",
 			Help: "Calls from Pyroscope's components, by gRPC code. InvalidArgument is a client error. " +
-				"The code Overloaded stands for Unavailable errors caused by a limit. The call RestoreBlock stands for AddBlock calls from skerry rebuild.",
+				"Unavailable errors caused by a limit are counted with the code Overloaded. " +
+				"AddBlock calls from 'skerry rebuild' are counted as the call RestoreBlock.",
 		}, []string{"call", "code"}),
 		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "skerry_server_call_duration_seconds",

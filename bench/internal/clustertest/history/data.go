@@ -195,7 +195,7 @@ func (j *judge) absent(q *Query, datum Datum, s *state) {
 		j.report.add(RuleVanished, "%v was found by a query that ended at %s, but the query [%s, %s] does not find it",
 			datum, at(s.seen), at(q.Call), at(q.Return))
 	case s.point != 0 && s.visible() < j.latest[s.point]:
-		j.report.add(RuleTorn, "%v was stored by %s; the query [%s, %s] misses it, but finds a datum of the same point that was first added at %s",
+		j.report.add(RuleTorn, "%v was stored by %s; the query [%s, %s] misses it, but finds a later datum, first added at %s, of the same hash point",
 			datum, at(s.visible()), at(q.Call), at(q.Return), at(j.latest[s.point]))
 	}
 }

@@ -132,7 +132,8 @@ func (r *JobsReport) once(name string, grants []Grant) {
 	seen := map[uint64]Grant{}
 	for _, g := range grants {
 		if first, again := seen[g.Token]; again {
-			r.add(RuleTokenTwice, "job %s, token %d, in [%s, %s] and in [%s, %s]", name, g.Token, at(first.Call), at(first.Return), at(g.Call), at(g.Return))
+			r.add(RuleTokenTwice, "job %s: token %d was granted in [%s, %s] and in [%s, %s]",
+				name, g.Token, at(first.Call), at(first.Return), at(g.Call), at(g.Return))
 		}
 		seen[g.Token] = g
 	}
@@ -170,7 +171,7 @@ func (r *JobsReport) winner(name string, one *job, token uint64) {
 		}
 	}
 	if called > one.seen[token] {
-		r.add(RuleResultUnborn, "job %s, token %d: seen at %s", name, token, at(one.seen[token]))
+		r.add(RuleResultUnborn, "job %s: a query saw the result with token %d at %s", name, token, at(one.seen[token]))
 	}
 	for _, g := range one.grants {
 		switch {

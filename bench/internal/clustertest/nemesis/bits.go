@@ -100,7 +100,7 @@ func (n *Nemesis) repairDamage(ctx context.Context, node *clustertest.Node, id s
 	if ended := node.Process.End(); ended != nil {
 		log := node.Process.Tail(causeLines)
 		if !strings.Contains(log, "skerry replace") && !strings.Contains(log, "start the node again") {
-			n.fault("%s exited after a flipped bit, and its log does not name a fix: %v\n%s", node.Name, errors.Join(ended, stopped), log)
+			n.fault("%s exited after a flipped bit, and its log does not say how to repair the node: %v\n%s", node.Name, errors.Join(ended, stopped), log)
 		}
 		why = "the node has exited"
 	}

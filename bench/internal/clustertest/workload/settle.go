@@ -30,7 +30,7 @@ func (w *Workload) Settle(ctx context.Context, timeout time.Duration) error {
 	}
 	return w.all(ctx, 2*w.options.Tenants, func(ctx context.Context, c *client, i int) error {
 		if err := c.query(ctx, []uint32{uint32(i)}, scope{0, c.begun(uint32(i)) + newest}); err != nil {
-			return fmt.Errorf("query all of %s: %w", tenantName(uint32(i)), err)
+			return fmt.Errorf("query all data of %s: %w", tenantName(uint32(i)), err)
 		}
 		return nil
 	})

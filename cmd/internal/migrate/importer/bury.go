@@ -81,11 +81,11 @@ func (i *Import) unsafe(shard *metastorev1.ShardTombstone) string {
 		return ""
 	}
 	if i.survey.unknown {
-		return "the source has BoltDB buckets with damaged names, whose content is unknown"
+		return "the source has BoltDB buckets with damaged names, and these may hold blocks that the tombstone covers"
 	}
 	oldest, found := i.survey.oldest[owner{directoryOf(shard.GetTenant()), shard.GetShard()}]
 	if end := time.Unix(0, shard.GetTimestamp()+shard.GetDuration()); found && oldest.Before(end) {
-		return "the source has blocks as old as " + oldest.UTC().Format(time.RFC3339) + ", whose objects would be deleted"
+		return "the source has blocks as old as " + oldest.UTC().Format(time.RFC3339) + ", and the tombstone would delete their objects"
 	}
 	return ""
 }
@@ -132,7 +132,7 @@ func (i *Import) sendTombstones(ctx context.Context, tombstones []*metastorev1.T
 			report.Held++
 		case raftlogv1.ImportOutcome_IMPORT_OUTCOME_LIVE:
 			if n < len(tombstones) {
-				i.spare(tombstones[n], "the cluster has blocks whose objects would be deleted")
+				i.spare(tombstones[n], "the tombstone would delete objects of blocks that the cluster still has")
 			}
 		default:
 			return fmt.Errorf("import tombstones: unexpected outcome %v", outcome)

@@ -16,7 +16,7 @@ const expiringMax = 10_000
 
 // keepAdvice explains why a source may hold data that is past its retention period, and how to keep that data.
 const keepAdvice = "Pyroscope up to 2.1 never ran retention unless -metastore.index.cleanup-interval was set; " +
-	"to keep such data, give the nodes a longer -retention-period, or overrides in -runtime-config.file"
+	"to keep the expired data, give the nodes a longer -retention-period, or set per-tenant overrides in -runtime-config.file"
 
 // announceExpired reports, before any block is added, how much of the source is already past its retention period.
 // This is advice, so a failure is reported but does not fail the import.
@@ -29,8 +29,8 @@ func (i *Import) announceExpired(ctx context.Context) {
 		i.options.Note(fmt.Sprintf("cannot determine how much of the source is past its retention period: %v; see: skerry retention plan", err))
 		return
 	case periods == nil:
-		i.options.Note("this cluster may remove imported data that is past its retention period without asking, " +
-			"since it is not yet in data format 8: see skerry upgrade status. " + keepAdvice)
+		i.options.Note("this cluster may remove imported data that is past its retention period, and will not ask for approval, " +
+			"because the cluster is not yet in data format 8: see skerry upgrade status. " + keepAdvice)
 		return
 	}
 	expired := i.countExpired(ctx, periods)
@@ -41,8 +41,8 @@ func (i *Import) announceExpired(ctx context.Context) {
 	if periods.GetTruncated() {
 		about = "about " // the list of periods was truncated, so the remaining tenants were counted with the default period
 	}
-	i.options.Note(fmt.Sprintf("%s%d of the %d blocks are already past their retention period: they are imported, and stay until you run "+
-		"skerry retention approve. %s", about, expired, i.report.Source.Blocks, keepAdvice))
+	i.options.Note(fmt.Sprintf("%s%d of the %d blocks are already past their retention period: they are imported, and stay until you approve "+
+		"their removal with: skerry retention approve. %s", about, expired, i.report.Source.Blocks, keepAdvice))
 }
 
 // retentionPeriods returns the cluster's retention periods, or nil if some group would remove imported data without an approval.
@@ -160,6 +160,6 @@ func (i *Import) expiring(ctx context.Context) {
 	}
 	if report.Blocks > 0 {
 		i.options.Note(fmt.Sprintf("retention is about to remove %d blocks: if the old metastore keeps them longer, stop the nodes now "+
-			"and give them a longer -retention-period, or the old metastore's -runtime-config.file; see: skerry retention plan", report.Blocks))
+			"and restart with a longer -retention-period or with the old metastore's -runtime-config.file; see: skerry retention plan", report.Blocks))
 	}
 }

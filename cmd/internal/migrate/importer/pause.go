@@ -35,7 +35,7 @@ func (i *Import) pause(ctx context.Context) error {
 // rejected before any change.
 func (i *Import) resume(ctx context.Context) error {
 	if err := i.control(ctx, nodev1.ControlCompactionRequest_ACTION_RESUME, "resume compaction"); err != nil {
-		return fmt.Errorf("%w; repeat it with: skerry compaction resume", err)
+		return fmt.Errorf("%w; to try again, run: skerry compaction resume", err)
 	}
 	i.report.PausedHere = nil
 	return nil

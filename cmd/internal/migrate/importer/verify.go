@@ -156,7 +156,7 @@ func (i *Import) verify(ctx context.Context) error {
 	case report.Missing+report.Different > i.report.Blocks.Refused:
 		return fmt.Errorf("%w: of %d blocks, %d are missing and %d differ", ErrDifferent, report.Blocks, report.Missing, report.Different)
 	case report.Others > 0 && !i.options.Merge:
-		return fmt.Errorf("%w: %d; another client is writing to the cluster: if that is intended, use -merge", ErrOthers, report.Others)
+		return fmt.Errorf("%w (%d blocks); another client is writing to the cluster: if that is intended, use -merge", ErrOthers, report.Others)
 	}
 	return nil
 }

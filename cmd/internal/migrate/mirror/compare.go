@@ -262,7 +262,7 @@ func (c *comparison) explain(ctx context.Context, request *metastorev1.QueryMeta
 		case len(inSource) == 0:
 			// This is only lag: the source has compacted the block since the first query, or a client has added it directly to the target.
 		case lister == m.skerry && isLate(id, request):
-			outcome, detail = Late, "Pyroscope misses block "+id+", whose data is timestamped more than a day away from the block's creation"
+			outcome, detail = Late, "Pyroscope's response lacks block "+id+", whose data is timestamped more than a day away from the block's creation"
 		default:
 			return Different, fmt.Sprintf("only %s lists block %s", lister, id), nil
 		}

@@ -91,7 +91,7 @@ func (m *Mirror) reconcileList(ctx context.Context, at place, ids []string) erro
 		default:
 			return fatalf("Pyroscope's metastore at %s has the compacted block %s, which Skerry lacks: "+
 				"either compaction-workers are connected to that metastore, or it holds unrelated data; "+
-				"stop the workers, empty that metastore, run skerry dlq take-over, and start again", m.target, id)
+				"stop the workers, empty that metastore, and before you start the mirror again, run: skerry dlq take-over", m.target, id)
 		}
 	}
 	if err := m.remember(ctx, segments); err != nil {
@@ -165,7 +165,7 @@ func whyRejected(block *metastorev1.BlockMeta) string {
 			return err.Error()
 		}
 	}
-	return "it has compacted, expired or deleted that block"
+	return "the target has already compacted, expired or deleted that block"
 }
 
 // sameBlock reports whether two blocks have the same metadata. Their string tables may be in different orders.

@@ -69,7 +69,7 @@ func (m *Mirror) awaitQuiet(ctx context.Context, since time.Time) error {
 		case !segment.IsZero() && current.Sub(segment) < quiet:
 			reason = "segment-writers still add blocks to " + m.source.name + ": connect them to " + m.target.name
 		case current.Sub(since) < quiet:
-			reason = fmt.Sprintf("%s must get no new block for %s", m.source, quiet)
+			reason = fmt.Sprintf("the command continues once %s has received no new block for %s", m.source, quiet)
 		default:
 			return nil
 		}

@@ -42,7 +42,7 @@ func (m *Mirror) awaitHold(ctx context.Context, id string) error {
 		}
 		if time.Since(started) > m.options.Quiet+m.skerry.timeout {
 			return fmt.Errorf("not all of Skerry's nodes have read the mirror's record in %s (%s): "+
-				"give them the same -storage settings, and upgrade them to this release",
+				"give the nodes the same -storage settings as the mirror, and upgrade them to this release",
 				m.options.Bucket, strings.Join(others, ", "))
 		}
 		if err := sleep(ctx, holdPoll); err != nil {

@@ -31,7 +31,9 @@ func newMetrics(registerer prometheus.Registerer, m *Mirror) *metrics {
 			Name: "skerry_mirror_full_pass_timestamp_seconds", Help: "Start of the last complete pass over all blocks.",
 		}),
 		failures: with.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_mirror_failures_total", Help: "Steps that failed and were repeated: recent, full, lease, compare.",
+			Name: "skerry_mirror_failures_total",
+			Help: "Mirror steps that failed and were retried, by step: recent (a pass over the newest blocks), full (a pass over all blocks), " +
+				"lease (a renewal of the mirror's lease) or compare (a comparison of query results).",
 		}, []string{"step"}),
 		compared: with.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_mirror_comparisons_total", Help: "Queries sent to both sides, by outcome: equal, lag, late_data, different.",

@@ -73,7 +73,7 @@ func New(source, target *Side, options Options) *Mirror {
 }
 
 // ErrHandedOver ends a mirror whose work was taken over by skerry mirror finish.
-var ErrHandedOver = errors.New("skerry mirror finish has taken over")
+var ErrHandedOver = errors.New("this mirror's work was taken over by the command: skerry mirror finish")
 
 // fatalError is an error that a later pass cannot repair. It ends the mirror.
 type fatalError struct{ error }

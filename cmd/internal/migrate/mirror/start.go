@@ -62,7 +62,7 @@ func (m *Mirror) start(ctx context.Context, finishing bool) error {
 	}
 	if err := m.stopCompaction(ctx); err != nil {
 		m.state.release(ctx)
-		return fmt.Errorf("stop Skerry's compaction: %w; run the command again", err)
+		return fmt.Errorf("cannot stop Skerry's compaction: %w; run the command again", err)
 	}
 	m.notef("mirroring %s to %s; Skerry runs no compaction or retention, and does not modify the bucket", m.source, m.target)
 	return nil
@@ -121,7 +121,7 @@ func (m *Mirror) begin(ctx context.Context, cluster string, earlierOwner []byte)
 	undo, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
 	if undone := errors.Join(m.putBack(undo, ownerName, earlierOwner), m.putBack(undo, stateName, nil)); undone != nil {
-		return fmt.Errorf("%w; %s may still name the mirror: %w", err, ownerName, undone)
+		return fmt.Errorf("%w; undoing the start also failed, so %s may still name the mirror as the bucket's owner: %w", err, ownerName, undone)
 	}
 	return fmt.Errorf("%w; nothing was changed", err)
 }
@@ -148,7 +148,7 @@ func (m *Mirror) checkNew(ctx context.Context) error {
 		return err
 	}
 	if len(tenants) > 0 {
-		return fmt.Errorf("the target %s already has data, such as that of tenant %q, and a new mirror needs an empty one: "+
+		return fmt.Errorf("the target %s already has data (for example of tenant %q), but a new mirror needs an empty target: "+
 			"are -from and -to swapped?", m.target, tenants[0])
 	}
 	tenants, err = m.source.listTenants(ctx)

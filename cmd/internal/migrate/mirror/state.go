@@ -139,7 +139,7 @@ func (s *state) checkHeld(ctx context.Context) error {
 	}
 	switch {
 	case owner.ClusterID != s.record.ID:
-		return fatalf("%s no longer names this mirror: the file was deleted, or a cluster has taken over the bucket", ownerName)
+		return fatalf("%s no longer names this mirror as the bucket's owner: the file was deleted, or a cluster has taken over the bucket", ownerName)
 	case found.ID == "" || found.Holder == s.record.Holder:
 	case found.Finishing && !s.record.Finishing:
 		return fatalError{ErrHandedOver}

@@ -199,8 +199,8 @@ func TestDamage(t *testing.T) {
 		"another partition": {func(t *testing.T, w *pyroscopedbtest.Writer) {
 			block := newBlock(6*time.Hour, "acme", 1, 1, "cart")
 			w.AddAt(block, names...)
-		}, place, "not in the partition"},
-		"a bucket": {func(_ *testing.T, w *pyroscopedbtest.Writer) { w.Bucket(append(slices.Clone(names), bad)...) }, place + bad, "a bucket where a block"},
+		}, place, "outside its partition's time range"},
+		"a bucket": {func(_ *testing.T, w *pyroscopedbtest.Writer) { w.Bucket(append(slices.Clone(names), bad)...) }, place + bad, "a BoltDB bucket where a block"},
 		"a strange index": {func(_ *testing.T, w *pyroscopedbtest.Writer) { w.Bucket(names...).Put([]byte(".index"), []byte{1}) },
 			place + ".index", "1 bytes, want 24"},
 		"a shard's name": {func(_ *testing.T, w *pyroscopedbtest.Writer) { w.Bucket(names[0], names[1], names[2], "shard") },
@@ -210,7 +210,7 @@ func TestDamage(t *testing.T) {
 		"a partition's name": {func(_ *testing.T, w *pyroscopedbtest.Writer) { w.Bucket("partition", "today") },
 			"partition/today", "the partition name has 5 bytes"},
 		"a value among partitions": {func(_ *testing.T, w *pyroscopedbtest.Writer) { w.Bucket("partition").Put([]byte("x"), []byte("y")) },
-			"partition/x", "a value where a bucket"},
+			"partition/x", "a value where a BoltDB bucket"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, damage := read(t, write(t, func(w *pyroscopedbtest.Writer) {

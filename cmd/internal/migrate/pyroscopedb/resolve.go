@@ -54,7 +54,7 @@ func (r *resolver) block(key, value []byte, place Place) (*metastorev1.BlockMeta
 		return nil, fmt.Errorf("%w: the block's metadata has shard %d, which does not match where the row is stored", errRow, block.GetShard())
 	}
 	if at := time.UnixMilli(int64(id.Time())); at.Before(place.Start) || !at.Before(place.Start.Add(place.Duration)) {
-		return nil, fmt.Errorf("%w: the block was made at %s, which is not in the partition", errRow, at.UTC().Format(time.RFC3339))
+		return nil, fmt.Errorf("%w: the block was created at %s, which is outside its partition's time range", errRow, at.UTC().Format(time.RFC3339))
 	}
 	// A block normally refers to the shard's string table. If it was stored with a table of its own, use that one.
 	strings := r

@@ -23,7 +23,7 @@ var (
 )
 
 // ErrPlace means that a BoltDB bucket has a malformed name. Its content is not read.
-var ErrPlace = errors.New("the bucket's name is malformed")
+var ErrPlace = errors.New("the BoltDB bucket's name is malformed")
 
 // Place is the partition, tenant and shard under which blocks are stored.
 type Place struct {
@@ -113,7 +113,7 @@ func (w walk) each(bucket *bbolt.Bucket, down func(walk, []byte, *bbolt.Bucket) 
 	for name, value := cursor.First(); name != nil; name, value = cursor.Next() {
 		inner := w.in(name)
 		if value != nil {
-			if !inner.damaged(errors.New("a value where a bucket is expected")) {
+			if !inner.damaged(errors.New("found a value where a BoltDB bucket is expected")) {
 				return false
 			}
 			continue
@@ -187,7 +187,7 @@ func (s *Shard) row(resolver *resolver, key, value []byte) (*metastorev1.BlockMe
 		return nil, nil
 	}
 	if value == nil {
-		return nil, errors.New("a bucket where a block is expected")
+		return nil, errors.New("found a BoltDB bucket where a block is expected")
 	}
 	return resolver.block(key, value, s.Place)
 }

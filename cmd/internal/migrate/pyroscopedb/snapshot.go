@@ -105,10 +105,10 @@ func readMeta(directory string) (snapshotMeta, error) {
 
 func (m snapshotMeta) check(size int64, sum []byte) error {
 	if size != m.Size {
-		return fmt.Errorf("%w: it has %d bytes, %s says %d: it was not copied completely", ErrSnapshot, size, metaFile, m.Size)
+		return fmt.Errorf("%w: it has %d bytes, but %s says %d: it was not copied completely", ErrSnapshot, size, metaFile, m.Size)
 	}
 	if !bytes.Equal(sum, m.CRC) {
-		return fmt.Errorf("%w: its checksum is %x, %s says %x: it is damaged", ErrSnapshot, sum, metaFile, m.CRC)
+		return fmt.Errorf("%w: its checksum is %x, but %s says %x: it is damaged", ErrSnapshot, sum, metaFile, m.CRC)
 	}
 	return nil
 }
@@ -135,7 +135,7 @@ func unpack(from io.Reader, unpacking Unpacking) (_ string, err error) {
 		return "", err
 	}
 	if n > unpacking.MaxBytes {
-		return "", fmt.Errorf("it is larger than %d bytes: raise -unpack-max-gib, and make sure that %s has enough free space",
+		return "", fmt.Errorf("the unpacked snapshot is larger than %d bytes: raise -unpack-max-gib, and make sure that %s has enough free space",
 			unpacking.MaxBytes, filepath.Dir(file.Name()))
 	}
 	return file.Name(), nil

@@ -32,7 +32,7 @@ func (t *stringTable) add(key, value []byte) {
 		return
 	}
 	if first := binary.BigEndian.Uint32(key); uint64(first) != uint64(len(t.all)) {
-		fail("a row begins with string %d, want %d", first, len(t.all))
+		fail("a row begins at string index %d, want %d", first, len(t.all))
 		return
 	}
 	added, err := decodeStrings(value)

@@ -60,7 +60,7 @@ func eachRow[T any](tx *bbolt.Tx, name []byte, fn func(damaged func(error) bool,
 		}
 		more := false
 		if value == nil {
-			more = damaged(errors.New("a bucket where a row is expected"))
+			more = damaged(errors.New("found a BoltDB bucket where a row is expected"))
 		} else {
 			more = fn(damaged, key, value)
 		}
@@ -106,7 +106,7 @@ func checkBlocks(blocks *metastorev1.BlockTombstones) error {
 		return err
 	}
 	if n := len(blocks.GetBlocks()); n == 0 || n > maxTombstoneBlocks {
-		return fmt.Errorf("%w: a tombstone of %d blocks, want 1 to %d", errRow, n, maxTombstoneBlocks)
+		return fmt.Errorf("%w: the tombstone lists %d blocks, want 1 to %d", errRow, n, maxTombstoneBlocks)
 	}
 	for _, id := range blocks.GetBlocks() {
 		if _, err := metastorev1.ParseID(id); err != nil {

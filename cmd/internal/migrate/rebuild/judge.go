@@ -49,13 +49,14 @@ func (r *run) judge(all []*object) []*judged {
 			j.verdict = Tombstoned
 		case j.verdict != "":
 		case o.indexed && o.block.Size != 0 && o.block.Size != uint64(o.entry.Size):
-			j.verdict, j.detail = Resized, fmt.Sprintf("it has %d bytes, the index says %d", o.entry.Size, o.block.Size)
+			j.verdict, j.detail = Resized, fmt.Sprintf("the object has %d bytes, but the index says %d", o.entry.Size, o.block.Size)
 		case o.indexed:
 			j.verdict = Indexed
 		case byTimes && cover.covers(o):
 			j.verdict = Compacted
 		case slices.Contains(r.quarantined, o.location.ID.String()):
-			j.verdict, j.detail = Quarantined, "an earlier attempt to add it stopped a replica; once the cause is fixed, run: skerry dlq retry "+rejectedKey(o)
+			j.verdict, j.detail = Quarantined, "an earlier attempt to add this block made a replica stop; "+
+				"once the cause is fixed, run: skerry dlq retry "+rejectedKey(o)
 		case r.young(o):
 			j.verdict = Young
 		default:

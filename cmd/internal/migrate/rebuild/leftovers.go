@@ -132,7 +132,8 @@ func (p *proof) compare(ctx context.Context, candidate span, holders []span, kno
 		}
 		// A running or repeated job over the lower-level block may produce a result with exactly this object's name.
 		if holder.level < candidate.of.block.CompactionLevel && slices.ContainsFunc(own, held) {
-			return fmt.Sprintf("a compaction job may still produce it from %s; run the command again once that block is compacted", holder.of.block.Id), nil
+			return fmt.Sprintf("a compaction job may still produce this object from block %s; run the command again once that block is compacted",
+				holder.of.block.Id), nil
 		}
 		if size := holder.of.block.Size; size == 0 || size == uint64(holder.of.entry.Size) {
 			lacking = slices.DeleteFunc(lacking, held)

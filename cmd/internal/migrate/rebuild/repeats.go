@@ -119,7 +119,7 @@ func (c *comparison) conclude(ctx context.Context, s *suspect) error {
 	case elsewhere < profiles:
 		s.verdict, s.detail = Overlapping, fmt.Sprintf("%d of its %d profiles are in %s, and the rest are in no other block", elsewhere, profiles, names(in))
 		if !s.indexed {
-			s.detail += "; -doubtful adds it"
+			s.detail += "; to add this block anyway, use -doubtful"
 			c.gone[s.object] = true
 		}
 	case !s.indexed:

@@ -115,12 +115,12 @@ func (r *run) replaceSources(ctx context.Context, shard uint32, all []*object, b
 		case gone && c.covers(o), held(o):
 			going[key] = append(going[key], o)
 		case !gone:
-			r.found(Overlapping, o.entry.Name, "it stays, because not all of its compaction results could be added")
+			r.found(Overlapping, o.entry.Name, "the block stays in the index, because not all of its compaction results could be added")
 		case r.options.Restored.DropAbsent:
 			key.verdict = Dropped
 			going[key] = append(going[key], o)
 		default:
-			r.found(Absent, o.entry.Name, "it has no compaction result; if it expired or its tenant was deleted, -drop-absent removes it")
+			r.found(Absent, o.entry.Name, "no compaction result replaces this block; if it expired or its tenant was deleted, remove it with -drop-absent")
 		}
 	}
 	for key, blocks := range going {
@@ -174,7 +174,7 @@ func (r *run) forget(ctx context.Context, of batch, shard uint32, blocks []*obje
 		case slices.Contains(ids, o.block.Id):
 			r.found(of.verdict, o.entry.Name, "")
 		default:
-			r.found(Busy, o.entry.Name, "it must be removed, but was just compacted, or is in a transfer: repeat the command")
+			r.found(Busy, o.entry.Name, "the block could not be removed, because it was just compacted or is in a transfer between groups: repeat the command")
 		}
 	}
 	return nil

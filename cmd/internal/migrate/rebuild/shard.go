@@ -220,7 +220,7 @@ func (r *run) confirm(ctx context.Context, shard uint32, added []*object) error 
 				r.found(Added, o.entry.Name, "")
 			} else {
 				r.found(Tombstoned, o.entry.Name, "it was added, but is not in the index: it is scheduled for deletion, or was compacted; "+
-					"the index accepts a compacted block again only after 25 hours of running time")
+					"the index accepts a compacted block again only 25 hours after its compaction, not counting downtime")
 			}
 		}
 	}

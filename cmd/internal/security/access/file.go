@@ -102,7 +102,7 @@ func parse(content []byte) (*policy, error) {
 		if cause := textfile.CheckPasted(content); cause != nil {
 			return nil, fmt.Errorf("access file: %w", cause)
 		}
-		return nil, errors.New("access file: invalid YAML: want the lists tokens (name, sha256, roles), certificates (name, " +
+		return nil, errors.New("access file: invalid YAML: want these lists: tokens (name, sha256, roles), certificates (name, " +
 			"roles) and anonymous (roles)" + yamlLine(err))
 	}
 	if err := decoder.Decode(new(fileContent)); !errors.Is(err, io.EOF) {
@@ -168,7 +168,8 @@ func parseHash(text string) ([sha256.Size]byte, error) {
 	digits, _, _ := strings.Cut(strings.TrimSpace(text), " ")
 	hash, err := hex.DecodeString(digits)
 	if err != nil || len(hash) != sha256.Size {
-		return [sha256.Size]byte{}, errors.New("sha256 is not 64 hexadecimal digits: make it with printf %s \"$TOKEN\" | sha256sum, or sha256sum TOKEN-FILE")
+		return [sha256.Size]byte{}, errors.New("sha256 is not 64 hexadecimal digits: " +
+			"compute it with `printf %s \"$TOKEN\" | sha256sum` or `sha256sum TOKEN-FILE`")
 	}
 	return [sha256.Size]byte(hash), nil
 }

@@ -58,7 +58,7 @@ const (
 	reasonNoRoles        = "no_roles"
 	reasonMissingRole    = "missing_role"
 	reasonUnknownMethod  = "unknown_method"
-	howToAuthenticate    = "send the header authorization: Bearer TOKEN with a token from the access file, or use a client certificate"
+	howToAuthenticate    = "send the header 'authorization: Bearer TOKEN' with a token from the access file, or use a client certificate"
 	organizationalPrefix = "skerry:"
 )
 
@@ -147,9 +147,10 @@ func permit(identity Identity, role Roles, what string) *refusal {
 
 func howToPermit(identity Identity, role Roles) string {
 	if identity.How == ByCertificate {
-		return fmt.Sprintf("list it under certificates in the access file, or issue a certificate with the organizational unit %s%s", organizationalPrefix, role)
+		return fmt.Sprintf("list the caller in the access file's certificates section, or issue a certificate with the organizational unit %s%s",
+			organizationalPrefix, role)
 	}
-	return "give it the role in the access file, or use other credentials"
+	return "grant the role to this caller in the access file, or use other credentials"
 }
 
 // CheckNode returns an error unless a certificate has the node role. Unlike CheckPeer, it does not count a failure in the metric.

@@ -81,7 +81,7 @@ func (l *Log) appendLine(line []byte, sync bool) error {
 	}
 	// Remove the partial or unsynced line, because the action will not run.
 	if cut := l.file.Truncate(l.size); cut != nil {
-		l.log.Warn("the audit log may hold part of a line", zap.Error(cut))
+		l.log.Warn("the audit log could not be truncated after a failed write, so it may contain an incomplete line", zap.Error(cut))
 		l.size += int64(written)
 		l.torn = true
 	}
@@ -104,7 +104,7 @@ func (l *Log) reopen() error {
 		}
 		l.log.Warn("the audit log was moved or removed: starting a new file", zap.String("path", l.options.Path))
 		if err := l.closeFile(); err != nil {
-			l.log.Warn("closing the old audit log failed; its lines are synced", zap.Error(err))
+			l.log.Warn("closing the old audit log failed, but its lines were already synced to disk", zap.Error(err))
 		}
 	}
 	return l.openFile()
@@ -129,7 +129,7 @@ func (l *Log) rotate() error {
 		}
 	}
 	if err := l.closeFile(); err != nil {
-		l.log.Warn("closing a full audit log failed; its lines are synced", zap.Error(err))
+		l.log.Warn("closing a full audit log failed, but its lines were already synced to disk", zap.Error(err))
 	}
 	return l.openFile()
 }

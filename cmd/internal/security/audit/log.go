@@ -78,7 +78,7 @@ func (o Options) Validate() error {
 		faults = append(faults, fmt.Errorf("audit log: the maximum file size is %d bytes: want at least %d", o.MaxBytes, lineBytesMax))
 	}
 	if o.Keep < 1 || o.Keep > keepMax {
-		faults = append(faults, fmt.Errorf("audit log: %d files to keep: want 1 to %d", o.Keep, keepMax))
+		faults = append(faults, fmt.Errorf("audit log: the number of files to keep is %d: want 1 to %d", o.Keep, keepMax))
 	}
 	return errors.Join(faults...)
 }

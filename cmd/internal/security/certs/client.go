@@ -113,7 +113,7 @@ func (c clientCredentials) Clone() credentials.TransportCredentials { return c }
 
 // OverrideServerName is not supported. Use Options.ServerName instead.
 func (c clientCredentials) OverrideServerName(string) error {
-	return errors.New("set the server name in the options of the certificates")
+	return errors.New("overriding the server name is not supported: set Options.ServerName instead")
 }
 
 // DialContext connects and performs the TLS handshake, without ALPN. It suits http.Transport.DialTLSContext and custom protocols.

@@ -160,7 +160,7 @@ func (o Options) parseAuthorities(m *material, now time.Time) error {
 			break
 		}
 		if block.Type != "CERTIFICATE" {
-			return fmt.Errorf("CA %s holds a %.60q: want certificates only", o.CAFile, block.Type)
+			return fmt.Errorf("CA %s holds a PEM block of type %.60q: want certificates only", o.CAFile, block.Type)
 		}
 		authority, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {

@@ -67,11 +67,11 @@ func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*
 		}, []string{"result"}),
 		expiry: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_tls_certificate_expiry_seconds",
-			Help: "When the certificate in use expires, in Unix seconds; 0 without one.",
+			Help: "Expiry time of the certificate in use, in Unix seconds; 0 if there is no certificate.",
 		}),
 		caExpiry: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_tls_ca_expiry_seconds",
-			Help: "When the first intermediate or root that the certificate in use depends on expires, in Unix seconds; 0 without one.",
+			Help: "Earliest expiry time of the intermediate and root CAs of the certificate in use, in Unix seconds; 0 if there is none.",
 		}),
 	}
 	r.reloads.WithLabelValues("success")
@@ -85,7 +85,8 @@ func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*
 	}
 	if first.leaf != nil && first.authorities != nil {
 		if _, err := first.verify(first.authorities, x509.ExtKeyUsageAny, time.Now()); err != nil {
-			log.Warn("peers that have the same CA file will refuse this process's certificate: append its intermediates to it, and add its root to the CA file",
+			log.Warn("peers that have the same CA file will refuse this process's certificate: "+
+				"append the intermediate certificates to the certificate file, and add the root to the CA file",
 				zap.String("file", options.CertFile), zap.Error(err))
 		}
 	}

@@ -29,7 +29,8 @@ func (r *Reloader) checkReplacement(used, next *material, now time.Time) error {
 		_, usedErr := used.verify(used.authorities, usage.ExtKeyUsage, now)
 		_, nextErr := next.verify(next.authorities, usage.ExtKeyUsage, now)
 		if usedErr == nil && nextErr != nil {
-			return fmt.Errorf("peers would refuse the certificate %s: %w: append its intermediates to it, and keep its root in the CA file", file, nextErr)
+			return fmt.Errorf("peers would refuse the certificate %s: %w: "+
+				"append the intermediate certificates to that file, and keep the root in the CA file", file, nextErr)
 		}
 	}
 	for _, host := range slices.Concat(r.options.Hosts, r.called.all()) {

@@ -104,7 +104,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 		}
 		l.turnedAway.Inc()
 		l.log.Error("a port has reached its connection limit: new connections are refused. Look for clients that open too many, "+
-			"or raise the limit of open files and, for grpc.address, -limits.max-connections",
+			"or raise the limit of open files. If the port is grpc.address, also raise -limits.max-connections",
 			zap.String("port", l.options.Port), zap.Int("max", l.options.Max), zap.Stringer("from", c.peer))
 		_ = accepted.Close()
 	}

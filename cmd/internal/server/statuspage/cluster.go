@@ -109,7 +109,7 @@ func (p *Pages) cluster(ctx context.Context, f *frame) (v clusterView) {
 // leaderless returns an error if the cluster state did not come from the directory's leader, and so is incomplete.
 func leaderless(response *adminv1.ClusterStateResponse, err error) error {
 	if err != nil || response.GetState().GetLeaderNodeId() == "" {
-		return errors.New("the directory does not respond; the overview says why")
+		return errors.New("the directory does not respond; the Overview page gives the reason")
 	}
 	return nil
 }
@@ -204,7 +204,7 @@ func judgeBalance(f *frame, state *nodev1.ClusterStateResponse, groups []*groupV
 		return verdict{"warning", "The groups are uneven", fmt.Sprintf("%s %d moves would even them out.", reason, rebalance.GetAdvisedMoves()),
 			f.Command("rebalance plan")}
 	case busiest.Load == 0:
-		return verdict{Severity: "good", Headline: "There is no load", Reason: "No group has had adds or queries lately."}
+		return verdict{Severity: "good", Headline: "There is no load", Reason: "No group has received new blocks or queries lately."}
 	case busiest.Load < lightLoad && busiest.Share*float64(len(groups)) >= warm:
 		return verdict{Severity: "good", Headline: "The load is too light to rebalance", Reason: reason}
 	case busiest.Heat >= heatWarm:

@@ -41,7 +41,7 @@ func (p *Pages) compaction(ctx context.Context, f *frame) (v compactionView) {
 	paused := false
 	for _, group := range response.GetGroups() {
 		if group.GetError() != "" {
-			f.Errors = append(f.Errors, fmt.Sprintf("Group %d is missing: %s", group.GetGroupId(), group.GetError()))
+			f.Errors = append(f.Errors, fmt.Sprintf("Group %d cannot be shown: %s", group.GetGroupId(), group.GetError()))
 			continue
 		}
 		s := group.GetStatus()
@@ -76,7 +76,7 @@ func (p *Pages) compaction(ctx context.Context, f *frame) (v compactionView) {
 	case late > lateAfter:
 		v.Verdict = verdict{"warning", "Compaction is late", "Work has waited for a worker for " + span(late) + ". Start or add compaction-workers.", ""}
 	case returned > 0 || slices.ContainsFunc(v.Jobs, func(job *nodev1.JobInfo) bool { return job.GetFailures() > 0 }):
-		v.Verdict = verdict{"warning", "Some jobs have failed", "They are tried again. The logs of the compaction-workers may have more about them.",
+		v.Verdict = verdict{"warning", "Some jobs have failed", "Failed jobs are retried. The logs of the compaction-workers may have details.",
 			f.Command("compaction jobs")}
 	default:
 		v.Verdict = verdict{Severity: "good", Headline: "Compaction keeps up", Reason: "No work has waited for a worker for more than " + span(lateAfter) + "."}

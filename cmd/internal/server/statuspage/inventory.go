@@ -123,14 +123,14 @@ func (p *Pages) count(ctx context.Context) *count {
 	}
 	for _, group := range tenantGroups(status.GetMap().GetRanges()) {
 		if _, err := p.sizes(ctx, &nodev1.TenantSizesRequest{GroupId: group}, t.add); err != nil {
-			c.errors = append(c.errors, "Tenants are missing: "+errorText(err))
+			c.errors = append(c.errors, "Some tenants cannot be listed: "+errorText(err))
 		}
 	}
 	if len(c.errors) == 0 {
 		// This adds the tenants whose data is all in segments.
 		all, err := p.tenants.GetTenants(ctx, &metastorev1.GetTenantsRequest{}, grpc.MaxCallRecvMsgSize(maxTenantBytes))
 		if err != nil {
-			c.errors = append(c.errors, "New tenants are missing: "+errorText(err))
+			c.errors = append(c.errors, "New tenants cannot be listed: "+errorText(err))
 		}
 		for _, tenant := range all.GetTenantIds() {
 			t.add(&nodev1.TenantSize{Tenant: tenant})

@@ -81,7 +81,7 @@ func (p *Pages) query(ctx context.Context, f *frame) queryView {
 		f.badRequest("To: %v", err)
 	}
 	if len(f.Errors) == 0 && !v.Start.Before(v.End) {
-		f.badRequest("From must be before To.")
+		f.badRequest("The From time must be before the To time.")
 	}
 	if len(f.Errors) > 0 {
 		return v
