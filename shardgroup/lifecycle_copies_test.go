@@ -82,7 +82,7 @@ func TestOtherClusterAtAnAddress(t *testing.T) {
 	}
 	await(t, "the reason", func() bool {
 		err := c.Ready()
-		return err != nil && strings.Contains(err.Error(), "a node of another cluster responded: it is in cluster "+other.ClusterID())
+		return err != nil && strings.Contains(err.Error(), "a node of another cluster responded: the responding node is in cluster "+other.ClusterID())
 	})
 	f.stop("a")
 	for _, name := range []string{"a", "b"} {

@@ -35,7 +35,7 @@ type metrics struct {
 func newMetrics(registerer prometheus.Registerer) *metrics {
 	m := &metrics{registerer: registerer, raft: raft.NewMetrics()}
 	m.mapVersion = prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "skerry_node_map_version", Help: "Version of the node's copy of the map. If it lags other nodes for minutes, the node cannot reach the directory.",
+		Name: "skerry_node_map_version", Help: "Version of the node's range map. If it lags other nodes for minutes, the node cannot reach the directory.",
 	})
 	m.misdirected = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "skerry_node_misdirected_calls_total",

@@ -257,7 +257,7 @@ func (o Options) validateCompaction() []error {
 	}
 	for level, rules := range levels {
 		if want := queue.Full[level]; rules.BlocksMax != want {
-			errs = append(errs, fmt.Errorf("compaction: level %d: %d blocks in a job, must be %d, "+
+			errs = append(errs, fmt.Errorf("compaction: level %d is configured with %d blocks in a job, must be %d, "+
 				"because the order of the compaction queue on all replicas depends on that number",
 				level, rules.BlocksMax, want))
 		}

@@ -97,7 +97,7 @@ func TestBackupsAreConsistent(t *testing.T) {
 					s.awaitTransfers()
 				}
 			}})
-			if err != nil || holds == strings.Contains(fmt.Sprint(retries), "were delivered while groups were being pinned") {
+			if err != nil || holds == strings.Contains(fmt.Sprint(retries), "were delivered while the groups' states were being pinned") {
 				t.Fatalf("group %d first, transfers held: %t: %v, after %q", first, holds, err, retries)
 			}
 			s.wantRestored(b.Name())
@@ -242,7 +242,7 @@ func TestScheduledBackupsToAFolder(t *testing.T) {
 	place := s.path("volume/skerry")
 	s.push(1)
 	s.says(0, "done|nothing to do", "settings", "set", "backup-to="+place, "backup-every=1s")
-	s.says(-1, "(?s)backup-failed.*create it, because scheduled backups do not.*backup-folder", "doctor")
+	s.says(-1, "(?s)backup-failed.*create it yourself, because scheduled backups do not.*backup-folder", "doctor")
 	must(0, os.MkdirAll(place, 0o755))
 	soon(t, "a backup is recorded", func() bool { return s.layout().GetCluster().GetBackup().GetPlace() == place })
 

@@ -29,7 +29,7 @@ func (p Places) checkFolder(ctx context.Context, cluster *clusterv1.Cluster) err
 	}
 	held, err := os.ReadDir(options.Folder)
 	if err != nil {
-		return fmt.Errorf("%w: mount the volume; if the folder is new, create it, because scheduled backups do not", err)
+		return fmt.Errorf("%w: mount the volume; if the folder is new, create it yourself, because scheduled backups do not create it", err)
 	}
 	if last.GetPlace() != place {
 		return nil

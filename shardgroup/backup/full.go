@@ -34,7 +34,7 @@ func (s Store) cleanUpIfFull(ctx context.Context, cluster string, failure error)
 		return failure
 	}
 	if err := s.sweep(ctx, cluster, keepAll); err != nil {
-		return fmt.Errorf("%w; the tables that were written could not be deleted: %w", failure, err)
+		return fmt.Errorf("%w; the tables that the failed backup wrote could not be deleted: %w", failure, err)
 	}
 	return failure
 }

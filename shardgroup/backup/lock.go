@@ -51,7 +51,7 @@ func (s Store) locked(ctx context.Context, cluster string, progress Progress, do
 			break
 		}
 		release()
-		progress("waiting for another backup of the cluster; the lock of a killed backup expires after a minute", 0, 0)
+		progress("waiting for another backup of the cluster to finish; the lock of a killed backup expires after a minute", 0, 0)
 		if err := pause(ctx, mathrand.N(2*time.Second)); err != nil {
 			return err
 		}

@@ -71,7 +71,7 @@ func (b Backup) marks(ctx context.Context) (marks, error) {
 func (m marks) consistent() error {
 	for of, s := range m {
 		if s.accepted.less(s.finished) || s.issued.less(s.accepted) {
-			return fmt.Errorf("%w: transfers of stream %d to tenant %.128q were delivered while groups were being pinned: "+
+			return fmt.Errorf("%w: transfers of stream %d to tenant %.128q were delivered while the groups' states were being pinned for the backup: "+
 				"all nodes must be reachable and support backups",
 				errRetryable, of.stream, of.tenant)
 		}

@@ -55,7 +55,7 @@ func (s Store) sweep(ctx context.Context, cluster string, stays func(Backup) boo
 		switch {
 		case errors.Is(err, objects.ErrNotFound):
 		case errors.Is(err, errDamaged):
-			return fmt.Errorf("%w; no tables are deleted until it is removed with: skerry backup remove %s/%s", err, s.Place, e.ID)
+			return fmt.Errorf("%w; no tables are deleted until this backup is removed with: skerry backup remove %s/%s", err, s.Place, e.ID)
 		case err != nil:
 			return err
 		case stays(b):

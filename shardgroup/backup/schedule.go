@@ -157,7 +157,7 @@ func (s *Schedule) backUp(ctx context.Context, cluster *clusterv1.Cluster) error
 		return s.trimIfFull(ctx, cluster, err)
 	}
 	if cluster.GetBackup().GetPlace() != place && filepath.IsAbs(place) && sameFileSystem(place, s.dataDir) {
-		s.log.Warn("backups go to the file system of the data directory, and would be lost with it: is their volume mounted?", zap.String("folder", place))
+		s.log.Warn("backups go to the file system of the data directory, and would be lost with it: is the backup volume mounted?", zap.String("folder", place))
 	}
 	began := time.Now()
 	s.progressLogged = began
@@ -192,7 +192,7 @@ func (s *Schedule) trimIfFull(ctx context.Context, cluster *clusterv1.Cluster, f
 		err = store.trim(ctx, cluster.GetClusterId(), int(cluster.GetSettings().BackupKeepOrDefault()), s.progress)
 	}
 	if err != nil {
-		return fmt.Errorf("%w; backups beyond backup-keep could not be removed completely: %w", failure, err)
+		return fmt.Errorf("%w; old backups in excess of the setting backup-keep could not be removed completely: %w", failure, err)
 	}
 	return failure
 }

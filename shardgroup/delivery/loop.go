@@ -259,7 +259,7 @@ type Plan struct {
 
 var (
 	// ErrRoute means that a batch failed because its range has changed.
-	ErrRoute = errors.New("the range has changed")
+	ErrRoute = errors.New("the destination's range has changed")
 	// ErrInvalid means that the destination will never accept the batch.
 	ErrInvalid = errors.New("the destination rejected the transfers as invalid")
 	// ErrGap means that the destination lacks an earlier transfer of the chain, which the outbox no longer holds.
@@ -267,7 +267,7 @@ var (
 	// ErrIncarnation means that the destination has accepted transfers from a newer incarnation of the stream.
 	ErrIncarnation = errors.New("the destination knows a newer incarnation of the stream")
 	// ErrBroken means that the blocks of a transfer cannot be read from the outbox.
-	ErrBroken = errors.New("a transfer cannot be read from the outbox")
+	ErrBroken = errors.New("a transfer cannot be read from the outbox of its stream")
 	// ErrUnrouted means that the range of the chain's tenant is unknown.
 	ErrUnrouted = errors.New("no range is known for the tenant")
 )

@@ -26,7 +26,7 @@ func newMetrics() *metrics {
 		sync: gauge("sync_seconds",
 			"Sustained sync time of the Raft log and probes, ignoring spikes. A node that is much slower than the others hands over leadership."),
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_disk_failures_total", Help: "Disk probes and free space checks that failed. If it grows at all, check the disk.",
+			Name: "skerry_disk_failures_total", Help: "Disk probes and free space checks that failed. If this counter grows at all, check the disk.",
 		}, []string{"directory", "what"}),
 	}
 }

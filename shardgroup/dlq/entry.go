@@ -165,7 +165,7 @@ func (s *sweep) failed(o outcome, err error) (outcome, error) {
 // decode parses and validates an entry's content. The returned outcome is empty if the content is valid.
 func decode(content []byte) (block *metastorev1.BlockMeta, bad outcome, fault error) {
 	if len(content) == 0 {
-		return nil, empty, errors.New("it is empty")
+		return nil, empty, errors.New("the dead letter is empty")
 	}
 	block = &metastorev1.BlockMeta{}
 	if err := block.UnmarshalVT(content); err != nil {
@@ -215,7 +215,7 @@ func (s *sweep) objectExists(ctx context.Context, block *metastorev1.BlockMeta) 
 // wrong tenant or shard. ErrMoved from such another group does not end the sweep.
 func (s *sweep) add(k blockobject.Location, block *metastorev1.BlockMeta, content []byte) error {
 	if !s.owns(home(k.Shard, k.Directory)) {
-		return fmt.Errorf("%w: the range has another owner", ErrMoved)
+		return fmt.Errorf("%w: the dead letter's range now belongs to another group", ErrMoved)
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, s.recovery.options.Timeout)
 	defer cancel()

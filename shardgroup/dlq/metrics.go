@@ -61,7 +61,7 @@ func newMetrics(r *Recovery) *metrics {
 	}, func() float64 { return float64(r.Pending()) })
 	oldest := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "skerry_dlq_oldest_entry_age_seconds",
-		Help: "Age of the oldest dead letter in the groups that the node leads, or 0. Queries miss these profiles; run skerry dlq list.",
+		Help: "Age of the oldest dead letter in the groups that the node leads, or 0. Queries miss the profiles of dead letters; run skerry dlq list.",
 	}, func() float64 { return r.oldestAge().Seconds() })
 	m.collectors = []prometheus.Collector{m.attempts, m.sweeps, m.lists, m.duration, m.inProgress, m.footers, m.deletesFailed, pending, oldest}
 	return m

@@ -154,7 +154,7 @@ func (f Folders) Purge(ctx context.Context, keys []string, after string, dryRun 
 }
 
 // errInQueue means that an entry is already queued, so Retry has nothing to do.
-var errInQueue = errors.New("it is in the queue")
+var errInQueue = errors.New("the dead letter is already in the queue")
 
 func (f Folders) size(ctx context.Context, name string) (int64, error) {
 	attributes, err := f.Bucket.Attributes(ctx, name)

@@ -20,7 +20,7 @@ var (
 	ErrInvalid = errors.New("invalid metadata")
 	// ErrMoved is wrapped by Cluster.Add if another node now leads the block's group, or another group now owns the block's
 	// range. The new leader or owner then recovers the entry.
-	ErrMoved = errors.New("another node is responsible")
+	ErrMoved = errors.New("another node is responsible for the dead letter")
 )
 
 // Cluster is what the recovery needs of its node. Methods may be called

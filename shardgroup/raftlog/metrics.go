@@ -37,22 +37,23 @@ func newMetrics(registerer prometheus.Registerer) *metrics {
 			Name: "skerry_raft_log_written_bytes_total", Help: "Bytes written to the Raft log, before compactions.",
 		}),
 		avoided: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_raft_log_syncs_avoided_total", Help: "Saves that needed no sync, because they only advanced commit indexes.",
+			Name: "skerry_raft_log_syncs_avoided_total", Help: "Writes to the Raft log that needed no sync, because they only advanced commit indexes.",
 		}),
 		stalls: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_raft_log_stalls_total", Help: "Saves that waited for a flush or compaction of the Raft log. If it grows, the disk is too slow for the load.",
+			Name: "skerry_raft_log_stalls_total",
+			Help: "Writes to the Raft log that waited for a flush or compaction. If it grows, the disk is too slow for the load.",
 		}),
 		bypassed: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_raft_log_journal_bypassed_total",
-			Help: "Saves that bypassed the Raft log's journal because they were large, had a snapshot, or no journal file was ready. Such saves are slower.",
+			Help: "Writes that bypassed the Raft log's journal because they were large, had a snapshot, or no journal file was ready. Such writes are slower.",
 		}),
 		moved: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_raft_log_journal_moved_bytes_total",
-			Help: "Bytes of live entries rewritten so that their journal file could be reused. It grows fastest while a replica is down.",
+			Help: "Bytes of live Raft entries rewritten so that their journal file could be reused. It grows fastest while a replica is down.",
 		}),
 		unmade: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_raft_log_journal_failures_total",
-			Help: "Failed attempts to prepare the next journal file. Writes continue without it. Check the log and the disk.",
+			Help: "Failed attempts to prepare the next journal file. Writes continue without it. Check the node's log output and the disk.",
 		}),
 	}
 	m.all = []prometheus.Collector{m.syncs, m.bytes, m.avoided, m.stalls, m.bypassed, m.moved, m.unmade, prometheus.NewGaugeFunc(prometheus.GaugeOpts{

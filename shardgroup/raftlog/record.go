@@ -88,7 +88,7 @@ func (s *segment) entry(at place, buffer *[]byte) (entry raftpb.Entry, encoded [
 	}
 	// Check the index too, because a stale entry from the file's previous use also has a valid checksum.
 	if err := entry.Unmarshal(encoded); err != nil || entry.Index != at.index {
-		return entry, nil, damaged(s.path, "byte %d does not hold entry %d: a write was lost", at.offset, at.index)
+		return entry, nil, damaged(s.path, "the data at byte %d is not entry %d: a write was lost", at.offset, at.index)
 	}
 	return entry, encoded, nil
 }

@@ -93,7 +93,7 @@ func stranger(begin []byte) error {
 	if begin[0] == 0x16 || begin[0] == 0x15 { // TLS record types: handshake, alert
 		return fmt.Errorf("%w: it speaks TLS, but TLS is not configured on this node", ErrStranger)
 	}
-	return fmt.Errorf("%w: it begins with %q", ErrStranger, begin)
+	return fmt.Errorf("%w: the connection begins with %q", ErrStranger, begin)
 }
 
 // readHello reads the caller's hello. It fails with ErrStranger, ErrVersion or an I/O error.
@@ -110,7 +110,7 @@ func readHello(from io.Reader) (hello, error) {
 	h := hello{kind: kind(binary.BigEndian.Uint16(rest)), deployment: binary.BigEndian.Uint64(rest[2:])}
 	length := int(binary.BigEndian.Uint16(rest[10:]))
 	if length > addressBytesMax {
-		return hello{}, fmt.Errorf("%w: the address in its hello is too long (%d bytes)", ErrStranger, length)
+		return hello{}, fmt.Errorf("%w: the address in its hello message is too long (%d bytes)", ErrStranger, length)
 	}
 	tail := make([]byte, length+4)
 	if _, err := io.ReadFull(from, tail); err != nil {
@@ -118,7 +118,7 @@ func readHello(from io.Reader) (hello, error) {
 	}
 	h.address = string(tail[:length])
 	if crc32.Checksum(append(content, tail[:length]...), castagnoli) != binary.BigEndian.Uint32(tail[length:]) {
-		return hello{}, fmt.Errorf("%w: its hello is damaged", ErrStranger)
+		return hello{}, fmt.Errorf("%w: its hello message is damaged", ErrStranger)
 	}
 	if h.kind != messageKind && h.kind != snapshotKind {
 		return hello{}, fmt.Errorf("%w: its connection kind (%d) is unknown", ErrStranger, h.kind)

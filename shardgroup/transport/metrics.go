@@ -32,7 +32,7 @@ func newMetrics() *metrics {
 		}),
 		refused: counter("refused_connections_total",
 			"Incoming connections refused: too many (limit), TLS failed (tls), not of this cluster (cluster), another version (version), "+
-				"not a peer or no hello in time (hello).", "reason"),
+				"not a Raft peer, or no hello message in time (hello).", "reason"),
 		badFrames: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_raft_transport_bad_frames_total",
 			Help: "Incoming connections closed because of a frame that was damaged, too large or unexpected. If it grows, check the network.",

@@ -86,7 +86,7 @@ func (s *streamReader) next() error {
 
 func (s *streamReader) readKey() error {
 	if len(s.levels) == 1 {
-		return corrupt("record %d is a key in the root", s.records)
+		return corrupt("record %d is a key in the root, which may hold only buckets", s.records)
 	}
 	if err := s.readName(); err != nil {
 		return err

@@ -39,7 +39,7 @@ func (w *walker) step(key []byte) (ended int, err error) {
 	case len(tail) > 0:
 		return ended, fmt.Errorf("%w: row inside the missing bucket %q", errBadKey, name)
 	case kind == kindKey && inRoot:
-		return ended, fmt.Errorf("%w: key %q in the root", errBadKey, name)
+		return ended, fmt.Errorf("%w: key %q in the root, which may hold only buckets", errBadKey, name)
 	case afterKey && kind == kindBucket && bytes.Equal(w.name, name):
 		err = fmt.Errorf("%w: %q is both key and bucket", errBadKey, name)
 	}

@@ -134,7 +134,7 @@ func (r *retrying) timeLeft(ctx context.Context, started time.Time) time.Duratio
 func stillThrottled(err error, tried, asked time.Duration) error {
 	err = fmt.Errorf("%w; gave up after %s of throttling", err, tried.Round(time.Second))
 	if asked > 0 {
-		return fmt.Errorf("%w, because the store asks to wait another %s", err, asked.Round(time.Second))
+		return fmt.Errorf("%w, because the store asks the client to wait another %s", err, asked.Round(time.Second))
 	}
 	return err
 }

@@ -63,7 +63,7 @@ func TestRebalance(t *testing.T) {
 		return err == nil && state.GetLeaderNodeId() != ""
 	})
 	skerry("rebalance status", 0, `rebalance 1 is paused: 64.0 KiB/s at most, 1 at a time(?s:.*)stream .*(planned|moving)`)
-	skerry("rebalance resume -moves 2", 0, "goes on")
+	skerry("rebalance resume -moves 2", 0, "continues")
 	skerry("rebalance status", 0, "is running: 64.0 KiB/s at most, 2 at a time")
 	skerry("rebalance stop -wait -reason enough", 0, "done")
 	skerry("rebalance status", 0, `is stopped(?s:.*)enough`)

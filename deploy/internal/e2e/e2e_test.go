@@ -35,7 +35,7 @@ func TestHelm(t *testing.T) {
 		n.kubectl("set", "image", "pod/skerry-0", "metastore="+n.image+"-no-such-tag")
 		n.await("the pod to be down", func() bool { return strings.HasPrefix(n.pods(`status.conditions[?(@.type=="Ready")].status`), "False") })
 		n.must(n.tryUpgrade("--set", "config.no-such-setting=1"))
-		n.awaitLog("keeps serving until that is safe", "skerry-2")
+		n.awaitLog("keeps serving until stopping is safe", "skerry-2")
 		l.awaitRun()
 		// Do not use --wait, because Helm 4 would fail immediately on the crashing pod.
 		n.must(n.tryUpgrade("--set", "podAnnotations.revision=mended"))

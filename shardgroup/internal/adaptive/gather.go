@@ -98,7 +98,7 @@ func (g *gathered) askOne(ctx context.Context, node string) (answer, error) {
 			all.process, all.at, all.countingFor = page.GetProcessId(), g.clock(), time.Duration(page.GetCountingFor())
 		}
 		if page.GetProcessId() != all.process || all.process == "" {
-			return answer{}, errors.New("the node restarted between two pages")
+			return answer{}, errors.New("the node restarted between two pages of its response")
 		}
 		all.counters = append(all.counters, page.GetCounters()...)
 		if !page.GetMore() {
@@ -106,7 +106,7 @@ func (g *gathered) askOne(ctx context.Context, node string) (answer, error) {
 		}
 		last := len(page.GetCounters()) - 1
 		if last < 0 || page.GetCounters()[last].GetNumber() <= after {
-			return answer{}, errors.New("a page does not continue where the previous page ended")
+			return answer{}, errors.New("a page of the response does not continue where the previous page ended")
 		}
 		after = page.GetCounters()[last].GetNumber()
 	}

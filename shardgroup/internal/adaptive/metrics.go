@@ -53,16 +53,16 @@ func NewMetrics() *Metrics {
 			"Bytes per second added to a dataset.", dataset, nil),
 		shardUsage: prometheus.NewDesc("pyroscope_adaptive_placement_dataset_shard_usage_per_shard_bytes_per_second",
 			"Bytes per second added to a dataset in one shard.", append(dataset, "shard_id", "shard_owner"), nil),
-		nodeCounter: prometheus.NewDesc("skerry_adaptive_placement_counters", "Counters of added bytes on this node.", nil, nil),
+		nodeCounter: prometheus.NewDesc("skerry_adaptive_placement_counters", "Number of counters that this node keeps of the bytes added to datasets.", nil, nil),
 		gauges:      map[string]*prometheus.Desc{},
 	}
 	for name, help := range map[string]string{
-		gaugeUpdated: "When placement rules were last made, Unix seconds. Only the manager exports it.",
-		gaugeRules:   "Number of placement rules. Only the manager exports it.",
-		gaugeStats:   "Datasets in the placement statistics. Only the manager exports it.",
-		gaugeRates:   "Per-shard ingestion rates that the manager tracks.",
-		gaugeSkewed:  "Datasets whose load is so uneven across shards that round-robin would suit them better. Only the manager exports it.",
-		gaugeWritten: "When the manager last wrote both the rules and the statistics to the bucket, Unix seconds; 0 for never.",
+		gaugeUpdated: "When placement rules were last computed, in Unix seconds. Only the node that manages placement exports it.",
+		gaugeRules:   "Number of placement rules. Only the node that manages placement exports it.",
+		gaugeStats:   "Datasets in the placement statistics. Only the node that manages placement exports it.",
+		gaugeRates:   "Per-shard ingestion rates that the placement manager tracks.",
+		gaugeSkewed:  "Datasets whose load is so uneven across shards that round-robin would suit them better. Only the placement manager exports it.",
+		gaugeWritten: "When the placement manager last wrote both the rules and the statistics to the bucket, Unix seconds; 0 for never.",
 	} {
 		m.gauges[name] = prometheus.NewDesc(name, help, nil, nil)
 	}

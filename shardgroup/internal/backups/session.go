@@ -17,7 +17,8 @@ const (
 	holdMax     = 30 * time.Second
 )
 
-var errOver = fmt.Errorf("%w: the node has released the pinned state: the node restarted, or the session was idle for %s", fault.ErrUnwanted, idleTimeout)
+var errOver = fmt.Errorf("%w: the node has released the state that it had pinned for the backup: "+
+	"the node restarted, or the session was idle for %s", fault.ErrUnwanted, idleTimeout)
 
 // session holds the states that one backup has pinned on this node.
 type session struct {

@@ -42,7 +42,7 @@ func CheckFounding(m *clusterv1.RangeMap, nodeID string) error {
 	found := false
 	for _, node := range m.GetNodes() {
 		if uuid.Validate(node.GetNodeId()) != nil || node.GetRaftAddress() == "" {
-			return fmt.Errorf("the founding map's node %q needs a UUID and a Raft address", node.GetNodeId())
+			return fmt.Errorf("node %q in the founding map needs a UUID and a Raft address", node.GetNodeId())
 		}
 		found = found || node.GetNodeId() == nodeID
 	}

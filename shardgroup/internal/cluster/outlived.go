@@ -24,7 +24,7 @@ func Outlived(m *clusterv1.Map, came *clusterv1.Node) error {
 			"stop this process, and if the node is not running elsewhere, start with an empty data directory",
 			fault.ErrUnwanted, known.GetNodeId(), known.GetBoots(), came.GetBoots(), known.GetApiAddress())
 	case came.GetBoots() == known.GetBoots() && moved(known, came):
-		return fmt.Errorf("%w: start number %d of node %s is registered at %s, but this process is at %s: "+
+		return fmt.Errorf("%w: start number %d of node %s is already registered at %s, but this process is at %s: "+
 			"the data directory was copied; stop this process and start it with an empty data directory",
 			fault.ErrUnwanted, known.GetBoots(), known.GetNodeId(), known.GetApiAddress(), came.GetApiAddress())
 	}

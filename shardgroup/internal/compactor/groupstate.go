@@ -30,12 +30,12 @@ var (
 		"Age of the oldest block in a group's compaction queue. Blocks of higher levels wait by design, "+
 			"so alert on skerry_compaction_overdue_seconds instead.", []string{"group", "level"}, nil)
 	overdueDesc = prometheus.NewDesc("skerry_compaction_overdue_seconds",
-		"How long a group's due work has waited for a worker. If it reaches minutes, compaction-workers are down or too few.", []string{"group"}, nil)
+		"How long a group's due compaction work has waited for a worker. If it reaches minutes, compaction-workers are down or too few.", []string{"group"}, nil)
 	tombstonesDesc = prometheus.NewDesc("skerry_tombstones",
-		"Tombstones in the groups that the node leads, waiting or carried by a job. Steady growth means that workers are not deleting objects.",
+		"Tombstones in the groups that the node leads, either waiting or included in a job. Steady growth means that workers are not deleting objects.",
 		[]string{"state"}, nil)
 	pausedDesc = prometheus.NewDesc("skerry_compaction_paused",
-		"1 if an operator paused the group's compaction. Blocks pile up until skerry compaction resume.", []string{"group"}, nil)
+		"1 if an operator paused the group's compaction. Blocks pile up until you run skerry compaction resume.", []string{"group"}, nil)
 )
 
 // Describe implements prometheus.Collector.

@@ -35,14 +35,16 @@ func newMetrics() *metrics {
 	}
 	return &metrics{
 		polls: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_compaction_polls_total", Help: "Polls from compaction workers, by response code. If no node has any, no worker reaches the cluster.",
+			Name: "skerry_compaction_polls_total",
+			Help: "Polls from compaction workers, by response code. If no node counts any polls, no worker reaches the cluster.",
 		}, []string{"code"}),
 		decisions: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_compaction_decisions_total",
 			Help: "Compaction decisions, by outcome: applied, empty (nothing to do), refused (the state had changed), invalid, failed (outcome unknown).",
 		}, []string{"outcome"}),
 		planning: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "skerry_compaction_planning_duration_seconds", Help: "Time to decide a poll, without replicating the decision. It limits a group's poll rate.",
+			Name:    "skerry_compaction_planning_duration_seconds",
+			Help:    "Time to decide on a worker's poll, excluding replication of the decision. It limits a group's poll rate.",
 			Buckets: prometheus.ExponentialBuckets(0.00005, 3, 10),
 		}),
 		reports: prometheus.NewCounterVec(prometheus.CounterOpts{

@@ -89,7 +89,7 @@ func (p *polls) poll(ctx context.Context, request *nodev1.PollCompactionRequest)
 	d.response.Filled = d.response.Filled && request.GetAlsoFill()
 	// The remaining work is only a hint, and the worker must get its jobs even without it.
 	if err := p.group.Inspect(func(v statemachine.View) error { return p.describe(v, request, d.response) }); err != nil {
-		p.log.Debug("counting the remaining work failed", zap.Error(err))
+		p.log.Debug("counting the remaining compaction work failed", zap.Error(err))
 	}
 	return d.response, nil
 }
@@ -170,7 +170,7 @@ func (p *polls) once(ctx context.Context, asked schedule.Request) (decision, err
 		return decision{}, err
 	}
 	if len(d.Assign) > 0 && p.tooLateToAssign(ctx) {
-		return decision{}, fmt.Errorf("%w: too little time is left to hand out jobs", context.DeadlineExceeded)
+		return decision{}, fmt.Errorf("%w: too little time is left before the poll's deadline to hand out jobs", context.DeadlineExceeded)
 	}
 	if d.Empty() {
 		// Confirm the leadership first. A deposed leader does not know the jobs that its successor has assigned, and its response

@@ -77,7 +77,7 @@ func (c *Compactor) controlCompaction(ctx context.Context, request *nodev1.Contr
 	}
 	ofJob := action == raftlogv1.ControlCompaction_ACTION_RETRY_JOB || action == raftlogv1.ControlCompaction_ACTION_CANCEL_JOB
 	if ofJob != (request.GetJob() != "") {
-		return false, fmt.Errorf("%w: retry and cancel need the name of a job, pause and resume take none", fault.ErrBadRequest)
+		return false, fmt.Errorf("%w: the actions retry and cancel need the name of a job; pause and resume take none", fault.ErrBadRequest)
 	}
 	g, err := c.options.Groups.Data(request.GetGroupId())
 	if err != nil {

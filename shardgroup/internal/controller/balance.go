@@ -136,7 +136,7 @@ func NewBalanceMetrics() *BalanceMetrics {
 			Name: "skerry_rebalance_skew_ratio", Help: "Highest load or size of a group, divided by the mean; 1 is even. Always 0 except on the directory's leader.",
 		}, []string{"of"}),
 		advised: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_rebalance_advised_moves", Help: "Moves that would fix a lasting imbalance between groups. If above 0, run skerry rebalance plan.",
+			Name: "skerry_rebalance_advised_moves", Help: "Range moves that would fix a lasting imbalance between groups. If above 0, run skerry rebalance plan.",
 		}),
 		left: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_rebalance_pending_moves", Help: "Unfinished moves of the current rebalance. If constant for hours, run skerry rebalance status.",

@@ -80,7 +80,7 @@ func (c *Controller) PlanRebalance(ctx context.Context, goal *clusterv1.Rebalanc
 func checkGoal(goal *clusterv1.RebalanceGoal, ranges placement.Ranges, added int) error {
 	groups := max(len(ranges.Groups)+added, ranges.WantedGroups())
 	if int(goal.GetStreamGroups()) > groups {
-		return fmt.Errorf("%w: cannot spread streams over %d groups, because there are only %d: ask for fewer, or run skerry groups create",
+		return fmt.Errorf("%w: cannot spread streams over %d groups, because there are only %d: ask for fewer groups, or run skerry groups create",
 			fault.ErrBadRequest, goal.GetStreamGroups(), groups)
 	}
 	return nil
@@ -101,7 +101,7 @@ func (o *operating) rebalance(ctx context.Context, want *nodev1.RebalanceAction)
 	case nodev1.RebalanceAction_ACTION_PAUSE:
 		steer.State, steps = clusterv1.Rebalance_STATE_PAUSED, []string{"and its moves are paused until it is resumed"}
 	case nodev1.RebalanceAction_ACTION_RESUME:
-		steer.State, steps = clusterv1.Rebalance_STATE_RUNNING, []string{"goes on"}
+		steer.State, steps = clusterv1.Rebalance_STATE_RUNNING, []string{"continues"}
 		steer.BytesPerSecond, steer.MovesAtOnce = want.GetBytesPerSecond(), want.GetMovesAtOnce()
 	case nodev1.RebalanceAction_ACTION_STOP:
 		steer.State, steps = clusterv1.Rebalance_STATE_STOPPED, []string{"ends: ranges that have moved stay where they are, moves in progress are cancelled"}
@@ -226,7 +226,7 @@ func (o *operating) createAndFill(ctx context.Context, want *nodev1.CreateGroups
 	if nodes, err := placement.ChooseNodes(o.picture, o.placement()); err == nil && !o.begunBefore() {
 		for _, g := range placement.Judge(o.picture, o.placement()).Groups {
 			if voters := min(g.Voters, g.Factor); g.ID != clusterv1.DirectoryGroup && len(nodes) < voters {
-				return nil, fmt.Errorf("%w: new groups would have %d of the %d voters that group %d has, so no data would move to them: "+
+				return nil, fmt.Errorf("%w: new groups would have only %d of the %d voters that group %d has, so no data would move to them: "+
 					"bring nodes back or add nodes; see skerry nodes",
 					fault.ErrUnwise, len(nodes), voters, g.ID)
 			}

@@ -80,7 +80,7 @@ func (c *Controller) compare(ctx context.Context, group *clusterv1.Group, round 
 	var digests []map[string][]byte
 	for _, answer := range answers {
 		if answer.GetIndex() != record.Index {
-			return fmt.Errorf("replicas applied the comparison's mark at different entries, %d and %d", record.Index, answer.GetIndex())
+			return fmt.Errorf("replicas applied the command that starts their comparison at different Raft entries, %d and %d", record.Index, answer.GetIndex())
 		}
 		record.Bytes, record.Work, digests = max(record.Bytes, answer.GetBytes()), max(record.Work, answer.GetWork()), append(digests, answer.GetTables())
 	}
@@ -116,7 +116,7 @@ func (c *Controller) digests(ctx context.Context, group *clusterv1.Group) ([]*no
 			case err == nil && (first || answer.GetDone() || answer.GetBytes() > answers[i].GetBytes()):
 				answers[i], advanced[i] = answer, time.Now()
 			case time.Since(advanced[i]) > digestBeats*c.options.HeartbeatInterval:
-				return nil, fmt.Errorf("the digest of node %s is making no progress", voter.GetNodeId())
+				return nil, fmt.Errorf("node %s is making no progress in computing the digest of its replica", voter.GetNodeId())
 			}
 		}
 		if !slices.ContainsFunc(answers, func(a *nodev1.DigestReplicaResponse) bool { return !a.GetDone() }) {

@@ -398,7 +398,7 @@ func (c *Controller) taken(action placement.Action, err error) bool {
 func (c *Controller) count(kind, subject, action string, err error) bool {
 	if err == nil {
 		c.options.Steps.WithLabelValues(kind, "ok").Inc()
-		c.log.Info("a step was taken", zap.String("action", action))
+		c.log.Info("the controller completed a step", zap.String("action", action))
 		return true
 	}
 	if errors.Is(err, context.Canceled) {
@@ -413,7 +413,7 @@ func (c *Controller) count(kind, subject, action string, err error) bool {
 	}
 	if time.Since(c.logged[key]) > logInterval {
 		c.logged[key] = time.Now()
-		c.log.Info("a step failed, will plan again", zap.String("action", action), zap.Error(err))
+		c.log.Info("a step of the controller failed, will plan again", zap.String("action", action), zap.Error(err))
 	}
 	return false
 }

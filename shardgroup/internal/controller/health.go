@@ -22,7 +22,7 @@ const healthBeats = 2
 
 var (
 	findingsDesc = prometheus.NewDesc("skerry_cluster_findings",
-		"Findings of the directory's leader. Run skerry doctor for details and advice.", []string{"code", "severity"}, nil)
+		"Problems that the directory's leader has found. Run skerry doctor for details and advice.", []string{"code", "severity"}, nil)
 	aliveDesc = prometheus.NewDesc("skerry_cluster_node_alive",
 		"1 if the node reports to the directory's leader. If 0, its replicas count as missing.", []string{"node_id", "address"}, nil)
 	ledDesc = prometheus.NewDesc("skerry_cluster_group_led",
@@ -32,10 +32,10 @@ var (
 	blocksDesc = prometheus.NewDesc("skerry_cluster_group_blocks",
 		"Blocks in the group's index. Endless growth means that compaction or retention is behind.", []string{"group"}, nil)
 	backupDesc = prometheus.NewDesc("skerry_cluster_backup_age_seconds",
-		"Age of the last backup; no series without one. With a schedule, manual backups do not reset it. "+
+		"Age of the last backup; absent if there is none. If backups are scheduled, manual backups do not reset it. "+
 			"The older the backup, the more of the bucket a rebuild must read after a restore.", nil, nil)
 	comparedDesc = prometheus.NewDesc("skerry_cluster_group_comparison_age_seconds",
-		"Time since the group's replicas were compared. If far above compare-every, a replica is down or behind.", []string{"group"}, nil)
+		"Time since the group's replicas were compared. If far above the setting compare-every, a replica is down or behind.", []string{"group"}, nil)
 	behindDesc = prometheus.NewDesc("skerry_cluster_replica_behind_entries",
 		"Raft entries by which a live replica trails its leader, from reports up to a second apart. Steady growth means that it is stuck.",
 		[]string{"group", "node_id", "address"}, nil)

@@ -28,6 +28,6 @@ func (o *operating) namesKnown(format uint32) error {
 	}
 	slices.Sort(hosts)
 	return fmt.Errorf("%w: routers of an older release are still sending requests, from %s: upgrade or stop them first; "+
-		"a router stays on this list for %s after its upgrade (-force if you know better)",
+		"a router stays on this list for %s after its upgrade (use -force to skip this check)",
 		fault.ErrUnwise, strings.Join(slices.Compact(hosts), ", "), cluster.NamelessPatience)
 }

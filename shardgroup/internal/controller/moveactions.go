@@ -39,7 +39,7 @@ func (o *operating) moveRange(ctx context.Context, want *nodev1.MoveAction) (*no
 	case target.GetGroupId() == r.GetGroupId():
 		return nil, fmt.Errorf("%w: range %d is in group %d already: choose another group", fault.ErrUnwise, r.GetRangeId(), r.GetGroupId())
 	case r.GetOperationId() != 0:
-		return nil, fmt.Errorf("%w: range %d is in operation %d: wait until that has ended", fault.ErrUnwise, r.GetRangeId(), r.GetOperationId())
+		return nil, fmt.Errorf("%w: range %d is in use by operation %d: wait until that operation has ended", fault.ErrUnwise, r.GetRangeId(), r.GetOperationId())
 	}
 	for _, group := range []uint64{r.GetGroupId(), want.GetGroupId()} {
 		if leaderOf(o.picture, group) == "" {
@@ -48,7 +48,8 @@ func (o *operating) moveRange(ctx context.Context, want *nodev1.MoveAction) (*no
 	}
 	target := placement.JudgeRanges(o.picture, o.placement(), o.operations).Groups[want.GetGroupId()]
 	if target.Closed != "" && !o.request.GetForce() {
-		return nil, fmt.Errorf("%w: the range would be worse off in group %d: %s (-force if you know better)", fault.ErrUnwise, want.GetGroupId(), target.Closed)
+		return nil, fmt.Errorf("%w: the range would be worse off in group %d: %s (use -force to skip this check)",
+			fault.ErrUnwise, want.GetGroupId(), target.Closed)
 	}
 	return o.change(ctx, o.besideRebalance(moveSteps(r, want.GetGroupId())), &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_StartMove{
 		StartMove: &raftlogv1.StartMove{RangeId: r.GetRangeId(), Epoch: r.GetEpoch(), GroupId: want.GetGroupId()}}})
@@ -56,8 +57,9 @@ func (o *operating) moveRange(ctx context.Context, want *nodev1.MoveAction) (*no
 
 func moveSteps(r *clusterv1.Range, target uint64) []string {
 	return []string{
-		fmt.Sprintf("range %d moves from group %d to group %d: its data is copied, while clients add and query", r.GetRangeId(), r.GetGroupId(), target),
-		fmt.Sprintf("then adds and queries of the range wait for a moment, until group %d has taken over", target),
+		fmt.Sprintf("range %d moves from group %d to group %d: its data is copied, while clients keep adding and querying blocks",
+			r.GetRangeId(), r.GetGroupId(), target),
+		fmt.Sprintf("then AddBlock calls and queries of the range wait for a moment, until group %d has taken over", target),
 		fmt.Sprintf("group %d removes its copy of the range", r.GetGroupId()),
 	}
 }
@@ -78,7 +80,7 @@ func (o *operating) controlOperation(ctx context.Context, want *nodev1.ControlOp
 	case nodev1.ControlOperationAction_ACTION_PAUSE:
 		step = fmt.Sprintf("operation %d stops until it is resumed; the range stays in group %d meanwhile", id, source)
 	case nodev1.ControlOperationAction_ACTION_RESUME:
-		step = fmt.Sprintf("operation %d goes on", id)
+		step = fmt.Sprintf("operation %d continues", id)
 	case nodev1.ControlOperationAction_ACTION_CANCEL:
 		step = fmt.Sprintf("operation %d is given up: the range stays in group %d, and what was copied is removed", id, source)
 		change.Change = &raftlogv1.DirectoryChange_DecideMove{DecideMove: &raftlogv1.DecideMove{OperationId: id, Error: o.cancellation()}}

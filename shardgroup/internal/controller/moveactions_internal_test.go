@@ -72,7 +72,7 @@ func TestMoveRangeIsChecked(t *testing.T) {
 		{9, 3, nil, "bad request: there is no range 9"},
 		{1, 1, nil, "refused by a check: group 1 is the directory"},
 		{1, 2, nil, "refused by a check: range 1 is in group 2 already"},
-		{2, 2, nil, "refused by a check: range 2 is in operation 7"},
+		{2, 2, nil, "refused by a check: range 2 is in use by operation 7"},
 		{1, 4, nil, "the group is not ready: group 4 has no leader"},
 		{3, 2, nil, "the group is not ready: group 4 has no leader"},
 		{1, 3, func(o *operating) { o.picture.Map.Cluster.ActiveVersion = clusterv1.ThirdFormat }, "run skerry upgrade finalize"},
@@ -101,7 +101,7 @@ func TestControlOfMovesIsChecked(t *testing.T) {
 		want   string
 	}{
 		{7, pause, "operation 7 stops until it is resumed"},
-		{7, resume, "operation 7 goes on"},
+		{7, resume, "operation 7 continues"},
 		{7, cancel, "operation 7 is given up: the range stays in group 2"},
 		{7, 0, "bad request: the action must be pause, resume or cancel"},
 		{9, cancel, "bad request: there is no operation 9"},

@@ -159,7 +159,7 @@ func (o *operating) setNodeState(ctx context.Context, want *raftlogv1.SetNodeSta
 		return nil, fmt.Errorf("%w: %s", fault.ErrUnwise, strings.Join(verdict.Impossible, "; "))
 	}
 	if len(verdict.Obstacles) > 0 && !o.request.GetForce() {
-		return nil, fmt.Errorf("%w: %s (-force if you know better)", fault.ErrUnwise, strings.Join(verdict.Obstacles, "; "))
+		return nil, fmt.Errorf("%w: %s (use -force to skip this check)", fault.ErrUnwise, strings.Join(verdict.Obstacles, "; "))
 	}
 	return o.change(ctx, verdict.Steps, &raftlogv1.DirectoryChange{
 		// The safety check was made at this map version, and a later change of the map may invalidate the check.
@@ -171,7 +171,7 @@ func (o *operating) setNodeState(ctx context.Context, want *raftlogv1.SetNodeSta
 func (o *operating) createGroups(ctx context.Context, want *nodev1.CreateGroupsAction) (*nodev1.OperateResponse, error) {
 	count := int(want.GetCount())
 	if count < 1 || count > createGroupsMax {
-		return nil, fmt.Errorf("%w: %d groups to create, want 1 to %d", fault.ErrBadRequest, count, createGroupsMax)
+		return nil, fmt.Errorf("%w: the request asks for %d new groups, want 1 to %d", fault.ErrBadRequest, count, createGroupsMax)
 	}
 	response := &nodev1.OperateResponse{MapVersion: o.picture.Map.GetCluster().GetMapVersion()}
 	for i := range count {
@@ -278,11 +278,11 @@ func (o *operating) transferLeader(ctx context.Context, want *nodev1.TransferLea
 	case leader == "":
 		return nil, fmt.Errorf("%w: group %d has no leader", fault.ErrNotReady, group.GetGroupId())
 	case to == nil && want.GetNodeId() != "":
-		return nil, fmt.Errorf("%w: node %s has no voter of group %d", fault.ErrUnwise, want.GetNodeId(), group.GetGroupId())
+		return nil, fmt.Errorf("%w: node %s has no voting replica of group %d", fault.ErrUnwise, want.GetNodeId(), group.GetGroupId())
 	case to == nil:
 		return nil, fmt.Errorf("%w: group %d has no other voter to lead it", fault.ErrUnwise, group.GetGroupId())
 	case obstacle != "" && !o.request.GetForce():
-		return nil, fmt.Errorf("%w: node %s %s: group %d would have no leader until the next election (-force if you know better)",
+		return nil, fmt.Errorf("%w: node %s %s: group %d would have no leader until the next election (use -force to skip this check)",
 			fault.ErrUnwise, to.GetNodeId(), obstacle, group.GetGroupId())
 	}
 	response := &nodev1.OperateResponse{

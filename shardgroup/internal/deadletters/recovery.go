@@ -56,7 +56,7 @@ func (l *DeadLetters) Quarantine(life context.Context, block *metastorev1.BlockM
 				return
 			}
 			if attempt == 0 {
-				log.Error("the block is not in quarantine yet: repair the bucket before you recover the group", zap.Error(err))
+				log.Error("the block that stopped a replica cannot be quarantined yet: repair the bucket before you recover the group", zap.Error(err))
 			}
 			loops.Pause(life, quarantinePause)
 		}
@@ -86,7 +86,7 @@ func (c recoveryCluster) Owner(keyspace clusterv1.Keyspace, point uint64) (uint6
 func (c recoveryCluster) Add(ctx context.Context, block *metastorev1.BlockMeta, encoded []byte) error {
 	m := c.options.Cluster.Map()
 	if m == nil {
-		return fmt.Errorf("%w: no map is known", dlq.ErrMoved)
+		return fmt.Errorf("%w: the node has no range map yet", dlq.ErrMoved)
 	}
 	keyspace, point := clusterv1.BlockPoint(block.TenantName(), block.GetShard())
 	owner := m.Lookup(keyspace, point)

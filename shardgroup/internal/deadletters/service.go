@@ -199,11 +199,11 @@ func (l *DeadLetters) GetDLQEntry(ctx context.Context, request *nodev1.GetDLQEnt
 func checkKeys(keys []string, all bool) error {
 	switch {
 	case len(keys) > letterKeysMax:
-		return status.Errorf(codes.InvalidArgument, "%d keys, at most %d are allowed", len(keys), letterKeysMax)
+		return status.Errorf(codes.InvalidArgument, "the request has %d keys, at most %d are allowed", len(keys), letterKeysMax)
 	case len(keys) == 0 && !all:
-		return status.Error(codes.InvalidArgument, "specify either keys or the all flag")
+		return status.Error(codes.InvalidArgument, "specify either keys or the \"all\" flag")
 	case len(keys) > 0 && all:
-		return status.Error(codes.InvalidArgument, "specify either keys or the all flag, not both")
+		return status.Error(codes.InvalidArgument, "specify either keys or the \"all\" flag, not both")
 	}
 	return nil
 }

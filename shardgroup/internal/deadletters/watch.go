@@ -27,7 +27,7 @@ func newMetrics() metrics {
 		}),
 		left: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_dlq_left_entry_age_seconds", Help: "Age of the oldest dead letter left to another metastore, " +
-				"as seen by the directory's leader. If it reaches minutes, no metastore is recovering them; see skerry dlq take-over.",
+				"as seen by the directory's leader. If it reaches minutes, no metastore is recovering dead letters; see skerry dlq take-over.",
 		}),
 	}
 }
@@ -45,7 +45,7 @@ func (l *DeadLetters) Watch(ctx context.Context) {
 	defer m.left.Set(0)
 	for ; d.interval > 0 && ctx.Err() == nil; loops.Pause(ctx, sweepsPerLook*d.interval) {
 		if err := l.lookAtLetters(ctx, d); err != nil && ctx.Err() == nil {
-			l.log.Warn("dead letters that wait for an operator cannot be counted, will try again", zap.Error(err))
+			l.log.Warn("cannot count the dead letters that need an operator's attention, will try again", zap.Error(err))
 		}
 	}
 }

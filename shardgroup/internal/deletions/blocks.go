@@ -39,7 +39,7 @@ func (d *Deletions) Remove(ctx context.Context, request *nodev1.RemoveBlocksRequ
 func (d *Deletions) takeOut(ctx context.Context, request *nodev1.RemoveBlocksRequest, kind raftlogv1.Kind, feature clusterv1.Feature,
 ) (*raftlogv1.RemovalOutcome, error) {
 	if n := len(request.GetBlocks().GetBlocks()); n == 0 || n > statemachine.RemovalMax {
-		return nil, fmt.Errorf("%w: %d blocks, want 1 to %d", fault.ErrBadRequest, n, statemachine.RemovalMax)
+		return nil, fmt.Errorf("%w: the request has %d blocks, want 1 to %d", fault.ErrBadRequest, n, statemachine.RemovalMax)
 	}
 	if !request.GetRange().Valid() {
 		return nil, fmt.Errorf("%w: the request has no valid range", fault.ErrBadRequest)
@@ -47,7 +47,7 @@ func (d *Deletions) takeOut(ctx context.Context, request *nodev1.RemoveBlocksReq
 	// Replicas of older releases would halt when they apply this command. The router checks the data format too, but the router's map
 	// and this node's map may each be out of date.
 	if !d.options.Cluster.Supports(feature) {
-		return nil, fmt.Errorf("%w: removing blocks needs a newer data format than this node currently sees", fault.ErrNotReady)
+		return nil, fmt.Errorf("%w: removing blocks needs a newer data format than the one in this node's copy of the range map", fault.ErrNotReady)
 	}
 	group, err := d.options.Groups.Data(request.GetGroupId())
 	if err != nil {

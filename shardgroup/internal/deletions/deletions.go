@@ -50,7 +50,7 @@ func New(options Options, log *zap.Logger) *Deletions {
 		}, []string{"outcome"}),
 		strays: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_tombstones_strays_total",
-			Help: "Tombstones that were handed to the group that owns their tenant (sent), and rounds in which that failed (failed).",
+			Help: "Tombstones that were handed to the group that owns their tenant (sent), and rounds in which the handover failed (failed).",
 		}, []string{"result"}),
 	}
 }

@@ -30,7 +30,7 @@ func (d *Deletions) ImportTombstones(ctx context.Context, request *nodev1.Import
 
 func (d *Deletions) importTombstones(ctx context.Context, request *nodev1.ImportTombstonesRequest) ([]raftlogv1.ImportOutcome, error) {
 	if n := len(request.GetTombstones()); n == 0 || n > maxImportedTombstones {
-		return nil, fmt.Errorf("%w: %d tombstones, want 1 to %d", fault.ErrBadRequest, n, maxImportedTombstones)
+		return nil, fmt.Errorf("%w: the request has %d tombstones, want 1 to %d", fault.ErrBadRequest, n, maxImportedTombstones)
 	}
 	if !request.GetRange().Valid() {
 		return nil, fmt.Errorf("%w: the request has no valid range", fault.ErrBadRequest)

@@ -176,7 +176,7 @@ func (c *Census) takeDue() (due []*counted) {
 	return due
 }
 
-var errNotHere = errors.New("the range is not here")
+var errNotHere = errors.New("the range is not on this node")
 
 func (c *Census) count(ctx context.Context, r *clusterv1.Range) (points []point, blocks uint64, err error) {
 	replica := c.replica(r.GetGroupId())

@@ -57,7 +57,7 @@ func (r *reconciler) confirmRemovals(ctx context.Context, surplus map[uint64]uin
 			slots <- struct{}{}
 			defer func() { <-slots }()
 			if err := r.confirmRemoval(ctx, m.Group(groupID), replicaID); err != nil {
-				r.log.Debug("a replica that the map no longer places on this node cannot be removed yet",
+				r.log.Debug("a replica cannot be removed yet, although the range map no longer places it on this node",
 					zap.Uint64("group", groupID), zap.Uint64("replica", replicaID), zap.Error(err))
 				return
 			}
@@ -124,7 +124,7 @@ func (r *reconciler) directoryMap(ctx context.Context, version uint64) (*cluster
 // checkedMap checks that a map belongs to this node's cluster, because a node of another cluster may have taken over the address.
 func (r *reconciler) checkedMap(answer *nodev1.RangeMapResponse) (*clusterv1.Map, error) {
 	if id := answer.GetMap().GetCluster().GetClusterId(); id != r.cluster.ClusterID() {
-		return nil, fmt.Errorf("%w: the map belongs to cluster %q", fault.ErrOtherCluster, id)
+		return nil, fmt.Errorf("%w: the range map belongs to cluster %q", fault.ErrOtherCluster, id)
 	}
 	return clusterv1.NewMap(answer.GetMap())
 }

@@ -36,7 +36,7 @@ func (f *follower) followMap(ctx context.Context) {
 			continue
 		}
 		if err := f.followRemote(ctx); err != nil && ctx.Err() == nil {
-			f.log.Debug("cannot watch the map", zap.Error(err))
+			f.log.Debug("cannot watch the range map", zap.Error(err))
 			loops.Pause(ctx, followRetry)
 		}
 	}
@@ -59,12 +59,12 @@ func (f *follower) followLocal(ctx context.Context, g *raft.Replica) {
 // takeMap installs a map if it is newer than the node's current map.
 func (c *common) takeMap(m *clusterv1.RangeMap) {
 	if m.GetCluster().GetClusterId() != c.cluster.ClusterID() {
-		c.log.Error("got the map of another cluster", zap.String("cluster", m.GetCluster().GetClusterId()))
+		c.log.Error("received the range map of another cluster", zap.String("cluster", m.GetCluster().GetClusterId()))
 		return
 	}
 	before := c.cluster.Maps.Version()
 	if err := c.cluster.Maps.Offer(m); err != nil {
-		c.log.Error("cannot use the map", zap.Uint64("version", m.GetCluster().GetMapVersion()), zap.Error(err))
+		c.log.Error("cannot use the range map", zap.Uint64("version", m.GetCluster().GetMapVersion()), zap.Error(err))
 		return
 	}
 	if c.cluster.Maps.Version() != before {
@@ -107,14 +107,14 @@ func (f *follower) followRemote(ctx context.Context) error {
 		m := update.GetSnapshot()
 		if delta := update.GetDelta(); delta != nil {
 			if current == nil {
-				return fmt.Errorf("%s sent changes to the map without sending the map first", address)
+				return fmt.Errorf("%s sent changes to the range map without sending the whole map first", address)
 			}
 			if m, err = clusterv1.Apply(current.Proto(), delta); err != nil {
 				return err
 			}
 		}
 		if id := m.GetCluster().GetClusterId(); id != f.cluster.ClusterID() {
-			return fmt.Errorf("%w: %s sends the map of cluster %q", fault.ErrOtherCluster, address, id)
+			return fmt.Errorf("%w: %s sends the range map of cluster %q", fault.ErrOtherCluster, address, id)
 		}
 		f.takeMap(m)
 		current = f.cluster.Map()

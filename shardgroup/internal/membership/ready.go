@@ -54,7 +54,7 @@ func (m *Member) Ready() error {
 	case m.host.Suspended():
 		return fmt.Errorf("%w: the disk is full: replicas are stopped until there is space", fault.ErrNotReady)
 	case m.cluster.Map() == nil:
-		return fmt.Errorf("%w: no map yet: no other node of the cluster responds", fault.ErrNotReady)
+		return fmt.Errorf("%w: the node has no range map yet: no other node of the cluster responds", fault.ErrNotReady)
 	}
 	return m.judge()
 }

@@ -107,7 +107,7 @@ func (j *joiner) lookForCluster(ctx context.Context) error {
 			faults = append(faults, fmt.Errorf("%s: %s", d.address, status.Convert(d.err).Message()))
 			continue
 		case d.hello.GetClusterId() == "":
-			faults = append(faults, fmt.Errorf("%s: also has no cluster yet", d.address))
+			faults = append(faults, fmt.Errorf("%s: that node also has no cluster yet", d.address))
 			continue
 		}
 		m, err := j.askToJoin(ctx, d.address)
@@ -134,7 +134,8 @@ func oneCluster(found []helloResult) error {
 		case first.hello == nil:
 			first = d
 		case id != first.hello.GetClusterId():
-			return &outsideError{first.hello.GetClusterId(), first.address, fmt.Errorf("%s leads to cluster %s: name nodes of one cluster in -join", d.address, id)}
+			return &outsideError{first.hello.GetClusterId(), first.address,
+				fmt.Errorf("%s leads to cluster %s: list only nodes of one cluster in -join", d.address, id)}
 		}
 	}
 	return nil
@@ -152,7 +153,7 @@ func (j *joiner) askToJoin(ctx context.Context, address string) (*clusterv1.Rang
 		return nil, err
 	}
 	if answer.GetMap() == nil {
-		return nil, fmt.Errorf("%w: it has no map yet", fault.ErrNotReady)
+		return nil, fmt.Errorf("%w: the node has no range map yet", fault.ErrNotReady)
 	}
 	return answer.GetMap(), nil
 }

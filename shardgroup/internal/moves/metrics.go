@@ -22,7 +22,7 @@ func newMetrics() *metrics {
 		}),
 		rest: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_moves_rest_ratio",
-			Help: "Pause that the node requests of range moves, as a multiple of their working time. " +
+			Help: "How long the node asks range moves to pause, as a multiple of the time that they work. " +
 				"It rises to 9 while moves slow down adds or queries, and is 0 without clients.",
 		}),
 	}

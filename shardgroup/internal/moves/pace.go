@@ -60,7 +60,7 @@ func (p Pace) After(work time.Duration, bytes uint64) time.Duration {
 	return rest
 }
 
-var errSliceOver = errors.New("the slice is over")
+var errSliceOver = errors.New("the time slice for copying the range is over")
 
 // paced waits for the pause that the previous piece of work requires, and then runs the next piece. During the pause it keeps sending
 // changed rows. Otherwise a long copy would buffer more and more changes, and hold an ever older snapshot of the source.

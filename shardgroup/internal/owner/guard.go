@@ -233,7 +233,7 @@ func (g *Guard) TakeOver(ctx context.Context, actor, reason string, dryRun bool)
 		found, err = g.refresh(ctx)
 	}
 	if err == nil && (found == nil || found.ClusterID != cluster.GetClusterId()) {
-		err = errors.New("it was written, but reads back differently")
+		err = errors.New("the owner record was written, but reads back differently")
 	}
 	return step, err
 }

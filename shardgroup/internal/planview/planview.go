@@ -122,7 +122,8 @@ func (v View) OldestKeys(level uint32) iter.Seq2[compaction.Key, error] {
 // the scan, which is cheap because a group has few keys for segments.
 func (v View) FullKeys(level uint32, blocksMin int, from planner.Time) iter.Seq2[compaction.Key, error] {
 	if level >= queue.Levels || blocksMin < queue.Full[level] || level > 0 && blocksMin != queue.Full[level] {
-		return Failing[compaction.Key](fmt.Errorf("level %d: the queue has no index of keys with at least %d blocks", level, blocksMin))
+		return Failing[compaction.Key](fmt.Errorf("level %d: the compaction queue has no index for finding the keys that have at least %d blocks",
+			level, blocksMin))
 	}
 	return func(yield func(compaction.Key, error) bool) {
 		for key, err := range Settled(v, v.Queue.FullKeys(level, int64(from)), ownerOfKey) {

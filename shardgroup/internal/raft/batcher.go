@@ -157,7 +157,7 @@ func (b *batcher) sendBatch(batch []*proposal) {
 	b.metrics.batch(batch)
 	results, err := b.send(entry)
 	if err == nil && len(results.GetResults()) != len(batch) {
-		err = fmt.Errorf("%w: %d results for %d commands", fault.ErrAmbiguous, len(results.GetResults()), len(batch))
+		err = fmt.Errorf("%w: the Raft entry returned %d results for %d commands", fault.ErrAmbiguous, len(results.GetResults()), len(batch))
 	}
 	for i, p := range batch {
 		if err != nil {

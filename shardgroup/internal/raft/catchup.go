@@ -85,7 +85,7 @@ func (h *Host) identify(ctx context.Context, g *Replica, record *clusterv1.Group
 		return h.bootstrapDirectory(ctx, g)
 	case !slices.ContainsFunc(record.FoundersOrReplicas(), func(r *clusterv1.Replica) bool { return r.GetReplicaId() == g.ID }):
 		// Only the group's initial members may initialize it; a replica that joined later lacks the information that is needed for that.
-		return fmt.Errorf("%w: group %d has no identity yet", fault.ErrNotReady, g.GroupID)
+		return fmt.Errorf("%w: group %d has not been initialized yet", fault.ErrNotReady, g.GroupID)
 	}
 	init := &raftlogv1.InitGroup{ClusterId: clusterID, GroupId: g.GroupID}
 	// Only groups in the cluster's first map start with ranges. A restored group gets its ranges after its data is loaded.
@@ -109,7 +109,7 @@ func (h *Host) identify(ctx context.Context, g *Replica, record *clusterv1.Group
 func (h *Host) bootstrapDirectory(ctx context.Context, directory *Replica) error {
 	founding := h.options.Cluster.FirstMap()
 	if founding == nil {
-		return fmt.Errorf("%w: the directory is empty, and this node does not have the cluster's first map", fault.ErrNotReady)
+		return fmt.Errorf("%w: the directory is empty, and this node does not have the cluster's first range map", fault.ErrNotReady)
 	}
 	payload, err := (&raftlogv1.BootstrapDirectory{Map: founding}).MarshalVT()
 	if err != nil {

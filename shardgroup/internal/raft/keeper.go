@@ -73,7 +73,8 @@ func (l guardedLog) IterateEntries(entries []raftpb.Entry, size, groupID, replic
 		return entries, size, nil
 	}
 	if record, recordErr := l.GetSnapshot(groupID, replicaID); recordErr == nil && low <= record.Index && high > low+1 {
-		l.host.log.Error("old entries of the Raft log cannot be read, so a follower gets a snapshot: check the disk", zap.Uint64("group", groupID), zap.Error(err))
+		l.host.log.Error("old entries of the Raft log cannot be read, so a follower gets a snapshot instead: check the disk",
+			zap.Uint64("group", groupID), zap.Error(err))
 		return nil, 0, err
 	}
 	return nil, 0, l.host.fatal(err)

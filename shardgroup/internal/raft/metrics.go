@@ -80,9 +80,10 @@ func NewMetrics() *Metrics {
 			"Time to apply a batch of entries, by its highest command type: 1 adds, 3 compaction, 4 retention, 0 others. "+
 				"High values mean too little CPU or an overloaded store."), []string{"command"}),
 		recording: latency("pyroscope_metastore_boltdb_persist_snapshot_duration_seconds",
-			"Time to flush the store and make snapshot records. Several seconds indicate a slow disk."),
+			"Time to flush the store and write snapshot records, which let Raft drop old entries. Several seconds indicate a slow disk."),
 		recorded: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "pyroscope_metastore_boltdb_persist_snapshot_size_bytes", Help: "Size of the store after the last round of snapshot records, or at startup.",
+			Name: "pyroscope_metastore_boltdb_persist_snapshot_size_bytes",
+			Help: "Size of the store, measured when snapshot records were last written, or at startup.",
 		}),
 		fsmEntries: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "skerry_group_update_entries", Help: "Raft entries applied in one storage transaction.",

@@ -14,7 +14,8 @@ const maxTenantStats = 1000
 
 func (r *Reads) ListTenantStats(ctx context.Context, request *nodev1.ListTenantStatsRequest) (*nodev1.ListTenantStatsResponse, error) {
 	if n := len(request.GetTenants()); n > maxTenantStats {
-		return nil, fault.ToStatus(fmt.Errorf("%w: %d tenants, at most %d are allowed at a time", fault.ErrBadRequest, n, maxTenantStats), request.GetGroupId())
+		return nil, fault.ToStatus(fmt.Errorf("%w: the request has %d tenants, at most %d are allowed at a time",
+			fault.ErrBadRequest, n, maxTenantStats), request.GetGroupId())
 	}
 	what := reading{group: request.GetGroupId(), ranges: request.GetRanges(), who: readKind{kind: "tenants"}}
 	return read[*nodev1.ListTenantStatsResponse](ctx, r, what, func(ctx context.Context, _ growth) statemachine.Query {

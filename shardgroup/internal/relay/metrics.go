@@ -29,7 +29,7 @@ func newMetrics() *metrics {
 			Name: "skerry_transfers_delivered_total", Help: "Transfers accepted by their tenants' groups, including repeats.",
 		}),
 		acked: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_transfers_acked_total", Help: "Applied transfer acks. One ack covers all earlier transfers of its stream and tenant.",
+			Name: "skerry_transfers_acked_total", Help: "Transfer acknowledgements that were applied. Each covers all earlier transfers of its stream and tenant.",
 		}),
 		failed: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_transfers_failed_total",
@@ -40,7 +40,7 @@ func newMetrics() *metrics {
 			Name: "skerry_transfers_batch_size", Help: "Transfers per batch.", Buckets: prometheus.ExponentialBuckets(1, 2, 11),
 		}),
 		ages: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "skerry_transfers_age_seconds", Help: "Time from a job's completion until the tenant's group accepts its transfer.",
+			Name: "skerry_transfers_age_seconds", Help: "Time from a compaction job's completion until the tenant's group accepts the transfer of the job's blocks.",
 			Buckets: prometheus.ExponentialBuckets(0.002, 1.5, 30),
 		}),
 		durations: prometheus.NewHistogram(prometheus.HistogramOpts{
@@ -73,7 +73,7 @@ var (
 	transfersAgeDesc = prometheus.NewDesc("skerry_transfers_oldest_seconds",
 		"Age of the oldest transfer in the outboxes of a group's streams. If it reaches minutes, run skerry transfers.", []string{"group"}, nil)
 	outboxesFullDesc = prometheus.NewDesc("skerry_transfers_full_outboxes",
-		"Streams in a group that have a full outbox, which stops the compaction of their segments.", []string{"group"}, nil)
+		"A group's streams whose outbox (the queue of waiting transfers) is full. Compaction of their segments is stopped.", []string{"group"}, nil)
 )
 
 // outboxes reports, at scrape time, the outbox backlog of the groups that the node leads.

@@ -69,7 +69,7 @@ func (r *Relays) acceptTransfers(ctx context.Context, request *nodev1.AcceptTran
 func checkTransfers(request *nodev1.AcceptTransfersRequest) error {
 	transfers := request.GetTransfers().GetTransfers()
 	if len(transfers) == 0 || len(transfers) > maxTransfers {
-		return fmt.Errorf("%w: %d transfers, want 1 to %d", fault.ErrBadRequest, len(transfers), maxTransfers)
+		return fmt.Errorf("%w: the request has %d transfers, want 1 to %d", fault.ErrBadRequest, len(transfers), maxTransfers)
 	}
 	if size := request.GetTransfers().SizeVT(); size > maxTransfersBytes {
 		return fmt.Errorf("%w: the transfers have %d bytes, at most %d are allowed", fault.ErrBadRequest, size, maxTransfersBytes)

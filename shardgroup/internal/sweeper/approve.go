@@ -27,7 +27,7 @@ func (s *Sweeper) approveRetention(ctx context.Context, request *nodev1.ApproveR
 		return nil, fmt.Errorf("%w: an approval needs a retention period and a cutoff time", fault.ErrBadRequest)
 	}
 	if !s.options.Cluster.Supports(clusterv1.FeatureRetentionApprovals) {
-		return nil, fmt.Errorf("%w: approvals need data format 2; this node still sees format 1", fault.ErrNotReady)
+		return nil, fmt.Errorf("%w: approvals need data format 2; this node still sees the cluster at format 1", fault.ErrNotReady)
 	}
 	group, err := s.options.Groups.Data(request.GetGroupId())
 	if err != nil {

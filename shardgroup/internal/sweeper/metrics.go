@@ -13,7 +13,8 @@ func newMetrics() *metrics {
 	return &metrics{
 		sweeps: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_retention_sweeps_total",
-			Help: "Sweeps for expired data, by outcome: complete, budget used, superseded by another leader, held for a mirror, failed.",
+			Help: "Sweeps for expired data, by outcome: complete, budget (the work limit of one sweep was reached), " +
+				"superseded by another leader, held for a mirror, failed.",
 		}, []string{"outcome"}),
 		removedShards: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_retention_removed_index_shards_total",
@@ -32,7 +33,7 @@ func newMetrics() *metrics {
 		}),
 		asked: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_retention_index_shards_awaiting_approval",
-			Help: "Index shards that retention removes once an operator approves, in groups that the node leads. If above 0, run skerry retention plan.",
+			Help: "Expired index shards whose removal awaits an operator's approval, in groups that the node leads. If above 0, run skerry retention plan.",
 		}),
 	}
 }

@@ -173,7 +173,7 @@ func (s *Sweeper) preview(ctx context.Context, v statemachine.View, groupID uint
 	}
 	// Allow for clock skew, because the request that the operator is approving may have been computed by another node.
 	if approval.Until > open.Until.Add(clock.Tolerance) {
-		return nil, fmt.Errorf("%w: retention needs approval only for data up to %v, not %v", fault.ErrBadRequest, open.Until, approval.Until)
+		return nil, fmt.Errorf("%w: retention needs approval only for data up to %v, not up to %v", fault.ErrBadRequest, open.Until, approval.Until)
 	}
 	config.Record.Approvals = append(config.Record.Approvals, approval)
 	left, err := s.asked(ctx, v, config, approval.Period)

@@ -23,7 +23,7 @@ func (s *Sweeper) UndoRetention(ctx context.Context, request *nodev1.UndoRetenti
 
 func (s *Sweeper) undoRetention(ctx context.Context, request *nodev1.UndoRetentionRequest) (*raftlogv1.RetentionUndone, error) {
 	if !s.options.Cluster.Supports(clusterv1.FeatureRetentionApprovals) {
-		return nil, fmt.Errorf("%w: undoing retention needs data format 2; this node still sees format 1", fault.ErrNotReady)
+		return nil, fmt.Errorf("%w: undoing retention needs data format 2; this node still sees the cluster at format 1", fault.ErrNotReady)
 	}
 	group, err := s.options.Groups.Data(request.GetGroupId())
 	if err != nil {

@@ -70,7 +70,7 @@ func (o Options) logIn(ctx context.Context, client *http.Client) (rest.Token, er
 }
 
 func (s *service) Describe() objects.Description {
-	const either = "one of Swift's operator roles in the project, or an entry in the container's ACL "
+	const either = "a project role that is listed in Swift's operator_roles, or an entry in the container's ACL "
 	return objects.Description{Where: s.where, Suffixes: true, Permissions: objects.Permissions{
 		List: either + "X-Container-Read", Read: either + "X-Container-Read", Write: either + "X-Container-Write", Delete: either + "X-Container-Write",
 	}}

@@ -21,7 +21,7 @@ func judgeBackups(t *testing.T, c *clustertest.Cluster, binary, place string) {
 		for line := range strings.Lines(string(log)) {
 			if strings.Contains(line, "replicas differ") {
 				t.Error(line)
-			} else if strings.Contains(line, "a step was taken") && strings.Contains(line, "compare the replicas") {
+			} else if strings.Contains(line, "the controller completed a step") && strings.Contains(line, "compare the replicas") {
 				comparisons++
 			}
 		}

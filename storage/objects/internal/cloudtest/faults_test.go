@@ -118,7 +118,7 @@ func TestRetryAfterIsReadFromEveryService(t *testing.T) {
 			remote.Bucket = ""
 		}
 		for operation, err := range tryAll(t, open(t, objects.Options{Remote: remote})) {
-			if objects.CauseOf(err) != objects.CauseThrottled || !strings.Contains(err.Error(), "asks to wait another 1h0m0s") {
+			if objects.CauseOf(err) != objects.CauseThrottled || !strings.Contains(err.Error(), "asks the client to wait another 1h0m0s") {
 				t.Errorf("%s, %s: %v", service, operation, err)
 			}
 		}
