@@ -170,17 +170,17 @@ func (r Reason) compaction() string {
 	case NothingDue:
 		return "nothing is due"
 	case WaitingForBlocks:
-		return fmt.Sprintf("waits for more blocks: %d of %d, due at %v", r.Have, r.Want, r.At)
+		return fmt.Sprintf("waits for more blocks: %d of %d are queued; due anyway at %v", r.Have, r.Want, r.At)
 	case WaitingForPoll:
 		return "due, waits for a worker to poll"
 	case BackingOff:
 		return fmt.Sprintf("its job failed: attempt %d starts at %v", r.Have, r.At)
 	case Abandoned:
-		return count(r.Have, "failed job") + ": not tried again"
+		return count(r.Have, "failed job") + ": the blocks are not tried again"
 	case OutboxFull:
-		return fmt.Sprintf("the outbox of stream %d is full", r.Have)
+		return fmt.Sprintf("the outbox of stream %d is full of blocks that wait for transfer", r.Have)
 	case CapacityUsed:
-		return fmt.Sprintf("the poll's free slots (%d) are all used", r.Want)
+		return fmt.Sprintf("all free job slots of the polling worker (%d) are used", r.Want)
 	case JobQueueFull:
 		return fmt.Sprintf("the job queue is full: %s, and the limit is %d", count(r.Have, "job"), r.Want)
 	case SkipLimit:
@@ -196,7 +196,7 @@ func (r Reason) schedule() string {
 	case AssignedNew:
 		return "it was unassigned"
 	case AssignedAgain:
-		return fmt.Sprintf("its lease ended at %v, failure %d", r.At, r.Have)
+		return fmt.Sprintf("its lease ended at %v, which counts as failure %d", r.At, r.Have)
 	case LeaseHeld:
 		return fmt.Sprintf("leased until %v", r.At)
 	case FailuresExhausted:
@@ -214,13 +214,13 @@ func (r Reason) schedule() string {
 	case StaleToken:
 		return "stale token"
 	case NotLeased:
-		return "taken back from its owner"
+		return "the job was taken away from its worker"
 	case BadStatus:
 		return fmt.Sprintf("status %d is unknown", r.Have)
 	case BadResult:
 		return fmt.Sprintf("result refused, failure %d: %s", r.Have, r.Name)
 	case RepeatedUpdate:
-		return "named twice in one request"
+		return "the job appears twice in one request"
 	case GivenUp:
 		return fmt.Sprintf("given up after %s, its blocks wait until %v", count(r.Have, "failure"), r.At)
 	case Evicted:
@@ -242,26 +242,28 @@ func (r Reason) retention() string {
 	case PartitionOpen:
 		return fmt.Sprintf("too recent: it can be removed from %v on", r.At)
 	case RecentData:
-		return fmt.Sprintf("tenant %q has data up to %v, kept for %v", r.Name, r.At, r.For)
+		return fmt.Sprintf("tenant %q has data up to %v, which is still within its retention period of %v", r.Name, r.At, r.For)
 	case OlderPartition:
 		return fmt.Sprintf("the partition of %v must be removed first", r.At)
 	case BudgetUsed:
 		return "left for the next sweep"
 	case SweepsStoodStill:
-		return fmt.Sprintf("needs approval: past its period of %v, but the last sweep was at %v", r.For, r.At)
+		return fmt.Sprintf("needs approval: the data is past its retention period of %v, but retention has not run since %v", r.For, r.At)
 	case RemovalUndone:
-		return fmt.Sprintf("needs approval: past its period of %v, but removals were undone at %v", r.For, r.At)
+		return fmt.Sprintf("needs approval: the data is past its retention period of %v, but earlier removals were undone at %v", r.For, r.At)
 	case ArrivedExpired:
 		if r.At == 0 {
-			return fmt.Sprintf("needs approval: already past its period of %v before the first sweep, as after an import or a rebuild", r.For)
+			return fmt.Sprintf("needs approval: the data was already past its retention period of %v before retention first ran, "+
+				"as happens after an import or a rebuild", r.For)
 		}
-		return fmt.Sprintf("needs approval: already past its period of %v when it was imported, rebuilt or added", r.For)
+		return fmt.Sprintf("needs approval: the data was already past its retention period of %v when it was imported, rebuilt or added", r.For)
 	case PeriodShort:
-		return fmt.Sprintf("needs approval: its period of %v is shorter than a partition; note that the unit m means minutes, not months", r.For)
+		return fmt.Sprintf("needs approval: the retention period of %v is shorter than a partition (6h); note that the unit m means minutes, not months", r.For)
 	case ClockJumped:
-		return fmt.Sprintf("needs approval: past its period of %v, but the clock has jumped ahead by %v", r.For, time.Duration(r.Have).Round(time.Second))
+		return fmt.Sprintf("needs approval: the data is past its retention period of %v, but the clock has jumped ahead by %v",
+			r.For, time.Duration(r.Have).Round(time.Second))
 	case PeriodShortened:
-		return fmt.Sprintf("needs approval: its period of %v seems to have been shortened, because the sweep of %v kept it", r.For, r.At)
+		return fmt.Sprintf("needs approval: the retention period, now %v, seems to have been shortened: the sweep at %v still kept this data", r.For, r.At)
 	}
 	return ""
 }

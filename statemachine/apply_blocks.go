@@ -16,7 +16,7 @@ import (
 )
 
 // ErrWrongSpan means that the span in a request does not contain the point of the block that the request is about.
-var ErrWrongSpan = errors.New("the requested span does not contain the block's point")
+var ErrWrongSpan = errors.New("the block's position in the hash space is outside the requested span")
 
 // addBlock indexes a block and queues it for compaction. It ignores a block that is already indexed or was already compacted.
 func addBlock(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {

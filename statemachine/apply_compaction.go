@@ -228,7 +228,8 @@ func (u unclaimed) take(ids []string) error {
 func (u unclaimed) giveBack(batches []*raftlogv1.BlockBatch) error {
 	for _, batch := range batches {
 		if batch.GetAttempts() == 0 || len(batch.GetBlocks()) == 0 {
-			return fmt.Errorf("job %q returns a batch with %d blocks and %d attempts: both must be at least 1", u.job, len(batch.GetBlocks()), batch.GetAttempts())
+			return fmt.Errorf("job %q returns a batch for retry with %d blocks and %d attempts: both counts must be at least 1",
+				u.job, len(batch.GetBlocks()), batch.GetAttempts())
 		}
 		if err := u.take(batch.GetBlocks()); err != nil {
 			return err

@@ -44,7 +44,7 @@ func TestMoveRange(t *testing.T) {
 		{3, move(1, 1, 3), "CONFLICT v3", "range 1 is in operation 1"},
 		{3, split(1, 1, 5), "CONFLICT v3", "range 1 is in operation 1"},
 		{0, finish(1, ""), "CONFLICT v3", "operation 1 is a move"},
-		{0, endMove(1), "CONFLICT v3", "operation 1 is not decided yet"},
+		{0, endMove(1), "CONFLICT v3", "operation 1 has no outcome yet"},
 		{0, decide(7, ""), "CONFLICT v3", "operation 7 is not known"},
 		{0, pause(1, false), "ALREADY v3 g2 op1", ""},
 		{0, pause(1, true), "OK v4 g2 op1", ""},

@@ -197,7 +197,7 @@ func TestRegisterNode(t *testing.T) {
 		{0, register(with(testNode("d", 2), func(n *clusterv1.Node) { n.RaftAddress = "x:1" })), "CONFLICT v10", "node d is REMOVED"},
 		{0, register(with(testNode("f", 1), func(n *clusterv1.Node) { n.RaftAddress = "x:1"; n.ApiAddress = "" })), "OK v11", ""},
 		{0, register(with(testNode("g", 1), func(n *clusterv1.Node) { n.ApiAddress = "" })), "OK v12", ""},
-		{0, register(nil), "INVALID", "needs an id"},
+		{0, register(nil), "INVALID", "needs a Raft address, and an id"},
 		{0, register(&clusterv1.Node{NodeId: "h"}), "INVALID", "a Raft address"},
 		{0, register(testNode(strings.Repeat("h", 65), 1)), "INVALID", "at most 64 bytes"},
 		{0, register(with(testNode("h", 1), func(n *clusterv1.Node) { n.Zone = strings.Repeat("z", 1025) })), "INVALID", "1,024"},
@@ -245,7 +245,7 @@ func TestAdmitNode(t *testing.T) {
 		{0, admit("b", "e", 0), "CONFLICT v6", "this process has start count 0"},
 		{0, register(with(testNode("x", 1), func(n *clusterv1.Node) { n.RaftAddress, n.MaxFormat = "d:1", 2 })),
 			"CONFLICT v6", "address d:1 is registered to node new"},
-		{0, admit("", "f", 1), "INVALID", "needs an id"},
+		{0, admit("", "f", 1), "INVALID", "needs a Raft address, and an id"},
 	})
 	places := ""
 	for _, node := range d.directory().Map.GetNodes() {

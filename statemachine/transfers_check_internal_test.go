@@ -153,7 +153,7 @@ func TestCheckTransfers(t *testing.T) {
 		if err := rows.Put(append([]byte{k[0] + 1}, k[1:]...), v); err != nil {
 			return err
 		}
-		if got := faults(tx); !strings.Contains(got, "wrong point") {
+		if got := faults(tx); !strings.Contains(got, "wrong hash in its key") {
 			t.Errorf("an accepted row elsewhere: %q", got)
 		}
 		return nil
@@ -190,7 +190,7 @@ func TestDescribeTransfers(t *testing.T) {
 		`of tenant "acme" in stream 1`:          "issued up to 3, finished up to 1",
 		"stream 1, transfer 2":                  `to tenant "acme"`,
 		`stream 1 to tenant "acme", transfer 2`: second.String(),
-		`stream 4 to tenant "acme"`:             "accepted up to 2 of incarnation 1",
+		`stream 4 to tenant "acme"`:             "transfers accepted up to number 2 of incarnation 1",
 	} {
 		if !strings.Contains(described[row], want) {
 			t.Errorf("row %q reads %q, want %q", row, described[row], want)

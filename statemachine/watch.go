@@ -19,7 +19,7 @@ import (
 const watchedMax = 1 << 20
 
 // ErrWatchLost means that too many rows have changed for a watch to track. The copy must start over.
-var ErrWatchLost = errors.New("too many rows changed during the copy to track them in memory")
+var ErrWatchLost = errors.New("too many rows changed while the range was being copied, so the changes cannot be tracked in memory")
 
 // Watch tracks the rows that change in a range, so that a copy of the range can be brought up to date. It is kept only in memory,
 // so a copy starts over after a restart. It is not safe for concurrent use.

@@ -240,7 +240,7 @@ func TestReplicaThatDiffersIsReplaced(t *testing.T) {
 	for range 2 { // the second round would show if the first check had wrongly caused a replica to be replaced
 		s.says(1, "DIFFER", "check", "replicas")
 	}
-	s.says(1, "no majority agrees", "doctor")
+	s.says(1, "no majority of the replicas agrees", "doctor")
 	if after := s.layout().GetGroups()[1].Voters(); !slices.EqualFunc(before, after,
 		func(a, b *clusterv1.Replica) bool { return a.GetReplicaId() == b.GetReplicaId() }) {
 		t.Errorf("replicas %v became %v without a majority", before, after)

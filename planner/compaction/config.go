@@ -89,10 +89,10 @@ func (c Config) Validate() error {
 	}
 	fault(c.SpanMax < 0, "the maximum time span of a job is %v, must not be negative", c.SpanMax)
 	fault(c.TombstoneDelay < 0, "negative tombstone delay %v", c.TombstoneDelay)
-	fault(c.TombstoneRide < 0, "the time that a tombstone waits for a compaction job is %v, must not be negative", c.TombstoneRide)
+	fault(c.TombstoneRide < 0, "the time that a tombstone waits to be attached to a compaction job is %v, must not be negative", c.TombstoneRide)
 	fault(c.TombstonesMax < 0, "the maximum number of tombstones per job is %d, must not be negative", c.TombstonesMax)
 	fault(c.JobsMax < 0, "the maximum number of jobs is %d, must not be negative", c.JobsMax)
-	fault(c.SkipsMax < 1, "limit of %d skipped rows, must be at least 1", c.SkipsMax)
+	fault(c.SkipsMax < 1, "the limit on rows that one plan may skip per level is %d, must be at least 1", c.SkipsMax)
 	return errors.Join(faults...)
 }
 

@@ -271,7 +271,7 @@ func (m *maker) countedBytes(key Key, place Place) (uint64, error) {
 	}
 	sizes, ok := m.view.(SizeView)
 	if !ok {
-		return 0, errors.New("a size limit for jobs is set, but the view cannot report the sizes of segments")
+		return 0, errors.New("a size limit for jobs is set, but the view of the compaction queues cannot report the sizes of segments")
 	}
 	size, err := sizes.SegmentBytes(key.Shard, place.ID)
 	return min(size, math.MaxUint64/2/uint64(m.rules.BlocksMax)), err // so that the sum cannot overflow

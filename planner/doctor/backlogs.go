@@ -104,8 +104,8 @@ func (d *review) examineLetters() {
 		d.find(&nodev1.Finding{
 			Severity: warning, Code: "dead-letters-rejected", Subject: "objects",
 			Cause:       "metadata below dlq-rejected/ in " + where + " was rejected, and cannot be indexed in its current form",
-			Consequence: "queries do not find the blocks that it describes; this is harmless if their objects have already been deleted",
-			Command:     "see what it is: skerry dlq list -rejected; skerry dlq show KEY; then skerry dlq retry KEY, or skerry dlq purge",
+			Consequence: "queries do not find the blocks that this metadata describes; this is harmless if their objects have already been deleted",
+			Command:     "inspect the rejected metadata: skerry dlq list -rejected; skerry dlq show KEY; then skerry dlq retry KEY, or skerry dlq purge",
 		})
 	}
 }
@@ -221,7 +221,8 @@ func (d *review) examineOutboxes(group *adminv1.GroupTransfers, now int64) {
 	}
 	d.find(&nodev1.Finding{
 		Severity: warning, Code: "transfers-late", Subject: fmt.Sprintf("group %d", group.GetGroupId()), Cause: cause,
-		Consequence: "queries find the waiting blocks, but these are not compacted further; once an outbox is full, its stream's compaction stops",
+		Consequence: "queries can still find the waiting blocks, but the blocks are not compacted further; " +
+			"once a stream's outbox (its queue of transfers) is full, compaction of that stream stops",
 		Command: fmt.Sprintf("check that %s has a leader, and that its nodes have free disk space: skerry groups; skerry nodes; "+
 			"skerry transfers -group %d", to, group.GetGroupId()),
 	})

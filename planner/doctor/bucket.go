@@ -39,7 +39,7 @@ func (d *diagnosis) bucket() {
 			"nothing if this is a test copy; once the other cluster is stopped for good: skerry dlq take-over")
 	}
 	for _, same := range unreadable.all {
-		d.find(warning, "bucket-owner-unknown", same.subject(), same.text, held+"; adds and queries go on",
+		d.find(warning, "bucket-owner-unknown", same.subject(), same.text, held+"; AddBlock calls and queries still work",
 			"run skerry check bucket with the node's settings; if the record is damaged and the bucket is this cluster's: skerry dlq take-over")
 	}
 }

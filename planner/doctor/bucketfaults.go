@@ -43,7 +43,7 @@ func (d *review) examineBucket(nodes []*adminv1.NodeDLQ) {
 		}
 		d.find(&nodev1.Finding{
 			Severity: warning, Code: kind.Code, Subject: subject, Cause: fault.Text,
-			Consequence: "adds and queries go on; dead letters, placement rules and all else that needs the bucket are held up",
+			Consequence: "AddBlock calls and queries still work; dead letter recovery, placement rules and all other work that needs the bucket are delayed",
 			Command:     fault.Remedy + "; to try each operation: skerry check bucket",
 		})
 	}

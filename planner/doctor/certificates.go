@@ -38,7 +38,7 @@ func (d *diagnosis) certificates() {
 		d.find(warning, "certificate-ends", same.subject(), same.text, consequence, "renew it: the file is reloaded automatically")
 	}
 	for _, same := range young.all {
-		d.find(info, "certificate-ends", same.subject(), same.text, consequence, "nothing, if something renews it in time")
+		d.find(info, "certificate-ends", same.subject(), same.text, consequence, "nothing, if the certificate will be renewed in time")
 	}
 }
 

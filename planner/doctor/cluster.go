@@ -64,7 +64,7 @@ func (d *diagnosis) formats() {
 	callers := d.namelessCallers()
 	if clusterv1.FeatureNamedCalls.In(active) && len(callers) > 0 {
 		d.find(warning, "old-router", "cluster", "calls from routers of an older version are refused; they come from "+strings.Join(callers, ", "),
-			"their clients can neither add blocks nor run queries", "upgrade or stop them")
+			"their clients can neither add blocks nor run queries", "upgrade or stop these routers")
 	}
 	switch {
 	case len(versions) > 1:
@@ -116,7 +116,7 @@ func (d *diagnosis) leaders() {
 	}
 	// Two nodes may differ in leader weight by twice the weight of the heaviest leader, plus 1. The extra 1 allows for the
 	// directory's leader, which balancing never moves.
-	usual, counted := 5, "a group with streams counts twice"
+	usual, counted := 5, "each group that a node leads counts as 1, or as 2 if it owns streams"
 	for _, weight := range d.picture.Weights {
 		usual, counted = max(usual, 5+2*weight.Leader), "groups are weighted by their rate of added blocks"
 	}
@@ -124,6 +124,6 @@ func (d *diagnosis) leaders() {
 		return
 	}
 	d.find(info, "leaders-uneven", "cluster",
-		fmt.Sprintf("node %s has a leader weight of %d, but node %s only %d (%s)", high.ID, high.Leaders, low.ID, low.Leaders, counted),
+		fmt.Sprintf("node %s has a leader weight of %d, but node %s has only %d (%s)", high.ID, high.Leaders, low.ID, low.Leaders, counted),
 		"the node with more leaders does most of the work", "nothing, if it is temporary; skerry leaders lists the leaders")
 }

@@ -67,11 +67,12 @@ func (d *diagnosis) slowDisk(n placement.NodeHealth) {
 	}
 	if !n.SlowDisk {
 		d.find(warning, "disk-slow", "node "+n.ID, cause,
-			"writes are slow; the node keeps its leaders, because most other disks are not much faster", "give the nodes faster or dedicated disks")
+			"writes are slow; the node keeps leading its groups, because most other nodes' disks are not much faster",
+			"give the nodes faster or dedicated disks")
 		return
 	}
 	d.find(warning, "disk-slow", "node "+n.ID, cause,
-		"it leads only groups that no other node can lead; groups that need it for a quorum wait for its disk",
+		"the node leads only groups that no other node can lead; groups that need this node for a quorum wait for its disk",
 		"look for a failing or overloaded disk, or "+decommission(n.ID))
 }
 

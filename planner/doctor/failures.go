@@ -53,7 +53,7 @@ func stoppedFinding(groupID uint64, voters int, failures []*nodev1.ReplicaFailur
 		}
 	}
 	if failures[0].GetEntry() != 0 {
-		finding.Command = "restart the nodes with a release that can apply the entry; if there is none: " + finding.Command
+		finding.Command = "restart the nodes with a release that can apply the failed log entry; if there is no such release: " + finding.Command
 	}
 	return finding
 }
@@ -67,7 +67,8 @@ func (d *diagnosis) replicaFailure(g placement.GroupHealth, r placement.ReplicaH
 	remedy := "nothing: it is replaced automatically; look at the node's disk and log for the cause"
 	switch {
 	case g.Voters == 1 && r.Voter:
-		remedy = "it is the only copy: restore a backup, or stop the server and save its other groups: skerry backup -data-dir DIR -to PLACE -force"
+		remedy = "this replica is the only copy: restore a backup, or stop the server and back up its other groups: " +
+			"skerry backup -data-dir DIR -to PLACE -force"
 	case whole < g.Quorum:
 		remedy = "it is replaced once a majority of the group is healthy: start the nodes that are down; if all are running, " + decommission(r.Node)
 	case failure.GetRepeated():

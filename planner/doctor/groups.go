@@ -47,7 +47,7 @@ func (d *diagnosis) noQuorum(g placement.GroupHealth) {
 		}
 	}
 	subject := fmt.Sprintf("group %d", g.ID)
-	consequence := "it accepts no blocks, serves no up-to-date queries, and its members cannot be changed"
+	consequence := "the group accepts no blocks and serves no up-to-date queries, and its members cannot be changed"
 	if g.ID == placement.DirectoryGroup {
 		subject += " (the directory)"
 		consequence = "nodes, replicas and ranges stay as they are: nothing is repaired, moved or split"
@@ -94,7 +94,7 @@ func (d *diagnosis) redundancy(g placement.GroupHealth) {
 			"skerry nodes: start those that are missing, or replace them")
 	case g.Voters < g.Goal:
 		d.findTogether(g.ID, warning, "under-replicated", fmt.Sprintf("%s, wanted %d", count(g.Voters, "voter"), g.Goal), fails(g.Alive-g.Quorum),
-			"nothing: replicas are being added; skerry operations says what they wait for")
+			"nothing: replicas are being added; to see what they are waiting for: skerry operations")
 	case nodes == 1 && g.Voters == 1:
 		d.findTogether(g.ID, info, "single-replica", "the cluster has one node", "there is one copy of the index; "+fails(0),
 			"add nodes: with three of them each group has three voters")
@@ -116,7 +116,8 @@ func (d *diagnosis) redundancy(g placement.GroupHealth) {
 	}
 	if g.Crowded && !d.moving(g) {
 		d.findTogether(g.ID, warning, "zone-spread", "two voters are in one zone, though another zone has none",
-			"the loss of one zone may cost the quorum", "nothing: one of them is moved once all nodes are UP and alive; skerry operations says more")
+			"the group may lose its quorum if one zone fails",
+			"nothing: one of the two voters is moved once all nodes are UP and alive; for details: skerry operations")
 	}
 }
 
@@ -152,7 +153,7 @@ func (d *diagnosis) replicas(g placement.GroupHealth) {
 		case r.Alive && r.Report.GetError() != "":
 			d.find(warning, "replica-unread", subject, r.Report.GetError(), "the replica's contents are unknown", "look at the node's log")
 		case r.Alive && r.Voter && g.Leader != 0 && !r.CaughtUp:
-			d.find(warning, "replica-lagging", subject, fmt.Sprintf("%d entries behind its leader, at most %d are normal", r.Behind, d.c.GapMax),
+			d.find(warning, "replica-lagging", subject, fmt.Sprintf("it is %d log entries behind its leader; a lag of up to %d is normal", r.Behind, d.c.GapMax),
 				"it cannot become the leader, and its queries are delayed", "look at the node's disk and network; it catches up by itself")
 		}
 	}

@@ -38,12 +38,13 @@ func (d *diagnosis) reads(n placement.NodeHealth) {
 	cause := fmt.Sprintf("reads use %.1f of %.1f CPU cores; the largest part, %.1f cores, goes to queries for %s of %s",
 		processors(r.GetMillicoresAll()), processors(r.GetMillicoresMost()), processors(r.GetMillicores()), r.GetKind(), who)
 	if r.GetRefused() == 0 {
-		d.find(info, "reads-heavy", "node "+n.ID, cause, "large queries are queued; small queries and adds are not delayed",
+		d.find(info, "reads-heavy", "node "+n.ID, cause, "large queries are queued; small queries and AddBlock calls are not delayed",
 			"look for dashboards that query long time ranges, or add nodes")
 		return
 	}
 	d.find(warning, "reads-refused", "node "+n.ID, fmt.Sprintf("%d reads were refused in the last minute; %s", r.GetRefused(), cause),
-		"large queries fail; small queries and adds are not affected", "narrow the tenant's queries, raise limits.max-answers-bytes, or add nodes")
+		"large queries fail; small queries and AddBlock calls are not affected",
+		"narrow the tenant's queries, raise limits.max-answers-bytes, or add nodes")
 }
 
 func processors(millicores uint32) float64 { return float64(millicores) / 1000 }
@@ -67,9 +68,9 @@ func (d *diagnosis) silence(n placement.NodeHealth) {
 	case n.State == clusterv1.NodeState_NODE_STATE_DECOMMISSIONING:
 	case after == math.MaxInt64:
 		consequence = fmt.Sprintf("%s missing until it is back: replicas are not rebuilt automatically, "+
-			"since the setting repair-after is never", count(n.Replicas, "replica"))
+			"because repair-after is set to never", count(n.Replicas, "replica"))
 	case !n.Dead:
-		consequence = fmt.Sprintf("%s missing; rebuilt on other nodes in %s", count(n.Replicas, "replica"), span(after-n.Silent))
+		consequence = fmt.Sprintf("%s missing; rebuilding on other nodes starts in %s", count(n.Replicas, "replica"), span(after-n.Silent))
 	}
 	d.find(warning, "node-silent", "node "+n.ID, cause, consequence, "start it again; if it will never come back, "+d.replacement(n.ID))
 }
@@ -134,7 +135,7 @@ func (d *diagnosis) forgotten(n placement.NodeHealth) {
 		state := strings.TrimPrefix(n.State.String(), "NODE_STATE_")
 		d.find(warning, "node-leaving", "node "+n.ID,
 			fmt.Sprintf("it has been %s for %s%s, with %s left", state, span(lasting), why(row), count(d.replicasOn(n.ID), "replica")),
-			"it becomes REMOVED only after its last replica has moved", "skerry operations says what each group waits for")
+			"it becomes REMOVED only after its last replica has moved", "to see what each group is waiting for: skerry operations")
 	}
 }
 

@@ -72,13 +72,13 @@ func (d *diagnosis) unanswered(questions []*nodev1.RetentionQuestion) {
 		d.findTogether(q.GetGroupId(), warning, "retention-asks",
 			fmt.Sprintf("an unexpectedly large amount of data is past its retention period of %s: old data was imported or rebuilt, a clock has jumped, "+
 				"retention has not run for a long time, or the period has become shorter or is less than 6h", days(q.GetPeriod())),
-			"the data is kept until its removal is approved", "see what it is, and how to approve it: skerry retention plan")
+			"the data is kept until its removal is approved", "to see which data is affected, and how to approve its removal: skerry retention plan")
 	}
 }
 
 // undeleted reports deleted tenants' objects that a worker claims to have deleted, if they still exist or cannot be checked.
 func (d *diagnosis) undeleted(groups []*nodev1.UndeletedObjects) {
-	const consequence = "data of a deleted tenant may remain in the bucket; the tombstones stay, and workers get them again"
+	const consequence = "data of a deleted tenant may remain in the bucket; its tombstones are kept, and are handed to the workers again"
 	for _, u := range groups {
 		cause := fmt.Sprintf("a worker reported objects as deleted, but %s still exists", u.GetObject())
 		remedy := `look for "failed to delete block" in the compaction-workers' logs, and grant the workers permission to delete objects`
@@ -93,7 +93,7 @@ func (d *diagnosis) undeleted(groups []*nodev1.UndeletedObjects) {
 // periods returns a string by which nodes with the same retention settings are grouped. It consists of a description of the
 // settings for operators, a NUL byte, and the settings' digest.
 func periods(r *nodev1.RetentionReport) string {
-	return fmt.Sprintf("%s, %s with a period of their own\x00%x", days(r.GetDefaultPeriod()), count(int(r.GetTenants()), "tenant"), r.GetDigest())
+	return fmt.Sprintf("%s, %s with a tenant-specific period\x00%x", days(r.GetDefaultPeriod()), count(int(r.GetTenants()), "tenant"), r.GetDigest())
 }
 
 // days formats a retention period that is given in nanoseconds.

@@ -20,7 +20,7 @@ func (d *diagnosis) backups() {
 	const consequence = "if disks are lost, a rebuild must read more objects, and tenant deletions made since the last backup are lost"
 	if cluster.MayBeCopy() {
 		d.find(info, "backup-waits", "cluster", "this cluster was restored from a backup, and may be a test copy of a cluster that still uses "+place,
-			"no scheduled backups are made", "nothing: they start once the index has caught up with the bucket")
+			"no scheduled backups are made", "nothing: scheduled backups start once the index has caught up with the bucket")
 		return
 	}
 	d.backupFolders()
@@ -51,8 +51,8 @@ func (d *diagnosis) backupFolders() {
 	}
 	for _, same := range failing.all {
 		d.find(warning, "backup-folder", same.subject(), same.text,
-			"backups fail while such a node leads the directory, and existing backups may be on the local disk of a single node",
-			"mount one volume at that path on all nodes, and if it is a new one, make a first backup there: skerry backup -to FOLDER; "+
+			"backups fail while an affected node leads the directory, and existing backups may be on the local disk of a single node",
+			"mount one shared volume at that path on all nodes, and if the volume is new, make a first backup there: skerry backup -to FOLDER; "+
 				"or use a bucket: skerry settings set backup-to=s3://BUCKET/PREFIX")
 	}
 }
@@ -62,7 +62,7 @@ func (d *diagnosis) restoration() {
 	case r.Loading():
 		d.find(critical, "restore-unfinished", nodev1.GroupNames(r.GetGroupIds()),
 			fmt.Sprintf("backup %s of %s is not loaded completely", r.GetBackupId(), r.GetPlace()),
-			"writes to these ranges and reads of them fail", "wait for the restore command to finish, or run it again: it resumes where it stopped")
+			"reads and writes of these ranges fail", "wait for the restore command to finish, or run it again: it resumes where it stopped")
 	case r.Open():
 		remedy := "skerry rebuild, with the nodes' -storage settings"
 		if d.picture.Map.GetCluster().MayBeCopy() {
@@ -85,13 +85,14 @@ func (d *diagnosis) comparisons() {
 		case len(c.GetDifferences()) == 0:
 		case c.Repairs():
 			d.find(warning, "replicas-differ", subject, "a minority of the replicas differs "+where, wrong,
-				"it is replaced automatically, once all groups have all their replicas")
+				"a replica that differs is replaced automatically, once all groups have all their replicas")
 		case c.GetMajority():
 			d.find(critical, "replicas-differ", subject, "a minority of the replicas differs again, right after a replica was replaced, "+where, wrong,
 				decommission(c.GetDifferences()[0].GetNodeId()))
 		default:
-			d.find(critical, "replicas-differ", subject, "no majority agrees "+where, wrong+"; nothing is replaced",
-				"keep the data directories, start nodes with empty ones, and restore a backup: skerry init -nodes HOST:PORT,... -restore BACKUP")
+			d.find(critical, "replicas-differ", subject, "no majority of the replicas agrees "+where, wrong+"; nothing is replaced",
+				"keep the old data directories, start nodes with empty data directories, and restore a backup: "+
+					"skerry init -nodes HOST:PORT,... -restore BACKUP")
 		}
 	}
 }

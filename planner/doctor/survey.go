@@ -114,7 +114,7 @@ func (d *review) directoryFailed(failed *Failure) {
 	if failed.Unimplemented {
 		d.find(&nodev1.Finding{
 			Severity: warning, Code: "router-old", Subject: "router " + d.Router, Cause: failed.Cause,
-			Consequence: "the directory's findings are not shown", Command: "upgrade the router, or ask another one with -addr",
+			Consequence: "the problems that the directory has found are not shown", Command: "upgrade the router, or ask another one with -addr",
 		})
 		return
 	}
@@ -224,7 +224,7 @@ func (d *review) examineMaps() {
 	for _, who := range d.behind() {
 		d.find(&nodev1.Finding{
 			Severity: warning, Code: "map-behind", Subject: who.subject,
-			Cause:       fmt.Sprintf("its copy of the map has version %d, but version %d was already current %s ago", who.version, want, d.Later.After),
+			Cause:       fmt.Sprintf("its copy of the cluster map has version %d, but version %d was already current %s ago", who.version, want, d.Later.After),
 			Consequence: "calls take longer: groups must redirect callers that have an outdated map",
 			Command:     "check that it can reach the nodes that hold the directory, and read its log",
 		})

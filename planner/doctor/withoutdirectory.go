@@ -56,7 +56,7 @@ func WithoutDirectory(m *clusterv1.Map, statuses []*adminv1.NodeStatus, reason s
 			if leaderless[key] == nil {
 				leaderless[key] = &nodev1.Finding{
 					Severity: critical, Code: "no-quorum", Cause: cause,
-					Consequence: "writes to these ranges and reads of them fail", Command: remedy,
+					Consequence: "reads and writes of these ranges fail", Command: remedy,
 				}
 				findings = append(findings, leaderless[key])
 			}
@@ -101,7 +101,7 @@ func directoryFinding(m *clusterv1.Map, alive, full map[string]bool, reason stri
 	return &nodev1.Finding{
 		Severity: critical, Code: "directory-unavailable", Subject: fmt.Sprintf("group %d", clusterv1.DirectoryGroup),
 		Cause: fmt.Sprintf("the directory's leader does not answer (%s); %d of the directory's %d nodes answer", reason, up, len(group.GetReplicas())),
-		Consequence: fmt.Sprintf("groups that have a majority keep serving with the current map, version %d; "+
+		Consequence: fmt.Sprintf("groups that have a majority keep serving with the current cluster map, version %d; "+
 			"nodes, groups and ranges cannot change, and lost replicas are not rebuilt", m.Version()),
 		Command: remedy,
 	}

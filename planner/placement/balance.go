@@ -48,13 +48,15 @@ func (w balancer) balanceReplicas() {
 		from, place := m.from.node, fmt.Sprintf("to take the place of replica %d on node %s", m.from.id, m.from.nodeID)
 		switch {
 		case m.gain.zones > 0:
-			w.addReplica(m.group, m.to, "%s: the group is spread over more zones", place)
+			w.addReplica(m.group, m.to, "%s, so that the group is spread over more zones", place)
 		case m.gain.streams > 0:
-			w.addReplica(m.group, m.to, "%s, which has %d stream replicas, against %d on the new node", place, from.streams, m.to.streams)
+			w.addReplica(m.group, m.to, "%s, which has %d replicas of groups that own streams, compared with %d on the new node",
+				place, from.streams, m.to.streams)
 		case len(w.Weights) > 0:
-			w.addReplica(m.group, m.to, "%s, whose replicas have a weight of %d by load and size, against %d on the new node", place, from.load, m.to.load)
+			w.addReplica(m.group, m.to, "%s, whose replicas have a weight of %d by load and size, compared with %d on the new node",
+				place, from.load, m.to.load)
 		default:
-			w.addReplica(m.group, m.to, "%s, which has %d replicas, against %d on the new node", place, from.load, m.to.load)
+			w.addReplica(m.group, m.to, "%s, which has %d replicas, compared with %d on the new node", place, from.load, m.to.load)
 		}
 		from.hold(m.group, -1)
 	}
@@ -294,12 +296,13 @@ func (w balancer) balanceLeaders() {
 		}
 		from := of.leading()
 		if best.streams > 0 {
-			w.transfer(of, to, "node %s leads %d groups with streams, against %d on the new node", from.nodeID, from.node.streamLeads, to.node.streamLeads)
+			w.transfer(of, to, "node %s leads %d groups that own streams, compared with %d on the new node",
+				from.nodeID, from.node.streamLeads, to.node.streamLeads)
 			continue
 		}
-		why := "node %s leads %d, against %d on the new node"
+		why := "node %s leads %d of the groups, compared with %d on the new node"
 		if len(w.Weights) > 0 {
-			why = "the leaders on node %s have a weight of %d by adds, against %d on the new node"
+			why = "the leaders on node %s have a weight of %d by AddBlock rate, compared with %d on the new node"
 		}
 		w.transfer(of, to, why, from.nodeID, from.node.leads, to.node.leads)
 	}

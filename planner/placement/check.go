@@ -24,7 +24,7 @@ func Check(p Picture, c Config, id string, to clusterv1.NodeState) Verdict {
 	v := &verdict{to: to}
 	w := newWorld(p, c)
 	if w == nil {
-		v.impossible("there is no map yet")
+		v.impossible("there is no cluster map yet")
 		return v.Verdict
 	}
 	n := w.byID[id]
@@ -77,7 +77,7 @@ func (v *verdict) transition(n *node) {
 	case v.to == clusterv1.NodeState_NODE_STATE_REMOVED:
 		v.impossible("REMOVED is set automatically once a node has no replicas: decommission the node, or replace it if it is lost")
 	case n.state == clusterv1.NodeState_NODE_STATE_LOST:
-		v.impossible("node %s was given up as LOST: others may have taken its place", n.id)
+		v.impossible("node %s was given up as LOST: other nodes may have taken its place", n.id)
 	case v.to == clusterv1.NodeState_NODE_STATE_UNSPECIFIED:
 		v.impossible("no target state was specified")
 	}
@@ -178,7 +178,8 @@ func missed(g *group, r *replica) string {
 func (v *verdict) retire(w, after *world, n *node) {
 	lost := v.to == clusterv1.NodeState_NODE_STATE_LOST
 	if lost && n.alive {
-		v.obstacle("it is alive, and reported %v ago: decommission it, so that it hands over its replicas", rounded(w.Now.Sub(w.Nodes[n.id].LastHeard)))
+		v.obstacle("it is alive, and last reported %v ago: decommission it, so that it hands over its replicas",
+			rounded(w.Now.Sub(w.Nodes[n.id].LastHeard)))
 	}
 	if !lost && !n.alive {
 		v.obstacle("it has been silent for %v: if it does not come back, replace it", rounded(n.silent))

@@ -57,7 +57,8 @@ const (
 // limits on concurrent copies. It reports whether all groups have enough replicas.
 func (w stepper) resize() (enough bool) {
 	if !w.settled {
-		w.note("the controller is new, and will collect node reports for another %v before it changes anything", rounded(w.c.Settle-w.Now.Sub(w.Since)))
+		w.note("the controller has just started, and will collect node reports for another %v before it changes anything",
+			rounded(w.c.Settle-w.Now.Sub(w.Since)))
 		return false
 	}
 	var needs []need
@@ -184,7 +185,7 @@ func (w *world) noTarget(g *group) string {
 func ChooseNodes(p Picture, c Config) ([]string, error) {
 	w := newWorld(p, c)
 	if w == nil {
-		return nil, errors.New("there is no map yet")
+		return nil, errors.New("there is no cluster map yet")
 	}
 	nodes := w.nodesForGroup(false)
 	if len(nodes) == 0 {

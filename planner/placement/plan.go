@@ -16,7 +16,7 @@ import (
 func Plan(p Picture, c Config) (actions []Action, notes []string) {
 	w := newWorld(p, c)
 	if w == nil {
-		return nil, []string{"there is no map yet"}
+		return nil, []string{"there is no cluster map yet"}
 	}
 	steps, balance := stepper{w}, balancer{w}
 	for _, g := range w.groups {
@@ -283,9 +283,9 @@ func (c Config) Validate() error {
 	}
 	fault(c.AliveWithin <= 0, "the time for which a node counts as alive after a report is %v, must be positive", c.AliveWithin)
 	fault(c.LearnerSilence < 0 || c.Settle < 0 || c.Seasoned < 0, "negative waiting time")
-	fault(c.AddsMax < 1, "at least 1 replica must be allowed to catch up, not %d", c.AddsMax)
+	fault(c.AddsMax < 1, "the limit on replicas that catch up at once is %d, must be at least 1", c.AddsMax)
 	fault(c.SmallAddsMax < 0, "the limit on learners of small groups that catch up at once is %d, must not be negative", c.SmallAddsMax)
-	fault(c.EvacuationsMax < 1, "at least 1 leader must be allowed to move in one plan, not %d", c.EvacuationsMax)
+	fault(c.EvacuationsMax < 1, "the limit on leaders evacuated from their nodes in one plan is %d, must be at least 1", c.EvacuationsMax)
 	fault(c.BalanceMax < 0, "the limit on leaders moved for balance in one plan is %d, must not be negative", c.BalanceMax)
 	return errors.Join(faults...)
 }

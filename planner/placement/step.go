@@ -105,7 +105,7 @@ func (w stepper) removeUnknownMembers(g *group) bool {
 			w.note("group %d: replica %d is a member, but its id was never issued: ignored", g.id, id)
 			return true
 		}
-		if w.expel(g, r, "the directory does not know it any more") {
+		if w.expel(g, r, "the directory no longer lists this replica") {
 			return true
 		}
 	}
@@ -203,7 +203,7 @@ func (g *group) behind(r *replica) string {
 	case !r.alive():
 		return "it has not started"
 	}
-	return fmt.Sprintf("%d entries to go", leader.report.GetAppliedIndex()-min(r.report.GetAppliedIndex(), leader.report.GetAppliedIndex()))
+	return fmt.Sprintf("%d log entries to go", leader.report.GetAppliedIndex()-min(r.report.GetAppliedIndex(), leader.report.GetAppliedIndex()))
 }
 
 // dismiss starts to remove a replica that has been replaced or is surplus. It returns false if no replica can be removed now.
@@ -252,7 +252,7 @@ func (w stepper) dismiss(g *group) bool {
 	// A voter is removed only after its replacement has become a voter.
 	case voting < len(kept) || !g.otherVoterRow(r):
 	case g.slackWithout(r) >= min(now, slack(goal, goal)):
-		w.setRole(g, r, leavingRole, "%d voters are enough, and removing this one leaves the best spread", goal)
+		w.setRole(g, r, leavingRole, "%d voters are enough, and removing this one leaves the remaining replicas best distributed", goal)
 		g.decideMove(r)
 		return true
 	}

@@ -73,11 +73,11 @@ func (c Config) Validate() error {
 			faults = append(faults, fmt.Errorf(format, args...))
 		}
 	}
-	fault(c.Lease <= 0, "lease of %v, must be positive", c.Lease)
+	fault(c.Lease <= 0, "the lease duration of a job is %v, must be positive", c.Lease)
 	fault(c.FailuresMax > FailuresCap, "the limit on a job's failures is %d, must be at most %d", c.FailuresMax, FailuresCap)
 	fault(c.GiveUpAfter < 0, "the time before a failed job is given up is %v, must not be negative", c.GiveUpAfter)
 	fault(c.GiveUpsMax < 1, "the limit on jobs given up per poll is %d, must be at least 1", c.GiveUpsMax)
-	fault(c.BackoffMin <= 0, "back-off of %v, must be positive", c.BackoffMin)
+	fault(c.BackoffMin <= 0, "the shortest back-off after a failed job is %v, must be positive", c.BackoffMin)
 	fault(c.BackoffMax < c.BackoffMin, "longest back-off %v is below the shortest, %v", c.BackoffMax, c.BackoffMin)
 	fault(c.PollJobsMax < 1, "the limit on jobs per poll is %d, must be at least 1", c.PollJobsMax)
 	return errors.Join(faults...)

@@ -18,7 +18,7 @@ func CountDue(view View, config Config, now planner.Time, limit int) ([]compacti
 	p := poll{view: view, config: config, Decision: Decision{Now: now}}
 	room, err := p.roomToCreate(limit)
 	if err != nil {
-		return nil, fmt.Errorf("count room for jobs: %w", err)
+		return nil, fmt.Errorf("count free places in the job queue: %w", err)
 	}
 	var levels []compaction.Due
 	for level := uint32(0); int(level) <= len(config.Compaction.Levels) && limit > 0; level++ {

@@ -148,7 +148,7 @@ func checkResult(plan compaction.Job, result *metastorev1.CompactedBlocks) error
 		return fmt.Errorf("the source blocks have tenant %.64q and shard %d, which do not match the job", sources.GetTenant(), sources.GetShard())
 	}
 	if foreign := without(sources.GetBlocks(), plan.Sources); len(foreign) > 0 {
-		return fmt.Errorf("source %.64q is not one of the job's", foreign[0])
+		return fmt.Errorf("block %.64q is not one of the job's source blocks", foreign[0])
 	}
 	if repeated := repeats(sources.GetBlocks()); repeated != "" {
 		return fmt.Errorf("source %s is listed twice", repeated)

@@ -84,7 +84,7 @@ func (w *witness) applied(d schedule.Decision, jobs int) error {
 	for _, job := range d.Create {
 		for _, name := range job.Tombstones {
 			if age := d.Now.Sub(w.made[name]); age <= Delay {
-				return fmt.Errorf("tombstone early: %s is handed out after %v", name, age)
+				return fmt.Errorf("tombstone early: %s is handed to a worker only %v after it was created", name, age)
 			}
 		}
 	}
@@ -176,7 +176,7 @@ func (w *witness) decision(d schedule.Decision, request schedule.Request) error 
 	evicted := slices.ContainsFunc(d.GiveUp, func(up schedule.GiveUp) bool { return up.Reason.Code == planner.Evicted })
 	if room := JobsMax - len(w.tables.jobs); len(d.Create) < min(d.Slots, room) && !evicted {
 		if what, due := w.due(d, len(w.Config.Compaction.Levels)); due {
-			return fmt.Errorf("no progress: %d jobs for %d slots, but %s is due", len(d.Create), d.Slots, what)
+			return fmt.Errorf("no progress: only %d jobs were created for %d free slots, although %s is due", len(d.Create), d.Slots, what)
 		}
 	}
 	return nil

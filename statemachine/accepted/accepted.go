@@ -79,7 +79,7 @@ func decode(k, stored []byte) (Stream, error) {
 	}
 	s := Stream{Stream: binary.BigEndian.Uint32(k[8:]), Tenant: string(k[12:])}
 	if string(key(s.Stream, s.Tenant)) != string(k) {
-		return s, fmt.Errorf("%w: the row of stream %d, tenant %q is stored at the wrong point", errRow, s.Stream, s.Tenant)
+		return s, fmt.Errorf("%w: the row of stream %d, tenant %q has the wrong hash in its key", errRow, s.Stream, s.Tenant)
 	}
 	var err error
 	if s.Mark, err = decodeMark(stored); err == nil && s.Mark == (Mark{}) {
@@ -165,7 +165,7 @@ func All(tx *kv.Tx) iter.Seq2[Stream, error] {
 // Describe returns readable forms of a row's key and value.
 func Describe(k, stored []byte) (keyText, valueText string, err error) {
 	s, err := decode(k, stored)
-	valueText = fmt.Sprintf("accepted up to %d of incarnation %d", s.Number, s.Incarnation)
+	valueText = fmt.Sprintf("transfers accepted up to number %d of incarnation %d", s.Number, s.Incarnation)
 	if s.DeletedUntil > 0 {
 		valueText += fmt.Sprintf(", deletions applied up to %d", s.DeletedUntil)
 	}

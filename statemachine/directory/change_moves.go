@@ -104,7 +104,7 @@ func (c *change) endMove(p *raftlogv1.EndMove) (step, error) {
 	case givenUp:
 		end = failed
 	case running:
-		return refuse("operation %d is not decided yet: decide it first", op.GetOperationId())
+		return refuse("operation %d has no outcome yet: first decide whether the range moves or stays", op.GetOperationId())
 	default:
 		return step{}, nil
 	}

@@ -40,7 +40,7 @@ func (c *change) enterNode(came *clusterv1.Node, over []*raftlogv1.NodeStart) (s
 	id := came.GetNodeId()
 	switch {
 	case id == "" || len(id) > maxNodeID || came.GetRaftAddress() == "":
-		return badChange("a node needs an id of at most 64 bytes and a Raft address")
+		return badChange("a node needs a Raft address, and an id of at most 64 bytes")
 	case !fits(id, came.GetRaftAddress(), came.GetApiAddress(), came.GetZone(), came.GetVersion()):
 		return badChange("a node's id, addresses, zone and version must each be valid UTF-8 of at most 1,024 bytes")
 	}

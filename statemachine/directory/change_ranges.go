@@ -158,7 +158,8 @@ func (c *change) finishOperation(p *raftlogv1.FinishOperation) (step, error) {
 		return refuse(unknownOperation, p.GetOperationId())
 	}
 	if op.GetKind() == clusterv1.Operation_KIND_MOVE {
-		return refuse("operation %d is a move: it must be decided first, and ends once both groups have applied the decision", op.GetOperationId())
+		return refuse("operation %d is a move: its outcome must be decided first, and it ends once both groups have applied the decision",
+			op.GetOperationId())
 	}
 	c.outcome.OperationId, c.outcome.GroupId = op.GetOperationId(), op.GetGroupId()
 	end := clusterv1.Operation_STATE_DONE

@@ -82,7 +82,7 @@ func (c *change) steerRebalance(p *raftlogv1.SteerRebalance) (step, error) {
 // maxPlanned limits the moves in a plan. It is a fixed rule of data format 5, independent of the planner's own limit.
 const maxPlanned = 256
 
-const badPlan = "a plan may have up to 256 moves, and each must move a valid span from one group to another"
+const badPlan = "a plan may have up to 256 moves, and each must move a valid span of the hash space from one group to another"
 
 func wellPlanned(moves []*clusterv1.PlannedMove) bool {
 	return len(moves) <= maxPlanned && !slices.ContainsFunc(moves, func(m *clusterv1.PlannedMove) bool {

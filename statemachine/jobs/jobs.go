@@ -233,7 +233,7 @@ func (w *Writer) count(state *raftlogv1.JobState, by int) error {
 	k := kind{state.GetJob().GetLevel(), state.GetInProgress(), state.GetFailures()}
 	jobs := w.sums[k] + uint64(by)
 	if int64(jobs) < 0 {
-		return fmt.Errorf("%w: the job count would become negative at job %q", errRow, state.GetJob().GetName())
+		return fmt.Errorf("%w: the job count would become negative when job %q is subtracted", errRow, state.GetJob().GetName())
 	}
 	w.sums[k] = jobs
 	return nil

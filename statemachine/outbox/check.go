@@ -175,7 +175,7 @@ func (c *checker) transfer(shard uint32, tenant string, x uint64, transfer *raft
 	for _, block := range transfer.GetBlocks() {
 		of := Block{shard, tenant, block}
 		if !c.waiting[of] {
-			c.fault("blocks", "block %s of transfer %d of stream %d to %q is not in the index, or in two transfers", block, x, shard, tenant)
+			c.fault("blocks", "block %s of transfer %d of stream %d to %q is missing from the index, or is in two transfers", block, x, shard, tenant)
 		}
 		delete(c.waiting, of)
 	}
@@ -272,7 +272,7 @@ func (c *checker) owner(k, stored []byte) error {
 		end, waits := c.ends[id]
 		delete(c.ends, id)
 		if waits && end.to != issued {
-			c.fault("chain", "the transfers of stream %d to %q are issued up to %d, but the last waiting one is %d", id.stream, tenant, issued, end.to)
+			c.fault("chain", "stream %d has issued transfers to %q up to number %d, but the last waiting transfer is %d", id.stream, tenant, issued, end.to)
 		}
 		if c.lists[id.stream] == nil {
 			return errNoJobList(id.stream)

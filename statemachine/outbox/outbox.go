@@ -92,7 +92,7 @@ func shardOf(key []byte) (shard uint32, rest []byte, err error) {
 	}
 	shard = binary.BigEndian.Uint32(key[1+8:])
 	if binary.BigEndian.Uint64(key[1:]) != clusterv1.StreamPoint(shard) {
-		return 0, nil, fmt.Errorf("%w: stream %d is stored at the wrong point", errRow, shard)
+		return 0, nil, fmt.Errorf("%w: the row of stream %d has the wrong hash in its key", errRow, shard)
 	}
 	return shard, key[streamSize:], nil
 }

@@ -35,7 +35,7 @@ func NewReplacement(before, after []*clusterv1.Range) (*Replacement, error) {
 	}
 	was, is := span(before), span(after)
 	if was == nil || is == nil || was.GetLo() != is.GetLo() || was.GetHi() != is.GetHi() {
-		return nil, errors.New("the new ranges must cover exactly the points of the old ranges, without gaps or overlaps")
+		return nil, errors.New("the new ranges must cover exactly the same part of the hash space as the old ranges, without gaps or overlaps")
 	}
 	return &Replacement{before, after}, nil
 }

@@ -150,7 +150,7 @@ func (p *Pilot) Next(c Cluster) *Step {
 			BeginRebalance: &clusterv1.Rebalance{Id: r.GetId() + 1, Moves: p.plan.GetMoves(), Automatic: true},
 		}})
 	case r.Open() && r.GetAutomatic() && !c.automatic():
-		return c.steer(clusterv1.Rebalance_STATE_STOPPED, "the setting rebalance is not auto any more")
+		return c.steer(clusterv1.Rebalance_STATE_STOPPED, "the rebalance setting is no longer set to auto")
 	case r.GetState() != clusterv1.Rebalance_STATE_RUNNING:
 		return nil
 	case c.unplanned():
@@ -169,7 +169,7 @@ func (p *Pilot) Next(c Cluster) *Step {
 		p.asked = progress.step.GetExpectedMapVersion()
 	}
 	if c.Rebalance.GetAutomatic() && fresh && !progress.streams && p.spreading != 0 && p.looked.Sub(p.spreading) >= c.settings().RebalanceAfterOrDefault() {
-		return c.steer(clusterv1.Rebalance_STATE_STOPPED, "streams that are near their limit of adds must be spread first")
+		return c.steer(clusterv1.Rebalance_STATE_STOPPED, "the groups that own streams are near their AddBlock rate limit, so the streams must be spread first")
 	}
 	// Stop a stuck automatic rebalance: no operator is watching it, and it blocks the next one.
 	if p.stuck(c) && c.Rebalance.GetAutomatic() {
@@ -191,7 +191,7 @@ func (p *Pilot) adoptPlan(c Cluster) *Step {
 	why := "nothing can be moved now"
 	switch {
 	case c.Rebalance.GetGoal().GetFill():
-		why += ", skerry rebalance start fills the new groups later"
+		why += "; to fill the new groups later: skerry rebalance start"
 	case !p.plan.GetHindered() || !p.plan.Empty():
 		return c.finish(0)
 	}
@@ -204,7 +204,7 @@ func (p *Pilot) adoptPlan(c Cluster) *Step {
 func (p *Pilot) progress(c Cluster) progress {
 	progress := c.progress()
 	if progress.step != nil && progress.step.GetExpectedMapVersion() == p.asked {
-		progress.waits = "the directory has not accepted its next step; its leader's log says why"
+		progress.waits = "the directory has not accepted the next step of the rebalance; the log of the directory's leader says why"
 	}
 	return progress
 }
@@ -224,7 +224,7 @@ func (p *Pilot) Status(c Cluster) (*nodev1.RebalanceStatus, []*nodev1.Finding) {
 		status.Stages, status.Waits = progress.stages, progress.waits
 	}
 	if c.unplanned() {
-		status.Waits = "it will be planned once all groups are ready and their load is measured"
+		status.Waits = "the rebalance will be planned once all groups are ready and their load is measured"
 	}
 	if p.advises(c) {
 		status.AdvisedMoves = uint32(len(p.plan.GetMoves()))
@@ -241,7 +241,7 @@ func (p *Pilot) findings(c Cluster, waits string) (all []*nodev1.Finding) {
 		all = append(all, &nodev1.Finding{Severity: severity, Code: code, Subject: subject, Cause: cause, Consequence: consequence, Command: command})
 	}
 	if p.knows(c) && p.short != 0 && p.looked.Sub(p.short) >= c.settings().RebalanceAfterOrDefault() {
-		find(warning, "groups-too-few", "cluster", p.plan.short, "adds and compaction may fall behind",
+		find(warning, "groups-too-few", "cluster", p.plan.short, "AddBlock calls and compaction may fall behind",
 			"skerry groups create -fill; or, if the groups keep up: skerry settings set group-adds=N")
 	}
 	command := func(manual string) string {
@@ -261,7 +261,8 @@ func (p *Pilot) findings(c Cluster, waits string) (all []*nodev1.Finding) {
 		find(warning, "rebalance-stuck", subject, "it is not making progress: "+waits, stays, "fix the cause, or run skerry rebalance stop")
 	case p.knows(c) && !c.Rebalance.Open() && p.resizing != 0 && !p.plan.spreads:
 		find(info, "groups-mismatch-nodes", "cluster", p.plan.reason(),
-			"too few groups leave nodes without their share of the work, and too many make each query cost more", command("skerry rebalance start -wait"))
+			"with too few groups, some nodes do not get their share of the work; with too many, each query costs more",
+			command("skerry rebalance start -wait"))
 	case p.advises(c):
 		find(info, "groups-uneven", "cluster", p.plan.reason(),
 			fmt.Sprintf("a rebalance would change the load skew from %.2f to %.2f, and the size skew from %.2f to %.2f",

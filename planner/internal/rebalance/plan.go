@@ -148,7 +148,7 @@ func (m *planning) choose(survey Survey, has map[uint64]vector) {
 		case g.Unfit != "":
 			why, takesPart = "left out: "+g.Unfit, false
 		case slices.Contains(survey.Missing, id):
-			why, takesPart = "left out: no node reported the size", false
+			why, takesPart = "left out: no node reported the group's size", false
 		case g.Closed != "":
 			why, takesPart = "receives no ranges: "+g.Closed, has[id].over(ofAll).most() > 1
 		}
@@ -223,14 +223,14 @@ func (m *planning) explain(ofTenants []*atom) {
 		m.note("there is one group; to spread its load: skerry groups create -fill")
 	}
 	if max(m.reassignments, len(m.plan.Moves)) >= clusterv1.MaxPlannedMoves {
-		m.note("a plan has %d moves at most: make another one after this", clusterv1.MaxPlannedMoves)
+		m.note("a plan has %d moves at most: make another plan after this one has run", clusterv1.MaxPlannedMoves)
 	}
 	for _, id := range slices.Sorted(maps.Keys(m.full)) {
 		m.note("group %d: receives no more ranges: the disk of node %s has no room for them", id, m.full[id])
 	}
 	for _, a := range ofTenants {
 		if times := vectorOf(a.load).over(m.mean).most(); times > 1+tolerance {
-			m.note("one shard of a tenant, at %016x, is %.1f times a group's share and cannot be divided: "+
+			m.note("one shard of a tenant, at hash %016x, is %.1f times a group's fair share and cannot be divided: "+
 				"have Pyroscope spread the tenant over more shards", a.lo, times)
 		}
 	}

@@ -114,7 +114,7 @@ func (c Cluster) removeGroup() *Step {
 
 // groupStep wraps a change of a group in a Step. The step's request id later identifies the group as one that a rebalance created.
 func (c Cluster) groupStep(group uint64, change *raftlogv1.DirectoryChange) *Step {
-	step := c.step(nil, "the number of groups follows the number of nodes", change)
+	step := c.step(nil, "the number of groups is adjusted to the number of nodes", change)
 	step.Actor = fmt.Sprintf("rebalance %d", c.Rebalance.GetId())
 	step.RequestID = clusterv1.RebalanceRequestID(c.Rebalance.GetId(), group)
 	return step
@@ -161,7 +161,7 @@ func (m *planning) listGroupChanges(created []uint64, atoms []*atom) {
 	if change := len(created) - len(m.plan.RemovedGroups); change != 0 {
 		groups := len(m.staying())
 		m.plan.Resizes = true
-		m.plan.resizeReason = fmt.Sprintf("the cluster has %d data groups, and its nodes need %d", groups, groups+change)
+		m.plan.resizeReason = fmt.Sprintf("the cluster has %d data groups, but should have %d for its number of nodes", groups, groups+change)
 	}
 }
 

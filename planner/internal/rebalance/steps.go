@@ -204,7 +204,7 @@ func (c Cluster) finish(done int) *Step {
 	}
 	outcome := fmt.Sprintf("moves made: %d of %d", done, len(c.Rebalance.GetMoves()))
 	if done < len(c.Rebalance.GetMoves()) {
-		outcome += "; the ranges of the others were moved elsewhere, or their new groups removed: see skerry rebalance plan"
+		outcome += "; the other moves were skipped, because their ranges had moved elsewhere or their target groups were removed: see skerry rebalance plan"
 	}
 	return c.steer(clusterv1.Rebalance_STATE_DONE, outcome)
 }

@@ -24,29 +24,30 @@ type streamCount struct {
 // remain for three times the current AddBlock rate, so that streams do not move back and forth with the daily load cycle.
 func (c Cluster) countStreamGroups(goal *clusterv1.RebalanceGoal, have int, adds float64) streamCount {
 	if asked := int(goal.GetStreamGroups()); asked > 0 {
-		return streamCount{have: have, want: asked, why: fmt.Sprintf("the request is for streams in %d of the groups", asked)}
+		return streamCount{have: have, want: asked, why: fmt.Sprintf("the request asks for %d of the groups to own streams", asked)}
 	}
 	groupsFor := func(adds float64) int {
 		return int(math.Ceil(adds / (usableAdds * float64(c.settings().GroupAddsOrDefault()))))
 	}
 	chosen := int(c.ChosenStreamGroups())
-	least, why := c.Capacity.StreamGroups, fmt.Sprintf("the number of nodes calls for streams in %d of the groups", c.Capacity.StreamGroups)
+	least, why := c.Capacity.StreamGroups, fmt.Sprintf("given the number of nodes, %d of the groups should own streams", c.Capacity.StreamGroups)
 	switch {
 	case chosen > 0:
-		least, why = chosen, fmt.Sprintf("an operator chose streams in %d of the groups", chosen)
+		least, why = chosen, fmt.Sprintf("an operator chose to have %d of the groups own streams", chosen)
 	case c.Capacity.Nodes == 1:
 		least = min(have, 2) // skerry serve starts with two stream groups
 	}
 	enough := max(least, groupsFor(3*adds))
 	switch {
 	case groupsFor(adds) > max(have, least):
-		return streamCount{have, groupsFor(adds), fmt.Sprintf("%.0f adds per second need %d groups", adds, groupsFor(adds)), true}
+		return streamCount{have, groupsFor(adds), fmt.Sprintf("%.0f AddBlock calls per second need %d groups", adds, groupsFor(adds)), true}
 	case least > have:
 		return streamCount{have, least, why, groupsFor(adds) > have}
 	case enough < have && (c.automatic() || c.nodeLeftSince(0)):
 		// Reduce the number of stream groups only if rebalancing is automatic, or after a node has left. In other cases the current
 		// number may be one that the operator chose with `skerry init`.
-		return streamCount{have: have, want: enough, why: fmt.Sprintf("streams are needed in %d of the groups, given the nodes and a load of %.0f adds/s", enough, adds)}
+		return streamCount{have: have, want: enough, why: fmt.Sprintf(
+			"%d of the groups should own streams, given the number of nodes and %.0f AddBlock calls per second", enough, adds)}
 	}
 	return streamCount{have: have, want: have}
 }
@@ -60,7 +61,7 @@ func (s streamCount) filling(segmentBytes, tenantBytes uint64, groups int) strea
 	}
 	shares := float64(groups) * float64(segmentBytes) / all
 	if want := int(math.Round(shares)); want > s.want {
-		s.want, s.why = want, fmt.Sprintf("segments are %.1f times a group's share of the data", shares)
+		s.want, s.why = want, fmt.Sprintf("segments make up %.1f times a group's fair share of the data", shares)
 	}
 	return s
 }

@@ -48,19 +48,20 @@ func (c Cluster) shardAtoms(survey Survey, groups int) []*atom {
 func (m *planning) evenStreams(atoms []*atom, count streamCount, ofTenants map[uint64]vector) {
 	m.plan.StreamGroupsBefore, m.plan.StreamGroupsAfter = uint32(count.have), uint32(count.have)
 	if zones := m.Capacity.SmallZones; len(zones) > 0 {
-		m.note("unequal zones limit the streams to %d of the groups: add nodes to zone %s", m.Capacity.StreamGroups, strings.Join(zones, " and zone "))
+		m.note("the zones differ in size, so only %d of the groups can own streams: add nodes to zone %s",
+			m.Capacity.StreamGroups, strings.Join(zones, " and zone "))
 	}
 	if slices.ContainsFunc(atoms, func(a *atom) bool { return a.pinned || !slices.Contains(m.groups, a.home) && !m.isSurplus(a.home) }) {
-		m.note("streams are not moved while some are part of an operation, or in a group that the plan leaves out")
+		m.note("no streams are moved while any stream is part of an operation, or is in a group that the plan leaves out")
 		m.plan.Resizes = min(count.want, len(m.Groups)) != count.have
 		return
 	}
 	holders := slices.Sorted(maps.Keys(held(atoms)))
 	groups := m.chooseStreamGroups(held(atoms), count.want, ofTenants)
 	if len(groups) < count.want {
-		m.note("%s, but only %d can take streams; to make more: skerry groups create -fill", count.why, len(groups))
+		m.note("%s, but only %d of the groups can take streams; to create more groups: skerry groups create -fill", count.why, len(groups))
 		if count.overloaded && count.have == len(m.Groups) {
-			m.plan.short = fmt.Sprintf("%s, and the cluster has %d", count.why, len(m.Groups))
+			m.plan.short = fmt.Sprintf("%s, but the cluster has only %d", count.why, len(m.Groups))
 		}
 	}
 	m.vacate(atoms, groups, func(id uint64) bool { return !slices.Contains(groups, id) })
@@ -73,7 +74,7 @@ func (m *planning) evenStreams(atoms []*atom, count streamCount, ofTenants map[u
 	b.judge(!slices.Equal(groups, holders))
 	got := len(held(atoms))
 	if got < len(groups) {
-		m.note("%s, but they can be divided among %d only: too few shards have segments", count.why, got)
+		m.note("%s, but the streams can be divided among only %d of the groups: too few shards have segments", count.why, got)
 	}
 	if got == count.have {
 		return

@@ -48,14 +48,14 @@ func Check(ctx context.Context, tx *kv.Tx, also func(*Head) error, report func(e
 		return ctx.Err()
 	}
 	if rows != blocks {
-		report(fmt.Errorf("heads: %d unindexed blocks have rows, but the heads list %d", rows, blocks))
+		report(fmt.Errorf("heads: %d unindexed blocks have rows, but the head rows list %d", rows, blocks))
 	}
 	if v.Queued() != uint64(queued) {
 		report(fmt.Errorf("heads: the stored total of queued blocks is %d, but the head rows list %d", v.Queued(), queued))
 	}
 	each(tx, orderName, func(key, _ []byte) bool {
 		if !ordered[string(key)] && !slices.Equal(key, queuedKey) {
-			report(fmt.Errorf("heads: order row %x belongs to no head", key))
+			report(fmt.Errorf("heads: order row %x belongs to no head row", key))
 		}
 		delete(ordered, string(key))
 		return true
@@ -92,7 +92,7 @@ func (h *Head) checkBlock(id ulid.ULID, encoded []byte) error {
 	actual := listed
 	actual.MinTime, actual.MaxTime, actual.ObjectBytes, actual.Bytes = block.GetMinTime(), block.GetMaxTime(), block.GetSize(), uint32(len(encoded))
 	if actual != listed || block.GetId() != id.String() || h.Pair != (Pair{block.TenantName(), block.GetShard()}) {
-		return fmt.Errorf("heads: block %s of tenant %q, shard %d differs from its entry in the head", id, h.Tenant, h.Shard)
+		return fmt.Errorf("heads: block %s of tenant %q, shard %d differs from its entry in the head row", id, h.Tenant, h.Shard)
 	}
 	return nil
 }

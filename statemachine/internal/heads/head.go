@@ -72,7 +72,7 @@ func decodePair(key []byte) (Pair, error) {
 	}
 	p := Pair{string(key[pairFixed:]), binary.BigEndian.Uint32(key[8:])}
 	if p.Point() != binary.BigEndian.Uint64(key) {
-		return p, fmt.Errorf("%w: tenant %q, shard %d is stored at a wrong point", errRow, p.Tenant, p.Shard)
+		return p, fmt.Errorf("%w: the row of tenant %q, shard %d has the wrong hash in its key", errRow, p.Tenant, p.Shard)
 	}
 	return p, nil
 }
@@ -253,7 +253,7 @@ func (h *Head) decode(row []byte) error {
 func signed(n uint64) int64 { return int64(n>>1) ^ -int64(n&1) }
 
 func (h *Head) malformed() error {
-	return fmt.Errorf("%w: the head of tenant %q, shard %d", errRow, h.Tenant, h.Shard)
+	return fmt.Errorf("%w: the head row (list of unindexed blocks) of tenant %q, shard %d", errRow, h.Tenant, h.Shard)
 }
 
 func decodeRow(key, row []byte) (*Head, error) {

@@ -129,7 +129,7 @@ func (h *Open) Read(id ulid.ULID) ([]byte, error) {
 }
 
 func (h *Head) missing(id ulid.ULID) error {
-	return fmt.Errorf("%w: the head of tenant %q, shard %d lists block %s, which has no row", errRow, h.Tenant, h.Shard, id)
+	return fmt.Errorf("%w: the head row of tenant %q, shard %d lists the unindexed block %s, which has no row", errRow, h.Tenant, h.Shard, id)
 }
 
 // Remove deletes a listed block, and returns its entry.

@@ -123,7 +123,7 @@ func check(g Group, step *raftlogv1.MoveStep) error {
 	for _, r := range follow {
 		if r.GetKeyspace() != before.GetKeyspace() || r.GetLo() != before.GetLo() || r.GetHi() != before.GetHi() ||
 			r.GetEpoch() <= before.GetEpoch() || r.GetRangeId() == before.GetRangeId() {
-			return fmt.Errorf("operation %d: the new range must cover the same points as the old range, with a new id and a higher epoch", step.GetOperationId())
+			return fmt.Errorf("operation %d: the new range must have the same bounds as the old range, a new id and a higher epoch", step.GetOperationId())
 		}
 	}
 	source := false
@@ -186,7 +186,7 @@ func (d decision) open() Verdict {
 	case state == raftlogv1.Move_STATE_LEAVING:
 		return d.refuse("range %d has left group %d", d.GetBefore().GetRangeId(), d.ID)
 	case state == raftlogv1.Move_STATE_SEALED && d.breaks(SealedStays, false):
-		return d.refuse("range %d is sealed, and is waiting for the directory to decide the move", d.GetBefore().GetRangeId())
+		return d.refuse("range %d is sealed against reads and writes, and is waiting for the directory to decide the move's outcome", d.GetBefore().GetRangeId())
 	case d.move != nil && d.GetCopy() == d.move.GetCopy():
 		return d.already()
 	case d.move != nil && d.breaks(OnlyNewerCopies, d.GetCopy() > d.move.GetCopy()):
@@ -218,7 +218,7 @@ func (d decision) seal() Verdict {
 	case state == raftlogv1.Move_STATE_SEALED:
 		return d.already()
 	case d.breaks(FencedFirst, state == raftlogv1.Move_STATE_FENCED):
-		return d.refuse("range %d is not fenced", d.GetBefore().GetRangeId())
+		return d.refuse("range %d is not fenced against writes yet", d.GetBefore().GetRangeId())
 	}
 	return Verdict{Move: d.becomes(raftlogv1.Move_STATE_SEALED)}
 }
@@ -300,7 +300,7 @@ func (d decision) leave() Verdict {
 	case !d.source:
 		return Verdict{Move: d.becomes(raftlogv1.Move_STATE_LEAVING)}
 	case d.breaks(OnlySealedLeave, state == raftlogv1.Move_STATE_SEALED):
-		return d.refuse("range %d is not sealed", d.GetBefore().GetRangeId())
+		return d.refuse("range %d is not sealed against reads and writes yet", d.GetBefore().GetRangeId())
 	}
 	return Verdict{Move: d.becomes(raftlogv1.Move_STATE_LEAVING), Lost: d.GetBefore()}
 }
