@@ -79,8 +79,8 @@ func TestInitFounds(t *testing.T) {
 		want  string
 	}{
 		{nodes[:1], "was created with more nodes than were given: "},
-		{[]*routertest.WaitingNode{nodes[0], nodes[1], late}, late.Address + " is not one of the nodes it was created with: start that one with -join instead"},
-		{append(slices.Clone(nodes), late, routertest.StartWaitingNode(t, nil)), "start that one with -join instead"},
+		{[]*routertest.WaitingNode{nodes[0], nodes[1], late}, late.Address + " is not one of the nodes it was created with: start that node with -join instead"},
+		{append(slices.Clone(nodes), late, routertest.StartWaitingNode(t, nil)), "start that node with -join instead"},
 	} {
 		code, _, errs := runInit(t, "-nodes", addressesOf(test.nodes))
 		if code != exitFailure || !strings.Contains(errs, test.want) {
@@ -156,7 +156,7 @@ func TestInitRefusals(t *testing.T) {
 		"another cluster": {func(n []*routertest.WaitingNode) { of("one")(n[0]); of("two")(n[2]) },
 			"the nodes belong to different clusters, nothing was changed"},
 		"cluster of one": {func(n []*routertest.WaitingNode) { of("one")(n[0]) },
-			" is not one of the nodes it has: start that one with -join instead"},
+			" is not one of the nodes it has: start that node with -join instead"},
 		"joined already": {func(n []*routertest.WaitingNode) { of("one", n[1], n[2])(n[0]) },
 			"cluster one exists: start "},
 		"same Raft address": {func(n []*routertest.WaitingNode) { n[1].Says.Node.RaftAddress = n[0].Says.Node.RaftAddress },
@@ -201,7 +201,7 @@ func TestInitUsage(t *testing.T) {
 		"-nodes a:":                              `"a:": want HOST:PORT`,
 		"-nodes a,b,a:9097":                      "a:9097 was given twice",
 		"-nodes a -take-over":                    "-take-over needs -restore",
-		"-nodes a -restore b -take-over":         "-take-over needs the bucket: say where the objects are",
+		"-nodes a -restore b -take-over":         "-take-over needs the bucket: no object store is set",
 		"-nodes a -restore b -drop-absent":       "-drop-absent needs -take-over",
 		"-nodes a:1 -groups 0":                   "-groups is 0",
 		"-nodes a:1 -streams.groups -1":          "-streams.groups is -1: want 0 to 1024",

@@ -55,7 +55,7 @@ func TestMoveRange(t *testing.T) {
 
 func TestMoveIsRefusedEarly(t *testing.T) {
 	r := newFakeRun(t)
-	r.want(t, "ranges move 1 -to 3", exitFailure, "ranges can move from data format 4 on, and the cluster uses 1: once all nodes run this release, "+
+	r.want(t, "ranges move 1 -to 3", exitFailure, "moving ranges needs data format 4 or later, but the cluster uses 1: once all nodes run this release, "+
 		"run: skerry upgrade finalize")
 	r.cluster.LetMove()
 	r.want(t, "ranges move 1 -to 77", exitFailure, "there is no group 77: see: skerry groups")
@@ -75,7 +75,8 @@ func TestControlMoves(t *testing.T) {
 	r.want(t, "operations", exitOK, "operation 8: paused; ")
 	r.want(t, "ranges move 1 -to 3 -wait -wait-timeout 100ms", exitPending, "operation 8 is already moving the range")
 	r.want(t, "operations resume 8 -wait", exitOK, "ACTION_RESUME operation 8\ndone\n")
-	r.want(t, "operations cancel 8", exitFailure, "operation 8 has ended, and the range is in group 3, as range 11: to bring it back: skerry ranges move 11 -to 2")
+	r.want(t, "operations cancel 8", exitFailure,
+		"operation 8 has ended, and the range is in group 3, as range 11; to move the range back: skerry ranges move 11 -to 2")
 
 	r.want(t, "ranges move 11 -to 2", exitOK, "accepted")
 	r.want(t, "operations cancel 9 -dry-run", exitOK, "dry run: nothing was changed\n")
@@ -95,7 +96,7 @@ func TestControlMoves(t *testing.T) {
 
 func TestRemoveGroup(t *testing.T) {
 	r := newFakeRun(t)
-	r.want(t, "groups remove 3", exitFailure, "ranges can move from data format 4 on")
+	r.want(t, "groups remove 3", exitFailure, "moving ranges needs data format 4 or later")
 	r.cluster.LetMove()
 	r.cluster.State.Map.Cluster.NextGroupId = 9
 	r.want(t, "groups remove 1", exitUsage, "group 1 is the directory, which cannot be removed")

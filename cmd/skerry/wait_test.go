@@ -51,7 +51,7 @@ func TestWaitShowsProgress(t *testing.T) {
 	if code := r.run(t.Context(), "replace bbbbbbbb -wait -actor a -reason gone -force"); code != exitOK {
 		t.Fatalf("code %d: %s", code, r.screen.String())
 	}
-	for _, want := range []string{"2 replicas left", "1 replica left", "no replicas left, not removed yet",
+	for _, want := range []string{"2 replicas left", "1 replica left", "no replicas left, but the node is not removed yet",
 		"cannot get the progress: UNAVAILABLE: leaders? change"} {
 		if !strings.Contains(r.screen.String(), output.ClearLine+want) {
 			t.Errorf("no %q in %q", want, r.screen.String())

@@ -62,9 +62,9 @@ func TestRebalance(t *testing.T) {
 		state, err := c.State(t.Context())
 		return err == nil && state.GetLeaderNodeId() != ""
 	})
-	skerry("rebalance status", 0, `rebalance 1 is paused: 64.0 KiB/s at most, 1 at a time(?s:.*)stream .*(planned|moving)`)
+	skerry("rebalance status", 0, `rebalance 1 is paused: 64.0 KiB/s at most, ranges move 1 at a time(?s:.*)stream .*(planned|moving)`)
 	skerry("rebalance resume -moves 2", 0, "continues")
-	skerry("rebalance status", 0, "is running: 64.0 KiB/s at most, 2 at a time")
+	skerry("rebalance status", 0, "is running: 64.0 KiB/s at most, ranges move 2 at a time")
 	skerry("rebalance stop -wait -reason enough", 0, "done")
 	skerry("rebalance status", 0, `is stopped(?s:.*)enough`)
 

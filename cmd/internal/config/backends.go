@@ -67,7 +67,7 @@ func (o *Objects) s3Settings() settings {
 			(*text)(&s3.Bucket), o.neededBy(BackendS3, &s3.Bucket, nil)},
 		{"storage.s3.region", "NAME", "region of the bucket; if empty, it is looked up in S3, which needs the permission s3:GetBucketLocation",
 			(*text)(&s3.Region), nil},
-		{"storage.s3.access-key-id", "ID", "access key; empty takes credentials from -storage.s3.credentials-file, " +
+		{"storage.s3.access-key-id", "ID", "access key; if empty, credentials are taken from -storage.s3.credentials-file, " +
 			"the environment (AWS_ACCESS_KEY_ID …), ~/.aws/credentials, or the machine's role",
 			(*text)(&s3.AccessKeyID), together(&s3.AccessKeyID, &s3.SecretAccessKey, "storage.s3.secret-access-key")},
 		{"storage.s3.secret-access-key", "SECRET",
@@ -106,7 +106,7 @@ func (o *Objects) gcsSettings() settings {
 	return settings{
 		{"storage.gcs.bucket-name", "NAME", "bucket in Google Cloud Storage", (*text)(&gcs.Bucket), o.neededBy(BackendGCS, &gcs.Bucket, nil)},
 		concealed("storage.gcs.service-account", "content of a key file, not its path; "+
-			"empty takes credentials from GOOGLE_APPLICATION_CREDENTIALS, gcloud's login, or the identity of the pod or machine",
+			"if empty, credentials are taken from GOOGLE_APPLICATION_CREDENTIALS, gcloud's login, or the identity of the pod or machine",
 			&gcs.Service.ServiceAccount),
 		plain("storage.gcs.endpoint", "URL", "address of the service, such as a private endpoint; empty for Google's public one", &gcs.Service.Endpoint),
 		{"storage.gcs.http.insecure-skip-verify", "BOOL", skipVerifyDoc, (*toggle)(&gcs.SkipVerify), nil},
@@ -122,7 +122,8 @@ func (o *Objects) azureSettings() settings {
 			&azure.EndpointSuffix),
 		concealed("storage.azure.connection-string",
 			"connection string with the account, the address, and a key or shared access signature; overrides the separate settings", &azure.ConnectionString),
-		concealed("storage.azure.account-key", "key of the account; empty logs in as an application, or with the identity of the pod or machine", &azure.AccountKey),
+		concealed("storage.azure.account-key", "key of the account; if empty, Skerry logs in as an application, "+
+			"or with the identity of the pod or machine", &azure.AccountKey),
 		plain("storage.azure.az-tenant-id", "ID", "Entra tenant of an application to log in as", &azure.TenantID),
 		plain("storage.azure.client-id", "ID", "client ID of the application to log in as", &azure.ClientID),
 		concealed("storage.azure.client-secret", "client secret of the application to log in as", &azure.ClientSecret),

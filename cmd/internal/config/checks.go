@@ -116,7 +116,7 @@ func reachable(v, advertised *string, instead string) func() error {
 			return err
 		}
 		if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
-			return fmt.Errorf("this means all addresses of the machine: set %s to the address that other nodes should dial", instead)
+			return fmt.Errorf("a wildcard address cannot be advertised: set %s to the address that other nodes should dial", instead)
 		}
 		return nil
 	}
@@ -162,7 +162,7 @@ func eachDialled(v *[]string) func() error {
 func filledList(v *[]string) func() error {
 	return func() error {
 		if len(*v) == 0 {
-			return errors.New("want the address of one node at least")
+			return errors.New("want the address of at least one node")
 		}
 		return nil
 	}

@@ -77,11 +77,11 @@ func TestCommandsDiffer(t *testing.T) {
 
 func TestClusterAddresses(t *testing.T) {
 	for args, want := range map[string]string{
-		"-node.address 0.0.0.0:9097":   `node.address is "0.0.0.0:9097": this means all addresses`,
-		"-raft.address [::]:9099":      `raft.address is "[::]:9099": this means all addresses`,
+		"-node.address 0.0.0.0:9097":   `node.address is "0.0.0.0:9097": a wildcard address cannot be advertised`,
+		"-raft.address [::]:9099":      `raft.address is "[::]:9099": a wildcard address cannot be advertised`,
 		"-raft.address h:0":            "want a host and a port",
 		"-node.advertise-address :1":   `node.advertise-address is ":1": want a host and a port`,
-		"-join a:1,,b:2":               "empty part between the commas",
+		"-join a:1,,b:2":               "list has an empty item",
 		"-join a:1,b:2,a:1":            `"a:1" is listed twice`,
 		"-join a":                      `"a": want HOST:PORT of a node`,
 		"-node.address 127.0.0.1:9099": "node.address and raft.address are all",
@@ -112,7 +112,7 @@ func TestClusterAddresses(t *testing.T) {
 			t.Errorf("%s: got %v, want a usage error with %q", args, err, want)
 		}
 	}
-	if _, err := Parse(CommandRouter, nil, environment(), io.Discard); err == nil || !strings.Contains(err.Error(), "the address of one node at least") {
+	if _, err := Parse(CommandRouter, nil, environment(), io.Discard); err == nil || !strings.Contains(err.Error(), "the address of at least one node") {
 		t.Errorf("a router without nodes: %v", err)
 	}
 	s := Default(CommandNode)

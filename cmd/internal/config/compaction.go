@@ -91,7 +91,7 @@ func (r *Retention) settings() settings {
 		{"metastore.index.cleanup-interval", "DURATION", "how often to delete data that is past its retention period, 1s or more; 0 for never",
 			(*duration)(&r.Interval), noneOrBetween(&r.Interval, time.Second, 24*time.Hour)},
 		{"metastore.index.cleanup-grace-period", "DURATION",
-			"how long a partition is kept after all its data is past its retention period, for profiles that arrive late",
+			"extra time to keep a partition after all its data has passed its retention period, to allow for profiles that arrive late",
 			(*duration)(&r.Grace), between(&r.Grace, 0, century)},
 		{"runtime-config.file", "FILE", "YAML file with per-tenant limits (overrides: {TENANT: {retention_period: 31d}}), " +
 			"read again when it changes; several files may be comma separated, and later ones override earlier ones; empty for none",
@@ -108,7 +108,7 @@ func localFiles(v *string) func() error {
 		for i, path := range overrides.Paths(*v) {
 			switch {
 			case path == "":
-				return errors.New("there is an empty part between the commas")
+				return errors.New("the comma-separated list has an empty item")
 			case strings.HasPrefix(path, "http://"), strings.HasPrefix(path, "https://"):
 				return errors.New("overrides cannot be fetched from a URL: save a copy in a local file, and give its path")
 			case i == overridesFilesMax:

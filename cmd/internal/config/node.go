@@ -132,12 +132,12 @@ func (n *Node) cluster() settings {
 func (n *Node) leaving() settings {
 	return settings{
 		{"rejoin-after", "DURATION", "if the cluster removed this node at least this long ago, set its old data aside and join as a new node; " +
-			"0 turns this off, so the process exits instead",
+			"0 turns this off, so a removed node exits instead",
 			(*duration)(&n.RejoinAfter), between(&n.RejoinAfter, 0, 30*24*time.Hour)},
 		{"rejoin-unless", "FILE",
 			"if the cluster removed this node and this file does not exist, join as a new node at once; the process creates the file when it is ready",
 			(*text)(&n.RejoinUnless), nil},
-		{"shutdown.wait-for-quorum", "DURATION", "after SIGTERM, keep serving for up to this long while stopping would cost a group its quorum",
+		{"shutdown.wait-for-quorum", "DURATION", "after SIGTERM, keep serving for up to this long if a group would lose its quorum without this node",
 			(*duration)(&n.QuorumWait), between(&n.QuorumWait, 0, 7*24*time.Hour)},
 	}
 }
@@ -196,9 +196,9 @@ func (n *Node) node() settings {
 			(*byteCount)(&n.IndexCacheBytes), automaticOrBetween(&n.IndexCacheBytes, 1<<20, 1<<50)},
 		{"raft.rtt", "DURATION", "round-trip time between nodes, in whole milliseconds; the election timeout and heartbeat interval are multiples of it",
 			(*duration)(&n.RaftRTT), wholeMilliseconds(&n.RaftRTT, 10*time.Second)},
-		{"limits.max-reads", "N", "concurrent reads in the node's store, 1 to 65536; up to 16 times as many wait, and more are refused",
+		{"limits.max-reads", "N", "concurrent reads in the node's store, 1 to 65536; up to 16 times as many are queued, and further reads are refused",
 			(*number)(&n.ReadsMax), between(&n.ReadsMax, 1, 1<<16)},
-		{"limits.query-timeout", "DURATION", "how long one query may work in a group's store, not counting waits; longer ones are refused",
+		{"limits.query-timeout", "DURATION", "how long one query may run in a group's store, not counting time spent waiting; longer queries are refused",
 			(*duration)(&n.QueryTimeout), between(&n.QueryTimeout, time.Millisecond, time.Hour)},
 	}
 }

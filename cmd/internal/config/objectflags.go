@@ -36,7 +36,8 @@ func ObjectFlags(set *flag.FlagSet) func() (objects.Options, error) {
 		case o.Backend != BackendFolder:
 			return o.remoteStore(), nil
 		case o.ObjectsDir == "":
-			return objects.Options{}, flags.Usagef("say where the objects are: with -storage.filesystem.dir, with -storage.backend and its bucket, or with -config.file")
+			return objects.Options{}, flags.Usagef("no object store is set: specify one with -storage.filesystem.dir, " +
+				"with -storage.backend and its bucket, or with -config.file")
 		}
 		return objects.Options{Folder: o.ObjectsDir, Existing: true, Prefix: o.Prefix}, nil
 	}

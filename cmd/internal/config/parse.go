@@ -24,12 +24,12 @@ never creates a cluster: a new node joins the one found by -join, or waits for:
 skerry init
 `,
 	CommandRouter: `Run a router: it serves the public API and stores nothing. Any number of them may
-run; each needs to reach the nodes only.
+run; each needs network access only to the nodes.
 `,
 }
 
 const settingsHelp = `
-Settings come from flags, then from the file of -config.file, then from the
+Flags override the file given with -config.file, and that file overrides the
 defaults below. The file is YAML; the keys are the flags' names, nested or
 dotted (log: {level: ...} or log.level: ...). Its values may hold
 ${NAME} and ${NAME:-default}, replaced from the environment; $${ is a literal ${.

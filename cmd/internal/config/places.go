@@ -79,7 +79,7 @@ func PlacesOf(set *flag.FlagSet, store func() (objects.Options, error)) func(pla
 		}
 		switch backend := set.Lookup("storage.backend").Value.String(); {
 		case err != nil:
-			return objects.Options{}, flags.Usagef("the place of backups: %w", err)
+			return objects.Options{}, flags.Usagef("invalid backup location: %w", err)
 		case remote != nil:
 			return store()
 		case backend != BackendFolder && !filepath.IsAbs(place) && !strings.HasPrefix(place, "."):

@@ -78,11 +78,11 @@ func (p *Process) process() settings {
 	return settings{
 		{"http.address", "HOST:PORT", "where to serve the status page, metrics, health and profiling; port 0 picks a free one",
 			(*text)(&p.HTTPAddress), listenAddress(&p.HTTPAddress)},
-		{"http.page-details", "WHO", "who sees tenant names, queries and settings on the status page without -auth.file: localhost or everybody",
+		{"http.page-details", "WHO", "if -auth.file is not set, who sees tenant names, queries and settings on the status page: localhost or everybody",
 			oneOf(&p.PageDetails, PageDetailsLocal, PageDetailsEverybody), nil},
 		{"admin.address", "HOST:PORT",
 			"separate address for the admin API; if empty, that API is served on -node.address, " +
-				"and also on -grpc.address if that is on loopback or -auth.file is set",
+				"and also on -grpc.address if that is a loopback address or if -auth.file is set",
 			(*text)(&p.AdminAddress), optional(&p.AdminAddress, listenAddress)},
 		{"dial.local-ip", "IP", "local address for connections to other processes; empty lets the system choose",
 			(*text)(&p.LocalIP), optional(&p.LocalIP, ipAddress)},
@@ -94,7 +94,7 @@ func (p *Process) process() settings {
 			(*text)(&p.TLS.CAFile), nil},
 		{"tls.require-client-cert", "BOOL", "reject callers without a certificate signed by -tls.ca-file; does not apply to -http.address",
 			(*toggle)(&p.TLS.RequireClientCert), nil},
-		{"auth.file", "FILE", "YAML file that says who may do what, by tokens and certificates; read again when it changes; empty lets everybody do everything",
+		{"auth.file", "FILE", "YAML file that grants permissions to tokens and certificates; read again when it changes; empty lets everybody do everything",
 			(*text)(&p.AccessFile), nil},
 		{"auth.token-file", "FILE", "file with the token that this process sends to nodes, if they do not recognise it by its certificate",
 			(*text)(&p.TokenFile), nil},

@@ -100,7 +100,7 @@ func TestWhatCannotBeHonoured(t *testing.T) {
 		{"retention-period: 1d\nlimits: {retention_period: 1y}", "given on line 1"},
 		{"storage: {prefix: a, storage_prefix: b}", "given on line 1"},
 		{"runtime_config: {file: 'a,https://u:shh@h/o?shh'}", "cannot be fetched"},
-		{"runtime_config: {file: 'a,,b'}", "empty part"},
+		{"runtime_config: {file: 'a,,b'}", "empty item"},
 		{"metastore: {raft: {snapshots_import_dir: /s}}", "skerry import"},
 		{"metastore: {cleanupdelay: 1h}", "after 15m"},
 		{"metastore: {levels: [{maxblocks: 5}]}", "levels of compaction"},

@@ -203,7 +203,7 @@ func (r *yamlReader) set(s *setting, written string, key, node *yaml.Node) {
 		return value, set
 	})
 	if _, conceal := s.value.(*secret); conceal && errors.Is(err, errReference) {
-		err = errors.New("${ is not followed by NAME} or NAME:default}; write $${ for a literal ${")
+		err = errors.New("a reference must have the form ${NAME} or ${NAME:default}; write $${ for a literal ${")
 	}
 	switch before, twice := r.given[s.name]; {
 	case err != nil:

@@ -39,7 +39,7 @@ func (s *Server) publicPort() settings {
 
 func (s *Server) joining() settings {
 	row := setting{"join", "HOST:PORT,...",
-		"-node.address of some or all nodes of the cluster; a new node that is given none, or finds no cluster there, waits for: skerry init",
+		"-node.address of some or all nodes of the cluster; if this is empty or leads to no cluster, a new node waits until you run: skerry init",
 		(*list)(&s.Join), eachDialled(&s.Join)}
 	if s.Command == CommandRouter {
 		row.doc = "-node.address of some or all nodes of the cluster; the router discovers the others through them"
@@ -55,13 +55,13 @@ func (r *Router) router() settings {
 	return settings{
 		{"tenants.allow-delete", "BOOL", "let clients delete tenants through the public API; without -auth.file, anyone who can reach the API can do so",
 			(*toggle)(&r.AllowTenantDeletion), nil},
-		{"limits.max-inflight-requests", "N", "public calls served at a time, 1 to 1048576; four times as many wait, and more are refused",
+		{"limits.max-inflight-requests", "N", "public calls served at a time, 1 to 1048576; four times as many are queued, and further calls are refused",
 			(*number)(&r.InflightRequestsMax), between(&r.InflightRequestsMax, 1, 1<<20)},
 		{"limits.max-connections", "N", "maximum connections to -grpc.address, at most 1048576 and at most half the open-file limit; " +
 			"at the maximum, an idle connection is closed to make room, and if none is idle the new one is refused; " +
 			"0 means a quarter of the open-file limit, at most 4096",
 			(*number)(&r.ConnectionsMax), between(&r.ConnectionsMax, 0, 1<<20)},
-		{"limits.max-answers-bytes", "BYTES", "memory for all responses until clients have received them, 100MiB or more; " +
+		{"limits.max-answers-bytes", "BYTES", "memory for all responses that clients have not received yet, 100MiB or more; " +
 			"large responses wait up to a second for free memory, then are refused; 0 is automatic: 512MiB, less in a small container",
 			(*byteCount)(&r.AnswersBytesMax), automaticOrBetween(&r.AnswersBytesMax, 100<<20, 1<<50)},
 		{"limits.max-requests-bytes", "BYTES", "memory for all requests on all gRPC ports, 128MiB or more; large requests may fill three quarters of it, " +

@@ -75,11 +75,12 @@ func (s *Spread) settings() settings {
 			(*duration)(&s.Confidence), between(&s.Confidence, 0, day)},
 		{prefix + "stats-aggregation-window", "DURATION", "half-life of the moving averages of data rates, from which the rules are computed",
 			(*duration)(&s.Rules.Window), between(&s.Rules.Window, 0, day)},
-		{prefix + "stats-retention-period", "DURATION", "how long to keep the rate of a shard that no longer receives anything",
+		{prefix + "stats-retention-period", "DURATION", "how long to remember the data rate of a shard that no longer receives data",
 			(*duration)(&s.Rules.StatsRetention), between(&s.Rules.StatsRetention, time.Second, day)},
 		{prefix + "std-dev", "WORD", "how dynamic load balancing measures the deviation between shards; " +
-			"the value pyroscope divides it by the update interval in seconds, as Pyroscope does, so hardly any dataset becomes round-robin; " +
-			"the value exact makes skewed datasets round-robin permanently",
+			"with the value pyroscope, the deviation is divided by the update interval in seconds, as in Pyroscope, " +
+			"so hardly any dataset becomes round-robin; " +
+			"with the value exact, skewed datasets become round-robin permanently",
 			oneOf(&s.StdDev, string(adaptive.AsPyroscope), string(adaptive.Exact)), nil},
 		{prefix + "tenant-shards", "N", "shards that a tenant may be spread over; 0 for no limit",
 			(*number)(&s.TenantShards), between(&s.TenantShards, 0, adaptive.MaxShards)},
@@ -94,9 +95,9 @@ func (s *Spread) settings() settings {
 			(*number)(&s.MaxShards), between(&s.MaxShards, 1, adaptive.MaxShards)},
 		{prefix + "unit-size-bytes", "BYTES", "data rate of a dataset, in bytes per second, that one shard should handle; 0 ignores usage",
 			(*byteCount)(&s.UnitBytes), between(&s.UnitBytes, 0, 1<<50)},
-		{prefix + "burst-window", "DURATION", "a dataset that grows again within this time gets more shards than it needs",
+		{prefix + "burst-window", "DURATION", "if a dataset's shard count rises twice within this time, the dataset gets extra shards",
 			(*duration)(&s.Limits.BurstWindow), between(&s.Limits.BurstWindow, 0, 30*day)},
-		{prefix + "decay-window", "DURATION", "a dataset loses shards only after it has needed fewer for between one and two times this duration",
+		{prefix + "decay-window", "DURATION", "a dataset loses shards only after it has needed fewer for a while: between this duration and twice as long",
 			(*duration)(&s.Limits.DecayWindow), between(&s.Limits.DecayWindow, 0, 30*day)},
 		{prefix + "export-shard-limit-metrics", "BOOL", "export a metric with the number of shards of each dataset",
 			(*toggle)(&s.ExportLimits), nil},

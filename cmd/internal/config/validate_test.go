@@ -41,7 +41,7 @@ func TestValidateReportsEveryFault(t *testing.T) {
 		`grpc.max-answer-bytes is "200MiB": want 1MiB to 100MiB`,
 		`http.address is "h:65536": want a port`,
 		`raft.address is ":9099": want a host and a port`,
-		`node.address is ":9097": this means all addresses of the machine: set node.advertise-address`,
+		`node.address is ":9097": a wildcard address cannot be advertised: set node.advertise-address`,
 		`admin.address is "here": want HOST:PORT`,
 		`zone is "a b": want up to 64`,
 		`disk.low-bytes is "-1": want 0 to`,

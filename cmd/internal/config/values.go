@@ -52,7 +52,7 @@ func (v *list) Set(s string) error {
 	for _, part := range strings.Split(s, ",") {
 		part = strings.TrimSpace(part)
 		if part == "" {
-			return errors.New("there is an empty part between the commas")
+			return errors.New("the comma-separated list has an empty item")
 		}
 		*v = append(*v, part)
 	}

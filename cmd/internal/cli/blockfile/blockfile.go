@@ -164,7 +164,7 @@ func (b *bare) next() (*metastorev1.BlockMeta, error) {
 	}
 	block, err := decode(encoded)
 	if err != nil {
-		return nil, fmt.Errorf("neither framed nor JSON, and %w", err)
+		return nil, fmt.Errorf("the file is neither framed nor JSON, and is %w", err)
 	}
 	return block, nil
 }

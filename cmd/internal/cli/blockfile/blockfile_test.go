@@ -117,7 +117,7 @@ func TestReadableList(t *testing.T) {
 	for want, text := range map[string]string{
 		"has no metadata field":     write(func(list *ReadableList) { list.Blocks[2].Metadata = nil }),
 		"not valid block metadata":  write(func(list *ReadableList) { list.Blocks[2].Metadata = []byte{7} }),
-		"was edited, but only its":  write(func(list *ReadableList) { list.Blocks[2].Datasets[0].Tenant = "zeta" }),
+		"was edited, but the edits": write(func(list *ReadableList) { list.Blocks[2].Datasets[0].Tenant = "zeta" }),
 		`unknown field "blocks"`:    `{"blocks": 1}`,
 		`unknown field "blockings"`: `{"blockings": []}`,
 	} {
@@ -198,7 +198,7 @@ func TestDamage(t *testing.T) {
 		{"largest length", good + length(1<<32-1), 2, "length 4294967295 is over the limit"},
 		{"length without block", length(BlockBytesMax), 0, "ends after 0 of"},
 		{"frame of nonsense", good + length(3) + "abc", 2, fmt.Sprintf("frame at byte %d: not valid block metadata", len(good))},
-		{"nonsense", "hello", 0, "neither framed nor JSON, and not valid block metadata"},
+		{"nonsense", "hello", 0, "the file is neither framed nor JSON, and is not valid block metadata"},
 		{"first length over the limit", length(BlockBytesMax+1<<24) + "abc", 0, "neither framed nor JSON"},
 		{"JSON cut", objects(t, "\n", block(0), block(1))[:400], 1, "JSON object 2: the file ends in the middle"},
 		{"JSON array not closed", "[" + objects(t, "", block(0)), 1, "JSON object 2: the file ends in the middle"},

@@ -40,14 +40,15 @@ func NewReadableList(blocks []*metastorev1.BlockMeta) (ReadableList, error) {
 // block decodes the Metadata field. It fails if the readable fields were edited, because such edits would be silently ignored.
 func (r Readable) block() (*metastorev1.BlockMeta, error) {
 	if len(r.Metadata) == 0 {
-		return nil, errors.New("has no metadata field, so it cannot be added: use the output of skerry block get")
+		return nil, errors.New("the block has no metadata field, so it cannot be added: use the output of skerry block get")
 	}
 	block, err := decode(r.Metadata)
 	if err != nil {
 		return nil, err
 	}
 	if !reflect.DeepEqual(blockview.New(block), r.Block) {
-		return nil, errors.New("was edited, but only its metadata field is used: use the unchanged output of skerry block get")
+		return nil, errors.New("the block was edited, but the edits would be ignored, because only its metadata field is read: " +
+			"use the unchanged output of skerry block get")
 	}
 	return block, nil
 }

@@ -139,7 +139,7 @@ func (e *Error) Hint() string {
 		}
 		return "this may be temporary: try again, and see: skerry doctor"
 	case codes.DeadlineExceeded:
-		return fmt.Sprintf("no response within %s: see: skerry doctor, or raise -timeout", e.Timeout)
+		return fmt.Sprintf("no response within %s: raise -timeout, or see: skerry doctor", e.Timeout)
 	case codes.Unauthenticated:
 		return "authenticate with -token-file, or with -tls-cert and -tls-key"
 	case codes.Unimplemented:

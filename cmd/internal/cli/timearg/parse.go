@@ -50,7 +50,7 @@ func Parse(text string, now time.Time) (time.Time, error) {
 	}
 	if number, err := strconv.ParseInt(text, 10, 64); err == nil {
 		if date, err := time.Parse("20060102", text); err == nil {
-			return time.Time{}, fmt.Errorf("time %s may be a date, or Unix seconds: write %s or %s",
+			return time.Time{}, fmt.Errorf("time %s is ambiguous, it may be a date or Unix seconds: write %s or %s",
 				text, date.Format(time.DateOnly), time.Unix(number, 0).UTC().Format(time.RFC3339))
 		}
 		return fromUnix(text, number)

@@ -30,8 +30,8 @@ func Commands() []cli.Command {
 	return []cli.Command{
 		{Name: "backup", Summary: "save the index of a running cluster, or the data of a stopped node", Setup: setUpBackup,
 			Detail: `The data passes through this command, so a folder means one on this machine. The command writes
-only the tables that PLACE does not have yet, and verifies all tables by reading them back. It
-requires the role operate. To schedule backups: skerry settings set backup-to=PLACE
+only the tables (data files) that PLACE does not have yet, and verifies all tables by reading them
+back. It requires the role operate. To schedule backups: skerry settings set backup-to=PLACE
 
 With -data-dir the command saves the store of a stopped node, even one that cannot start. It
 does not modify the directory, needs no Raft log, and reports what the backup is missing.
@@ -41,7 +41,7 @@ does not modify the directory, needs no Raft log, and reports what the backup is
 		{Name: "backup show", Args: "BACKUP", Summary: "show what a backup holds", Detail: placesHelp, Setup: looking("BACKUP", show)},
 		{Name: "backup verify", Args: "BACKUP", Summary: "read all of a backup, and compare it with its checksums", Detail: placesHelp,
 			Setup: looking("BACKUP", verify)},
-		{Name: "backup remove", Args: "PLACE/ID", Summary: "delete a backup, and the tables that no other backup uses", Detail: placesHelp,
+		{Name: "backup remove", Args: "PLACE/ID", Summary: "delete a backup, and those of its files that no other backup uses", Detail: placesHelp,
 			Setup: looking("PLACE/ID", remove)},
 		{Name: "restore", Summary: "make a data directory for skerry serve from a backup", Detail: restoreHelp + placesHelp, Setup: setUpRestore},
 		{Name: "restore finish", Summary: "complete a restore without skerry rebuild", Detail: finishHelp, Setup: setUpFinish},

@@ -135,7 +135,7 @@ func show(ctx context.Context, l look) error {
 	about.Row("holds", fmt.Sprintf("%s in %s; %s stored, %s of it new", output.Plural(v.Blocks, "block"), output.Size(v.Bytes),
 		output.Size(v.StoredBytes), output.Size(v.NewBytes)))
 	if n := len(b.GetMissing()); n > 0 {
-		about.Row("lacks", output.Plural(uint64(n), "range")+" of which no replica was left")
+		about.Row("lacks", output.Plural(uint64(n), "range")+" that had no surviving replica")
 	}
 	for _, g := range v.Groups {
 		groups.Row(g.Group, output.Short(g.Node), g.Entry, g.Blocks, g.Tables, output.Size(g.Bytes))

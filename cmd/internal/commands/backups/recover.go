@@ -28,8 +28,8 @@ can be started again, start them instead: then no data is lost.
 
   skerry recover -from NODE   the directory has no majority. The surviving nodes set their
                               data aside, and become a new cluster. Requires the role node.
-  skerry recover GROUP...     the directory works, these groups have no majority. New groups
-                              replace them. Requires the role operate.
+  skerry recover GROUP...     the directory works, but these groups have no majority. New
+                              groups replace them. Requires the role operate.
 
 Without -confirm the command only shows which data survives, how old it is, and what would
 happen. With -confirm it saves the most up-to-date replica of each group as a backup in -to, and
@@ -178,7 +178,7 @@ func checkSaved(shown *backup.Cut, saved *nodev1.Manifest, exempt map[uint64]boo
 	return nil
 }
 
-var errLess = errors.New("less was saved than is shown above, because a node stopped answering; nothing was changed, repeat the command")
+var errLess = errors.New("the backup has less data than is shown above, because a node stopped answering; nothing was changed, repeat the command")
 
 func (r *recovery) describe(cut *backup.Cut) error {
 	rows := output.NewGrid("GROUP", "FURTHEST ON NODE", "LOG ENTRY", "WRITTEN", "AGE", "NOT APPLIED", "BLOCKS")
@@ -200,7 +200,7 @@ func (r *recovery) describe(cut *backup.Cut) error {
 	}
 	err := rows.Write(r.std.Out)
 	r.say("")
-	r.say("Writes after each group's LOG ENTRY may be missing. skerry rebuild restores the blocks; deletions of tenants must be repeated.")
+	r.say("Writes after each group's LOG ENTRY may be missing. Repeat any tenant deletions among them. To restore the missing blocks: skerry rebuild")
 	if len(cut.Missing) > 0 {
 		r.say("Nothing is left of %s: all their blocks have to come from the bucket.", output.Plural(uint64(len(cut.Missing)), "range"))
 	}

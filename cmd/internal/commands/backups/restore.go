@@ -26,8 +26,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/disk"
 )
 
-const restoreHelp = `The directory must be new or empty. It will hold a single-node cluster with a new id. A server
-refuses to start on it until the restore is complete. To restore to several nodes:
+const restoreHelp = `The data directory must be new or empty. It will hold a single-node cluster with a new id. A
+server refuses to start on it until the restore is complete. To restore to several nodes:
 skerry init -restore
 
 ` + bucket.TakeOverHelp + `
@@ -141,8 +141,8 @@ func (r *soleRestore) fill(ctx context.Context, node *shardgroup.Node, first *cl
 	return nil
 }
 
-const finishHelp = `skerry rebuild completes a restore automatically. Use this command only if there is nothing to
-catch up with, because the old cluster neither added nor compacted blocks after the backup.
+const finishHelp = `skerry rebuild completes a restore automatically. Use this command only if the old cluster neither
+added nor compacted blocks after the backup, so that the index need not catch up with the bucket.
 Otherwise compaction will find source blocks whose objects are gone, and newer blocks will stay
 missing.
 

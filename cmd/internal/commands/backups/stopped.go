@@ -96,7 +96,7 @@ func lacks(b backup.Backup, nodeID, dataDir string, damaged map[uint64]bool) (no
 		if damaged[id] {
 			why = "its data is damaged"
 		} else if groups[id].ReplicaOn(nodeID) == nil {
-			why = "it has no replica on this node"
+			why = "the group has no replica on this node"
 		}
 		notes = append(notes, fmt.Sprintf("the backup lacks all of group %d: %s", id, why))
 	}
@@ -115,7 +115,7 @@ func lacks(b backup.Backup, nodeID, dataDir string, damaged map[uint64]bool) (no
 		notes = append(notes, "the backup lacks the writes that the cluster accepted without this node")
 	}
 	if len(notes) > 0 {
-		notes = append(notes, "after a restore, the catch-up with the bucket brings the missing blocks back")
+		notes = append(notes, "after a restore, the missing blocks are added again when the index catches up with the bucket")
 	}
 	return notes
 }

@@ -143,7 +143,7 @@ func (r *recovery) saveRemains(ctx context.Context, from []string) (backup.Backu
 		Kind: nodev1.Manifest_KIND_REMAINS, Map: func(context.Context) (*clusterv1.RangeMap, error) { return m, nil },
 		Reach: func(id string) (backup.Node, error) {
 			if left[id] == nil {
-				return nil, errors.New("it is lost")
+				return nil, errors.New("the node is lost")
 			}
 			return left[id], nil
 		},
@@ -226,7 +226,7 @@ func (r *recovery) lastMap(ctx context.Context, left map[string]*peer) (*cluster
 		update, err = watch.Recv()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the node at %s did not return its map: %s", best.address, status.Convert(err).Message())
+		return nil, fmt.Errorf("the node at %s did not return its range map: %s", best.address, status.Convert(err).Message())
 	}
 	m, err := clusterv1.NewMap(update.GetSnapshot())
 	if err != nil {

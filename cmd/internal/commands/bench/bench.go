@@ -93,10 +93,10 @@ func (f *benchFlags) declare(set *flag.FlagSet) {
 	set.Var(f.shape, "shape", "`WORD` kind of blocks: standard (uniform) or real (distributed as in a capture of Pyroscope)")
 	set.Float64Var(&f.workload.Days, "days", 0, "`N` days over which blocks are spread; 0 means 7 for -shape standard and 30 for real")
 	set.StringVar(&f.end, "end", "", "`TIME` end of the blocks' time span, in RFC 3339; default is the start of today, UTC")
-	set.IntVar(&f.workload.Tenants, "tenants", 0, "`N` tenants; 0 means 20 for -shape standard and 100 for real")
+	set.IntVar(&f.workload.Tenants, "tenants", 0, "`N` number of tenants; 0 means 20 for -shape standard and 100 for real")
 	set.Float64Var(&f.workload.LargeTenant, "large-tenant", 0,
-		"`SHARE` fraction of blocks (0 to 1) that belong to one large tenant; tenant-24h then queries this tenant")
-	set.IntVar(&f.workload.Shards, "shards", 0, "`N` data shards; 0 for 16")
+		"`SHARE` fraction of blocks (0 to 1) that belong to one large tenant; queries of the kind tenant-24h then go to this tenant")
+	set.IntVar(&f.workload.Shards, "shards", 0, "`N` number of data shards; 0 means 16")
 	set.IntVar(&f.workload.TenantShards, "tenant-shards", 0, "`N` shards that each tenant writes to; 0 for all")
 	set.StringVar(&f.out, "out", "", "`FILE` write the results as JSON, for use with -data and skerry bench compare")
 	set.Var(f.format, "o", "`FORMAT` output: table, json")

@@ -18,8 +18,8 @@ import (
 func benchCompareCommand() cli.Command {
 	return cli.Command{
 		Name: "bench compare", Args: "FILE [FILE...]", Summary: "compare result files, and optionally write a report with plots",
-		Detail: `Compares each target in the files with the first one. Medians have 95 % confidence intervals
-with at least 6 repetitions, and ratios with at least 4 on each side. "~" marks a ratio that
+		Detail: `Compares each target in the files with the first one. A 95 % confidence interval needs at least 6
+repetitions for a median, and at least 4 of each target for a ratio. "~" marks a ratio that
 does not differ significantly from 1. "[?]" means that there are too few repetitions.
 `,
 		Setup: setUpBenchCompare,

@@ -42,8 +42,9 @@ func benchFailoverCommand() cli.Command {
 	return cli.Command{
 		Name: "bench failover", Summary: "kill the leader of a local cluster under load, and measure how long adds stall",
 		Detail: benchHelp + `In each round, callers add blocks with retries, and the node that leads the most groups is killed
-with SIGKILL. The gap is the longest time without any acknowledged add. The shard gap is the same
-for the worst data shard. After each round the command checks that no acknowledged block was lost.
+with SIGKILL. The gap is the longest time without any acknowledged add. The shard gap is the longest
+such time for a single data shard. After each round the command checks that no acknowledged block
+was lost.
 `,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			f.declareLocal(set, 3, "1")
@@ -56,9 +57,9 @@ func benchBackupCommand() cli.Command {
 	f := &benchLives{benchLocal: benchLocal{name: "backup"}, step: suite.Backup}
 	return cli.Command{
 		Name: "bench backup", Summary: "back up, wipe and restore a local cluster, and measure the speed and the effect on clients",
-		Detail: benchHelp + `Loads blocks and backs them up to a directory. Another full backup and a comparison of replicas
-then run while callers add and query at fixed rates. Finally an incremental backup is made and
-restored. At the end the command checks that no acknowledged block was lost.
+		Detail: benchHelp + `Loads blocks and backs them up to a directory. Then it makes another full backup and compares
+replicas, while callers add blocks and send queries at fixed rates. Finally an incremental backup
+is made and restored. At the end the command checks that no acknowledged block was lost.
 `,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			f.declareLocal(set, 1, "4")
@@ -74,7 +75,7 @@ restored. At the end the command checks that no acknowledged block was lost.
 func (f *benchLives) setUp(set *flag.FlagSet, rounds int, each time.Duration) cli.Action {
 	set.Uint64Var(&f.blocks, "blocks", 10_000, "`N` blocks that are loaded first")
 	set.IntVar(&f.repeat, "rounds", rounds, "`N` number of kills")
-	set.DurationVar(&f.duration, "duration", each, "`DURATION` how long callers add in each round")
+	set.DurationVar(&f.duration, "duration", each, "`DURATION` how long callers add blocks in each round")
 	return f.measure(set, f.parts)
 }
 
@@ -112,7 +113,7 @@ func (f *benchLives) parts() ([]benchPart, error) {
 			return nil, err
 		}
 		if len(earlier.Targets) != 1 || earlier.Targets[0].Compacted {
-			return nil, flags.Usagef("-data %s: want the result of one target that was not compacted", f.data)
+			return nil, flags.Usagef("-data %s: want a result file with exactly one target, whose blocks were not compacted", f.data)
 		}
 		settings, o.Added = earlier.Workload, earlier.Targets[0].Added
 	}

@@ -35,7 +35,7 @@ type benchLocal struct {
 }
 
 func (f *benchLocal) declareLocal(set *flag.FlagSet, nodes int, groups string) {
-	set.IntVar(&f.nodes, "nodes", nodes, "`N` processes to start on this machine: 1 is a server, 3 or 5 a cluster of nodes")
+	set.IntVar(&f.nodes, "nodes", nodes, "`N` processes to start on this machine: 1 for a single server, 3 or 5 for a cluster")
 	f.declareProcesses(set, groups)
 }
 

@@ -58,14 +58,15 @@ func benchMixedCommand() cli.Command {
 	f.validate = f.checkMixed
 	return f.command("measure how block queries affect adds and small queries",
 		`First the -writers and -small callers run alone, and then together with the -readers. The ratios
-show the readers' effect on the others. Without -kind, the readers also send tenant-1h-service.
+show the readers' effect on the others. Without -kind, the readers also send queries of the kind
+tenant-1h-service.
 `, f.declareMixed, f.measure)
 }
 
 func (f *benchMixed) declareMixed(set *flag.FlagSet) {
 	f.kindFlag(set)
 	f.readers.parse, f.writers.parse, f.alone.parse = strconv.Atoi, strconv.Atoi, time.ParseDuration
-	set.Var(&f.readers, "readers", "`N` callers that send the -kind queries, at -rate; default is -callers")
+	set.Var(&f.readers, "readers", "`N` callers that send the queries selected by -kind, at the rate set by -rate; default is -callers")
 	set.Var(&f.writers, "writers", "`N` callers that add blocks; default is -callers")
 	set.Float64Var(&f.writeRate, "write-rate", 0, "`N` adds per second (open loop); 0 for as fast as possible")
 	set.IntVar(&f.small, "small", 0, "`N` callers that send small queries: "+benchSmallKind)

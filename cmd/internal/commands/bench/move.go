@@ -22,9 +22,9 @@ func benchMoveCommand() cli.Command {
 	return cli.Command{
 		Name: "bench move", Summary: "move a range back and forth under load, and measure the speed and the pauses for clients",
 		Detail: benchHelp + `Loads blocks into a local cluster, or into -target. The range that receives segments then moves
-between two groups, -moves times, while callers add and query at fixed rates. As a baseline, they
-also run for -duration before each move. A pause is the longest time without a response. At the
-end the command checks that no acknowledged block was lost.
+between two groups, -moves times, while callers add blocks and send queries at fixed rates. As a
+baseline, the callers also run for -duration before each move. A pause is the longest time without
+a response. At the end the command checks that no acknowledged block was lost.
 `,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			f := &benchMove{benchLocal: benchLocal{name: "move", streams: 1}} // one group has all streams, so a move affects all segments
@@ -62,7 +62,7 @@ func (f *benchMove) parts() ([]benchPart, error) {
 			return nil, err
 		}
 		if len(earlier.Targets) != 1 || earlier.Targets[0].Compacted {
-			return nil, flags.Usagef("-data %s: want the result of one target that was not compacted", f.data)
+			return nil, flags.Usagef("-data %s: want a result file with exactly one target, whose blocks were not compacted", f.data)
 		}
 		settings, o.Added = earlier.Workload, earlier.Targets[0].Added
 	}

@@ -47,9 +47,9 @@ type benchRun struct {
 func (r *benchRun) declareAll(set *flag.FlagSet) {
 	r.declare(set)
 	set.StringVar(&r.addr, "addr", "127.0.0.1:9095", "`HOST:PORT` gRPC address of the metastore, if there is no -target. Or set SKERRY_ADDR")
-	set.Uint64Var(&r.blocks, "blocks", 100_000, "`N` initial blocks in the workload, not counting fresh writes")
+	set.Uint64Var(&r.blocks, "blocks", 100_000, "`N` initial blocks in the workload, not counting those added during measurements")
 	set.StringVar(&r.data, "data", "", "`FILE` an earlier result file for the same targets, which records their workload and blocks")
-	set.IntVar(&r.callers, "callers", 16, "`N` number of concurrent calls; with -rate, the maximum number")
+	set.IntVar(&r.callers, "callers", 16, "`N` number of concurrent calls; with -rate, this is only an upper limit")
 	r.pids = benchPids{}
 	set.Var(r.pids, "pid", "`[NAME=]PID[,PID...]` local processes of the named target, whose memory and CPU time are reported")
 	if r.name != "load" {
@@ -297,7 +297,7 @@ func (m *benchMeasured) chosen(labels bool) ([]scenario.Kind, error) {
 		}
 	}
 	if len(m.kinds) > 0 && found != len(m.kinds) {
-		return nil, flags.Usagef("-kind is %s: see: skerry bench %s -help", strings.Join(m.kinds, ","), m.name)
+		return nil, flags.Usagef("-kind is %s: want query kinds that this command supports; see: skerry bench %s -help", strings.Join(m.kinds, ","), m.name)
 	}
 	return chosen, nil
 }

@@ -32,24 +32,25 @@ func benchScaleCommand() cli.Command {
 	return cli.Command{
 		Name: "bench scale", Summary: "measure how performance changes with more data, nodes or groups, or while a cluster grows",
 		Detail: benchHelp + `For each combination of -blocks and -groups, the command starts and loads local processes, and
-measures each kind of query and then writes. It shows the ratios to the first combination. Larger
-sizes span more days, so responses keep their size. With -dense all sizes span the same days, and
-responses grow.
+measures each kind of query and then writes. It shows the ratios to the first combination. More
+blocks are spread over more days, so responses keep their size. With -dense the number of days is
+fixed, so responses grow with the number of blocks.
 
-With -add-groups or -add-nodes, each cluster instead grows while callers add and query. The
-calls are measured in three phases: for -duration before the growth, then until the cluster is
-balanced, and for -duration afterwards. In this mode -nodes may also be 4. At the end the command
-checks that no acknowledged block was lost.
+With -add-groups or -add-nodes, each cluster instead grows while callers add blocks and send
+queries. The calls are measured in three phases: for -duration before the growth, then until the
+cluster is balanced, and for -duration afterwards. In this mode -nodes may also be 4. At the end
+the command checks that no acknowledged block was lost.
 
 ` + scaleOutHelp,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			f := &benchScale{benchLocal: benchLocal{name: "scale"}, nodeCounts: nodeCounts{1}, pids: benchPids{}}
 			f.declareProcesses(set, "4")
-			set.Var(&f.nodeCounts, "nodes", "`N[,N...]` processes to start on this machine: 1 is a server, 3 or 5 a cluster; several numbers compare clusters")
+			set.Var(&f.nodeCounts, "nodes", "`N[,N...]` processes to start on this machine: 1 for a single server, 3 or 5 for a cluster; "+
+				"give several numbers to compare cluster sizes")
 			set.Float64Var(&f.cpuPerNode, "cpu-per-node", 0, "`CPUS` CPU quota of each node, such as 0.15; needs permission to create cgroups")
 			set.Var(f.pids, "pid", "`PID[,PID...]` processes of the -target on this machine, one for each node")
 			set.StringVar(&f.blocks, "blocks", "10000,100000,1000000", "`N[,N...]` numbers of blocks to measure")
-			set.BoolVar(&f.dense, "dense", false, "spread all sizes over the same number of days")
+			set.BoolVar(&f.dense, "dense", false, "spread the blocks over the same number of days for every value of -blocks")
 			set.IntVar(&f.callers, "callers", 64, "`N` concurrent writers; queries use an eighth as many callers")
 			set.IntVar(&f.repeat, "repeat", 6, "`N` repetitions of each measurement")
 			set.DurationVar(&f.duration, "duration", 5*time.Second, "`DURATION` length of each measurement")

@@ -24,9 +24,10 @@ const scaleOutHelp = `With -cpu-per-node, or several numbers of -nodes, the comm
   skerry bench scale -nodes 3,6,9 -cpu-per-node 0.15
 
 Each run creates a cluster of three nodes, grows it with skerry rebalance start -wait, and gives
-each node its CPU quota. It measures adds, segments added and compacted, small queries, and the
-highest rate of a steady mix of all three at which the compaction backlog stays flat. The sizes
-alternate, and the table shows the medians. In this mode -callers is per node, and the defaults are
+each node its CPU quota. It measures three loads: adding blocks, adding and compacting segments,
+and small queries. It then finds the highest rate of a steady mix of all three at which the
+compaction backlog stays flat. The runs alternate between the cluster sizes, and the table shows
+the medians. In this mode -callers is per node, and the defaults are
 -blocks 10000 -days 0.04 -tenants 200 -shards 64 -repeat 3 -duration 10s. With -target and -pid it
 measures an empty metastore that runs on this machine instead, once, under the same quotas.
 `
@@ -123,7 +124,7 @@ func (f *benchScale) checkScaleOut() error {
 	case len(f.targets) > 1:
 		return flags.Usagef("give only one -target, because several would compete for this machine's CPUs")
 	case len(f.targets) == 1 && len(f.targetPIDs()) != most:
-		return flags.Usagef("-target has %d addresses and -pid %d processes: want one process for each address", most, len(f.targetPIDs()))
+		return flags.Usagef("-target has %d addresses, but -pid has %d processes: want one process for each address", most, len(f.targetPIDs()))
 	case len(f.targets) == 0 && len(f.pids) > 0:
 		return flags.Usagef("-pid names the processes of a -target: give both, or neither")
 	case len(f.targets) == 0 && (slices.Min(f.nodeCounts) < scaleout.FirstNodes || most > scaleOutNodesMax):

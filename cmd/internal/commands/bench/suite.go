@@ -46,9 +46,9 @@ func setUpBenchSuite(set *flag.FlagSet) cli.Action {
 	f := &benchSuite{benchLocal: benchLocal{name: "suite"}}
 	f.size = flags.NewChoice(append([]string{"small"}, slices.DeleteFunc(sizes, func(s string) bool { return s == "small" })...)...)
 	f.declareLocal(set, 1, "4")
-	set.Var(f.size, "size", "`WORD` tiny (2,000 blocks, only a smoke test), small (100,000), 1M, 5M")
+	set.Var(f.size, "size", "`WORD` size of the workload: tiny (2,000 blocks, only a smoke test), small (100,000), 1M, 5M")
 	set.StringVar(&f.engine, "engine", "", "`NAMES` measure only the state machine, on each of these storage engines in a separate process: "+
-		"pebble, bbolt, pebble-sync, bbolt-sync; the -sync variants sync each entry")
+		"pebble, bbolt, pebble-sync, bbolt-sync; the -sync variants sync to disk after each entry")
 	set.DurationVar(&f.quiet, "quiet", 10*time.Second, "`DURATION` compaction ends once no worker has had a job for this long")
 	slotsVar(set, &f.slots)
 	set.IntVar(&f.repeat, "repeat", 0, "`N` repetitions of each measurement and of the failover; 0 for the default of -size")

@@ -21,7 +21,7 @@ func blockGetCommand() cli.Command {
 	return cli.Command{
 		Name: "block get", Args: "ID...", Summary: "read blocks by id",
 		Detail: "Blocks of a segment-writer belong to no tenant, so leave -tenant out for them. The output of\n" +
-			"-o json and -o proto can be passed to block add. The format proto has a length and a protobuf\nmessage for each block.\n",
+			"-o json and -o proto can be passed to block add. With -o proto, each block is written as a\nlength prefix and a protobuf message.\n",
 		Setup: setUpBlockGet,
 	}
 }

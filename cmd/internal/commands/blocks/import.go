@@ -26,12 +26,12 @@ of the metastore's leader, and stop it first. Compaction is paused during the im
 interrupted import can be run again: it skips the blocks that are already there. Compaction jobs
 and the queue are not imported, because they are recreated from the blocks.
 
-Blocks that are already past their retention period are counted first. They are imported,
-and stay until their removal is approved; see: skerry retention plan
+The command first counts the blocks that are already past their retention period. They are
+imported too, and stay until their removal is approved; see: skerry retention plan
 
-The import refuses a cluster with blocks that the source does not have, because they may have
-been compacted from the source's blocks. -merge overrides this check. The command requires the
-role operate.
+The import fails if the cluster has blocks that the source does not have, because those may be
+the results of compacting the source's blocks. -merge overrides this check. The command requires
+the role operate.
 `,
 		Setup: setUpImport,
 	}

@@ -123,11 +123,11 @@ func writeImport(std cli.Streams, f *importFlags, report *importer.Report, err e
 		writeVerified(&text, v)
 	}
 	if e := report.Expiring; e.Blocks > 0 {
-		fmt.Fprintf(&text, "retention   %s of %s are past their retention period, and will be removed by the next sweeps: see skerry retention plan\n",
+		fmt.Fprintf(&text, "retention   %s in %s are past their retention period, and will be removed by the next sweeps: see skerry retention plan\n",
 			output.Plural(e.Blocks, "block"), output.Plural(e.Shards, "shard"))
 	}
 	if e := report.AwaitingApproval; e.Blocks > 0 {
-		fmt.Fprintf(&text, "retention   %s of %s are past their retention period, and stay until you approve their removal: see skerry retention plan\n",
+		fmt.Fprintf(&text, "retention   %s in %s are past their retention period, and stay until you approve their removal: see skerry retention plan\n",
 			output.Plural(e.Blocks, "block"), output.Plural(e.Shards, "shard"))
 	}
 	if n := len(report.PausedBefore); n > 0 {
@@ -145,7 +145,7 @@ func writeImportSource(w io.Writer, s importer.SourceReport) {
 	fmt.Fprintf(w, "\nholds       %s (objects of %s) in %s of %s, %s\n", output.Plural(s.Blocks, "block"), output.Size(s.ObjectBytes),
 		output.Plural(s.Shards, "shard"), output.Plural(s.Tenants, "tenant"), output.Plural(s.Partitions, "partition"))
 	fmt.Fprintf(w, "to delete   %s of blocks, %d of shards\n", output.Plural(s.BlockTombstones, "tombstone"), s.ShardTombstones)
-	fmt.Fprintf(w, "left out    %s, %s under tombstones, %s, %s (%d of them without a block)\n", output.Plural(s.DamagedRows, "damaged row"),
+	fmt.Fprintf(w, "left out    %s, %s awaiting deletion, %s, %s (%d of them without a block)\n", output.Plural(s.DamagedRows, "damaged row"),
 		output.Plural(s.BuriedBlocks, "block"), output.Plural(s.EmptyShards, "empty shard"), count(s.Queued, "queue entry", "queue entries"), s.QueuedStale)
 }
 
@@ -160,17 +160,17 @@ func writeImported(w io.Writer, report *importer.Report) {
 	b, t := report.Blocks, report.Tombstones
 	took := time.Duration(b.Seconds * float64(time.Second))
 	rate := uint64(float64(b.Added) / max(b.Seconds, 0.001))
-	fmt.Fprintf(w, "added       %s in %s (%s/s), %d were there, %d refused\n", output.Plural(b.Added, "block"), output.Roughly(took),
+	fmt.Fprintf(w, "added       %s in %s (%s/s), %d already present, %d refused\n", output.Plural(b.Added, "block"), output.Roughly(took),
 		output.Thousands(rate), b.Known, b.Refused)
-	fmt.Fprintf(w, "tombstones  %d added, %d held before, %d left out, %d refused\n", t.Added, t.Held, t.Live, t.Refused)
+	fmt.Fprintf(w, "tombstones  %d added, %d already present, %d left out, %d refused\n", t.Added, t.Held, t.Live, t.Refused)
 }
 
 func writeVerified(w io.Writer, v *importer.VerifyReport) {
 	fmt.Fprintf(w, "verified    %d of %s equal, %d missing, %d different, %s that the source does not have\n",
 		v.Equal, output.Plural(v.Blocks, "block"), v.Missing, v.Different, output.Plural(v.Others, "block"))
-	fmt.Fprintf(w, "checksums   source %s, cluster %s; %s differ of %d\n", v.SourceSum, v.ClusterSum, output.Plural(v.PlacesDiffer, "shard"), v.Places)
+	fmt.Fprintf(w, "checksums   source %s, cluster %s; %s out of %d differ\n", v.SourceSum, v.ClusterSum, output.Plural(v.PlacesDiffer, "shard"), v.Places)
 	for _, place := range v.Differences {
-		fmt.Fprintf(w, "  %s: of %s %d missing, %d different; checksums %s, %s\n", output.Printable(place.Place),
+		fmt.Fprintf(w, "  %s: %s, %d missing, %d different; checksums %s, %s\n", output.Printable(place.Place),
 			output.Plural(place.Blocks, "block"), place.Missing, place.Different, place.SourceSum, place.ClusterSum)
 	}
 	if more := v.PlacesDiffer - uint64(len(v.Differences)); more > 0 {

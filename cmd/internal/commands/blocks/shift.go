@@ -61,7 +61,7 @@ func Shift(block *metastorev1.BlockMeta, by time.Duration) error {
 		return err
 	}
 	if err := id.SetTime(ulid.Timestamp(id.Timestamp().Add(by))); err != nil {
-		return fmt.Errorf("block %s cannot be moved by %s: %w", block.GetId(), by, err)
+		return fmt.Errorf("the time of block %s cannot be shifted by %s: %w", block.GetId(), by, err)
 	}
 	block.Id = id.String()
 	block.MinTime += by.Milliseconds()

@@ -100,7 +100,7 @@ func askStats(ctx context.Context, c *client.Client, conn grpc.ClientConnInterfa
 			return err
 		}
 		if len(answer.GetStats()) != len(batch) {
-			return fmt.Errorf("%s answered for %d of %d tenants", c.Addr, len(answer.GetStats()), len(batch))
+			return fmt.Errorf("%s returned statistics for %d of %d tenants", c.Addr, len(answer.GetStats()), len(batch))
 		}
 		for i, stats := range answer.GetStats() {
 			batch[i].Stats = newTenantStats(stats)

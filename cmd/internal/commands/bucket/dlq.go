@@ -21,14 +21,14 @@ import (
 )
 
 // dlqHelp is part of the help of all dlq commands.
-const dlqHelp = `Dead letters are block metadata that segment-writers could not add, and stored below dlq/ in the
-object store. Nodes recover them automatically. A dead letter that can never be added is moved
-to dlq-rejected/, and queries do not find its data. This command needs no access to the object
-store, because the nodes read it.
+const dlqHelp = `A dead letter is block metadata that a segment-writer could not add to the index, and therefore
+stored below dlq/ in the object store. Nodes recover dead letters automatically. A dead letter that
+can never be added is moved to dlq-rejected/, and queries do not find its data. This command needs
+no access to the object store, because the nodes read it.
 `
 
 // lettersLeft explains why a cluster does not recover dead letters.
-const lettersLeft = "they are left to another metastore as long as no client has added a block to this cluster, " +
+const lettersLeft = "dead letters are left to another metastore as long as no client has added a block to this cluster, " +
 	"or another cluster owns the bucket; to take over now: skerry dlq take-over"
 
 func dlqCommands() []cli.Command {
@@ -242,7 +242,7 @@ func (v *dlqView) write(w io.Writer) error {
 			silent.Row(node.NodeID, "recovery is off: -metastore.index.dlq-recovery-check-interval is 0")
 		}
 	}
-	parts := []func(io.Writer) error{output.Titled("in order of their keys", entries)}
+	parts := []func(io.Writer) error{output.Titled("sorted by key", entries)}
 	if !v.Rejected {
 		parts = append(parts, output.Titled("last sweeps", sweeps))
 	}

@@ -128,7 +128,7 @@ func setUpDLQRetry(set *flag.FlagSet) cli.Action {
 				return view.write(w, fmt.Sprintf("would move %s back into the queue", output.Plural(view.Entries, "dead letter")))
 			}
 			return view.write(w, fmt.Sprintf("moved %s back into the queue", output.Plural(view.Entries, "dead letter")),
-				fmt.Sprintf("the queue of %s is swept now; see: skerry dlq list", output.Plural(uint64(view.Groups), "group")))
+				fmt.Sprintf("the queue is now being scanned by %s; see: skerry dlq list", output.Plural(uint64(view.Groups), "group")))
 		}, view.err())
 	}
 }

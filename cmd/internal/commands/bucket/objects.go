@@ -40,12 +40,12 @@ the bucket shard by shard, and gives each block object a verdict:
   damaged     it has no footer, or the footer of another block
   resized     the index records a different size
   refused     the index rejects it permanently
-  quarantined the index lacks it, since adding it has stopped a replica
-  absent      the index has it, the bucket does not (check, and after a restore)
+  quarantined the index lacks it, because an attempt to add it made a replica fail
+  absent      the index has it, the bucket does not (check objects, or after a restore)
   doubled     the index has it, but all of its profiles are also in other blocks, so they
-              count twice (check only)
+              count twice (check objects only)
   leftover    the index lacks it, and each of its profiles is in an indexed block
-              (check with -delete-leftovers only)
+              (check objects -delete-leftovers only)
 
 Blocks do not record their sources, so compacted and unfinished are inferred from time ranges. A
 block that compaction skipped is therefore reported as compacted if its neighbours were
@@ -141,7 +141,7 @@ func ScanFlags(set *flag.FlagSet) *Scan {
 	set.StringVar(&s.tenant, "tenant", "", "`TENANT` scan only this tenant's blocks, and the segments that hold its data")
 	set.DurationVar(&s.minAge, "min-age", time.Minute, "`DURATION` skip objects that are newer than this")
 	set.IntVar(&s.concurrency, "concurrency", defaultConcurrency, "`N` number of concurrent footer reads and block adds, 1 to 1024")
-	set.Float64Var(&s.rate, "rate", 0, "`N` maximum reads of footers and datasets per second; 0 is no limit")
+	set.Float64Var(&s.rate, "rate", 0, "`N` maximum number of footers and datasets to read per second; 0 is no limit")
 	set.UintVar(&s.limit, "limit", defaultListed, "`N` maximum number of objects to list for each verdict; the totals still include all objects")
 	return s
 }

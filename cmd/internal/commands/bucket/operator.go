@@ -157,8 +157,8 @@ func Restored(b backup.Backup) string {
 	}
 	return fmt.Sprintf(`%s
 Results are incomplete, and compaction is paused, until the index has caught up with the bucket. The next command does
-that, and makes this cluster the bucket's owner: do not run it for a copy beside a live cluster. Add -addr, and the
-nodes' -storage settings:
+that, and makes this cluster the bucket's owner: do not run it if this cluster is a copy of one that is still in use.
+Add -addr, and the nodes' -storage settings:
 
   skerry rebuild%s
 `, Loaded(b), since)

@@ -26,7 +26,7 @@ func placementCommand() cli.Command {
 bucket, where Pyroscope's distributors read them. SHARDS is the dataset's shard limit, IN is the
 number of shards that recently received its data, and USAGE is its bytes per second. A dataset
 without usage keeps its rule for a while. DEVIATION shows how unevenly its shards are loaded.
-PUBLISHED is the published deviation, if that differs.
+PUBLISHED is the deviation as it was published, and is shown only if it differs from DEVIATION.
 `,
 		Setup: setUpPlacement,
 	}

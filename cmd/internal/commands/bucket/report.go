@@ -104,7 +104,7 @@ func (r *ScanReport) failure(verdicts ...rebuild.Verdict) error {
 
 func (r *ScanReport) write(w io.Writer) error {
 	elapsed := time.Duration(r.Seconds * float64(time.Second))
-	fmt.Fprintf(w, "%s: %s of blocks in %d of %d shards, %d others; %s read in %s (%s/s)\n", r.Objects, output.Plural(r.Counts.Objects, "object"),
+	fmt.Fprintf(w, "%s: %s of blocks in %d of %d shards, %d other objects; %s read in %s (%s/s)\n", r.Objects, output.Plural(r.Counts.Objects, "object"),
 		r.Shards, r.ShardsAll, r.Strays, output.Plural(r.Footers, "footer"), output.Roughly(elapsed), r.rate(r.Footers, r.began.Add(elapsed)))
 	if r.Resumed > 0 {
 		fmt.Fprintf(w, "%s skipped, finished by an earlier run\n", output.Plural(uint64(r.Resumed), "shard"))
@@ -131,7 +131,7 @@ func (r *ScanReport) write(w io.Writer) error {
 			named.Row(string(finding.Verdict), finding.Object, finding.Detail)
 		}
 	}
-	err := output.WriteAll(w, output.Titled("verdicts", counts), output.Titled("the first of each verdict", named))
+	err := output.WriteAll(w, output.Titled("verdicts", counts), output.Titled("the first objects of each verdict", named))
 	if left := r.Removable - int(r.Verdicts[rebuild.Removed]); err == nil && left > 0 {
 		_, err = fmt.Fprintf(w, "\n%d of the doubled blocks can be removed: skerry check objects -repair\n", left)
 	}

@@ -89,7 +89,7 @@ func (i *clusterIndex) checkNoRestore(ctx context.Context, noAccess error) error
 // absent), or blocks that could not be removed yet (verdict busy).
 func (i *clusterIndex) endRestore(ctx context.Context, r *clusterv1.Restoration, report *ScanReport) (err error) {
 	if err := report.failure(rebuild.Absent, rebuild.Busy); err != nil {
-		return fmt.Errorf("%w; compaction stays paused: make sure that this is the cluster's bucket, and see above", err)
+		return fmt.Errorf("%w; compaction stays paused: make sure that this is the cluster's bucket, and see the report above", err)
 	}
 	report.Restore, err = i.restorer().Finish(ctx, r)
 	return err

@@ -42,7 +42,8 @@ func openNotes(path, store, address string, options rebuild.Options) (*ResumeNot
 	}
 	if notes.Store != mine.Store || notes.Address != mine.Address || notes.Tenant != mine.Tenant || notes.Doubtful != mine.Doubtful ||
 		notes.Since.After(mine.Since) {
-		return nil, fmt.Errorf("-resume: %s belongs to another rebuild, of %s into %s: repeat that one, or remove the file", path, notes.Store, notes.Address)
+		return nil, fmt.Errorf("-resume: %s belongs to another rebuild, from bucket %s into cluster %s: repeat that rebuild, or remove the file",
+			path, notes.Store, notes.Address)
 	}
 	return notes, nil
 }

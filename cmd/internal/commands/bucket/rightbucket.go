@@ -84,7 +84,7 @@ func (t *TakeOver) CheckBackup(ctx context.Context, b backup.Backup) error {
 		return err
 	}
 	if !record.isOf(b.GetMap().GetCluster()) && !slices.Contains(record.Predecessors, b.Cluster()) {
-		return t.wrongBucket(fmt.Sprintf("belongs to cluster %.64q, and backup %s is of cluster %s", record.ClusterID, b.GetId(), b.Cluster()))
+		return t.wrongBucket(fmt.Sprintf("belongs to cluster %.64q, but backup %s is of cluster %s", record.ClusterID, b.GetId(), b.Cluster()))
 	}
 	t.recognised = true
 	return nil

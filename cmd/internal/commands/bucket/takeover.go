@@ -55,7 +55,7 @@ func TakeOverFlags(set *flag.FlagSet) (*TakeOver, backup.Places) {
 	t := &TakeOver{settings: config.ObjectFlags(set)}
 	set.BoolVar(&t.wanted, "take-over", false, "take over the bucket, catch up with it, and resume compaction; do not use while the original cluster is running")
 	set.BoolVar(&t.dropAbsent, "drop-absent", false,
-		"with -take-over: remove all blocks whose objects are gone, such as those that expired, and accept a bucket that has none of them")
+		"with -take-over: remove all blocks whose objects are gone, such as those that expired, and accept a bucket without any of the index's blocks")
 	return t, config.PlacesOf(set, t.settings)
 }
 
@@ -120,7 +120,8 @@ func (t *TakeOver) CheckAccess(ctx context.Context, c *client.Client) error {
 	if err == nil || errors.As(err, &empty) {
 		return nil
 	}
-	return fmt.Errorf("-take-over could not catch up, so nothing was changed (it needs the roles operate and write, and nodes of this release): %w", err)
+	return fmt.Errorf("-take-over would not be able to catch up with the bucket, so nothing was changed "+
+		"(it needs the roles operate and write, and nodes of this release): %w", err)
 }
 
 // Catch connects to the client's address and calls Run. If the restore stays incomplete, the error explains how to resume it.
@@ -162,7 +163,7 @@ func (t *TakeOver) Run(ctx context.Context, std cli.Streams, c *client.Client, c
 	fmt.Fprintf(std.Out, "taking over %s, and catching up with it\n", output.OneLine(t.bucket.String()))
 	report, err := t.catchUp(ctx, std, index)
 	for attempt := 1; err == nil && report.Verdicts[rebuild.Busy] > 0 && attempt < busyAttempts; attempt++ {
-		fmt.Fprintf(std.Out, "%s in a transfer: retrying\n", output.Plural(report.Verdicts[rebuild.Busy], "block"))
+		fmt.Fprintf(std.Out, "%s in a transfer between groups: retrying\n", output.Plural(report.Verdicts[rebuild.Busy], "block"))
 		select {
 		case <-ctx.Done():
 			return false, client.ErrInterrupted

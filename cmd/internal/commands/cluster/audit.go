@@ -30,8 +30,8 @@ func auditCommand() cli.Command {
 		Name: "audit", Args: "FILE", Summary: "show what operators did, from the audit log of a process",
 		Detail: `FILE is the -audit.file of a router or node, not the process log. Rotated files are read too.
 Each process records only the requests that it received. Each row is one action, oldest first.
-An unfinished action is either still running or may have taken effect. The JSON output has the
-original records, including the responses.
+An action shown as unfinished may still be running, or may have taken effect. The JSON output has
+the original records, including the responses.
 `,
 		Setup: setUpAudit,
 	}

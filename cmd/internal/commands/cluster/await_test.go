@@ -61,7 +61,7 @@ func TestWaitEndsWithItsRouter(t *testing.T) {
 	defer conn.Close()
 	err = ch.await(&Asker{t.Context(), ch.client, conn}, cli.Streams{Err: &screen}, &ChangePlan{watch: "skerry nodes"}, &nodev1.OperateResponse{})
 	var pending *cli.PendingError
-	if !errors.As(err, &pending) || !strings.Contains(err.Error(), "use another router") {
+	if !errors.As(err, &pending) || !strings.Contains(err.Error(), "set -addr to another router") {
 		t.Errorf("got %v", err)
 	}
 	if told := screen.String(); strings.Count(told, "\n") != 1 || !strings.Contains(told, "does not answer") {

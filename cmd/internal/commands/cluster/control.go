@@ -114,7 +114,7 @@ func checkControllable(o *clusterv1.Operation) error {
 	if o.Ended() {
 		stage, when = "has ended", ""
 	}
-	return fmt.Errorf("operation %d %s, and %s: to bring it back%s: skerry ranges move %d -to %d",
+	return fmt.Errorf("operation %d %s, and %s; to move the range back%s: skerry ranges move %d -to %d",
 		id, stage, whereIs(o), when, o.Placed()[0].GetRangeId(), o.GetGroupId())
 }
 

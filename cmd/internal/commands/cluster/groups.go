@@ -160,7 +160,8 @@ func groupsCreateCommand() cli.Command {
 	return cli.Command{
 		Name: "groups create", Summary: "create groups, and with -fill rebalance ranges onto them",
 		Detail: `The directory chooses the nodes. With -fill a rebalance follows: see skerry rebalance
-status. Without it the groups stay empty until skerry rebalance start or skerry ranges move.
+status. Without -fill the groups stay empty until you run skerry rebalance start or
+skerry ranges move.
 
 ` + ChangeHelp,
 		Setup: setUpGroupsCreate,

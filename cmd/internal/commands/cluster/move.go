@@ -16,9 +16,9 @@ import (
 func rangesMoveCommand() cli.Command {
 	return cli.Command{
 		Name: "ranges move", Args: "RANGE", Summary: "move a range to another group, with its data",
-		Detail: `Adds and queries continue during the move. At the end, those for this range pause briefly, and
-the range gets a new id. To see the progress: skerry operations. To resume waiting, repeat the
-command with -wait.
+		Detail: `Adds and queries continue during the move. At the end, requests for this range pause briefly,
+and the range gets a new id. To see the progress: skerry operations. To resume waiting, repeat
+the command with -wait.
 
 ` + ChangeHelp,
 		Setup: setUpRangesMove,
@@ -93,7 +93,7 @@ func planMove(state State, id, to uint64) (*ChangePlan, error) {
 // rangesMove returns an error unless the cluster's data format supports moving ranges.
 func rangesMove(state State) error {
 	if active := state.GetMap().GetCluster().FormatOrFirst(); !clusterv1.FeatureMoves.In(active) {
-		return fmt.Errorf("ranges can move from data format %d on, and the cluster uses %d: once all nodes run this release, run: skerry upgrade finalize",
+		return fmt.Errorf("moving ranges needs data format %d or later, but the cluster uses %d: once all nodes run this release, run: skerry upgrade finalize",
 			clusterv1.FeatureMoves.Format(), active)
 	}
 	return nil

@@ -21,7 +21,7 @@ func nodeStateCommands() []cli.Command {
 			state:  clusterv1.NodeState_NODE_STATE_DRAINING, canEnd: true,
 			left: func(state State, node string) string {
 				if n := len(state.led(node)); n > 0 {
-					return output.Plural(uint64(n), "group") + " still led by it"
+					return output.Plural(uint64(n), "group") + " still led by the node"
 				}
 				return ""
 			},
@@ -60,7 +60,8 @@ func stillNeeded(state State, node string) string {
 			}
 		}
 		if cutOff != "" && group.ReplicaOn(node) != nil && 2*answering <= len(group.Voters()) {
-			return fmt.Sprintf("do not stop it yet: node %s does not answer the leader of group %d over the Raft connection", cutOff, group.GetGroupId())
+			return fmt.Sprintf("do not stop the drained node yet: node %s does not answer the leader of group %d over the Raft connection",
+				cutOff, group.GetGroupId())
 		}
 	}
 	return ""
@@ -75,7 +76,7 @@ func replicasLeft(state State, node string) string {
 	if n := state.replicas(node); n > 0 {
 		return output.Plural(uint64(n), "replica") + " left"
 	}
-	return "no replicas left, not removed yet"
+	return "no replicas left, but the node is not removed yet"
 }
 
 // nodeChange defines a command that changes the state of a node.

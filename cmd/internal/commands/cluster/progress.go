@@ -128,7 +128,7 @@ func copied(p *clusterv1.MoveProgress, stands bool) string {
 		text += ", " + output.Span(time.Duration(left*float64(time.Second))) + " left"
 	}
 	if rest := p.GetRest(); rest > 0 {
-		text += fmt.Sprintf("; throttled to %.0f%% of the time in favour of client requests", 100/(1+rest))
+		text += fmt.Sprintf("; throttled to copy only %.0f%% of the time, in favour of client requests", 100/(1+rest))
 	}
 	return text
 }

@@ -106,12 +106,12 @@ func TestWaitForMoves(t *testing.T) {
 		"running": {moveIn(running, false, "", nil), outcome{left: "operation 9: no progress reported"}, outcome{left: "operation 9: no progress reported"}},
 		"moved": {
 			moveIn(moved, false, "", nil), outcome{left: "the range is in its new group"},
-			outcome{fault: "is already committed, and the range is in group 3, as range 11: " +
-				"to bring it back, once the operation has ended: skerry ranges move 11 -to 2"},
+			outcome{fault: "is already committed, and the range is in group 3, as range 11; " +
+				"to move the range back, once the operation has ended: skerry ranges move 11 -to 2"},
 		},
 		"given up": {moveIn(givenUp, false, "too large", nil), outcome{left: "given up (too large)"}, outcome{left: "given up (too large)"}},
 		"done": {moveIn(clusterv1.Operation_STATE_DONE, false, "", nil), outcome{},
-			outcome{fault: "operation 9 has ended, and the range is in group 3, as range 11: to bring it back: skerry ranges move 11 -to 2"}},
+			outcome{fault: "operation 9 has ended, and the range is in group 3, as range 11; to move the range back: skerry ranges move 11 -to 2"}},
 		"failed": {
 			moveIn(clusterv1.Operation_STATE_FAILED, false, "too large", nil),
 			outcome{fault: "operation 9 was given up, the range is in group 2, as range 21: too large"}, outcome{},

@@ -19,8 +19,8 @@ import (
 func rangesCommand() cli.Command {
 	return cli.Command{
 		Name: "ranges", Summary: "list the ranges of the hash spaces, and the groups that own them",
-		Detail: `Bounds are hexadecimal points. LO is inclusive, HI is exclusive, and "end" is the end of the
-keyspace. OPERATION is the unfinished operation on the range, if any.
+		Detail: `Bounds are positions in the hash space, in hexadecimal. LO is inclusive, HI is exclusive, and
+"end" is the end of the keyspace. OPERATION is the unfinished operation on the range, if any.
 `,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			return setUpCluster(set, func(std cli.Streams, c *client.Client, state State) error {
@@ -83,9 +83,9 @@ func rangesSplitCommand() cli.Command {
 		Name: "ranges split", Args: "RANGE", Summary: "split a range in two",
 		Detail: `Both parts stay in the same group. By default the range is split in the middle. -at gives the
 leading digits of the split point: 8 means 8000000000000000. With -tenant the second part starts
-at that tenant's data, or at one of its data shards. In a range of streams, :SHARD alone means
-that shard's segments. Data after the tenant stays in the second part, unless that part is split
-again.
+at that tenant's data, or at one of its data shards. For a range of streams, -tenant :SHARD (no
+name) starts the second part at that shard's segments. The second part also has all data that
+follows the tenant in the hash space, unless you split that part again.
 
 ` + ChangeHelp,
 		Setup: setUpRangesSplit,
@@ -94,7 +94,7 @@ again.
 
 func setUpRangesSplit(set *flag.FlagSet) cli.Action {
 	ch := ChangeFlags(set)
-	at := set.String("at", "", "`HEX` first point of the second range")
+	at := set.String("at", "", "`HEX` position in the hash space at which the second range starts")
 	tenant := set.String("tenant", "", "`TENANT[:SHARD]` tenant, or data shard of a tenant, at which the second range starts")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		id, err := oneID(args, "range", "skerry ranges")
@@ -184,7 +184,7 @@ func holdsPoint(state State, id uint64, keyspace clusterv1.Keyspace, point uint6
 	}
 	for _, other := range state.GetMap().GetRanges() {
 		if other.GetKeyspace() == keyspace && other.Contains(point) {
-			return fmt.Errorf("%q is at %016x, in range %d: split that one", what, point, other.GetRangeId())
+			return fmt.Errorf("%q is at %016x, in range %d: split that range instead", what, point, other.GetRangeId())
 		}
 	}
 	return fmt.Errorf("%q is at %016x, not in range %d: see: skerry ranges", what, point, id)

@@ -20,7 +20,7 @@ func rebalanceCommands() []cli.Command {
 	return []cli.Command{
 		rebalancePlanCommand(),
 		{
-			Name: "rebalance start", Summary: "fit the groups to the nodes, and move ranges until the groups are even",
+			Name: "rebalance start", Summary: "adapt the number of groups to the nodes, and even out their ranges",
 			Detail: `Plans a rebalance and starts it. Adds and queries continue meanwhile. Run it after nodes have
 joined or left: it creates or removes groups, and spreads streams and tenants. With -plan it
 executes a plan that was shown by skerry rebalance plan, unless that plan is out of date.
@@ -171,7 +171,7 @@ func untilResized(
 		}
 		unfinished, err := resizes()
 		if err == nil && unfinished {
-			err = fmt.Errorf("the rebalance has ended, but the numbers of groups and stream groups do not match the nodes yet: %s", advice)
+			err = fmt.Errorf("the rebalance has ended, but the numbers of groups and stream groups do not suit the number of nodes yet: %s", advice)
 		}
 		return "", err
 	}

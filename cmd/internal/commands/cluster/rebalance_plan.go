@@ -27,8 +27,8 @@ func rebalancePlanCommand() cli.Command {
 	return cli.Command{
 		Name: "rebalance plan", Summary: "show what would even out the groups, and why",
 		Detail: `Nothing is changed. LOAD estimates the CPU cores that adds and queries used in the last minute.
-INDEX estimates the bytes that a move would copy. Skew is the value of the largest group divided
-by the mean, so 1 is perfectly even.
+INDEX estimates the bytes that a move would copy. Skew is the highest load or size of any group,
+divided by the mean of all groups, so 1 is perfectly even.
 `,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			c, goal := client.Flags(set), goalFlags(set)
@@ -197,7 +197,7 @@ func (v planView) write(w io.Writer) error {
 		for _, m := range v.Moves {
 			bytes += m.Bytes
 		}
-		text = fmt.Sprintf("\n%s, %s: skew of load from %.2f to %.2f, of size from %.2f to %.2f\n",
+		text = fmt.Sprintf("\n%s, %s: skew of load changes from %.2f to %.2f, skew of size from %.2f to %.2f\n",
 			output.Plural(uint64(len(v.Moves)), "move"), output.Size(bytes), v.Before.Load, v.After.Load, v.Before.Size, v.After.Size)
 		fmt.Fprintln(w)
 		if err := movesTable(v.Moves, "WHY", func(m plannedMoveView) string { return m.Why }).Write(w); err != nil {
@@ -211,7 +211,7 @@ func (v planView) write(w io.Writer) error {
 		text += "to be removed: " + nodev1.GroupNames(v.Removed) + "\n"
 	}
 	if v.StreamGroupsBefore != v.StreamGroupsAfter {
-		text += fmt.Sprintf("groups with streams: from %d to %d\n", v.StreamGroupsBefore, v.StreamGroupsAfter)
+		text += fmt.Sprintf("the number of groups with streams changes from %d to %d\n", v.StreamGroupsBefore, v.StreamGroupsAfter)
 	}
 	for _, note := range v.Notes {
 		text += "note: " + output.OneLine(note) + "\n"

@@ -84,7 +84,7 @@ func (v balanceView) write(w io.Writer, state State) error {
 	case r == nil:
 		text += "\nthere was no rebalance yet"
 	case open:
-		text += fmt.Sprintf("\nrebalance %d is %s: %s/s at most, %d at a time\nbegun %s: %s", r.ID, r.State, output.Size(r.BytesPerSecond),
+		text += fmt.Sprintf("\nrebalance %d is %s: %s/s at most, ranges move %d at a time\nbegun %s: %s", r.ID, r.State, output.Size(r.BytesPerSecond),
 			r.MovesAtOnce, r.StartedAt, output.OneLine(r.Reason))
 	default:
 		text += fmt.Sprintf("\nrebalance %d is %s\nbegun %s: %s\nended %s: %s", r.ID, r.State, r.StartedAt, output.OneLine(r.Reason), r.EndedAt,

@@ -14,7 +14,7 @@ func TestResizingIsCheckedAfterwards(t *testing.T) {
 		nextGroup uint64
 		resizes   bool
 		want      string
-	}{{8, false, ""}, {6, false, "without creating groups"}, {8, true, "do not match the nodes yet"}} {
+	}{{8, false, ""}, {6, false, "without creating groups"}, {8, true, "do not suit the number of nodes yet"}} {
 		ended := func(State, *nodev1.OperateResponse) (string, error) { return "", nil }
 		resizes := func() (bool, error) { return test.resizes, nil }
 		state := State{ClusterStateResponse: &nodev1.ClusterStateResponse{Map: &clusterv1.RangeMap{Cluster: &clusterv1.Cluster{NextGroupId: test.nextGroup}}}}

@@ -38,7 +38,7 @@ func ClusterSettings() []setting {
 	var unset *clusterv1.Settings
 	return []setting{
 		{
-			"replication-factor", "voters of each data group, if there are enough nodes; odd", "3",
+			"replication-factor", "voters of each data group, if there are enough nodes; must be odd", "3",
 			func(s *clusterv1.Settings) string { return unlessZero(s.GetReplicationFactor()) },
 			func(s *clusterv1.Settings, value string) (err error) {
 				s.ReplicationFactor, err = oddNumber(value)
@@ -47,7 +47,7 @@ func ClusterSettings() []setting {
 			func(s *clusterv1.Settings) { s.ReplicationFactor = 0 },
 		},
 		{
-			"directory-replicas", "voters of the directory, if there are enough nodes; odd", "5",
+			"directory-replicas", "voters of the directory, if there are enough nodes; must be odd", "5",
 			func(s *clusterv1.Settings) string { return unlessZero(s.GetDirectoryReplicas()) },
 			func(s *clusterv1.Settings, value string) (err error) {
 				s.DirectoryReplicas, err = oddNumber(value)
@@ -79,7 +79,7 @@ func ClusterSettings() []setting {
 			func(s *clusterv1.Settings) { s.LeaderBalanceOff = false },
 		},
 		{
-			"rebalance", "for uneven groups: auto moves ranges, advise reports them in doctor, off ignores them", "advise",
+			"rebalance", "if groups are uneven: auto moves ranges, advise only adds a doctor finding, off does nothing", "advise",
 			func(s *clusterv1.Settings) string { return ifSet(s.GetRebalance(), s.GetRebalance().Word()) },
 			func(s *clusterv1.Settings, value string) error {
 				mode, known := clusterv1.RebalanceMode_value["REBALANCE_MODE_"+strings.ToUpper(value)]
@@ -92,7 +92,7 @@ func ClusterSettings() []setting {
 			func(s *clusterv1.Settings) { s.Rebalance = 0 },
 		},
 		{
-			"rebalance-after", "how long groups must be uneven before auto or advise acts; load is averaged over a fifth of this time",
+			"rebalance-after", "how long groups must be uneven before rebalance=auto or advise acts; load is averaged over a fifth of this time",
 			unset.RebalanceAfterOrDefault().String(),
 			func(s *clusterv1.Settings) string {
 				return ifSet(s.GetRebalanceAfter(), s.RebalanceAfterOrDefault().String())
@@ -175,7 +175,7 @@ func ClusterSettings() []setting {
 			func(s *clusterv1.Settings) { s.JobSegments = 0 },
 		},
 		{
-			"job-bytes", "bytes of the segments in one job; auto: 512MiB if job-segments is above 20", "auto",
+			"job-bytes", "size limit of the segments in one compaction job; auto means 512MiB if job-segments is above 20", "auto",
 			func(s *clusterv1.Settings) string {
 				return ifSet(s.GetJobBytes(), flags.FormatBytes(int64(s.GetJobBytes())))
 			},

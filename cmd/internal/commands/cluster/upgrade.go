@@ -120,7 +120,7 @@ func (v upgradeView) write(w io.Writer, state State) error {
 	if err := heldBack(state); err != nil {
 		verdict = output.OneLine(err.Error())
 	} else if v.CommonFormat > v.ActiveFormat {
-		verdict = fmt.Sprintf("all nodes support %d: once you no longer need a rollback, run: skerry upgrade finalize", v.CommonFormat)
+		verdict = fmt.Sprintf("all nodes support format %d: once you no longer need a rollback, run: skerry upgrade finalize", v.CommonFormat)
 	}
 	_, err := fmt.Fprintf(w, "\nformat %d is active; %s\n", v.ActiveFormat, verdict)
 	return err
@@ -130,8 +130,8 @@ func upgradeFinalizeCommand() cli.Command {
 	return cli.Command{
 		Name: "upgrade finalize", Summary: "use the newest data format that all nodes support",
 		Detail: "This cannot be undone: nodes whose release does not support the format are rejected from then on.\n" +
-			"The command fails while any node, even an unreachable one, lacks a format that others support.\nWith -force it then activates the newest format " +
-			"that all support, if that is newer than the active one.\n\n" + ChangeHelp,
+			"The command fails while any node, even an unreachable one, lacks a format that others support.\nIn that case, -force activates the newest format " +
+			"that all nodes support, if that is newer than the active one.\n\n" + ChangeHelp,
 		Setup: setUpUpgradeFinalize,
 	}
 }

@@ -195,7 +195,7 @@ func writeCompactionStatus(w io.Writer, view compactionView, answer *adminv1.Com
 	state := "running"
 	switch {
 	case len(paused) > 0 && len(paused) == len(answer.GetGroups()):
-		state = "paused: nothing is created or assigned; resume with: skerry compaction resume"
+		state = "paused: no jobs are created or assigned; resume with: skerry compaction resume"
 	case len(paused) > 0:
 		state = fmt.Sprintf("paused in groups %v; resume with: skerry compaction resume", paused)
 	}
@@ -203,7 +203,7 @@ func writeCompactionStatus(w io.Writer, view compactionView, answer *adminv1.Com
 	if err != nil {
 		return err
 	}
-	return output.WriteAll(w, output.Titled("backlog", levels), output.Titled("blocks that wait, oldest first", queue),
+	return output.WriteAll(w, output.Titled("backlog", levels), output.Titled("waiting blocks, oldest first", queue),
 		func(w io.Writer) error { return truncated.Write(w, limit) }, view.silent.Write)
 }
 
@@ -263,7 +263,7 @@ func outcome(act nodev1.ControlCompactionRequest_Action, changed bool) string {
 	case nodev1.ControlCompactionRequest_ACTION_CANCEL_JOB:
 		texts = [2]string{"no such job; it may be finished", "cancelled; its blocks are queued again"}
 	case nodev1.ControlCompactionRequest_ACTION_PAUSE:
-		texts = [2]string{"was paused before", "paused"}
+		texts = [2]string{"was already paused", "paused"}
 	case nodev1.ControlCompactionRequest_ACTION_RESUME:
 		texts = [2]string{"was not paused", "resumed"}
 	}

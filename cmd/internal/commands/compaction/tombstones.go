@@ -21,11 +21,12 @@ func tombstonesCommand() cli.Command {
 		Name: "tombstones list", Summary: "list objects that await deletion by workers",
 		Detail: `Tombstones are attached to compaction jobs after a delay. A block tombstone names objects. A
 shard tombstone covers all objects in a shard's folder up to the end of a partition. For
-tombstones that retention creates, the delay starts only after 24 hours. Until then the removal
-can be undone. Ages exclude the time in which the cluster was stopped.
+tombstones that retention creates, the delay starts only after 24 hours. During those 24 hours the
+removal can be undone. Ages exclude the time in which the cluster was stopped.
 
 Tombstones of a deleted tenant stay until the bucket shows that their objects are gone.
-Once a worker has reported one as done, it is listed as unconfirmed.
+If a worker has reported the deletion but the bucket has not confirmed it yet, the tombstone is
+listed as unconfirmed.
 
 ` + client.GroupsHelp,
 		Setup: setUpTombstones,

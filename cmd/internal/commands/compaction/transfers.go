@@ -19,8 +19,8 @@ func transfersCommand() cli.Command {
 	return cli.Command{
 		Name: "transfers", Summary: "list compacted blocks that are waiting to move to their tenants' groups",
 		Detail: `Blocks that are compacted from segments move from the stream's group (GROUP) to their tenant's
-group (TO), normally within moments. Until then they are queried in the stream's group. WHY is
-the last error. Without an error, the transfer is in flight or queued behind others.
+group (TO), normally within moments. Until then, queries find them in the stream's group. WHY
+is the last error. Without an error, the transfer is in flight or queued behind others.
 
 ` + client.GroupsHelp,
 		Setup: setUpTransfers,
@@ -137,7 +137,7 @@ func writeTransfers(w io.Writer, view transfersView, answer *adminv1.TransferSta
 		table.Row(output.Age(answer.GetNow(), r.GetOldest()), r.GetStream(), r.GetTenant(), output.Thousands(r.GetTransfers()), output.Thousands(r.GetBlocks()),
 			r.from, groupText(r.to), output.OneLine(r.GetError()))
 	}
-	summary, atLeast := "no transfers wait", ""
+	summary, atLeast := "no transfers waiting", ""
 	if view.Transfers > 0 {
 		if view.silent.Err() != nil {
 			atLeast = "at least "
@@ -148,6 +148,6 @@ func writeTransfers(w io.Writer, view transfersView, answer *adminv1.TransferSta
 	if _, err := fmt.Fprintln(w, summary); err != nil {
 		return err
 	}
-	return output.WriteAll(w, output.Titled("by group", groups), output.Titled("outboxes, oldest first", table),
+	return output.WriteAll(w, output.Titled("by group", groups), output.Titled("outboxes (queues of transfers), oldest first", table),
 		func(w io.Writer) error { return truncated.Write(w, limit) }, view.silent.Write)
 }

@@ -34,7 +34,7 @@ func (v *view) examineRetention(settings config.Retention) error {
 		v.Notes = append(v.Notes, doubt)
 	}
 	if settings.Interval == 0 {
-		v.Notes = append(v.Notes, "metastore.index.cleanup-interval is 0, so nothing expires, whatever the periods are")
+		v.Notes = append(v.Notes, "metastore.index.cleanup-interval is 0, so nothing expires, whatever the retention periods are")
 	}
 	if settings.OverridesFile == "" {
 		v.Retention = newRetentionView(settings.Period, &overrides.Overrides{})
@@ -45,7 +45,7 @@ func (v *view) examineRetention(settings config.Retention) error {
 		return fmt.Errorf("the overrides cannot be used, so nothing would expire: %w", err)
 	}
 	v.Retention = newRetentionView(settings.Period, said)
-	v.Notes = append(v.Notes, fmt.Sprintf("overrides: retention periods of %s, placement limits of %d, read limits of %d",
+	v.Notes = append(v.Notes, fmt.Sprintf("overrides: retention periods for %s, placement limits for %d, read limits for %d",
 		output.Plural(uint64(len(said.Periods)-len(said.Doubts)), "tenant"), len(said.Placement), len(said.Reads)))
 	if said.FaultCount > 0 {
 		return fmt.Errorf("the overrides have %s: %s", output.Plural(uint64(said.FaultCount), "error"), strings.Join(said.Faults, "; "))
@@ -62,7 +62,7 @@ func newRetentionView(fallback time.Duration, said *overrides.Overrides) *retent
 		case strings.Contains(tenant, "*"):
 			row.Note = "applies only to a tenant of exactly this name: * is not a wildcard"
 		case period > 0 && period < retention.PartitionDuration:
-			row.Note = "shorter than a partition of 6h: nothing is removed until you run skerry retention approve"
+			row.Note = "the period is shorter than a partition of 6h: nothing is removed until you run skerry retention approve"
 		}
 		r.Tenants = append(r.Tenants, row)
 	}

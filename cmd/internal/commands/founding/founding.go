@@ -39,7 +39,7 @@ If access control is enabled, the command requires the role node.
 A single-node cluster loses its data if its disk fails. To add nodes later: skerry node -join.
 
 -unattended makes the command safe to run repeatedly, as in a job. It succeeds if any of the
-nodes already has a cluster, and creates no cluster if the nodes' bucket belongs to another one.
+nodes already has a cluster, and creates no cluster if another cluster owns the nodes' bucket.
 
 With -restore the cluster starts with the data and settings of a backup. It has the old
 cluster's number of groups and replicas, unless flags override them. The -storage flags are for
@@ -57,9 +57,9 @@ func Command() cli.Command {
 			set.StringVar(&i.nodes, "nodes", "", "`HOST:PORT,...` addresses of all initial nodes (any gRPC address of each; a HOST alone has port 9097)")
 			set.IntVar(&i.groups, "groups", 0, "`N` number of data groups, 1 to 1024 (default: about 4 replicas for each node, so 4 groups on 1 or 3 nodes)")
 			set.IntVar(&i.streamGroups, "streams.groups", 0,
-				"`N` number of groups that share the streams, up to all of them; 0 is automatic: one stream replica for each node")
+				"`N` number of groups that share the streams, up to all of them; 0 is automatic: enough for each node to hold one of their replicas")
 			set.IntVar(&i.replicationFactor, "replication-factor", 3, "`N` replicas of each data group, if there are enough nodes: 1, 3 or 5")
-			set.BoolVar(&i.wait, "wait", true, "wait until all nodes serve")
+			set.BoolVar(&i.wait, "wait", true, "wait until all nodes serve requests")
 			set.DurationVar(&i.waitTimeout, "wait-timeout", 2*time.Minute,
 				"`DURATION` how long to wait for all nodes to serve, and for each node to create its replicas")
 			set.DurationVar(&i.client.Timeout, "timeout", 10*time.Second, "`DURATION` how long to try to reach each node")

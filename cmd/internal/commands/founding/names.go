@@ -105,12 +105,13 @@ func judgeName(address string, nodes []*nodev1.HelloResponse, silent []string) e
 	slices.Sort(founders)
 	if len(silent) > 0 {
 		slices.Sort(silent)
-		return fmt.Errorf("%s leads to several nodes, and none answers at %s: repeat this command when all do, or name each initial node in -nodes",
+		return fmt.Errorf("%s leads to several nodes, but there is no answer from %s: repeat this command when all nodes answer, "+
+			"or name each initial node in -nodes",
 			address, strings.Join(silent, ", "))
 	}
 	switch n := len(founders); n {
 	case 1, 3, 5:
-		return fmt.Errorf("%s leads to %d nodes: name each: skerry init -nodes %s", address, n, strings.Join(founders, ","))
+		return fmt.Errorf("%s leads to %d nodes: name each node separately: skerry init -nodes %s", address, n, strings.Join(founders, ","))
 	case 2:
 		return fmt.Errorf("%s leads to 2 nodes, %s: %w: start another one first", address, strings.Join(founders, " and "), errFounders)
 	default:

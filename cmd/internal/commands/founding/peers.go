@@ -88,7 +88,7 @@ func (i *initialization) awaitReady(ctx context.Context, out io.Writer, peers *p
 				if ctx.Err() != nil {
 					return client.ErrInterrupted
 				}
-				return &cli.PendingError{Text: fmt.Sprintf("the cluster was created, but %s does not serve after %s: "+
+				return &cli.PendingError{Text: fmt.Sprintf("the cluster was created, but %s still does not serve requests after %s: "+
 					"see /readyz of its -http.address, and its log", peer.address, i.waitTimeout)}
 			}
 		}

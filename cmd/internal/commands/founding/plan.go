@@ -58,7 +58,7 @@ func planFounding(nodes []greeted, fresh func([]*clusterv1.Node) (*clusterv1.Ran
 	cluster := members[0].hello.GetClusterId()
 	for _, node := range members[1:] {
 		if other := node.hello.GetClusterId(); other != cluster {
-			return founding{}, fmt.Errorf("the nodes belong to different clusters, nothing was changed: %s to %s, %s to %s", members[0].address,
+			return founding{}, fmt.Errorf("the nodes belong to different clusters, nothing was changed: %s is in %s, %s is in %s", members[0].address,
 				cluster, node.address, other)
 		}
 	}
@@ -104,7 +104,7 @@ func checkBegun(cluster string, layout *clusterv1.RangeMap, nodes, rest []greete
 			}
 		}
 		if node.hello.GetClusterId() == "" {
-			return fmt.Errorf("cluster %s exists, and %s is not one of the nodes it %s: start that one with -join instead, "+
+			return fmt.Errorf("cluster %s exists, and %s is not one of the nodes it %s: start that node with -join instead, "+
 				"so that it joins automatically", cluster, node.address, what)
 		}
 		return fmt.Errorf("cluster %s exists, and %s joined it later: there is nothing to create", cluster, node.address)

@@ -46,7 +46,7 @@ func setupCommand() cli.Command {
 			s.declare(set)
 			set.IntVar(&s.groups, "groups", 0, "`N` data groups of a new cluster; 0 never creates one")
 			set.IntVar(&s.streamGroups, "streams.groups", 0, "`N` number of groups that share the streams; 0 is automatic")
-			set.BoolVar(&s.rebalance, "rebalance", false, "fit the groups to the nodes if nodes have joined or left")
+			set.BoolVar(&s.rebalance, "rebalance", false, "adapt the number of groups and rebalance, if nodes have joined or left")
 			set.StringVar(&s.accountFolder, "service-account", accountFolder, "`DIR` with the token, ca.crt and namespace for the API of Kubernetes")
 			return s.run
 		},
@@ -112,7 +112,7 @@ func (s *setup) step(ctx context.Context) error {
 		err = s.found(ctx)
 	}
 	if err == nil && len(missing) > 0 {
-		err = fmt.Errorf("not updated or not ready: %s; see kubectl describe pod, and its log", strings.Join(missing, ", "))
+		err = fmt.Errorf("these pods are not updated or not ready: %s; see their logs, and: kubectl describe pod", strings.Join(missing, ", "))
 	}
 	return err
 }
@@ -167,7 +167,7 @@ func (s *setup) scaleOut(ctx context.Context) error {
 		s.say("the groups stay as they are: %v", err)
 		return nil
 	}
-	return s.release.run(ctx, "rebalance", "start", "-wait", "-wait-timeout", s.timeout.String(), "-reason", "the Helm release has another number of replicas")
+	return s.release.run(ctx, "rebalance", "start", "-wait", "-wait-timeout", s.timeout.String(), "-reason", "the Helm release's number of replicas has changed")
 }
 
 // resized reports whether the number of nodes has changed since the last rebalance began. If there has been no rebalance, it

@@ -14,11 +14,11 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-const shrinkDetail = `The Helm chart runs this before each upgrade and rollback. It removes from the cluster the
-nodes of all pods beyond the first -replicas. It checks the whole change first, and changes
-nothing if the remaining nodes cannot take all replicas of the groups. If the cluster does not
-answer, the command fails only if the first surplus pod exists. This lets an upgrade that
-removes no pod repair a cluster that is down.
+const shrinkDetail = `The Helm chart runs this before each upgrade and rollback. With -replicas N, it keeps the nodes of
+the first N pods, and removes the other pods' nodes from the cluster. It checks the whole change
+first, and changes nothing if the remaining nodes cannot take all replicas of the groups. If the
+cluster does not answer, the command fails only if the first surplus pod exists. So an upgrade
+that removes no pods can still be used to repair a cluster that is down.
 
 ` + connectionHelp
 

@@ -46,14 +46,14 @@ Exit codes: 0 stopped cleanly; 1 failed, or -compare found a difference; 2 wrong
 			Setup: setUpMirror,
 		},
 		{
-			Name: "mirror finish", Summary: "complete a switch: verify the target, and give it the bucket",
+			Name: "mirror finish", Summary: "complete a switch: verify the target, and let it take over the bucket",
 			Detail: `Give it the same -from, -to and storage settings as the mirror. It takes over from the running
 mirror, and follows the source until no compaction-worker or segment-writer uses it. Then it
 checks the target against the source and the bucket.
 
-If the target is Skerry, the command then tells you to stop the old metastore, and waits for
-that. It then adds the last dead letters that the old metastore recovered, takes over the
-bucket and resumes compaction. The command can be repeated after an interruption.
+If the target is Skerry, the command then tells you to stop the old metastore, and waits until
+it has stopped. It then adds the last dead letters that the old metastore recovered, takes over
+the bucket and resumes compaction. The command can be repeated after an interruption.
 `,
 			Setup: setUpFinish,
 		},

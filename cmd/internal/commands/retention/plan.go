@@ -126,7 +126,7 @@ func writeRetentionTables(w io.Writer, answer *adminv1.PlanRetentionResponse, si
 		asked = append(asked, group.GetPlan().GetQuestions()...)
 	}
 	return output.WriteAll(w, func(w io.Writer) error { return writeQuestions(w, asked) }, output.Titled("would be removed, oldest first",
-		verdictTable(removed)), output.Titled("stays", verdictTable(kept)), output.Titled("why sweeps end", stops),
+		verdictTable(removed)), output.Titled("stays", verdictTable(kept)), output.Titled("why each group's sweep would stop", stops),
 		func(w io.Writer) error { return truncated.Write(w, limit) }, silent.Write)
 }
 
@@ -154,12 +154,13 @@ func approveCommand() cli.Command {
 	return cli.Command{
 		Name: "retention approve", Summary: "approve removals that retention is holding back",
 		Detail: `Retention needs an approval to remove data that was already expired when it was imported or
-rebuilt. It also needs one after a clock jump, after a stop of more than a day, and if a period
-was shortened or is less than 6h. To see what is waiting, and why: skerry retention plan
+rebuilt. It also needs one after a clock jump, after a stop of more than a day, and if a
+retention period was shortened or is less than 6h. To see what is waiting, and why:
+skerry retention plan
 
-An approval applies once, to data that has the given period and ended before the given time. The
-next sweep removes that data. Newer data, and data with other periods, needs another approval. A
-period of less than 6h stays approved for as long as it is in use.
+An approval applies once, to data that has the given retention period and ended before the given
+time. The next sweep removes that data. Newer data, and data with other periods, needs another
+approval. A period of less than 6h stays approved for as long as it is in use.
 
 ` + client.GroupsHelp,
 		Setup: setUpApprove,

@@ -25,8 +25,9 @@ deletion, and adds their blocks back to the index from the objects' footers. It 
 blocks as skerry rebuild. The command reads the bucket directly, so it needs the storage
 settings of the nodes. After an interruption, run it again.
 
-First correct the period or the clock that made retention remove too much. Data that is still
-past its period is removed again once that is approved; see: skerry retention plan
+First correct the retention period or the clock that caused too much to be removed. Data that is
+still past its retention period is removed again once you approve the removal; see:
+skerry retention plan
 `,
 		Setup: setUpUndo,
 	}
