@@ -9,9 +9,9 @@ import (
 	"github.com/skerrydb/skerry/statemachine/tombstones"
 )
 
-// A stray is a tombstone at a point that the group does not own. Streams create strays for tenants of other groups, and range
-// moves leave strays behind. Workers send their reports to the group that owns a point, so a stray must be handed over to that
-// group.
+// Each tombstone has a position in the hash space, called its point. A stray is a tombstone that is stored in a group which does not own
+// that point. Strays have two causes: a group that compacts segments creates tombstones for tenants of other groups, and a range move
+// leaves some behind. Workers send their reports to the group that owns the point, so a stray must be handed over to that group.
 
 // stray reports whether a tombstone is at a point that the group does not own. It considers only the tombstones for which
 // tombstones.MadeAnywhere is true, and returns false while the range with that point is moving to or from the group.

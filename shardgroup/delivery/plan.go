@@ -145,9 +145,10 @@ func (p *planner) serve() (bool, error) {
 	return all, failed
 }
 
-// look plans the sends and acks of one pair, and reports whether the pair still has transfers. The second result names a missing
-// resource only if none of the transfers could be sent. Pairs that lack a resource are requeued ahead of those that lack none, so a
-// pair that was served in part moves to the back of the queue.
+// look plans the sends and acks for one pair of stream and tenant, and reports whether the pair still has transfers.
+//
+// If no transfer could be sent, the second result says what was missing, such as room in a batch. Such a pair is requeued ahead of the
+// others. If some transfers were sent, nothing is reported as missing, and the pair moves to the back of the queue.
 func (p *planner) look(c *chain) (waiting bool, lacking lack, err error) {
 	pair := c.pair
 	waits := c.inFlight || p.pausing(&c.backoff)

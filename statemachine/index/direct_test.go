@@ -66,8 +66,8 @@ func oddBlock(random *rand.Rand, serial int) *metastorev1.BlockMeta {
 
 func oddQuery(random *rand.Rand) index.Query {
 	word := func() string { return oddWords[random.IntN(len(oddWords))] }
-	// Always query both tenants, "a" and "b". In production the caller selects the unindexed blocks by tenant, so the index never
-	// gets unindexed blocks of other tenants.
+	// Production code passes the matcher only blocks of the queried tenants. This test passes it blocks of "a" and "b", so every query
+	// must name both.
 	q := index.Query{Spans: whole(), Tenants: []string{"b", word(), "a"}, Time: index.Bounds{Min: int64(random.IntN(35) - 10), Max: int64(random.IntN(40) - 5)}}
 	for range random.IntN(4) {
 		kind, value := labels.MatchType(random.IntN(4)), word()

@@ -248,7 +248,7 @@ type handles struct {
 
 const maxHandles = 64
 
-// find returns the handle of the bucket whose row is key, nil if it is not known.
+// find returns the cached handle of the bucket with the given row key, or nil if there is none.
 func (h *handles) find(key []byte) *Bucket {
 	for _, b := range h.known {
 		if bytes.Equal(b.prefix, key) {

@@ -75,9 +75,13 @@ func (d *Deletions) importTombstones(ctx context.Context, request *nodev1.Import
 
 // importedTombstone converts a tombstone from the workers' API into the stored form.
 //
-// A tombstone of blocks gets a name that cannot collide with a job's name. A tombstone of a shard gets the name that Skerry's
-// retention would give it, because two tombstones for the same cutoff would be redundant. The other metastore's partitions may be
-// longer than Skerry's. So the converted tombstone refers to the last Skerry partition that the original fully covers.
+// A tombstone of blocks gets a name that cannot collide with a job's name.
+//
+// A tombstone of a shard deletes all objects up to the end of a partition. It gets the name that Skerry's retention would give it.
+// If retention later expires the same partition, the names are equal, and only one tombstone is stored.
+//
+// The metastore that wrote the tombstone may use longer partitions than Skerry. So the converted tombstone refers to the last Skerry
+// partition that the original fully covers.
 func importedTombstone(foreign *metastorev1.Tombstones) (*raftlogv1.Tombstone, error) {
 	blocks, shard := foreign.GetBlocks(), foreign.GetShard()
 	if (blocks == nil) == (shard == nil) {

@@ -35,7 +35,7 @@ var (
 	// ErrOtherCluster means that a node of another cluster responded: the address is wrong or has been reassigned. It does not mean
 	// that anything is wrong with the calling node.
 	ErrOtherCluster = errors.New("a node of another cluster responded")
-	// ErrUnwise means that a safety check refused an operator's change. The change can be forced.
+	// ErrUnwise means that a safety check refused an operator's change. Some of these changes can be forced.
 	ErrUnwise = errors.New("refused by a check")
 	// ErrDataDir is wrapped by every refusal to use a data directory.
 	ErrDataDir = errors.New("cannot use the data directory")

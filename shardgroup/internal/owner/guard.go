@@ -78,7 +78,7 @@ func (g *Guard) Mirrored() bool {
 	return g.owner != nil && g.owner.Mirror
 }
 
-// Unread reports whether the node does not know the record, because it has never read it or found it damaged.
+// Unread reports whether the node does not know the owner record. Either no read has succeeded yet, or the record is damaged.
 func (g *Guard) Unread() bool {
 	if g == nil {
 		return false

@@ -15,7 +15,7 @@ import (
 // Row is a row of a range, in a form that does not depend on the group.
 type Row struct {
 	// Name is the table's tag followed by the row's key. For rows of index shards, the shard's name comes between the two,
-	// encoded by package ordered. Rows are read and sent in name order.
+	// in an order-preserving encoding. Rows are read and sent in name order.
 	Name  []byte
 	Value []byte
 }

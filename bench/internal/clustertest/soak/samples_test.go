@@ -164,7 +164,7 @@ func sum(family *dto.MetricFamily) (total float64) {
 	return total
 }
 
-// wantWork checks that the cluster did every kind of work, using the counters in the variable worked.
+// wantWork checks that the cluster did every kind of work, according to its metrics.
 func (s *sampler) wantWork(t *testing.T) {
 	t.Helper()
 	for _, name := range worked {

@@ -68,7 +68,7 @@ func setUpRestore(set *flag.FlagSet) cli.Action {
 		if takeOver.Wanted() {
 			next = ""
 		}
-		_, err = fmt.Fprintf(std.Out, "%s is ready for skerry serve -data-dir\n%s", output.OneLine(*dir), next)
+		_, err = fmt.Fprintf(std.Out, "the data is ready; start the server with: skerry serve -data-dir %s\n%s", output.OneLine(*dir), next)
 		return errors.Join(err, r.leftOut)
 	}
 }
