@@ -84,7 +84,7 @@ func headsWithBlocks(ctx context.Context, table heads.View, from uint64) iter.Se
 	}
 }
 
-// withUnindexed appends to a list of tenants those that have unindexed blocks within the given set of points.
+// withUnindexed finds the tenants that have unindexed blocks in the given part of the hash space, and appends them to the list.
 func (v *view) withUnindexed(ctx context.Context, tenants []string, in points.Set) ([]string, error) {
 	first, found := in.First(clusterv1.Keyspace_KEYSPACE_TENANT)
 	if !found {

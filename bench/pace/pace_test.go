@@ -181,7 +181,7 @@ func TestCancelled(t *testing.T) {
 
 func TestOptionsAreChecked(t *testing.T) {
 	_, err := pace.Run(t.Context(), pace.Options{Rate: -1}, nil)
-	for _, want := range []string{"0 callers", "rate -1", "would never end"} {
+	for _, want := range []string{"callers is 0", "rate -1", "would never end"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v does not say %q", err, want)
 		}

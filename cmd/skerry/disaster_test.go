@@ -70,7 +70,7 @@ func disasterOfAllDisks(t *testing.T) {
 	s.wantIncomplete(router, true)
 	s.wantRebuildToFail(rebuild)
 	s.says(1, "run skerry rebuild first", append([]string{"check", "objects", "-delete-leftovers", "-confirm", "remove"}, s.storage()...)...)
-	s.says(1, "'skerry rebuild' resumes", "compaction", "resume")
+	s.says(1, "resume compaction, run: skerry rebuild", "compaction", "resume")
 	s.says(1, "being restored", "ranges", "split", "1")
 	for range 3 {
 		if jobs, _ := s.poll(late, 8); jobs != nil {

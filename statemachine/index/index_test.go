@@ -55,7 +55,8 @@ func fill(t testing.TB, s *store, from, to int, vary func(n int, block *metastor
 	}
 }
 
-// The postings must lead through all levels to the few matching blocks, in shards of any size, and after many removals.
+// A selective query must find its few matching blocks through postings of several levels. The test uses shards of various sizes, and also
+// removes many blocks.
 func TestDeepPostings(t *testing.T) {
 	s := newStore(t, 1<<20)
 	vary := func(n int, block *metastorev1.BlockMeta) {

@@ -34,7 +34,7 @@ func (s *server) describeProcess() {
 
 // describeNode registers the metrics that describe the node. The node must exist.
 func (s *server) describeNode() {
-	s.gauge("skerry_node_info", "Always 1, labelled with the id by which skerry commands refer to this node.", prometheus.Labels{"node_id": s.node.ID()}).Set(1)
+	s.gauge("skerry_node_info", "Always 1, labelled with the id by which the command line refers to this node.", prometheus.Labels{"node_id": s.node.ID()}).Set(1)
 	for setting, defeats := range map[string]bool{
 		"storage.backend":                  !s.settings.ObjectsChosen() && s.settings.DeadLetters.Interval > 0,
 		"metastore.index.cleanup-interval": s.settings.Retention.Interval == 0 && s.settings.Retention.Period > 0,

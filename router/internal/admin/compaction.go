@@ -139,7 +139,7 @@ func (s *Service) ControlCompaction(ctx context.Context, request *adminv1.Contro
 		case !may:
 			return nil, status.Error(codes.FailedPrecondition,
 				"cannot resume compaction: the cluster was restored from a backup and would compact the same data twice; "+
-					"the command 'skerry rebuild' resumes compaction when that is safe (see skerry doctor)")
+					"to make the index consistent and resume compaction, run: skerry rebuild (see skerry doctor)")
 		}
 	}
 	answers, err := askGroups(ctx, s, fanout.ControlCall, request.GetGroupIds(), 0, control)

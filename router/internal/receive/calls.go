@@ -24,7 +24,7 @@ func newCallMetrics() callMetrics {
 			Name: "skerry_server_calls_total",
 			Help: "Calls from Pyroscope's components, by gRPC code. InvalidArgument is a client error. " +
 				"Unavailable errors caused by a limit are counted with the code Overloaded. " +
-				"AddBlock calls from 'skerry rebuild' are counted as the call RestoreBlock.",
+				"AddBlock calls from the rebuild command are counted as the call RestoreBlock.",
 		}, []string{"call", "code"}),
 		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "skerry_server_call_duration_seconds",

@@ -46,8 +46,9 @@ type Clock struct {
 	// reference is the id of the directory leader's Reference. The field elapsed is the time since that Reference was created.
 	reference uint64
 	elapsed   reading
-	// outcome is the result of the last comparison. If a majority agreed, the field compared holds the majority's time.
-	outcome  outcome
+	// outcome is the result of the last comparison.
+	outcome outcome
+	// compared is the majority's time in the last comparison, if a majority agreed.
 	compared reading
 	// steady is the steady time, or zero if there is none yet.
 	steady  reading

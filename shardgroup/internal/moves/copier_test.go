@@ -126,8 +126,8 @@ func TestFenceTimesOut(t *testing.T) {
 	}
 }
 
-// Another copier, whose clock is far ahead, starts a copy at any step and may write outdated rows. This copier must continue with a
-// higher number, and must not seal the source before the target has all rows.
+// A rival copier, whose clock is far ahead, starts a copy at any step and may write outdated rows. The copier under test must then start
+// a copy with a higher number than the rival's. It must not seal the source before the target has all rows.
 func TestOtherDrivers(t *testing.T) {
 	for _, at := range []raftlogv1.MoveStep_Step{open, receive, rows, fence, complete, seal} {
 		for _, ahead := range []uint64{1, uint64(365 * 24 * time.Hour)} {

@@ -266,8 +266,9 @@ func (r *recovery) groups(ctx context.Context, o bucket.Operator, m *clusterv1.R
 	return r.fill(ctx, o, b)
 }
 
-// replaced reports whether the last recovery has already replaced the lost groups. That is the case if the backup made by that
-// recovery is fully loaded, and the lost groups are in the backup's range map but no longer in the current one.
+// replaced reports whether the last recovery has already replaced the lost groups. A recovery first saves the surviving replicas as a
+// backup, and then loads that backup into new groups. So the load must be complete. Also, the lost groups must be in the backup's range
+// map, and no longer in the current one.
 func (r *recovery) replaced(ctx context.Context, m *clusterv1.RangeMap, lost []uint64) bool {
 	last := m.GetCluster().GetRestoration()
 	if last.GetClusterId() != m.GetCluster().GetClusterId() || last.Loading() || len(last.GetGroupIds()) != len(lost) {

@@ -113,7 +113,7 @@ func judgeName(address string, nodes []*nodev1.HelloResponse, silent []string) e
 	case 1, 3, 5:
 		return fmt.Errorf("%s leads to %d nodes: name each node separately: skerry init -nodes %s", address, n, strings.Join(founders, ","))
 	case 2:
-		return fmt.Errorf("%s leads to 2 nodes, %s: %w: start another one first", address, strings.Join(founders, " and "), errFounders)
+		return fmt.Errorf("%s leads to 2 nodes, %s: %w: start a third node first", address, strings.Join(founders, " and "), errFounders)
 	default:
 		few := 3
 		if n > foundersMax {

@@ -91,8 +91,9 @@ func (s *succession) failed(ctx context.Context, c cover) (*object, error) {
 	return nil, nil
 }
 
-// leftBehind reports whether a compaction result comes from a failed job. That is the case if most of the result's profiles were
-// compacted further into higher-level blocks, but none of those blocks holds the profiles of the given source.
+// leftBehind reports whether a compaction result comes from a failed job. It looks at the higher-level blocks that hold most of the
+// result's profiles. If they had been made from this result, one of them would also hold the given source's profiles. If none does, they
+// were made from another result, and this one was never used.
 func leftBehind(source, result *object) bool {
 	return result.succeeded && !result.indexed && !slices.ContainsFunc(result.holders, func(next *object) bool {
 		return slices.Contains(source.holders, next) || source.location.ID.Timestamp().Sub(next.location.ID.Timestamp()) > coverMargin
