@@ -58,7 +58,7 @@ func claimLeadership(u *update, command *raftlogv1.Command) (*raftlogv1.Result, 
 	case claim.GetTerm() == u.header.leaderTerm && claim.GetNodeId() == u.header.leader && claim.GetTerm() > 0:
 		result = results.Already()
 	default:
-		result = results.Conflict("leader epoch %d was claimed by node %s in term %d", u.header.leaderEpoch, u.header.leader, u.header.leaderTerm)
+		result = results.Conflict("leader epoch %d was already claimed by node %s in term %d", u.header.leaderEpoch, u.header.leader, u.header.leaderTerm)
 	}
 	result.LeaderEpoch = u.header.leaderEpoch
 	return result, nil

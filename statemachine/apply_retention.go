@@ -157,7 +157,7 @@ func sweepRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, e
 		return nil, err
 	}
 	if record.GetRevision() != sweep.GetRecord() {
-		return results.Conflict("the retention record has changed since the sweep was planned: its revision was %d, and is now %d",
+		return results.Conflict("the retention record has changed since the retention sweep was planned: the record's revision was %d, and is now %d",
 			sweep.GetRecord(), record.GetRevision()), nil
 	}
 	spared, err := newSparing(u)
@@ -194,7 +194,8 @@ func approveRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result,
 		return results.Already(), nil
 	}
 	if len(record.GetApprovals()) >= ApprovalsMax {
-		return results.Conflict("the limit of %d active approvals is reached: wait until retention has removed the approved data", ApprovalsMax), nil
+		return results.Conflict("the limit of %d active retention approvals is reached: wait until retention has removed the data approved for removal",
+			ApprovalsMax), nil
 	}
 	record.Approvals = append(record.Approvals, approval)
 	return results.OK(), storeRetention(u, record)

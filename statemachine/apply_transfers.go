@@ -46,7 +46,7 @@ func acceptTransfers(u *update, command *raftlogv1.Command) (*raftlogv1.Result, 
 	for _, transfer := range request.GetTransfers() {
 		mark, err := acceptTransfer(u, transfer, &budget)
 		if err != nil {
-			return nil, fmt.Errorf("transfer %d of stream %d to %q: %w", transfer.GetNumber(), transfer.GetStream(), transfer.GetTenant(), err)
+			return nil, fmt.Errorf("transfer %d of stream %d to tenant %q: %w", transfer.GetNumber(), transfer.GetStream(), transfer.GetTenant(), err)
 		}
 		outcomes.Outcomes = append(outcomes.Outcomes, &raftlogv1.AcceptOutcome{Incarnation: mark.Incarnation, Accepted: mark.Number})
 	}
@@ -242,7 +242,7 @@ func ackTransfers(u *update, command *raftlogv1.Command) (*raftlogv1.Result, err
 	}
 	for _, ack := range request.GetAcks() {
 		if err := forgetTransfers(u, ack); err != nil {
-			return nil, fmt.Errorf("stream %d to %q: %w", ack.GetStream(), ack.GetTenant(), err)
+			return nil, fmt.Errorf("stream %d to tenant %q: %w", ack.GetStream(), ack.GetTenant(), err)
 		}
 	}
 	return results.OK(), nil

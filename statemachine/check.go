@@ -61,7 +61,7 @@ func checkHead(reader index.Reader, queued queue.View, head *heads.Head) error {
 		return err
 	}
 	if newest.Compare(head.Floor) > 0 {
-		return fmt.Errorf("heads: tenant %q, shard %d: indexed block %s is newer than the head row's upper bound for indexed blocks, %s",
+		return fmt.Errorf("heads: tenant %q, shard %d: indexed block %s is newer than %s, which the head row records as the upper bound for indexed blocks",
 			head.Tenant, head.Shard, newest, head.Floor)
 	}
 	err = reader.Entries(context.Background(), head.Tenant, head.Shard, head.IDs(), nil, func([]byte) error {

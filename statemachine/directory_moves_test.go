@@ -59,8 +59,8 @@ func TestMoveRange(t *testing.T) {
 		// The outcome of a move can be recorded while the move is paused, because the copying may have finished before the pause.
 		{0, decide(1, ""), "OK v5 g2 op1", ""},
 		{0, decide(1, ""), "ALREADY v5 g2 op1", ""},
-		{0, decide(1, "no"), "CONFLICT v5", "group 3 owns the range; move it back instead"},
-		{0, pause(1, true), "CONFLICT v5", "group 3 owns the range; move it back instead"},
+		{0, decide(1, "no"), "CONFLICT v5", "group 3 owns the range; move the range back instead"},
+		{0, pause(1, true), "CONFLICT v5", "group 3 owns the range; move the range back instead"},
 		{3, merge(4, 2, 2, 1), "CONFLICT v5", "range 4 is in operation 1"},
 	})
 	d.wantRanges("4:0-8 g3 e2 o1, 2:8-0 g3 e1 o0, 3:0-0 g2 e1 o0")
@@ -68,7 +68,7 @@ func TestMoveRange(t *testing.T) {
 		{0, endMove(1), "OK v6 g2 op1", ""},
 		{0, endMove(1), "ALREADY v6 g2 op1", ""},
 		{0, decide(1, ""), "ALREADY v6 g2 op1", ""},
-		{0, decide(1, "no"), "CONFLICT v6", "move it back instead"},
+		{0, decide(1, "no"), "CONFLICT v6", "move the range back instead"},
 		{2, move(1, 1, 3), "ALREADY v6 g2 op1", ""}, // late repeat
 		{4, move(1, 1, 3), "CONFLICT v6", "there is no range 1"},
 	})

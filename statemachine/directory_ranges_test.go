@@ -159,9 +159,9 @@ func TestExpectedVersion(t *testing.T) {
 	}{
 		{1, setState("a", draining), "OK v2"},
 		{1, setState("a", draining), "ALREADY v2"},
-		{1, setState("b", draining), "CONFLICT v2 the change expects map version 1, but the current version is 2: reload the map and retry"},
-		{3, setState("b", draining), "CONFLICT v2 the change expects map version 3, but the current version is 2: reload the map and retry"},
-		{1, setState("a", removed), "CONFLICT v2 the change expects map version 1, but the current version is 2: reload the map and retry"},
+		{1, setState("b", draining), "CONFLICT v2 the change expects range map version 1, but the current version is 2: reload the range map and retry"},
+		{3, setState("b", draining), "CONFLICT v2 the change expects range map version 3, but the current version is 2: reload the range map and retry"},
+		{1, setState("a", removed), "CONFLICT v2 the change expects range map version 1, but the current version is 2: reload the range map and retry"},
 		{1, setState("a", 0), "INVALID v2 unknown node state"},
 		{2, setState("b", draining), "OK v3"},
 	} {

@@ -113,7 +113,7 @@ func (q PendingTransfers) one(v *view, table outbox.View, at TransferPosition) (
 		return block.UnmarshalVT(encoded)
 	})
 	if err == nil && len(one.Transfer.Blocks) != len(ids) {
-		err = fmt.Errorf("transfer %d of stream %d to %q lists %d blocks, but the index has only %d of them: inspect the store",
+		err = fmt.Errorf("transfer %d of stream %d to tenant %q lists %d blocks, but the index has only %d of them: inspect the store",
 			at.Number, at.Stream, at.Tenant, len(ids), len(one.Transfer.Blocks))
 	}
 	return one, err

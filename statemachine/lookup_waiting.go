@@ -50,7 +50,7 @@ func (v *view) searchTransfers(ctx context.Context, marks *nodev1.Watermarks, ti
 		for _, block := range entry.GetPacked() {
 			err := search(index.Encoded{Tenant: entry.Tenant, Shard: entry.Stream, Transfer: entry.Number, Block: block})
 			if err != nil {
-				return fmt.Errorf("transfer %d of stream %d to %q: %w", entry.Number, entry.Stream, entry.Tenant, err)
+				return fmt.Errorf("transfer %d of stream %d to tenant %q: %w", entry.Number, entry.Stream, entry.Tenant, err)
 			}
 		}
 	}

@@ -100,7 +100,7 @@ func (c *change) take(s step) (*raftlogv1.Result, error) {
 		return results.Already(), nil
 	}
 	if expected := c.GetExpectedMapVersion(); expected != 0 && expected != c.cluster.GetMapVersion() {
-		return results.Conflict("the change expects map version %d, but the current version is %d: reload the map and retry",
+		return results.Conflict("the change expects range map version %d, but the current version is %d: reload the range map and retry",
 			expected, c.cluster.GetMapVersion()), nil
 	}
 	if s.refusal != nil {

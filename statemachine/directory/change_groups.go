@@ -124,7 +124,7 @@ func (c *change) addReplica(p *raftlogv1.AddReplica) (step, error) {
 		return step{refusal: refusal}, err
 	}
 	if n := len(group.GetReplicas()); n >= clusterv1.MaxReplicas {
-		return refuse("group %d has reached its limit of %d replicas: remove one first", group.GetGroupId(), n)
+		return refuse("group %d has reached its limit of %d replicas: remove a replica first", group.GetGroupId(), n)
 	}
 	return step{apply: func() error {
 		replica := &clusterv1.Replica{ReplicaId: allocate(&c.cluster.NextReplicaId), NodeId: p.GetNodeId(), Role: learner}

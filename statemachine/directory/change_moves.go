@@ -163,7 +163,7 @@ func (c *change) move(id uint64) (*clusterv1.Operation, step, error) {
 // decided describes the outcome of a move, and what the operator can do about it.
 func decided(op *clusterv1.Operation) string {
 	if op.GetState() == moved || op.GetState() == done {
-		return fmt.Sprintf("group %d owns the range; move it back instead", op.GetAfter()[0].GetGroupId())
+		return fmt.Sprintf("group %d owns the range; move the range back instead", op.GetAfter()[0].GetGroupId())
 	}
 	return fmt.Sprintf("the range stays in group %d; start another move instead", op.GetGroupId())
 }

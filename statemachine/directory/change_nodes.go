@@ -76,7 +76,8 @@ func (c *change) enterNode(came *clusterv1.Node, over []*raftlogv1.NodeStart) (s
 		if !slices.ContainsFunc(over, func(s *raftlogv1.NodeStart) bool {
 			return s.GetNodeId() == other.GetNodeId() && s.GetBoots() == other.GetBoots()
 		}) {
-			return refuse("address %s is registered to node %s: give node %s another address, or restart it if it has taken over this address",
+			return refuse("address %s is registered to node %s: give the registering node %s another address, "+
+				"or restart the registering node if it has taken over this address",
 				address, other.GetNodeId(), id)
 		}
 		displaced = append(displaced, other)
@@ -86,7 +87,7 @@ func (c *change) enterNode(came *clusterv1.Node, over []*raftlogv1.NodeStart) (s
 		return refuse("the cluster uses data format %d, but the node supports only formats %d to %d: run a release that supports the cluster's format",
 			format, max(came.GetMinFormat(), clusterv1.FirstFormat), max(came.GetMaxFormat(), clusterv1.FirstFormat))
 	case !known && (present >= maxNodes || len(nodes) >= maxNodeRecords):
-		return refuse("the cluster has %d nodes (%d including removed ones), and the limits are %d and %d: "+
+		return refuse("the cluster has %d nodes (%d including removed ones), and the limits are %d nodes (%d including removed ones): "+
 			"remove nodes first, or create another cluster", present, len(nodes), maxNodes, maxNodeRecords)
 	}
 	return step{apply: func() error {
@@ -115,7 +116,7 @@ func restarted(known, came *clusterv1.Node) *raftlogv1.Result {
 	case came.GetBoots() == known.GetBoots() && came.GetBoots() > 0 && known.GetRaftAddress() != "" &&
 		(came.GetRaftAddress() != known.GetRaftAddress() || came.GetApiAddress() != known.GetApiAddress()):
 		return results.Conflict("node %s is registered at %s with start count %d, and a process at %s has the same count: "+
-			"the data directory was copied; stop one of the two processes, and restart it with an empty data directory",
+			"the data directory was copied; stop one of the two processes, and restart the stopped process with an empty data directory",
 			id, known.GetRaftAddress(), known.GetBoots(), came.GetRaftAddress())
 	}
 	return nil
@@ -156,10 +157,10 @@ func (c *change) setNodeState(p *raftlogv1.SetNodeState) (step, error) {
 		return refuse("node %s is permanently REMOVED: start it with an empty data directory, as a new node", node.GetNodeId())
 	case was == lost && p.GetState() != removed:
 		return refuse("node %s is permanently LOST, and its replicas are rebuilt on other nodes: "+
-			"start it with an empty data directory, as a new node", node.GetNodeId())
+			"start the process with an empty data directory, as a new node", node.GetNodeId())
 	case p.GetState() == removed && was != decommissioning && was != lost:
 		return refuse("node %[1]s is %[2]s and cannot be removed yet: run skerry decommission %[1]s, "+
-			"or skerry replace %[1]s if it will never come back; it is removed once it has no replicas", node.GetNodeId(), stateName(node))
+			"or skerry replace %[1]s if the node will never come back; the node is removed once it has no replicas", node.GetNodeId(), stateName(node))
 	}
 	if p.GetState() == removed {
 		groups, err := c.w.Groups()

@@ -94,9 +94,9 @@ func (c *change) freeRange(id, epoch uint64) (*clusterv1.Range, *raftlogv1.Resul
 	case err != nil:
 		return nil, nil, err
 	case row == nil:
-		return nil, results.Conflict("there is no range %d: it may have been split, merged or moved; reload the map and retry", id), nil
+		return nil, results.Conflict("there is no range %d: it may have been split, merged or moved; reload the range map and retry", id), nil
 	case row.GetEpoch() != epoch:
-		return nil, results.Conflict("range %d is at epoch %d, not %d: reload the map and retry", id, row.GetEpoch(), epoch), nil
+		return nil, results.Conflict("range %d is at epoch %d, not %d: reload the range map and retry", id, row.GetEpoch(), epoch), nil
 	case row.GetOperationId() != 0:
 		return nil, results.Conflict("range %d is in operation %d: wait until that operation has ended", id, row.GetOperationId()), nil
 	}
@@ -158,7 +158,7 @@ func (c *change) finishOperation(p *raftlogv1.FinishOperation) (step, error) {
 		return refuse(unknownOperation, p.GetOperationId())
 	}
 	if op.GetKind() == clusterv1.Operation_KIND_MOVE {
-		return refuse("operation %d is a move: its outcome must be decided first, and it ends once both groups have applied the decision",
+		return refuse("operation %d is a move: the move's outcome must be decided first, and the move ends once both groups have applied the decision",
 			op.GetOperationId())
 	}
 	c.outcome.OperationId, c.outcome.GroupId = op.GetOperationId(), op.GetGroupId()

@@ -90,7 +90,7 @@ func (c *change) recoverGroups(p *raftlogv1.RecoverGroups) (step, error) {
 	old := r.GetGroupIds()
 	switch {
 	case r.GetBackupId() == "" || !fits(r.GetBackupId(), r.GetPlace(), r.GetClusterId()) || len(old) != len(p.GetSuccessors()) || !distinct(old, maxGroups):
-		return badChange("a recovery needs a backup id, and a list of distinct groups with a successor for each")
+		return badChange("a recovery needs a backup id, and a list of distinct groups, each with a new group to replace it")
 	case r.GetBackupId() == c.cluster.GetRestoration().GetBackupId():
 		return step{}, nil
 	}

@@ -148,7 +148,7 @@ func (c *checker) postings(s *shardView, h head, number uint32) {
 			}
 		}
 		if held != len(series) {
-			c.fault(s.key, "postings", "the postings of level %d, node %d do not lead to block %s for all of its series", level, at, h.id)
+			c.fault(s.key, "postings", "the postings of level %d, tree node %d do not list block %s under every series of that block", level, at, h.id)
 		}
 	}
 }

@@ -83,7 +83,7 @@ func (r Reader) saveTimeline(keyspace clusterv1.Keyspace, at func(clusterv1.Keys
 	return true
 }
 
-var errSaved = errors.New("index: malformed saved rows")
+var errSaved = errors.New("index: malformed rows in a backup item")
 
 // CheckSaved validates an item produced by Save, and returns an error if Restore would fail on it.
 func CheckSaved(item *raftlogv1.Saved) error {

@@ -284,7 +284,8 @@ func (s *bundles) chain(list *jobList, shard uint32, tenant string, issued uint6
 // checkLink checks that a transfer's predecessor has a lower number, so that a corrupt chain cannot cause an endless loop.
 func checkLink(at Position, transfer *raftlogv1.Transfer) error {
 	if transfer.GetPrevious() >= at.Number {
-		return fmt.Errorf("%w: transfer %d of stream %d to %q has the invalid predecessor %d", errRow, at.Number, at.Stream, at.Tenant, transfer.GetPrevious())
+		return fmt.Errorf("%w: transfer %d of stream %d to tenant %q has the invalid predecessor %d",
+			errRow, at.Number, at.Stream, at.Tenant, transfer.GetPrevious())
 	}
 	return nil
 }

@@ -95,10 +95,10 @@ func (c *checker) entry(k, stored []byte) error {
 	}
 	x := binary.BigEndian.Uint64(number)
 	if !c.has(orderKey(shard, x, tenant)) {
-		c.fault("order", "transfer %d of stream %d to %q has no order row", x, shard, tenant)
+		c.fault("order", "transfer %d of stream %d to tenant %q has no order row", x, shard, tenant)
 	}
 	if c.lists[shard] != nil {
-		c.fault("bundles", "transfer %d of stream %d to %q is not in a bundle, although the stream uses bundles", x, shard, tenant)
+		c.fault("bundles", "transfer %d of stream %d to tenant %q is not in a bundle, although the stream uses bundles", x, shard, tenant)
 	}
 	return c.transfer(shard, tenant, x, transfer)
 }
@@ -138,7 +138,7 @@ func (c *checker) bundle(k, stored []byte) error {
 	}
 	for i, t := range b.transfers {
 		if partOf(t.tenant) != id.part || i > 0 && b.transfers[i-1].tenant >= t.tenant {
-			c.fault("bundles", "transfer %d of stream %d to %q is in the wrong bundle, or out of order", id.number, id.shard, t.tenant)
+			c.fault("bundles", "transfer %d of stream %d to tenant %q is in the wrong bundle, or out of order", id.number, id.shard, t.tenant)
 		}
 		transfer, err := decodeTransfer(t.encoded)
 		if err == nil {
@@ -156,7 +156,8 @@ func (c *checker) transfer(shard uint32, tenant string, x uint64, transfer *raft
 	id := chainID{shard, tenant}
 	end, begun := c.ends[id]
 	if begun && end.to != transfer.GetPrevious() {
-		c.fault("chain", "transfer %d of stream %d to %q follows transfer %d, but names %d as its predecessor", x, shard, tenant, end.to, transfer.GetPrevious())
+		c.fault("chain", "transfer %d of stream %d to tenant %q follows transfer %d, but names %d as its predecessor",
+			x, shard, tenant, end.to, transfer.GetPrevious())
 	}
 	if !begun {
 		end.from = transfer.GetPrevious()
@@ -175,7 +176,7 @@ func (c *checker) transfer(shard uint32, tenant string, x uint64, transfer *raft
 	for _, block := range transfer.GetBlocks() {
 		of := Block{shard, tenant, block}
 		if !c.waiting[of] {
-			c.fault("blocks", "block %s of transfer %d of stream %d to %q is missing from the index, or is in two transfers", block, x, shard, tenant)
+			c.fault("blocks", "block %s of transfer %d of stream %d to tenant %q is missing from the index, or is in two transfers", block, x, shard, tenant)
 		}
 		delete(c.waiting, of)
 	}
@@ -191,7 +192,7 @@ func (c *checker) packed(shard uint32, tenant string, x uint64, transfer *raftlo
 	again := &raftlogv1.Transfer{}
 	for _, block := range blocks {
 		if block.TenantName() != tenant || block.GetShard() != shard {
-			c.fault("blocks", "block %s of tenant %q, shard %d does not belong in transfer %d of stream %d to %q",
+			c.fault("blocks", "block %s of tenant %q, shard %d does not belong in transfer %d of stream %d to tenant %q",
 				block.GetId(), block.TenantName(), block.GetShard(), x, shard, tenant)
 		}
 		if err := Pack(again, block); err != nil {
@@ -200,7 +201,7 @@ func (c *checker) packed(shard uint32, tenant string, x uint64, transfer *raftlo
 	}
 	if !slices.Equal(again.Blocks, transfer.GetBlocks()) || again.Bytes != transfer.GetBytes() ||
 		again.MinTime != transfer.GetMinTime() || again.MaxTime != transfer.GetMaxTime() {
-		c.fault("blocks", "the block ids, size or time range of transfer %d of stream %d to %q do not match its packed blocks", x, shard, tenant)
+		c.fault("blocks", "the block ids, size or time range of transfer %d of stream %d to tenant %q do not match its packed blocks", x, shard, tenant)
 	}
 	return nil
 }
@@ -214,7 +215,7 @@ func (c *checker) has(key []byte) bool {
 func (c *checker) order(k, _ []byte) error {
 	at, err := decodeOrder(k)
 	if err == nil && !c.has(entryKey(at.Stream, at.Tenant, at.Number)) {
-		c.fault("order", "transfer %d of stream %d to %q has an order row, but does not exist", at.Number, at.Stream, at.Tenant)
+		c.fault("order", "transfer %d of stream %d to tenant %q has an order row, but does not exist", at.Number, at.Stream, at.Tenant)
 	}
 	return err
 }
@@ -252,11 +253,11 @@ func (c *checker) tenant(k, stored []byte) error {
 		end = link{p.Finished, p.Finished}
 	}
 	if end != (link{p.Finished, p.Issued}) {
-		c.fault("chain", "the transfers of stream %d to %q are finished up to %d and issued up to %d, but the waiting ones run from %d to %d",
+		c.fault("chain", "the transfers of stream %d to tenant %q are finished up to %d and issued up to %d, but the waiting transfers run from %d to %d",
 			shard, id.tenant, p.Finished, p.Issued, end.from, end.to)
 	}
 	if got := c.rows.Get(append(ownerKey(id.tenant), k[1:streamSize]...)); string(got) != string(stored) {
-		c.fault("tenants", "the two progress rows of stream %d to %q differ: %x and %x", shard, id.tenant, stored, got)
+		c.fault("tenants", "the two progress rows of stream %d to tenant %q differ: %x and %x", shard, id.tenant, stored, got)
 	}
 	return nil
 }
@@ -272,7 +273,8 @@ func (c *checker) owner(k, stored []byte) error {
 		end, waits := c.ends[id]
 		delete(c.ends, id)
 		if waits && end.to != issued {
-			c.fault("chain", "stream %d has issued transfers to %q up to number %d, but the last waiting transfer is %d", id.stream, tenant, issued, end.to)
+			c.fault("chain", "stream %d has issued transfers to tenant %q up to number %d, but the last waiting transfer is %d",
+				id.stream, tenant, issued, end.to)
 		}
 		if c.lists[id.stream] == nil {
 			return errNoJobList(id.stream)
@@ -292,7 +294,7 @@ func (c *checker) left() {
 	}
 	var faults []string
 	for id, end := range c.ends {
-		faults = append(faults, fmt.Sprintf("chain: stream %d to %q has no progress row, but has waiting transfers from %d to %d",
+		faults = append(faults, fmt.Sprintf("chain: stream %d to tenant %q has no progress row, but has waiting transfers from %d to %d",
 			id.stream, id.tenant, end.from, end.to))
 	}
 	for id := range c.listed {

@@ -39,7 +39,7 @@ var (
 	errRow = errors.New("outbox: malformed row")
 
 	// ErrIncarnation means that an acknowledgement is for another incarnation of the stream.
-	ErrIncarnation = errors.New("the acknowledgement is for a different incarnation of the stream")
+	ErrIncarnation = errors.New("the acknowledgement is for a different incarnation of the stream (a restore from a backup starts a new incarnation)")
 	// ErrNotIssued means that an acknowledgement names a transfer that was never issued.
 	ErrNotIssued = errors.New("the acknowledged transfer was never issued")
 )
@@ -370,7 +370,7 @@ func (w *Writer) Finish(shard uint32, tenant string, x uint64) (blocks []string,
 		var transfer *raftlogv1.Transfer
 		var packed int
 		if !w.rows.Peek(key, func(stored []byte) { transfer, packed, err = raftlogv1.DecodeUnpacked(stored) }) {
-			return nil, fmt.Errorf("%w: transfer %d of stream %d to %q is missing", errRow, at, shard, tenant)
+			return nil, fmt.Errorf("%w: transfer %d of stream %d to tenant %q is missing", errRow, at, shard, tenant)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", errRow, err)

@@ -197,7 +197,7 @@ func decodeOrder(key []byte) (Position, error) {
 func (v View) Get(at Position) (*raftlogv1.Transfer, error) {
 	transfer, err := v.Find(at)
 	if transfer == nil && err == nil {
-		err = fmt.Errorf("%w: transfer %d of stream %d to %q is listed, but does not exist", errRow, at.Number, at.Stream, at.Tenant)
+		err = fmt.Errorf("%w: transfer %d of stream %d to tenant %q is listed, but does not exist", errRow, at.Number, at.Stream, at.Tenant)
 	}
 	return transfer, err
 }

@@ -185,7 +185,7 @@ func (s *streamReader) read(p []byte) error {
 // cutShort converts an unexpected EOF to ErrCorruptStream, and wraps any other error as a read error.
 func (s *streamReader) cutShort(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return corrupt("cut short after %d records", s.records)
+		return corrupt("the stream is cut short after %d records", s.records)
 	}
 	return fmt.Errorf("kv: read stream: %w", err)
 }

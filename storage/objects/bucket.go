@@ -22,7 +22,7 @@ var (
 	// ErrName is returned for names that are not clean relative paths, or that the store reserves.
 	ErrName = errors.New("bad object name")
 	// ErrRange is returned for limits and lengths that are not positive.
-	ErrRange = errors.New("bad limit or length")
+	ErrRange = errors.New("the size limit or length of a read must be positive")
 	// ErrRefused is returned when the store rejects a request and a retry would not help, for example because of wrong
 	// credentials, a missing permission or a wrong bucket name.
 	ErrRefused = errors.New("refused by the object store")

@@ -31,7 +31,7 @@ var remedies = map[Cause]string{
 	CauseClock:       "correct the machine's clock, and keep it synchronized with NTP",
 	CauseRegion:      "set the region and the endpoint of the bucket",
 	CauseMissing:     "create the bucket, or correct its name in the settings",
-	CauseThrottled:   "check what else uses the bucket, or have its rate limits raised; to retry for longer, raise -objects.max-attempts",
+	CauseThrottled:   "check what else uses the bucket, or have the bucket's rate limits raised; to retry for longer, raise -objects.max-attempts",
 	CauseSlow:        "check the store's load and the network; if the latency is expected, raise -objects.timeout",
 	CauseFailing:     "check the endpoint, the network, the certificates, and whether the store is up",
 }

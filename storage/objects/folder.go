@@ -191,7 +191,8 @@ func (f *Folder) present() error {
 			return err
 		}
 		if len(holds) == 0 {
-			return fmt.Errorf("the object folder %s was replaced by an empty directory: is it mounted? If it should be empty, restart the process", f.root)
+			return fmt.Errorf("the object folder %s was replaced by an empty directory: is it mounted? If the folder should be empty, restart the process",
+				f.root)
 		}
 	}
 	f.known.Store(&info)

@@ -86,7 +86,7 @@ func OpenS3(options S3Options, metrics prometheus.Registerer) (*S3, error) {
 	case (options.AccessKeyID == "") != (options.SecretAccessKey == ""):
 		return nil, errors.New("an access key needs its ID and its secret: one of them is missing")
 	case options.SignatureV2 && options.AccessKeyID == "":
-		return nil, errors.New("signature version 2 needs an access key in the settings: set one, or use version 4")
+		return nil, errors.New("signature version 2 needs an access key in the settings: set an access key, or use signature version 4")
 	}
 	encryption, err := options.Encryption.headers()
 	if err != nil {

@@ -48,20 +48,20 @@ func Check(ctx context.Context, tx *kv.Tx, also func(*Head) error, report func(e
 		return ctx.Err()
 	}
 	if rows != blocks {
-		report(fmt.Errorf("heads: %d unindexed blocks have rows, but the head rows list %d", rows, blocks))
+		report(fmt.Errorf("heads: %d unindexed blocks are stored, but the head rows (lists of unindexed blocks) name %d blocks", rows, blocks))
 	}
 	if v.Queued() != uint64(queued) {
 		report(fmt.Errorf("heads: the stored total of queued blocks is %d, but the head rows list %d", v.Queued(), queued))
 	}
 	each(tx, orderName, func(key, _ []byte) bool {
 		if !ordered[string(key)] && !slices.Equal(key, queuedKey) {
-			report(fmt.Errorf("heads: order row %x belongs to no head row", key))
+			report(fmt.Errorf("heads: row %x of the table unindexed-order belongs to no head row (list of unindexed blocks)", key))
 		}
 		delete(ordered, string(key))
 		return true
 	})
 	if len(ordered) > 0 {
-		report(fmt.Errorf("heads: %d order rows are missing", len(ordered)))
+		report(fmt.Errorf("heads: %d rows are missing from the table unindexed-order", len(ordered)))
 	}
 	return nil
 }
@@ -114,7 +114,7 @@ func Describe(bucket string, key, row []byte) (keyText, valueText string, ok boo
 	if err != nil {
 		return "", "", false
 	}
-	return fmt.Sprintf("tenant %q, shard %d", pair.Tenant, pair.Shard), fmt.Sprintf("at least %d queued since %d", Order(key[0]).least(), oldest), true
+	return fmt.Sprintf("tenant %q, shard %d", pair.Tenant, pair.Shard), fmt.Sprintf("at least %d blocks queued since %d", Order(key[0]).least(), oldest), true
 }
 
 func describeHead(key, row []byte) (keyText, valueText string, ok bool) {
@@ -124,7 +124,8 @@ func describeHead(key, row []byte) (keyText, valueText string, ok bool) {
 	}
 	h, err := decodeRow(key, row)
 	if err == nil && h.Started {
-		valueText += fmt.Sprintf("; floor %s, indexing %t, %d queued of the unindexed blocks %v", h.Floor, h.Indexing, h.Queue().Blocks, h.IDs())
+		valueText += fmt.Sprintf("; upper bound for indexed blocks %s, indexing %t, %d blocks queued, unindexed blocks %v",
+			h.Floor, h.Indexing, h.Queue().Blocks, h.IDs())
 	}
 	return keyText, valueText, err == nil
 }

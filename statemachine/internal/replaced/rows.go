@@ -126,7 +126,7 @@ func All(tx *kv.Tx) iter.Seq2[Row, error] {
 		defer cursor.Release()
 		for k, _ := cursor.First(); k != nil; k, _ = cursor.Next() {
 			key := k[min(timeBytes, len(k)):]
-			row, err := Row{}, fmt.Errorf("%w %x: it is listed in replaced-order, but does not exist", errRow, key)
+			row, err := Row{}, fmt.Errorf("%w %x: the row is listed in the table replaced-order, but does not exist", errRow, key)
 			rows.Peek(key, func(value []byte) { row, err = decode(key, value) })
 			if !yield(row, err) || err != nil {
 				return
@@ -158,6 +158,6 @@ func Check(tx *kv.Tx, report func(error)) {
 		}
 	}
 	if stored != ordered {
-		report(fmt.Errorf("replaced: the table has %d rows, but replaced-order has %d", stored, ordered))
+		report(fmt.Errorf("replaced: the table has %d rows, but the table replaced-order has %d", stored, ordered))
 	}
 }
