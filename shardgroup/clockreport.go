@@ -88,7 +88,7 @@ var (
 	clockAheadDesc = prometheus.NewDesc("skerry_clock_ahead_seconds",
 		"Offset of the node's clock from the majority of nodes. Positive means ahead, negative means behind.", nil, nil)
 	clockTrustedDesc = prometheus.NewDesc("skerry_clock_trusted",
-		"1 if a majority of the live nodes agrees with the node's clock. At 0 the node deletes nothing.", nil, nil)
+		"1 if a majority of the live nodes agrees with the node's clock. While the value is 0, the node deletes nothing.", nil, nil)
 )
 
 // Describe implements prometheus.Collector.

@@ -65,7 +65,8 @@ func (o Options) checkFounded(id cluster.Identity) error {
 		return nil
 	}
 	if want := o.founding(); id.ClusterID != want.ClusterID || id.NodeID != want.NodeID {
-		return fmt.Errorf("%w %s: it belongs to node %s of cluster %s, but the options name node %s of a new cluster %s: start with an empty directory",
+		return fmt.Errorf("%w %s: it belongs to node %s of cluster %s, but this process is configured as node %s of a new cluster %s: "+
+			"start with an empty directory",
 			fault.ErrDataDir, o.DataDir, id.NodeID, id.ClusterID, want.NodeID, want.ClusterID)
 	}
 	return nil

@@ -87,7 +87,7 @@ func TestFoundingIsNotMistaken(t *testing.T) {
 	listener.Close()
 	alone.Founding, alone.NodeID, alone.RaftAddress = nil, "", listener.Addr().String()
 	_, err = Open(t.Context(), alone, zap.NewNop(), prometheus.NewRegistry())
-	if !errors.Is(err, fault.ErrDataDir) || !strings.Contains(err.Error(), "repeat it with the same settings") {
+	if !errors.Is(err, fault.ErrDataDir) || !strings.Contains(err.Error(), "repeat the creation with the same settings") {
 		t.Errorf("a start without the founding map: %v", err)
 	}
 	other := o

@@ -223,7 +223,7 @@ func (c *Cut) tile() error {
 				c.Missing = append(c.Missing, span)
 				continue
 			case owner == nil:
-				return &unreadError{named, "it does not currently own all of the ranges that the range map assigns to it"}
+				return &unreadError{named, "the group does not currently own all of the ranges that the range map lists for this group"}
 			case lost || len(c.Lost) == 0:
 				c.saved[group] = append(c.saved[group], span)
 			}

@@ -197,7 +197,7 @@ func (l *loader) send(ctx context.Context, f *feed) error {
 		step.BackupId = l.GetId()
 		for end := step.GetPosition() + uint64(len(step.GetItems())); has.GetPosition() < end || step.GetEnd() != nil && !has.GetEnded(); {
 			if has.GetPosition() < step.GetPosition() || has.GetPosition() > end || has.GetEnded() {
-				return cmp.Or(ctx.Err(), fmt.Errorf("group %d was partly loaded with different items than this release sends: "+
+				return cmp.Or(ctx.Err(), fmt.Errorf("group %d is partly restored, but the data loaded so far does not match what this release would load: "+
 					"continue with the release that started the restore", id))
 			}
 			step.Position, step.Items = has.GetPosition(), step.GetItems()[has.GetPosition()-step.GetPosition():]

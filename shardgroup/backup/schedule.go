@@ -192,7 +192,7 @@ func (s *Schedule) trimIfFull(ctx context.Context, cluster *clusterv1.Cluster, f
 		err = store.trim(ctx, cluster.GetClusterId(), int(cluster.GetSettings().BackupKeepOrDefault()), s.progress)
 	}
 	if err != nil {
-		return fmt.Errorf("%w; old backups in excess of the setting backup-keep could not be removed completely: %w", failure, err)
+		return fmt.Errorf("%w; also, the old backups that exceed the backup-keep limit could not be removed completely: %w", failure, err)
 	}
 	return failure
 }

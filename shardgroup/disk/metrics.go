@@ -20,11 +20,11 @@ func newMetrics() *metrics {
 			Buckets: prometheus.ExponentialBuckets(0.0001, 4, 10),
 		}, []string{"directory"}),
 		state: gauge("state", "State of the disk: 0 healthy, 1 slow, 2 stalled, 3 failed. The process exits if the disk is stalled or failed."),
-		level: gauge("level", "Free space: 0 normal, 1 low, 2 full. When it is low, the node refuses new blocks. When it is full, its replicas stop."),
+		level: gauge("level", "Free space: 0 normal, 1 low, 2 full. At 1 the node refuses new blocks. At 2 the node's replicas stop."),
 		free:  gauge("free_bytes", "Bytes that may still be written. Below -disk.low-bytes the node refuses new blocks."),
 		total: gauge("total_bytes", "Size of the disk."),
 		sync: gauge("sync_seconds",
-			"Sustained sync time of the Raft log and probes, ignoring spikes. A node that is much slower than the others hands over leadership."),
+			"Sustained time to sync the Raft log and disk probes, ignoring spikes. A node that is much slower than other nodes hands over leadership."),
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_disk_failures_total", Help: "Disk probes and free space checks that failed. If this counter grows at all, check the disk.",
 		}, []string{"directory", "what"}),

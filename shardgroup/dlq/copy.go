@@ -11,7 +11,7 @@ import (
 )
 
 // errNoCopy means that the block's object has no valid copy of the metadata. Retrying will not help.
-var errNoCopy = errors.New("the object has no valid copy of the metadata")
+var errNoCopy = errors.New("the block's object has no valid copy of the block's metadata")
 
 // secondCopy reads a block's metadata from the footer of its object, and returns it both decoded and encoded. The error is errNoCopy,
 // or else a failure that may be temporary.

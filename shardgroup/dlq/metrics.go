@@ -46,7 +46,8 @@ func newMetrics(r *Recovery) *metrics {
 			Name: "skerry_dlq_footers_used_total", Help: "Unreadable dead letters that were recovered using the copy of the metadata in the block's object.",
 		}),
 		deletesFailed: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_dlq_failed_deletes_total", Help: "Dead letters that were recovered, but not deleted. If it grows, check the node's delete permission.",
+			Name: "skerry_dlq_failed_deletes_total",
+			Help: "Dead letters that were recovered, but not deleted. If this counter grows, check the node's permission to delete objects.",
 		}),
 	}
 	for _, o := range outcomes {

@@ -16,7 +16,7 @@ import (
 // errQuarantined is the reason for rejecting a block that made a replica stop when it was added. Such a block is not added again,
 // either from its dead letter or by a rebuild. The quarantine record is kept in the bucket and not in the index: the bucket
 // outlives the group and the cluster, and an index restored from a backup may be older than the failure.
-var errQuarantined = errors.New("adding the block has stopped a replica; once the cause is fixed, pass this key to skerry dlq retry")
+var errQuarantined = errors.New("adding the block caused a replica to stop; once the cause is fixed, pass this dead letter's key to: skerry dlq retry")
 
 func quarantineKey(id ulid.ULID) string {
 	return blockobject.QuarantinePrefix + id.String() + "/reason.txt"

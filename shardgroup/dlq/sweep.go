@@ -161,7 +161,7 @@ func (s *sweep) count(o outcome) {
 // logResult logs the result of the sweep, unless the sweep had nothing to do.
 func (s *sweep) logResult(result string) {
 	if s.cause != nil {
-		s.log.Info("stopped the sweep: the remaining dead letters are left to the new leader or owner of their range", zap.Error(s.cause))
+		s.log.Info("stopped the dead letter sweep: the group's new leader, or the range's new owner, will recover the remaining dead letters", zap.Error(s.cause))
 	}
 	if s.result.Err != nil {
 		s.log.Warn("a sweep for dead letters failed, will try again", zap.Error(s.result.Err))

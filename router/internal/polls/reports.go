@@ -131,7 +131,8 @@ func (p *poll) sendInTurn(ctx context.Context, queue []*reports) {
 	for _, next := range queue {
 		start := time.Now()
 		if deadline, _ := ctx.Deadline(); ctx.Err() != nil || deadline.Sub(start) <= longest {
-			p.unreported(status.Error(codes.DeadlineExceeded, "the poll ran out of time while the job's group was processing earlier reports"))
+			p.unreported(status.Error(codes.DeadlineExceeded,
+				"the poll ran out of time before this job's report could be sent, because the job's group was busy with earlier reports"))
 			return
 		}
 		p.send(ctx, next)

@@ -287,7 +287,7 @@ func newPollMetrics() *pollMetrics {
 	return &pollMetrics{
 		polls: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_polls_total",
-			Help: "Polls of compaction workers by outcome, such as ok, degraded (a group with running jobs did not respond) or unanswered " +
+			Help: "Polls from compaction workers, by outcome, such as ok, degraded (a group with running jobs did not respond) or unanswered " +
 				"(results were not accepted, and the worker retries).",
 		}, []string{"outcome"}),
 		updates: prometheus.NewCounterVec(prometheus.CounterOpts{

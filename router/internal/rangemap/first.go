@@ -13,7 +13,7 @@ import (
 )
 
 var (
-	errTwoClusters = errors.New("-join leads to two clusters")
+	errTwoClusters = errors.New("the -join addresses belong to two different clusters")
 	errOwnNode     = errors.New("the range map is from a cluster that the node in this process has not joined")
 )
 

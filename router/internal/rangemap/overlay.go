@@ -30,7 +30,7 @@ func learn(m *clusterv1.Map, hints []*clusterv1.Range) (*clusterv1.Map, error) {
 		Ranges: slices.Concat(tenants, streams),
 	})
 	if err != nil {
-		return nil, fmt.Errorf("correct the range map with the range descriptors that groups returned: %w", err)
+		return nil, fmt.Errorf("update the range map, using the range descriptors that groups returned: %w", err)
 	}
 	return learnt, nil
 }

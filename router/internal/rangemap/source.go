@@ -84,7 +84,7 @@ func newMapMetrics() *mapMetrics {
 		}),
 		version: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_router_map_version",
-			Help: "Version of the range map in use. If it stays lower than on other processes for minutes, this process cannot reach the directory.",
+			Help: "Version of the range map in use. If it stays lower than on other processes for minutes, this process cannot reach the directory group.",
 		}),
 		watched: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_router_map_watched",

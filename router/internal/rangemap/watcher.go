@@ -45,7 +45,7 @@ func watchPace() backoff.Pace {
 // These errors are the reasons for which the router ends a watch although the stream is still open.
 var (
 	errSilentWatch = errors.New("the watched node does not answer")
-	errLateWatch   = errors.New("the watched node's map is out of date")
+	errLateWatch   = errors.New("the watched node's range map is out of date")
 )
 
 // Watcher keeps the map of a Source up to date. It streams changes from one node, and occasionally polls others.

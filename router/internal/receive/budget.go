@@ -53,7 +53,7 @@ func NewBudget(bytes int64, log *zap.Logger) *Budget {
 		bytes: bytes, log: log,
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_requests_refused_total",
-			Help: "Requests refused while being received, by reason: size (the request exceeded a limit), memory (other requests were using the memory), " +
+			Help: "Requests refused while being received, by reason: size (the request exceeded a limit), memory (other requests had used up the memory limit), " +
 				"or timeout (the client stopped sending). The log names the call and the client.",
 		}, []string{"reason"}),
 		undecodable: prometheus.NewCounterVec(prometheus.CounterOpts{

@@ -81,7 +81,7 @@ func NewNodeGuard(log *zap.Logger) *guard {
 		Name: "skerry_node_api_panics_total", Help: "Panics in calls to the node API that were turned into errors. Each is a bug: the log has its stack.",
 	})
 	g := &guard{
-		log: log, panicText: "panic in a call to the node",
+		log: log, panicText: "panic in a call to the node API",
 		inFlight: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "skerry_node_api_inflight_calls", Help: "Calls to the node API in progress.",
 		}, []string{"route"}),

@@ -42,7 +42,7 @@ func NewMetrics() *Metrics {
 	dataset := []string{"tenant", "dataset"}
 	m := &Metrics{
 		updates: vector("updates", "Updates of the placement rules, by result: ok, partial (written without some nodes' counts), "+
-			"waits (a new manager does not write yet), idle (not written because no blocks are added), failed, superseded (leader change).", "result"),
+			"waits (a new placement manager is not writing yet), idle (not written because no blocks are added), failed, superseded (leader change).", "result"),
 		pulls:  vector("pulls", "Requests to nodes for their per-dataset byte counters. After failures the rules underestimate the usage.", "result"),
 		writes: vector("writes", "Writes of placement rules and statistics. After failures, distributors keep using the old rules.", "object", "result"),
 		dropped: vector("dropped", "Input that adaptive placement dropped: segments that arrived minutes late (old), "+
@@ -57,11 +57,11 @@ func NewMetrics() *Metrics {
 		gauges:      map[string]*prometheus.Desc{},
 	}
 	for name, help := range map[string]string{
-		gaugeUpdated: "When placement rules were last computed, in Unix seconds. Only the node that manages placement exports it.",
-		gaugeRules:   "Number of placement rules. Only the node that manages placement exports it.",
-		gaugeStats:   "Datasets in the placement statistics. Only the node that manages placement exports it.",
+		gaugeUpdated: "When placement rules were last computed, in Unix seconds. Only the node that manages placement exports this metric.",
+		gaugeRules:   "Number of placement rules. Only the node that manages placement exports this metric.",
+		gaugeStats:   "Datasets in the placement statistics. Only the node that manages placement exports this metric.",
 		gaugeRates:   "Per-shard ingestion rates that the placement manager tracks.",
-		gaugeSkewed:  "Datasets whose load is so uneven across shards that round-robin would suit them better. Only the placement manager exports it.",
+		gaugeSkewed:  "Datasets whose load is so uneven across shards that round-robin would suit them better. Only the placement manager exports this metric.",
 		gaugeWritten: "When the placement manager last wrote both the rules and the statistics to the bucket, Unix seconds; 0 for never.",
 	} {
 		m.gauges[name] = prometheus.NewDesc(name, help, nil, nil)

@@ -55,7 +55,8 @@ func (o Options) Validate() error {
 	o = o.WithDefaults()
 	var faults []error
 	if o.Interval < time.Millisecond || o.Confidence < 0 || o.PutTimeout < 0 {
-		faults = append(faults, fmt.Errorf("the interval is %s, must be at least 1ms; the confidence period and timeouts cannot be negative", o.Interval))
+		faults = append(faults, fmt.Errorf("the interval of adaptive placement is %s, must be at least 1ms; "+
+			"the confidence period and timeouts cannot be negative", o.Interval))
 	}
 	return errors.Join(append(faults, o.Config.Validate(), o.Limits.Validate())...)
 }

@@ -111,7 +111,7 @@ func (b *Backups) DigestReplica(ctx context.Context, request *nodev1.DigestRepli
 
 func (b *Backups) digestReplica(ctx context.Context, request *nodev1.DigestReplicaRequest) (*nodev1.DigestReplicaResponse, error) {
 	if len(request.GetMark()) != raft.RequestIDBytes {
-		return nil, fmt.Errorf("%w: the mark that identifies the replica comparison has %d bytes, want %d",
+		return nil, fmt.Errorf("%w: the id of the replica comparison (the request field \"mark\") has %d bytes, want %d",
 			fault.ErrBadRequest, len(request.GetMark()), raft.RequestIDBytes)
 	}
 	if err := clusterv1.NeedsFormat("comparing replicas", clusterv1.FeatureComparisons.Format(), b.options.Cluster.DataFormat()); err != nil {

@@ -126,7 +126,8 @@ func (c *Cluster) Remember(own *clusterv1.RangeMap) error {
 		m = c.FirstMap()
 	}
 	if m == nil && c.identity.Founders > 0 {
-		return fmt.Errorf("%w %s: the creation of its cluster of %d nodes was not completed: repeat it with the same settings, or start with an empty directory",
+		return fmt.Errorf("%w %s: the creation of a cluster of %d nodes was started in this directory, but not completed: "+
+			"repeat the creation with the same settings, or start with an empty directory",
 			fault.ErrDataDir, c.options.DataDir, c.identity.Founders)
 	}
 	if m == nil {
@@ -157,7 +158,7 @@ func (c *Cluster) newestMap(own *clusterv1.RangeMap) (*clusterv1.RangeMap, error
 // check verifies that a stored map belongs to the cluster that the identity file names.
 func (c *Cluster) check(stored *clusterv1.RangeMap) error {
 	if id := c.ClusterID(); stored.GetCluster().GetClusterId() != id {
-		return fault.Unidentified(c.options.DataDir, "%s names cluster %s, but its contents belong to cluster %s",
+		return fault.Unidentified(c.options.DataDir, "%s names cluster %s, but the data in the directory belongs to cluster %s",
 			identityFile, id, stored.GetCluster().GetClusterId())
 	}
 	return nil

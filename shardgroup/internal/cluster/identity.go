@@ -86,7 +86,7 @@ func LoadIdentity(dir string, fresh Identity) (Identity, error) {
 	err = decoder.Decode(&id)
 	waits := id.Origin() == waited && id.ClusterID == ""
 	if err == nil && (id.Format < 1 || !waits && uuid.Validate(id.ClusterID) != nil || uuid.Validate(id.NodeID) != nil) {
-		err = errors.New("it does not name a format, a cluster and a node")
+		err = errors.New("the file lacks a valid format number, cluster id or node id")
 	}
 	if err != nil {
 		return Identity{}, fault.Unidentified(dir, "%s is damaged (%w)", identityFile, err)

@@ -38,6 +38,6 @@ func (c *Cluster) CheckSuperseded() error {
 
 func (c *Cluster) superseded(successor string) error {
 	return fmt.Errorf("%w: cluster %.64q has replaced cluster %s, by a recovery or a restore with -take-over; "+
-		"to join it, start this node with an empty data directory; if that was a mistake, stop the new cluster and delete %s",
+		"to join the new cluster, start this node with an empty data directory; if the takeover was a mistake, stop the new cluster and delete %s",
 		fault.ErrSuperseded, successor, c.ClusterID(), filepath.Join(c.options.DataDir, supersededFile))
 }

@@ -20,7 +20,7 @@ type groupState struct{ options Options }
 
 var (
 	queueJobsDesc = prometheus.NewDesc("pyroscope_metastore_compaction_scheduler_queue_jobs",
-		"Compaction jobs of the groups that the node leads, by level of their sources and status. Many unassigned jobs mean too few workers.",
+		"Compaction jobs of the groups that the node leads, by status and by the level of the source blocks. Many unassigned jobs mean too few workers.",
 		[]string{"level", "status"}, nil)
 	queueBlocksDesc = prometheus.NewDesc("pyroscope_metastore_compaction_global_queue_blocks_current",
 		"Blocks that wait for compaction in the groups that the node leads. Steady growth means too few workers.", []string{"level"}, nil)
@@ -30,7 +30,8 @@ var (
 		"Age of the oldest block in a group's compaction queue. Blocks of higher levels wait by design, "+
 			"so alert on skerry_compaction_overdue_seconds instead.", []string{"group", "level"}, nil)
 	overdueDesc = prometheus.NewDesc("skerry_compaction_overdue_seconds",
-		"How long a group's due compaction work has waited for a worker. If it reaches minutes, compaction-workers are down or too few.", []string{"group"}, nil)
+		"How long a group's due compaction work has waited for a worker. "+
+			"If the wait reaches minutes, compaction-workers are down or too few.", []string{"group"}, nil)
 	tombstonesDesc = prometheus.NewDesc("skerry_tombstones",
 		"Tombstones in the groups that the node leads, either waiting or included in a job. Steady growth means that workers are not deleting objects.",
 		[]string{"state"}, nil)

@@ -126,7 +126,7 @@ func (p *polls) assignCreated(ctx context.Context, first decision) {
 	}
 	second, err := p.carryOut(ctx, schedule.Request{Capacity: uint32(left)})
 	if err != nil {
-		p.log.Debug("assigning new jobs failed, they wait for the next poll", zap.Error(err))
+		p.log.Debug("assigning new compaction jobs failed, will try again at the next poll", zap.Error(err))
 		return
 	}
 	jobs, more := first.response.GetPoll(), second.response.GetPoll()
@@ -280,7 +280,7 @@ func (p *polls) guarded(config schedule.Config) schedule.Config {
 func (p *polls) confirm(ctx context.Context, epoch uint64) error {
 	leads, err := p.options.Groups.StillLeads(ctx, p.group, epoch)
 	if err == nil && !leads {
-		return fmt.Errorf("%w: another leader has claimed the group", errStale)
+		return fmt.Errorf("%w: another leader has taken over the group", errStale)
 	}
 	return err
 }

@@ -99,7 +99,7 @@ func (o *operating) rebalance(ctx context.Context, want *nodev1.RebalanceAction)
 	case nodev1.RebalanceAction_ACTION_START:
 		return o.startRebalance(ctx, want)
 	case nodev1.RebalanceAction_ACTION_PAUSE:
-		steer.State, steps = clusterv1.Rebalance_STATE_PAUSED, []string{"and its moves are paused until it is resumed"}
+		steer.State, steps = clusterv1.Rebalance_STATE_PAUSED, []string{"is paused, including its range moves, until you resume the rebalance"}
 	case nodev1.RebalanceAction_ACTION_RESUME:
 		steer.State, steps = clusterv1.Rebalance_STATE_RUNNING, []string{"continues"}
 		steer.BytesPerSecond, steer.MovesAtOnce = want.GetBytesPerSecond(), want.GetMovesAtOnce()
@@ -190,10 +190,10 @@ func (o *operating) beginRebalance(ctx context.Context, r *clusterv1.Rebalance) 
 	case r.GetGoal().GetFill():
 		what = "moves ranges to the new groups to even out the load"
 	default:
-		what = "fits the groups to the nodes (its plan is ready once all groups are ready)"
+		what = "fits the groups to the nodes (the range moves are planned once all groups are ready)"
 	}
 	r.Goal = &clusterv1.RebalanceGoal{StreamGroups: cmp.Or(r.GetGoal().GetStreamGroups(), o.ranges().ChosenStreamGroups()), Fill: r.GetGoal().GetFill()}
-	step := fmt.Sprintf("rebalance %d %s: %s at most, %d at a time", r.GetId(), what,
+	step := fmt.Sprintf("rebalance %d %s: %s at most, ranges move %d at a time", r.GetId(), what,
 		rateText(cmp.Or(r.GetBytesPerSecond(), settings.RebalanceRateOrDefault())), cmp.Or(r.GetMovesAtOnce(), settings.RebalanceMovesOrDefault()))
 	response, err := o.change(ctx, []string{step}, &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_BeginRebalance{BeginRebalance: r}})
 	if err == nil {

@@ -80,7 +80,8 @@ func (c *Controller) compare(ctx context.Context, group *clusterv1.Group, round 
 	var digests []map[string][]byte
 	for _, answer := range answers {
 		if answer.GetIndex() != record.Index {
-			return fmt.Errorf("replicas applied the command that starts their comparison at different Raft entries, %d and %d", record.Index, answer.GetIndex())
+			return fmt.Errorf("cannot compare the replicas: they applied the command that starts the comparison at different Raft indexes, %d and %d",
+				record.Index, answer.GetIndex())
 		}
 		record.Bytes, record.Work, digests = max(record.Bytes, answer.GetBytes()), max(record.Work, answer.GetWork()), append(digests, answer.GetTables())
 	}

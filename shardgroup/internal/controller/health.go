@@ -26,18 +26,19 @@ var (
 	aliveDesc = prometheus.NewDesc("skerry_cluster_node_alive",
 		"1 if the node reports to the directory's leader. If 0, its replicas count as missing.", []string{"node_id", "address"}, nil)
 	ledDesc = prometheus.NewDesc("skerry_cluster_group_led",
-		"1 if the group has a leader and a quorum. If 0, it serves neither adds nor queries.", []string{"group"}, nil)
+		"1 if the group has a leader and a quorum. If 0, the group serves neither AddBlock calls nor queries.", []string{"group"}, nil)
 	spareDesc = prometheus.NewDesc("skerry_cluster_group_spare_voters",
 		"Voters that the group can lose and still serve. If below 1, do not restart any of its nodes.", []string{"group"}, nil)
 	blocksDesc = prometheus.NewDesc("skerry_cluster_group_blocks",
 		"Blocks in the group's index. Endless growth means that compaction or retention is behind.", []string{"group"}, nil)
 	backupDesc = prometheus.NewDesc("skerry_cluster_backup_age_seconds",
-		"Age of the last backup; absent if there is none. If backups are scheduled, manual backups do not reset it. "+
+		"Age of the last backup; absent if there is none. If backups are scheduled, manual backups do not reset the age. "+
 			"The older the backup, the more of the bucket a rebuild must read after a restore.", nil, nil)
 	comparedDesc = prometheus.NewDesc("skerry_cluster_group_comparison_age_seconds",
 		"Time since the group's replicas were compared. If far above the setting compare-every, a replica is down or behind.", []string{"group"}, nil)
 	behindDesc = prometheus.NewDesc("skerry_cluster_replica_behind_entries",
-		"Raft entries by which a live replica trails its leader, from reports up to a second apart. Steady growth means that it is stuck.",
+		"Raft entries by which a live replica trails its leader, computed from reports that are up to a second apart. "+
+			"Steady growth means that the replica is stuck.",
 		[]string{"group", "node_id", "address"}, nil)
 )
 

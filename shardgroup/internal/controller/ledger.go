@@ -149,7 +149,7 @@ func (r *remembered) describe(move *clusterv1.Operation) *clusterv1.MoveProgress
 		progress.Waits = "" // the copy is over, so its reason for waiting no longer applies
 		progress.Phase = "handing over"
 		if r.settled == state {
-			progress.Phase = "removing the other copy"
+			progress.Phase = "removing the unused copy of the range"
 		}
 	}
 	progress.Waits = cmp.Or(r.failure, progress.GetWaits())

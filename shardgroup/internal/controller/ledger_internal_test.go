@@ -34,7 +34,7 @@ func TestProgressIsTold(t *testing.T) {
 	for i, want := range []*clusterv1.MoveProgress{
 		nil, {Phase: "waiting for its turn"}, {Phase: "copying", Rows: 7}, {Phase: "copying", Rows: 7, Waits: "no disk"},
 		{Phase: "copying", Rows: 7, Waits: "paused"},
-		{Phase: "handing over"}, {Phase: "removing the other copy"}, nil,
+		{Phase: "handing over"}, {Phase: "removing the unused copy of the range"}, nil,
 	} {
 		if got := l.withProgress(all)[i]; !proto.Equal(got.GetProgress(), want) {
 			t.Errorf("operation %d: %v, want %v", got.GetOperationId(), got.GetProgress(), want)

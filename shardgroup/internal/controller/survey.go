@@ -28,7 +28,7 @@ const (
 	surveyAtOnce = 64
 )
 
-var errOldNode = errors.New("it runs a release that cannot measure load: upgrade it")
+var errOldNode = errors.New("the node's release cannot measure load: upgrade the node")
 
 // survey collects traffic samples from all live nodes, and then data sizes from each group's leader. For tenants with heavy traffic,
 // it requests the size of each shard.

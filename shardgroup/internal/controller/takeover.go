@@ -28,7 +28,7 @@ func (c *Controller) takeOver(ctx context.Context, p placement.Picture) bool {
 	_, _, err := Change(attempt, c.group, raft.NewRequestID(), &raftlogv1.DirectoryChange{
 		Actor: "controller", Reason: "clients add blocks", Change: &raftlogv1.DirectoryChange_TakeOver{TakeOver: &raftlogv1.TakeOver{}},
 	})
-	return c.count("take over", "", "take over the bucket's dead letters and placement rules, since clients add blocks", err)
+	return c.count("take over", "", "take over the bucket's dead letters and placement rules, because clients now add blocks to this cluster", err)
 }
 
 func servesClients(p placement.Picture) bool {

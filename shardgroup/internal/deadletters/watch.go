@@ -27,7 +27,7 @@ func newMetrics() metrics {
 		}),
 		left: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_dlq_left_entry_age_seconds", Help: "Age of the oldest dead letter left to another metastore, " +
-				"as seen by the directory's leader. If it reaches minutes, no metastore is recovering dead letters; see skerry dlq take-over.",
+				"as seen by the directory's leader. If the age reaches minutes, no metastore is recovering dead letters; see skerry dlq take-over.",
 		}),
 	}
 }

@@ -190,7 +190,7 @@ func (c *confirmer) note(t *raftlogv1.Tombstone, left string, err error) {
 		return
 	}
 	c.unconfirmed[t.GetName()] = failed
-	c.log.Warn("the bucket does not confirm that a worker deleted the objects of a deleted tenant; the deletion will be handed out again",
+	c.log.Warn("cannot confirm that a worker removed a deleted tenant's objects from the bucket; the deletion will be assigned to a worker again",
 		zap.String("tenant", t.GetTenant()), zap.String("object", left), zap.Uint32("reports", t.GetReports()), zap.Error(err))
 }
 

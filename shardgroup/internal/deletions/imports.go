@@ -89,7 +89,7 @@ func importedTombstone(foreign *metastorev1.Tombstones) (*raftlogv1.Tombstone, e
 	}
 	if blocks != nil {
 		if blocks.GetName() == "" || len(blocks.GetBlocks()) == 0 {
-			return nil, fmt.Errorf("%w: tombstone %.128q names %d blocks, but needs a name and at least one block",
+			return nil, fmt.Errorf("%w: tombstone %.128q with %d blocks is invalid: a tombstone needs a name and at least one block",
 				fault.ErrBadRequest, blocks.GetName(), len(blocks.GetBlocks()))
 		}
 		return &raftlogv1.Tombstone{
@@ -104,7 +104,8 @@ func importedTombstone(foreign *metastorev1.Tombstones) (*raftlogv1.Tombstone, e
 	}
 	end := time.Duration(start + length).Truncate(retention.PartitionDuration)
 	if end <= retention.PartitionDuration {
-		return nil, fmt.Errorf("%w: tombstone %.128q of a shard ends at %d, before the first whole partition", fault.ErrBadRequest, shard.GetName(), start+length)
+		return nil, fmt.Errorf("%w: the time range of shard tombstone %.128q ends at %d, too early to cover a whole time partition",
+			fault.ErrBadRequest, shard.GetName(), start+length)
 	}
 	last := end - retention.PartitionDuration
 	return &raftlogv1.Tombstone{
