@@ -17,7 +17,7 @@ import (
 // AddsPerQuery is the number of adds for each query in a steady load.
 const AddsPerQuery = 4
 
-var errUntracked = errors.New("the session does not track its blocks: call Track before the first add")
+var errUntracked = errors.New("the session does not track its blocks: call Track before adding the first block")
 
 // SmallQueries queries one service of one tenant in the workload's last hour, cycling through all tenants. It checks only the total
 // size of the returned datasets. So, unlike Ask, it works during and after compaction.

@@ -243,7 +243,7 @@ func TestClusterOfProcesses(t *testing.T) {
 		t.Fatalf("the other router finds %s", want)
 	}
 
-	if code, said := skerry(t, "init", "-nodes", strings.Join(addresses, ",")); code != 0 || !strings.Contains(said, "already cluster") {
+	if code, said := skerry(t, "init", "-nodes", strings.Join(addresses, ",")); code != 0 || !strings.Contains(said, "already form cluster") {
 		t.Errorf("a second init: exit %d, %s", code, said)
 	}
 	if code, said := skerry(t, "init", "-nodes", addresses[0]); code != 1 || !strings.Contains(said, "created with more nodes") {
@@ -298,7 +298,7 @@ func TestNodeOfAnotherCluster(t *testing.T) {
 		mustSkerry(t, "init", "-nodes", p.node, "-groups", "1")
 	}
 	two.stop()
-	if code, said := skerry(t, "init", "-nodes", one.node); code != 0 || !strings.Contains(said, "already cluster") {
+	if code, said := skerry(t, "init", "-nodes", one.node); code != 0 || !strings.Contains(said, "already form cluster") {
 		t.Errorf("exit %d, %s", code, said)
 	}
 	two.args = append(two.args, "-join", one.node)

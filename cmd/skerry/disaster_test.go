@@ -125,7 +125,7 @@ func disasterOfTwoNodes(t *testing.T) {
 	left.start()
 	s.nodes[1].start()
 	s.says(2, `(?s)does not answer.*LOG ENTRY may be missing.*add -confirm `+old, recovery...)
-	wantExit(t, 2, "and this cluster is "+old, append(recovery, "-from", router.grpc, "-confirm", "another")...)
+	wantExit(t, 2, "but this cluster is "+old, append(recovery, "-from", router.grpc, "-confirm", "another")...)
 	router.kill()
 	wantExit(t, 0, "skerry rebuild -since", append(recovery, "-confirm", old)...)
 	wantExit(t, 0, "loaded already", append(recovery, "-confirm", old)...)

@@ -70,7 +70,7 @@ func TestInitFounds(t *testing.T) {
 	}
 	// A second init with the same nodes does nothing, and one with a different set of nodes is refused.
 	code, out, errs = runInit(t, "-nodes", addressesOf([]*routertest.WaitingNode{nodes[2], nodes[0], nodes[1]}))
-	if code != exitOK || !strings.Contains(out, "already cluster "+m.GetCluster().GetClusterId()) {
+	if code != exitOK || !strings.Contains(out, "already form cluster "+m.GetCluster().GetClusterId()) {
 		t.Errorf("exit %d, %s%s", code, out, errs)
 	}
 	late := routertest.StartWaitingNode(t, nil)
@@ -79,7 +79,8 @@ func TestInitFounds(t *testing.T) {
 		want  string
 	}{
 		{nodes[:1], "was created with more nodes than were given: "},
-		{[]*routertest.WaitingNode{nodes[0], nodes[1], late}, late.Address + " is not one of the nodes it was created with: start that node with -join instead"},
+		{[]*routertest.WaitingNode{nodes[0], nodes[1], late}, late.Address +
+			" is not one of the nodes that the cluster was created with: start that node with -join instead"},
 		{append(slices.Clone(nodes), late, routertest.StartWaitingNode(t, nil)), "start that node with -join instead"},
 	} {
 		code, _, errs := runInit(t, "-nodes", addressesOf(test.nodes))
@@ -127,7 +128,7 @@ func TestInitGoesOn(t *testing.T) {
 	own := nodes[2].Says.Node.NodeId
 	nodes[2].Says.Node.NodeId = uuid.NewString()
 	code, _, errs = runInit(t, "-nodes", addressesOf(nodes))
-	if code != exitFailure || !strings.Contains(errs, "was created with node "+own+" there: its data folder was lost or replaced") {
+	if code != exitFailure || !strings.Contains(errs, "was created with node "+own+" at that address: the node's data folder was lost or replaced") {
 		t.Fatalf("exit %d, %s", code, errs)
 	}
 	nodes[2].Says.Node.NodeId = own
@@ -156,7 +157,7 @@ func TestInitRefusals(t *testing.T) {
 		"another cluster": {func(n []*routertest.WaitingNode) { of("one")(n[0]); of("two")(n[2]) },
 			"the nodes belong to different clusters, nothing was changed"},
 		"cluster of one": {func(n []*routertest.WaitingNode) { of("one")(n[0]) },
-			" is not one of the nodes it has: start that node with -join instead"},
+			" is not one of the nodes that the cluster has: start that node with -join instead"},
 		"joined already": {func(n []*routertest.WaitingNode) { of("one", n[1], n[2])(n[0]) },
 			"cluster one exists: start "},
 		"same Raft address": {func(n []*routertest.WaitingNode) { n[1].Says.Node.RaftAddress = n[0].Says.Node.RaftAddress },
@@ -187,7 +188,7 @@ func TestInitRefusals(t *testing.T) {
 	for _, n := range nodes {
 		of("one", nodes...)(n)
 	}
-	if code, out, errs := runInit(t, "-nodes", addressesOf(nodes)); code != exitOK || !strings.Contains(out, "already cluster one") {
+	if code, out, errs := runInit(t, "-nodes", addressesOf(nodes)); code != exitOK || !strings.Contains(out, "already form cluster one") {
 		t.Errorf("exit %d, %s%s", code, out, errs)
 	}
 }

@@ -117,7 +117,7 @@ func TestRemoveGroup(t *testing.T) {
 
 	// The command can be repeated after its wait has timed out.
 	r.want(t, "groups remove 3 -wait", exitOK, "group 3 was removed already\nnothing to do\n")
-	r.want(t, "groups remove 3 -keep", exitFailure, "group 3 was removed already: to make another one: skerry groups create")
+	r.want(t, "groups remove 3 -keep", exitFailure, "group 3 was removed already; to create a new group: skerry groups create")
 }
 
 // The command prints the ids of new groups, because the user needs them to move ranges there.

@@ -101,7 +101,7 @@ func TestWaitEndsEarly(t *testing.T) {
 			func(f *routertest.Cluster) {
 				f.Steps = []func(){func() {}, func() { (cluster.State{ClusterStateResponse: f.State}).Node(routertest.NodeC).State = 1 }}
 			},
-			"node cccccccc-3333 is up now: somebody else changed it",
+			"node cccccccc-3333 is up now: somebody else changed its state",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -147,7 +147,8 @@ func (e *Error) Hint() string {
 			return fmt.Sprintf("%s runs an older release: upgrade it", e.Addr)
 		}
 		if _, referred := signpost.In(e.Status); referred {
-			return "run the command on a machine that reaches that address; with TLS, the server's certificate must be valid for that host or -tls-server-name"
+			return "run the command on a machine that can reach that address; " +
+				"with TLS, the server's certificate must be valid for the host in that address, or for the name in -tls-server-name"
 		}
 		if servesNoOperators(e.Status) {
 			return fmt.Sprintf("%s does not serve the admin API: if it is a Skerry router, set -addr to its -admin.address, or else to a node's -node.address", e.Addr)
@@ -192,7 +193,7 @@ func OtherProtocol(fault string) string {
 	case strings.Contains(plain, netfault.NoTLS):
 		return "remove the -tls-... flags, and unset SKERRY_TLS_..."
 	case strings.Contains(plain, netfault.NotGRPC):
-		return "use the port of its gRPC API, not that of -http.address"
+		return "use the server's gRPC port, not the port of -http.address"
 	case strings.Contains(plain, "certificate is refused"):
 		return "set -tls-ca to the CA that signed the certificate; if the certificate does not list this host, set -tls-server-name to a name that it lists"
 	case strings.Contains(plain, "tls: certificate required"):

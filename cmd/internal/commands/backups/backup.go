@@ -44,7 +44,7 @@ does not modify the directory, needs no Raft log, and reports what the backup is
 		{Name: "backup remove", Args: "PLACE/ID", Summary: "delete a backup, and those of its files that no other backup uses", Detail: placesHelp,
 			Setup: looking("PLACE/ID", remove)},
 		{Name: "restore", Summary: "make a data directory for skerry serve from a backup", Detail: restoreHelp + placesHelp, Setup: setUpRestore},
-		{Name: "restore finish", Summary: "complete a restore without skerry rebuild", Detail: finishHelp, Setup: setUpFinish},
+		{Name: "restore finish", Summary: "complete a restore without running the rebuild command", Detail: finishHelp, Setup: setUpFinish},
 		{Name: "recover", Args: "[GROUP...]", Summary: "recover a cluster, or some groups, after the loss of a majority", Detail: recoverHelp, Setup: setUpRecover},
 	}
 }
@@ -127,7 +127,7 @@ func take(ctx context.Context, std cli.Streams, store backup.Store, options back
 		return err
 	})
 	if errors.Is(err, backup.ErrFull) {
-		return b, fmt.Errorf("no backup was made: %w; free some space there, or choose another place", err)
+		return b, fmt.Errorf("no backup was made: %w; free some space at the backup destination, or choose another destination", err)
 	}
 	if err != nil {
 		return b, fmt.Errorf("no backup was made: %w; a retry reuses the tables that were written", interrupted(ctx, err))

@@ -76,7 +76,7 @@ func setUpRecover(set *flag.FlagSet) cli.Action {
 		for _, arg := range args {
 			id, err := strconv.ParseUint(arg, 10, 64)
 			if err != nil || id == clusterv1.DirectoryGroup {
-				return flags.Usagef("%q is not the number of a data group; for the directory use -from", arg)
+				return flags.Usagef("%q is not the number of a data group; to recover the directory, recover the whole cluster with -from", arg)
 			}
 			groups = append(groups, id)
 		}
@@ -122,7 +122,7 @@ func (r *recovery) save(ctx context.Context, m *clusterv1.RangeMap, options back
 		r.say("%s", step)
 	}
 	if r.takeOver.Wanted() {
-		r.say("the cluster takes over %s, catches up with it, and resumes compaction", r.takeOver.Bucket())
+		r.say("the cluster takes over %s, brings the index up to date with that bucket, and resumes compaction", r.takeOver.Bucket())
 	}
 	r.say("")
 	switch id := m.GetCluster().GetClusterId(); {
@@ -132,7 +132,8 @@ func (r *recovery) save(ctx context.Context, m *clusterv1.RangeMap, options back
 	case r.confirm == "":
 		return b, flags.Usagef("nothing was changed: add -confirm %s if the other nodes are permanently lost", id)
 	case r.confirm != id:
-		return b, flags.Usagef("nothing was changed: -confirm is %.64q, and this cluster is %s: make sure that it is the one you mean", r.confirm, id)
+		return b, flags.Usagef("nothing was changed: -confirm is %.64q, but this cluster is %s: make sure that you are recovering the right cluster",
+			r.confirm, id)
 	}
 	store, err := r.places.Create(r.to)
 	if err != nil {
@@ -200,7 +201,8 @@ func (r *recovery) describe(cut *backup.Cut) error {
 	}
 	err := rows.Write(r.std.Out)
 	r.say("")
-	r.say("Writes after each group's LOG ENTRY may be missing. Repeat any tenant deletions among them. To restore the missing blocks: skerry rebuild")
+	r.say("Writes after each group's LOG ENTRY may be missing. If a tenant was deleted after that entry, delete the tenant again. " +
+		"To restore the missing blocks: skerry rebuild")
 	if len(cut.Missing) > 0 {
 		r.say("Nothing is left of %s: all their blocks have to come from the bucket.", output.Plural(uint64(len(cut.Missing)), "range"))
 	}
@@ -228,7 +230,7 @@ func (r *recovery) groups(ctx context.Context, o bucket.Operator, m *clusterv1.R
 	if begun.Loading() && !givesUp && !r.dryRun {
 		b, err := r.places.Backup(ctx, r.to+"/"+begun.GetBackupId())
 		if err != nil {
-			return fmt.Errorf("%s: not restored completely from %s: %w; give that location with -to, "+
+			return fmt.Errorf("%s: not restored completely from %s: %w; give the backup's location with -to, "+
 				"or abandon the restore by recovering these groups with -force",
 				nodev1.GroupNames(begun.GetGroupIds()), begun.GetPlace(), err)
 		}
@@ -294,7 +296,7 @@ func (r *recovery) fill(ctx context.Context, o bucket.Operator, b backup.Backup)
 		// Pause compaction in the groups that were not restored, so that skerry rebuild can still recognise their blocks. Failing to
 		// pause a group is only a warning, because a group that is down does not compact anyway.
 		if err := o.Compaction(ctx, nodev1.ControlCompactionRequest_ACTION_PAUSE, restored.GetGroupIds()...); err != nil {
-			r.say("warning: %v; skerry rebuild tries again", err)
+			r.say("warning: %v; the rebuild command will try again to pause compaction", err)
 		}
 		err = cli.ShowProgress(r.std, func(progress backup.Progress) error { return b.Load(ctx, backup.Through(o.Admin), m, progress) })
 	}

@@ -37,7 +37,7 @@ func setUpRestore(set *flag.FlagSet) cli.Action {
 	takeOver, places := bucket.TakeOverFlags(set)
 	from := set.String("from", "", "`BACKUP` the backup to restore")
 	dir := set.String("data-dir", "./data", "`DIR` the data directory to create")
-	groups := set.Int("groups", 0, "`N` number of data groups, 1 to 1024; 0 keeps the number of the backup's cluster")
+	groups := set.Int("groups", 0, "`N` number of data groups, 1 to 1024; 0 means as many as the backed-up cluster had")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) > 0 || *from == "" || *dir == "" {
 			return flags.Usagef("want -from BACKUP and -data-dir DIR, and no argument")

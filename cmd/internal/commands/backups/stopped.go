@@ -51,7 +51,7 @@ func saveStopped(ctx context.Context, std cli.Streams, dataDir string, create fu
 		Map: func(context.Context) (*clusterv1.RangeMap, error) { return node.Map(), nil },
 		Reach: func(id string) (backup.Node, error) {
 			if id != node.ID() {
-				return nil, errors.New("it is another node")
+				return nil, errors.New("the data directory belongs to a different node")
 			}
 			return stoppedNode{node}, nil
 		},
@@ -106,7 +106,7 @@ func lacks(b backup.Backup, nodeID, dataDir string, damaged map[uint64]bool) (no
 	}
 	for _, log := range logs {
 		if g := saved[log.GroupID]; g != nil && log.Last > g.GetApplied() {
-			notes = append(notes, fmt.Sprintf("group %d is saved as of entry %d, written %s or later; "+
+			notes = append(notes, fmt.Sprintf("group %d is saved as of log entry %d, which was written at %s or later; "+
 				"the backup lacks entries up to %d, which the node had not applied or flushed",
 				log.GroupID, g.GetApplied(), time.Unix(0, backup.WrittenAt(g)).UTC().Format(time.RFC3339), log.Last))
 		}

@@ -78,7 +78,7 @@ func (r *recovery) greetAny(ctx context.Context, address string) (*peer, error) 
 		}
 	}
 	return nil, fmt.Errorf("%s is a router, and none of its nodes answers (%s): start a surviving node; "+
-		"to resume a recovery, repeat it with the same -to and -confirm",
+		"to resume a recovery, repeat the command with the same -to and -confirm",
 		address, strings.Join(referral.Addresses, ", "))
 }
 
@@ -172,7 +172,7 @@ func (r *recovery) saveRemains(ctx context.Context, from []string) (backup.Backu
 	}
 	r.say("")
 	return r.save(ctx, m, options, func(node string) bool { return left[node] != nil }, []string{
-		"the surviving nodes set their data aside, create a cluster with a new id, and restore that backup: they need disk space for a second copy",
+		"the surviving nodes set their data aside, create a cluster with a new id, and restore that backup: each node needs disk space for a second copy",
 		"the other nodes can only join with empty data directories, and routers must be restarted",
 	})
 }
@@ -190,7 +190,7 @@ func (r *recovery) survivors(ctx context.Context, from []string) (map[string]*pe
 			return nil, err
 		case p.cluster == "":
 			return nil, fmt.Errorf("the node at %s has no cluster: name a node that has data; "+
-				"to resume a recovery, repeat it with the same -to and -confirm", address)
+				"to resume a recovery, repeat the command with the same -to and -confirm", address)
 		case cluster != "" && p.cluster != cluster:
 			return nil, fmt.Errorf("the nodes of -from belong to clusters %s and %s: give the nodes of only one cluster", cluster, p.cluster)
 		}
@@ -251,7 +251,7 @@ func (r *recovery) retire(ctx context.Context, address string, b backup.Backup, 
 		defer cancel()
 		switch p, err := r.greet(ctx, address); {
 		case err != nil:
-			return status.Error(codes.Unavailable, "it does not answer")
+			return status.Error(codes.Unavailable, "the node does not answer")
 		case p.cluster != b.Cluster():
 			return nil
 		case !accepted:
@@ -260,10 +260,10 @@ func (r *recovery) retire(ctx context.Context, address string, b backup.Backup, 
 			}
 			accepted = true
 		}
-		return status.Error(codes.Unavailable, "it has not left its cluster yet")
+		return status.Error(codes.Unavailable, "the node has not left its old cluster yet")
 	})
 	if err != nil {
-		return fmt.Errorf("the node at %s: %s", address, status.Convert(err).Message())
+		return fmt.Errorf("%s: %s", address, status.Convert(err).Message())
 	}
 	return nil
 }

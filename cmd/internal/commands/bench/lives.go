@@ -40,7 +40,7 @@ and until its first correct response. At the end it checks that no acknowledged 
 func benchFailoverCommand() cli.Command {
 	f := &benchLives{benchLocal: benchLocal{name: "failover"}, step: suite.Failover}
 	return cli.Command{
-		Name: "bench failover", Summary: "kill the leader of a local cluster under load, and measure how long adds stall",
+		Name: "bench failover", Summary: "kill the leader of a local cluster under load, and measure how long writes stall",
 		Detail: benchHelp + `In each round, callers add blocks with retries, and the node that leads the most groups is killed
 with SIGKILL. The gap is the longest time without any acknowledged add. The shard gap is the longest
 such time for a single data shard. After each round the command checks that no acknowledged block
@@ -66,7 +66,7 @@ is made and restored. At the end the command checks that no acknowledged block w
 			f.repeat = 1
 			set.Uint64Var(&f.blocks, "blocks", 20_000, "`N` blocks that are loaded first")
 			set.DurationVar(&f.duration, "duration", 10*time.Second, "`DURATION` length of each of the two baseline measurements")
-			set.Float64Var(&f.rate, "rate", 100, "`N` adds per second, and also queries per second (open loop)")
+			set.Float64Var(&f.rate, "rate", 100, "`N` blocks added per second, and also queries per second (open loop)")
 			return f.measure(set, f.parts)
 		},
 	}

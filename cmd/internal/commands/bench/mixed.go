@@ -56,7 +56,7 @@ const benchSmallKind = "tenant-1h-service"
 func benchMixedCommand() cli.Command {
 	f := &benchMixed{benchRun: &benchRun{name: "mixed"}}
 	f.validate = f.checkMixed
-	return f.command("measure how block queries affect adds and small queries",
+	return f.command("measure how block queries affect writes and small queries",
 		`First the -writers and -small callers run alone, and then together with the -readers. The ratios
 show the readers' effect on the others. Without -kind, the readers also send queries of the kind
 tenant-1h-service.
@@ -68,10 +68,10 @@ func (f *benchMixed) declareMixed(set *flag.FlagSet) {
 	f.readers.parse, f.writers.parse, f.alone.parse = strconv.Atoi, strconv.Atoi, time.ParseDuration
 	set.Var(&f.readers, "readers", "`N` callers that send the queries selected by -kind, at the rate set by -rate; default is -callers")
 	set.Var(&f.writers, "writers", "`N` callers that add blocks; default is -callers")
-	set.Float64Var(&f.writeRate, "write-rate", 0, "`N` adds per second (open loop); 0 for as fast as possible")
+	set.Float64Var(&f.writeRate, "write-rate", 0, "`N` blocks added per second (open loop); 0 for as fast as possible")
 	set.IntVar(&f.small, "small", 0, "`N` callers that send small queries: "+benchSmallKind)
 	set.Float64Var(&f.smallRate, "small-rate", 0, "`N` small queries per second (open loop); 0 for as fast as possible")
-	set.IntVar(&f.slow, "slow", 0, "`N` extra readers that receive responses at -slow-rate, so that the server must buffer them")
+	set.IntVar(&f.slow, "slow", 0, "`N` extra readers that receive responses at -slow-rate, so that the server must buffer the responses")
 	set.IntVar(&f.slowRate, "slow-rate", 1<<20, "`BYTES` read rate of each -slow caller, per second; -timeout must be long enough for a whole response")
 	set.Var(&f.alone, "alone", "`DURATION` length of the baseline phase without readers; 0 to skip it; default is -duration")
 }

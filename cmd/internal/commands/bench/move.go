@@ -33,7 +33,7 @@ a response. At the end the command checks that no acknowledged block was lost.
 			set.StringVar(&f.data, "data", "", "`FILE` with -target: an earlier result file, which records the target's workload and blocks")
 			set.IntVar(&f.repeat, "moves", 10, "`N` moves")
 			set.DurationVar(&f.duration, "duration", 3*time.Second, "`DURATION` how long callers are measured before each move")
-			set.Float64Var(&f.addRate, "write-rate", 100, "`N` adds per second (open loop)")
+			set.Float64Var(&f.addRate, "write-rate", 100, "`N` blocks added per second (open loop)")
 			set.Float64Var(&f.askRate, "rate", 100, "`N` queries per second, of the kind "+benchSmallKind+" (open loop)")
 			return f.measure(set, f.parts)
 		},

@@ -262,7 +262,7 @@ func benchLoadCommand() cli.Command {
 
 func benchWriteCommand() cli.Command {
 	r := &benchRun{name: "write"}
-	return r.command("measure adds of fresh blocks", "", nil, func(ctx context.Context, m *benchMeasured) error {
+	return r.command("measure how fast new blocks are added", "", nil, func(ctx context.Context, m *benchMeasured) error {
 		blocks := m.session.Added()
 		return m.watch("write", func() error {
 			p, err := m.session.Write(ctx, m.paced(m.progress))

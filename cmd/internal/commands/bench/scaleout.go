@@ -75,7 +75,7 @@ func (f *benchScale) scaleOut(ctx context.Context, std cli.Streams, set *flag.Fl
 		return err
 	}
 	if len(sizes) > 1 || sizes[0] < 100 {
-		return flags.Usagef("-blocks is %q: want one number, 100 or more, to compare numbers of nodes", f.blocks)
+		return flags.Usagef("-blocks is %q: comparing cluster sizes needs a single block count of at least 100", f.blocks)
 	}
 	settings, err := f.settings(sizes[0])
 	if err != nil {

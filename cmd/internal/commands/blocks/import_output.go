@@ -131,7 +131,8 @@ func writeImport(std cli.Streams, f *importFlags, report *importer.Report, err e
 			output.Plural(e.Blocks, "block"), output.Plural(e.Shards, "shard"))
 	}
 	if n := len(report.PausedBefore); n > 0 {
-		fmt.Fprintf(&text, "compaction  was paused in %s before, and stays paused: see skerry compaction resume\n", output.Plural(uint64(n), "group"))
+		fmt.Fprintf(&text, "compaction  was paused in %s before the import, and stays paused; to resume: skerry compaction resume\n",
+			output.Plural(uint64(n), "group"))
 	}
 	_, failed := io.WriteString(std.Out, text.String())
 	return failed

@@ -29,7 +29,7 @@ no access to the object store, because the nodes read it.
 
 // lettersLeft explains why a cluster does not recover dead letters.
 const lettersLeft = "dead letters are left to another metastore as long as no client has added a block to this cluster, " +
-	"or another cluster owns the bucket; to take over now: skerry dlq take-over"
+	"or as long as another cluster owns the bucket; to take over now: skerry dlq take-over"
 
 func dlqCommands() []cli.Command {
 	return []cli.Command{
@@ -316,7 +316,7 @@ func writeLetter(w io.Writer, view letterView, block *metastorev1.BlockMeta) err
 	table.Row("size", output.Size(uint64(max(0, view.Bytes))))
 	table.Row("written", view.Modified)
 	table.Row("object", view.Object)
-	object := "does not exist: if the dead letter is old, its data is lost"
+	object := "does not exist: if the dead letter is old, the block's data is lost"
 	if view.ObjectBytes >= 0 {
 		object = output.Size(uint64(view.ObjectBytes))
 	}

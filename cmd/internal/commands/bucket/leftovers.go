@@ -62,7 +62,7 @@ func (r *LeftoverReport) addTombstones(ctx context.Context, index *clusterIndex)
 			}}
 			answer, err := ask(ctx, index.operator, index.admin.ImportTombstones, &adminv1.ImportTombstonesRequest{Tombstones: []*metastorev1.Tombstones{tombstone}})
 			if err != nil {
-				return fmt.Errorf("not all leftovers have a tombstone, repeat the command: %w", err)
+				return fmt.Errorf("not all leftover objects were marked for deletion; repeat the command: %w", err)
 			}
 			if !slices.Contains(answer.GetOutcomes(), raftlogv1.ImportOutcome_IMPORT_OUTCOME_LIVE) {
 				r.Tombstoned += uint64(len(ids))
@@ -70,7 +70,8 @@ func (r *LeftoverReport) addTombstones(ctx context.Context, index *clusterIndex)
 		}
 	}
 	if r.Tombstoned < r.Objects {
-		return fmt.Errorf("%d leftovers got no tombstone, because some of them were added to the index meanwhile: repeat the command", r.Objects-r.Tombstoned)
+		return fmt.Errorf("%d leftover objects were not marked for deletion, because some of them were added to the index meanwhile: "+
+			"repeat the command", r.Objects-r.Tombstoned)
 	}
 	return nil
 }

@@ -283,7 +283,7 @@ func setUpRebuild(set *flag.FlagSet) cli.Action {
 
 func setUpCheckObjects(set *flag.FlagSet) cli.Action {
 	s := ScanFlags(set)
-	repair := set.Bool("repair", false, "remove doubled blocks from the index")
+	repair := set.Bool("repair", false, "remove doubled blocks from the index: those whose profiles are all in other blocks too")
 	leftovers := set.Bool("delete-leftovers", false, "delete objects that are not in the index, if all their profiles are in indexed blocks")
 	dryRun := set.Bool("dry-run", false, "with -repair or -delete-leftovers: only show what would be removed")
 	sure := set.String("confirm", "", "`WORD` confirm -repair or -delete-leftovers by passing -confirm remove")

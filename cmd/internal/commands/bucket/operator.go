@@ -98,7 +98,7 @@ func (o Operator) Compaction(ctx context.Context, action nodev1.ControlCompactio
 }
 
 // ErrLoading means that a backup is still being loaded into the groups.
-var ErrLoading = errors.New("the backup is not loaded completely: wait for the restore command, or repeat it")
+var ErrLoading = errors.New("the backup is not loaded completely: wait for the restore command to finish, or run that command again")
 
 // Finish marks a restore as complete and resumes compaction. It returns a message for the user.
 func (o Operator) Finish(ctx context.Context, r *clusterv1.Restoration) (string, error) {

@@ -80,7 +80,7 @@ func (i *clusterIndex) checkNoRestore(ctx context.Context, noAccess error) error
 		return err
 	}
 	if i.client.Incomplete() {
-		return fmt.Errorf("the cluster was restored, and catching up needs the admin API; nothing was changed: %w", noAccess)
+		return fmt.Errorf("the cluster was restored, and catching up with the bucket needs the admin API; nothing was changed: %w", noAccess)
 	}
 	return nil
 }

@@ -121,7 +121,7 @@ func (t *TakeOver) CheckAccess(ctx context.Context, c *client.Client) error {
 		return nil
 	}
 	return fmt.Errorf("-take-over would not be able to catch up with the bucket, so nothing was changed "+
-		"(it needs the roles operate and write, and nodes of this release): %w", err)
+		"(the caller needs the roles operate and write, and the nodes must run this release): %w", err)
 }
 
 // Catch connects to the client's address and calls Run. If the restore stays incomplete, the error explains how to resume it.
@@ -160,10 +160,10 @@ func (t *TakeOver) Run(ctx context.Context, std cli.Streams, c *client.Client, c
 	if err := t.checkIndex(ctx, index); err != nil {
 		return false, err
 	}
-	fmt.Fprintf(std.Out, "taking over %s, and catching up with it\n", output.OneLine(t.bucket.String()))
+	fmt.Fprintf(std.Out, "taking over %s, and bringing the index up to date with that bucket\n", output.OneLine(t.bucket.String()))
 	report, err := t.catchUp(ctx, std, index)
 	for attempt := 1; err == nil && report.Verdicts[rebuild.Busy] > 0 && attempt < busyAttempts; attempt++ {
-		fmt.Fprintf(std.Out, "%s in a transfer between groups: retrying\n", output.Plural(report.Verdicts[rebuild.Busy], "block"))
+		fmt.Fprintf(std.Out, "%s still being transferred between groups: retrying\n", output.Plural(report.Verdicts[rebuild.Busy], "block"))
 		select {
 		case <-ctx.Done():
 			return false, client.ErrInterrupted

@@ -56,7 +56,7 @@ func setUpAudit(set *flag.FlagSet) cli.Action {
 		// A crash can truncate only the last line. If there are several lines and none is readable, the file is not an audit log.
 		if len(records) > 1 && !slices.ContainsFunc(records, func(r audit.Record) bool { return r.Phase != audit.Unreadable }) {
 			return fmt.Errorf("%s is not an audit log: give the file that -audit.file names; "+
-				"without that setting a process records actions in its log only, in lines with the word audit", args[0])
+				"without -audit.file, a process records actions only in its ordinary log, in lines that contain the word audit", args[0])
 		}
 		if *who != "" {
 			records = ofCaller(records, *who)

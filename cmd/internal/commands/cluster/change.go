@@ -235,7 +235,7 @@ func (ch *change) await(ask *Asker, std cli.Streams, w *ChangePlan, answer *node
 		switch {
 		case silent(err) && time.Since(answered) > ch.routerTimeout:
 			return &cli.PendingError{Text: fmt.Sprintf("the router at %s has not answered for %s; the change continues in the background: "+
-				"set -addr to another router, then see: %s, or keep waiting there with %s",
+				"set -addr to another router, then see: %s, or keep waiting through that router with %s",
 				ch.client.Addr, ch.routerTimeout, w.watch, again)}
 		case err == nil && !state.Whole():
 			left = "the directory does not answer"

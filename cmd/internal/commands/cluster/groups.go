@@ -86,7 +86,7 @@ func newRaftGroupView(state State, group *clusterv1.Group) raftGroupView {
 			r.Reported, r.Applied, r.Error = true, report.GetAppliedIndex(), report.GetError()
 			r.State = EnumName(report.GetState().String(), "REPLICA_STATE_")
 			if r.Error == "" && slices.Contains(state.Live(r.NodeID).GetCutOffGroups(), view.ID) {
-				r.Error = "it does not respond to its leader"
+				r.Error = "the replica does not respond to its leader"
 			}
 			if replica.GetRole() == clusterv1.ReplicaRole_REPLICA_ROLE_VOTER {
 				slowest = min(slowest, r.Applied)

@@ -136,7 +136,7 @@ func (n nodeChange) setUp(set *flag.FlagSet) cli.Action {
 					watch:  "skerry nodes",
 					left: func(state State, _ *nodev1.OperateResponse) (string, error) {
 						if now := state.Node(id).GetState(); now != n.state && now != clusterv1.NodeState_NODE_STATE_REMOVED && state.Node(id) != nil {
-							return "", fmt.Errorf("node %s is %s now: somebody else changed it", id, nodeState(now))
+							return "", fmt.Errorf("node %s is %s now: somebody else changed its state", id, nodeState(now))
 						}
 						left := n.left(state, id)
 						if left == "" && n.unsafe != nil && !ch.force {

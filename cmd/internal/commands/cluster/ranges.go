@@ -184,10 +184,10 @@ func holdsPoint(state State, id uint64, keyspace clusterv1.Keyspace, point uint6
 	}
 	for _, other := range state.GetMap().GetRanges() {
 		if other.GetKeyspace() == keyspace && other.Contains(point) {
-			return fmt.Errorf("%q is at %016x, in range %d: split that range instead", what, point, other.GetRangeId())
+			return fmt.Errorf("%q is at hash position %016x, in range %d: split that range instead", what, point, other.GetRangeId())
 		}
 	}
-	return fmt.Errorf("%q is at %016x, not in range %d: see: skerry ranges", what, point, id)
+	return fmt.Errorf("%q is at hash position %016x, not in range %d: see: skerry ranges", what, point, id)
 }
 
 func rangesMergeCommand() cli.Command {

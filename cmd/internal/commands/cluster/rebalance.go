@@ -64,7 +64,7 @@ func limitFlags(set *flag.FlagSet, action *nodev1.RebalanceAction) {
 
 func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 	ch, goal, action := ChangeFlags(set), goalFlags(set), &nodev1.RebalanceAction{Action: nodev1.RebalanceAction_ACTION_START}
-	set.Func("plan", "`ID` of a plan that skerry rebalance plan has shown", func(id string) error {
+	set.Func("plan", "`ID` carry out the plan with this id, as shown by: skerry rebalance plan", func(id string) error {
 		action.PlanId = id
 		if id == "" {
 			return fmt.Errorf("want the id of a plan; a plan without moves has no id")

@@ -47,7 +47,7 @@ divided by the mean of all groups, so 1 is perfectly even.
 				}
 				view, last := newPlanView(plan), noMoves
 				if !plan.Empty() {
-					last = "to carry it out: skerry rebalance start -plan " + output.OneLine(view.ID)
+					last = "to carry out this plan: skerry rebalance start -plan " + output.OneLine(view.ID)
 				} else if plan.GetHindered() {
 					last = hindered
 				}
@@ -65,7 +65,7 @@ divided by the mean of all groups, so 1 is perfectly even.
 
 func goalFlags(set *flag.FlagSet) *clusterv1.RebalanceGoal {
 	goal := &clusterv1.RebalanceGoal{}
-	set.Func("streams.groups", "`N` number of groups that share the streams (default: chosen from the nodes and the add rate)",
+	set.Func("streams.groups", "`N` number of groups that share the streams (default: chosen from the number of nodes and the rate of new segments)",
 		setNumber(&goal.StreamGroups, 4096))
 	return goal
 }

@@ -57,7 +57,7 @@ func planRemoval(state State, id uint64, keep bool) (*ChangePlan, error) {
 	case known && !keep:
 		return &ChangePlan{Nothing: fmt.Sprintf("group %d was removed already", id)}, nil
 	case known:
-		return nil, fmt.Errorf("group %d was removed already: to make another one: skerry groups create", id)
+		return nil, fmt.Errorf("group %d was removed already; to create a new group: skerry groups create", id)
 	default:
 		return nil, fmt.Errorf("there is no group %d: see: skerry groups", id)
 	}

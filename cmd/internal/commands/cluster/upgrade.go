@@ -116,7 +116,7 @@ func (v upgradeView) write(w io.Writer, state State) error {
 	if err := table.Write(w); err != nil {
 		return err
 	}
-	verdict := "it is the highest that all nodes support"
+	verdict := "this is the highest format that all nodes support"
 	if err := heldBack(state); err != nil {
 		verdict = output.OneLine(err.Error())
 	} else if v.CommonFormat > v.ActiveFormat {

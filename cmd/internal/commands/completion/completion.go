@@ -69,13 +69,13 @@ func AnswerShell(ctx context.Context, std cli.Streams, table []cli.Command, args
 			before = append(before, word.text)
 		}
 		if len(before) == 0 {
-			return flags.Usagef("the line has no command")
+			return flags.Usagef("the command line to complete has no command")
 		}
 		answer := c.complete(before[1:], last.text)
 		return writeLines(std.Out, string(answer.kind), forBash(answer.words, last, args[1]))
 	}
 	if len(args) < 2 {
-		return flags.Usagef("%s is for the scripts of: skerry completion", CompleteCommand)
+		return flags.Usagef("%s is meant to be called only by the scripts from: skerry completion", CompleteCommand)
 	}
 	before, word := args[1:len(args)-1], args[len(args)-1]
 	for i, one := range before {

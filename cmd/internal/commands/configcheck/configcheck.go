@@ -80,7 +80,7 @@ func setUp(set *flag.FlagSet) cli.Action {
 // examine adds notes about settings that a node would accept, but that are probably unintended.
 func (v *view) examine(node config.Node) error {
 	if !node.ObjectsChosen() {
-		v.Notes = append(v.Notes, "no bucket is set, so dead letters are not found: set storage.backend, or storage.filesystem.dir")
+		v.Notes = append(v.Notes, "no bucket is set, so Skerry cannot find dead letters: set storage.backend, or storage.filesystem.dir")
 	}
 	return v.examineRetention(node.Retention)
 }

@@ -96,7 +96,7 @@ func (l *load) run(ctx context.Context) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	var clients sync.WaitGroup
-	clients.Go(func() { fail(repeat(ctx, "adds", addRate, addPeriod, l.addSegment)) })
+	clients.Go(func() { fail(repeat(ctx, "AddBlock calls", addRate, addPeriod, l.addSegment)) })
 	clients.Go(func() { fail(repeat(ctx, "queries", queryRate, queryPeriod, l.query)) })
 	clients.Go(func() { fail(l.compact(ctx)) })
 	clients.Wait()

@@ -57,7 +57,7 @@ func Command() cli.Command {
 			set.StringVar(&i.nodes, "nodes", "", "`HOST:PORT,...` addresses of all initial nodes (any gRPC address of each; a HOST alone has port 9097)")
 			set.IntVar(&i.groups, "groups", 0, "`N` number of data groups, 1 to 1024 (default: about 4 replicas for each node, so 4 groups on 1 or 3 nodes)")
 			set.IntVar(&i.streamGroups, "streams.groups", 0,
-				"`N` number of groups that share the streams, up to all of them; 0 is automatic: enough for each node to hold one of their replicas")
+				"`N` number of groups that share the streams, up to all data groups; 0 chooses enough for each node to hold a replica of such a group")
 			set.IntVar(&i.replicationFactor, "replication-factor", 3, "`N` replicas of each data group, if there are enough nodes: 1, 3 or 5")
 			set.BoolVar(&i.wait, "wait", true, "wait until all nodes serve requests")
 			set.DurationVar(&i.waitTimeout, "wait-timeout", 2*time.Minute,
@@ -142,7 +142,7 @@ func (i *initialization) establish(ctx context.Context, std cli.Streams, address
 	}
 	i.warnUnlessSuperseding(std, plan)
 	if plan.again && len(plan.rest) == 0 && i.backup == nil {
-		_, err := fmt.Fprintf(std.Out, "\nThese nodes are already cluster %s: nothing to do.\n", plan.clusterID)
+		_, err := fmt.Fprintf(std.Out, "\nThese nodes already form cluster %s: nothing to do.\n", plan.clusterID)
 		return err
 	}
 	if err := i.found(ctx, std.Out, peers, plan); err != nil {

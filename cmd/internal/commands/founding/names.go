@@ -97,7 +97,8 @@ func judgeName(address string, nodes []*nodev1.HelloResponse, silent []string) e
 	var founders []string
 	for _, node := range nodes {
 		if id := node.GetClusterId(); id != "" {
-			return fmt.Errorf("%s leads to several nodes, and %s belongs to cluster %s already: other nodes join it automatically: skerry node -join %s",
+			return fmt.Errorf("%s resolves to several nodes, and %s belongs to cluster %s already: "+
+				"other nodes join that cluster automatically when started with: skerry node -join %s",
 				address, node.GetNode().GetApiAddress(), id, address)
 		}
 		founders = append(founders, node.GetNode().GetApiAddress())
@@ -105,20 +106,20 @@ func judgeName(address string, nodes []*nodev1.HelloResponse, silent []string) e
 	slices.Sort(founders)
 	if len(silent) > 0 {
 		slices.Sort(silent)
-		return fmt.Errorf("%s leads to several nodes, but there is no answer from %s: repeat this command when all nodes answer, "+
+		return fmt.Errorf("%s resolves to several nodes, but there is no answer from %s: repeat this command when all nodes answer, "+
 			"or name each initial node in -nodes",
 			address, strings.Join(silent, ", "))
 	}
 	switch n := len(founders); n {
 	case 1, 3, 5:
-		return fmt.Errorf("%s leads to %d nodes: name each node separately: skerry init -nodes %s", address, n, strings.Join(founders, ","))
+		return fmt.Errorf("%s resolves to %d nodes: name each node separately: skerry init -nodes %s", address, n, strings.Join(founders, ","))
 	case 2:
-		return fmt.Errorf("%s leads to 2 nodes, %s: %w: start a third node first", address, strings.Join(founders, " and "), errFounders)
+		return fmt.Errorf("%s resolves to 2 nodes, %s: %w: start a third node first", address, strings.Join(founders, " and "), errFounders)
 	default:
 		few := 3
 		if n > foundersMax {
 			few = foundersMax
 		}
-		return fmt.Errorf("%s leads to %d nodes: %w: skerry init -nodes %s", address, n, errFounders, strings.Join(founders[:few], ","))
+		return fmt.Errorf("%s resolves to %d nodes: %w: skerry init -nodes %s", address, n, errFounders, strings.Join(founders[:few], ","))
 	}
 }

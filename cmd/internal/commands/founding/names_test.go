@@ -75,7 +75,7 @@ func TestInitRefusesNamesOfSeveralNodes(t *testing.T) {
 	for name, want := range map[string]string{
 		"all.test":    "name each node separately: skerry init -nodes node-0:1,node-1:1,node-2:1; nothing was changed",
 		"silent.test": fmt.Sprintf("there is no answer from 127.0.0.4:%d: repeat this command when all nodes answer", port),
-		"two.test":    "leads to 2 nodes, node-0:1 and node-1:1: a cluster is created with 1, 3 or 5 nodes",
+		"two.test":    "resolves to 2 nodes, node-0:1 and node-1:1: a cluster is created with 1, 3 or 5 nodes",
 		"dual.test":   "", "twice.test": "", "127.0.0.1": "", "none.test": "",
 	} {
 		got := init(fmt.Sprintf("%s:%d", name, port))

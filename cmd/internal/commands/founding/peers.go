@@ -89,7 +89,7 @@ func (i *initialization) awaitReady(ctx context.Context, out io.Writer, peers *p
 					return client.ErrInterrupted
 				}
 				return &cli.PendingError{Text: fmt.Sprintf("the cluster was created, but %s still does not serve requests after %s: "+
-					"see /readyz of its -http.address, and its log", peer.address, i.waitTimeout)}
+					"check /readyz at that node's -http.address, and the node's log", peer.address, i.waitTimeout)}
 			}
 		}
 		if _, err := fmt.Fprintf(out, "%s serves\n", peer.address); err != nil {

@@ -98,13 +98,13 @@ func checkBegun(cluster string, layout *clusterv1.RangeMap, nodes, rest []greete
 		}
 		for _, n := range known {
 			if n.GetApiAddress() == node.hello.GetNode().GetApiAddress() && node.hello.GetClusterId() == "" {
-				return fmt.Errorf("%s is node %s now, but cluster %s %s node %s there: its data folder was lost or replaced; "+
-					"start it with the original folder, or let it join as a new node with -join",
+				return fmt.Errorf("%s is node %s now, but cluster %s %s node %s at that address: the node's data folder was lost or replaced; "+
+					"start the node with the original folder, or let it join as a new node with -join",
 					node.address, node.id(), cluster, what, n.GetNodeId())
 			}
 		}
 		if node.hello.GetClusterId() == "" {
-			return fmt.Errorf("cluster %s exists, and %s is not one of the nodes it %s: start that node with -join instead, "+
+			return fmt.Errorf("cluster %s exists, and %s is not one of the nodes that the cluster %s: start that node with -join instead, "+
 				"so that it joins automatically", cluster, node.address, what)
 		}
 		return fmt.Errorf("cluster %s exists, and %s joined it later: there is nothing to create", cluster, node.address)
@@ -119,8 +119,8 @@ func checkBegun(cluster string, layout *clusterv1.RangeMap, nodes, rest []greete
 		}
 	}
 	if len(missing) > 0 {
-		return fmt.Errorf("cluster %s exists and %s more nodes than were given: %s; name exactly its nodes to complete its creation", cluster, what,
-			strings.Join(missing, ", "))
+		return fmt.Errorf("cluster %s exists and %s more nodes than were given: %s; "+
+			"to finish creating the cluster, name all of its nodes and no others", cluster, what, strings.Join(missing, ", "))
 	}
 	if layout == nil && len(rest) > 0 {
 		return fmt.Errorf("cluster %s exists: start %s with -join instead, so that it joins automatically", cluster, rest[0].address)
@@ -155,7 +155,7 @@ func checkNodes(nodes []greeted) error {
 	for _, node := range nodes {
 		record := node.hello.GetNode()
 		if record.GetNodeId() == "" || record.GetRaftAddress() == "" || record.GetApiAddress() == "" {
-			return fmt.Errorf("%s did not report its id and addresses: it cannot be a node of this release", node.address)
+			return fmt.Errorf("%s did not report its id and addresses, so it is not a node that runs this release", node.address)
 		}
 		if !record.WorksWith(clusterv1.FirstFormat) {
 			return fmt.Errorf("%s runs release %s, which cannot be part of a cluster that this release creates: install the same release everywhere",

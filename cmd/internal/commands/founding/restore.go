@@ -75,9 +75,9 @@ func (i *initialization) warnUnlessSuperseding(std cli.Streams, plan founding) {
 	if !i.supersedes || cluster.Supersedes(i.backup.Cluster()) {
 		return
 	}
-	why := "it was created without -take-over"
+	why := "the new cluster was created without -take-over"
 	if !cluster.Supports(clusterv1.FeatureSuccession) {
-		why = "its nodes run an older release"
+		why = "the new cluster's nodes run an older release"
 	}
 	fmt.Fprintf(std.Err, "warning: cluster %s does not supersede the old cluster %s, because %s: the old nodes and routers do not stop by themselves, "+
 		"so make sure that they do not run\n", plan.clusterID, i.backup.Cluster(), why)
