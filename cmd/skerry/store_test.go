@@ -29,7 +29,7 @@ func TestInspect(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if code, out := runInspect("tree", "-data-dir", dir); code != exitFailure || !strings.Contains(out, "is running: stop it first") {
+	if code, out := runInspect("tree", "-data-dir", dir); code != exitFailure || !strings.Contains(out, dir+": stop the node first") {
 		t.Errorf("a running node: %d, %s", code, out)
 	}
 	s.stop()
@@ -49,7 +49,7 @@ func TestInspect(t *testing.T) {
 		{[]string{"hash", "-o", "json"}, exitOK, []string{`"group": 1,`, `"applied": `}},
 		{[]string{"hash", "extra"}, exitUsage, []string{`unexpected argument "extra"`}},
 		{[]string{"scan", "-group", group, "-bucket", bucket}, exitOK, []string{"block " + blocks[0].Id, "strings from 1", "record"}},
-		{[]string{"scan", "-group", group, "-bucket", bucket, "-limit", "1"}, exitOK, []string{"more rows: -from 0x62"}},
+		{[]string{"scan", "-group", group, "-bucket", bucket, "-limit", "1"}, exitOK, []string{"more rows, use -from 0x62"}},
 		{[]string{"scan", "-group", group, "-bucket", bucket, "-from", "r"}, exitOK, []string{"record"}},
 		{[]string{"get", "r", "-group", group, "-bucket", bucket}, exitOK, []string{"object bytes"}},
 		{[]string{"get", "state", "-bucket", "meta", "--group=" + group}, exitOK, []string{"group " + group + ", applied "}},

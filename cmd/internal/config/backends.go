@@ -71,7 +71,7 @@ func (o *Objects) s3Settings() settings {
 			"the environment (AWS_ACCESS_KEY_ID …), ~/.aws/credentials, or the machine's role",
 			(*text)(&s3.AccessKeyID), together(&s3.AccessKeyID, &s3.SecretAccessKey, "storage.s3.secret-access-key")},
 		{"storage.s3.secret-access-key", "SECRET",
-			"secret of the access key; other users of the machine can see flags, so set it in the config file instead, as ${NAME}",
+			"secret of the access key; other users of the machine can see flags, so set the secret in the config file instead, as ${NAME}",
 			(*secret)(&s3.SecretAccessKey), both(notHidden(&s3.SecretAccessKey), together(&s3.SecretAccessKey, &s3.AccessKeyID, "storage.s3.access-key-id"))},
 		{"storage.s3.credentials-file", "FILE", "credentials file in the format of AWS's tools, section default; read again when it changes",
 			(*text)(&s3.CredentialsFile), nil},

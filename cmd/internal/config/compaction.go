@@ -40,7 +40,7 @@ func (c *Compaction) settings() settings {
 			"how long a compaction worker may go without reporting before its job is reassigned, 1s to 1h; workers report every 5s",
 			(*duration)(&c.JobLease), between(&c.JobLease, time.Second, time.Hour)},
 		{"metastore.compaction-max-failures", "N",
-			"failures after which a compaction job is given up, up to 16; its blocks are tried again in smaller jobs; 0 for no limit",
+			"number of failures, at most 16, after which a compaction job is given up and its blocks are retried in smaller jobs; 0 for no limit",
 			(*number)(&c.FailuresMax), between(&c.FailuresMax, 0, schedule.FailuresCap)},
 		{"metastore.compaction-max-job-queue-size", "N", "compaction jobs that a group may have at a time; 0 for no limit",
 			(*number)(&c.JobsMax), between(&c.JobsMax, 0, 1<<30)},
@@ -79,8 +79,9 @@ func (r Retention) Doubt() string {
 	if r.Period <= 0 || r.Period >= retention.PartitionDuration || r.Interval == 0 {
 		return ""
 	}
-	return fmt.Sprintf("retention-period is %s, shorter than a partition of 6h, so nothing is removed until you run skerry retention approve: "+
-		"the unit m means minutes, not months; write days, as in 90d, or 0 to keep data forever", r.Period)
+	return fmt.Sprintf("retention-period is %s, shorter than a partition of 6h, so nothing is removed without your approval: "+
+		"the unit m means minutes, not months; write days, as in 90d, or 0 to keep data forever; "+
+		"to approve the removal, run: skerry retention approve", r.Period)
 }
 
 func (r *Retention) settings() settings {

@@ -135,7 +135,8 @@ func (n *Node) leaving() settings {
 			"0 turns this off, so a removed node exits instead",
 			(*duration)(&n.RejoinAfter), between(&n.RejoinAfter, 0, 30*24*time.Hour)},
 		{"rejoin-unless", "FILE",
-			"if the cluster removed this node and this file does not exist, join as a new node at once; the process creates the file when it is ready",
+			"if the cluster removed this node and this file does not exist, join as a new node at once; " +
+				"once the process is ready, it creates the file",
 			(*text)(&n.RejoinUnless), nil},
 		{"shutdown.wait-for-quorum", "DURATION", "after SIGTERM, keep serving for up to this long if a group would lose its quorum without this node",
 			(*duration)(&n.QuorumWait), between(&n.QuorumWait, 0, 7*24*time.Hour)},

@@ -124,8 +124,8 @@ func (o Objects) whyIdle(name string) string {
 
 func (o *Objects) settings() settings {
 	return slices.Concat(settings{
-		{"storage.backend", "NAME", "object store: filesystem, s3, gcs, azure, swift or cos; with filesystem, only this node sees the folder, " +
-			"unless all nodes mount it",
+		{"storage.backend", "NAME", "object store: filesystem, s3, gcs, azure, swift or cos; with filesystem, only this node sees the objects, " +
+			"unless all nodes mount the same folder",
 			oneOf(&o.Backend, backends...), nil},
 		{"storage.prefix", "PATH", "prefix of all object names, as in Pyroscope's settings; empty for none",
 			(*text)(&o.Prefix), optional(&o.Prefix, cleanPath)},
@@ -213,7 +213,7 @@ func (v *secret) String() string {
 func notHidden(v *string) func() error {
 	return func() error {
 		if *v == hidden {
-			return errors.New("want the secret itself, not the placeholder that -print-config shows instead of it")
+			return errors.New("want the real secret, not the placeholder that -print-config prints for secrets")
 		}
 		return nil
 	}

@@ -53,7 +53,7 @@ func TestObjectStoreFaultsNameTheSetting(t *testing.T) {
 		"-storage.prefix=a/../b":                                             `storage.prefix is "a/../b": want a path`,
 		"-storage.s3.access-key-id=x":                                        `storage.s3.access-key-id is "x": needs storage.s3.secret-access-key, too`,
 		"-storage.s3.secret-access-key=shh":                                  `storage.s3.secret-access-key is "********": needs storage.s3.access-key-id, too`,
-		"-storage.s3.access-key-id=x -storage.s3.secret-access-key=********": `want the secret itself`,
+		"-storage.s3.access-key-id=x -storage.s3.secret-access-key=********": `want the real secret`,
 		"-storage.s3.bucket-lookup-type=path":                                `storage.s3.bucket-lookup-type is "path": want one of auto, path-style, virtual-hosted`,
 		"-objects.timeout=1ms":                                               `objects.timeout is "1ms": want 100ms to 10m0s`,
 		"-objects.max-attempts=0":                                            `objects.max-attempts is "0": want 1 to 20`,

@@ -244,7 +244,7 @@ func scalarText(node *yaml.Node) (string, error) {
 		return node.Value, nil
 	}
 	if odd := textfile.OddSpace(node.Value); odd != "" {
-		return "", fmt.Errorf("the value has %s: delete it, or put the value in quotes if the character is intended", odd)
+		return "", fmt.Errorf("the value has %s: delete that character, or put the value in quotes if the character is intended", odd)
 	}
 	if strings.IndexAny(node.Value, "“”„‘’‚«") == 0 {
 		return "", errors.New(`the value starts with a curly quote, which YAML takes for a letter: write straight quotes (")`)

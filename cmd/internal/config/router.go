@@ -64,8 +64,8 @@ func (r *Router) router() settings {
 		{"limits.max-answers-bytes", "BYTES", "memory for all responses that clients have not received yet, 100MiB or more; " +
 			"large responses wait up to a second for free memory, then are refused; 0 is automatic: 512MiB, less in a small container",
 			(*byteCount)(&r.AnswersBytesMax), automaticOrBetween(&r.AnswersBytesMax, 100<<20, 1<<50)},
-		{"limits.max-requests-bytes", "BYTES", "memory for all requests on all gRPC ports, 128MiB or more; large requests may fill three quarters of it, " +
-			"and further large requests are refused at once; 0 is automatic: 512MiB, less in a small container",
+		{"limits.max-requests-bytes", "BYTES", "memory for all requests on all gRPC ports, 128MiB or more; large requests may fill three quarters " +
+			"of this memory, and further large requests are refused at once; 0 is automatic: 512MiB, less in a small container",
 			(*byteCount)(&r.RequestsBytesMax), automaticOrBetween(&r.RequestsBytesMax, 128<<20, 1<<50)},
 		{"log.slow-query", "DURATION", "log queries that take this long or longer, with their cost; 0 for never",
 			(*duration)(&r.SlowQuery), between(&r.SlowQuery, 0, 24*time.Hour)},

@@ -64,8 +64,8 @@ func (s *Spread) settings() settings {
 	const prefix = "adaptive-placement."
 	return settings{
 		{prefix + "enabled", "WORD", "write rules for Pyroscope's distributors into the object store: " +
-			"they say over how many shards to spread each dataset; auto means true if a bucket or -storage.filesystem.dir is set; " +
-			"set false while Pyroscope's own metastore writes them",
+			"the rules set the number of shards for each dataset; auto means true if a bucket or -storage.filesystem.dir is set; " +
+			"set false while Pyroscope's own metastore writes the rules",
 			oneOf(&s.Enabled, auto, "true", "false"), nil},
 		{prefix + "placement-rules-update-interval", "DURATION", "time between two updates of the rules, 1s to 10m",
 			(*duration)(&s.Interval), between(&s.Interval, time.Second, 10*time.Minute)},

@@ -54,13 +54,13 @@ func (s *store) groupFlag(set *flag.FlagSet) {
 func (s *store) open(std cli.Streams, fn func(*kv.Engine) error) error {
 	engine, err := kv.OpenEngine(filepath.Join(s.dataDir, "store"), kv.EngineOptions{ReadOnly: true})
 	if errors.Is(err, kv.ErrInUse) {
-		return fmt.Errorf("the node of %s is running: stop it first, or inspect a copy (%w)", s.dataDir, err)
+		return fmt.Errorf("a running node uses the data directory %s: stop the node first, or inspect a copy of the directory (%w)", s.dataDir, err)
 	}
 	if err != nil {
 		return err
 	}
 	if why := engine.Unlocked(); why != nil {
-		fmt.Fprintf(std.Err, "note: the store could not be locked, so do not start a node on it meanwhile (%v)\n", why)
+		fmt.Fprintf(std.Err, "note: the store could not be locked, so do not start a node on this store while the command runs (%v)\n", why)
 	}
 	read := func() (err error) {
 		defer kv.Unreadable(&err)

@@ -106,7 +106,7 @@ func scanBucket(w io.Writer, tx *kv.Tx, path [][]byte, start []byte, limit int) 
 	cursor := bucket.Cursor()
 	for k, v := cursor.Seek(start); k != nil; k, v = cursor.Next() {
 		if limit > 0 && shown == limit {
-			_, err := fmt.Fprintf(w, "… more rows: -from %s, or a larger -limit\n", bytesText(k))
+			_, err := fmt.Fprintf(w, "… to see more rows, use -from %s, or a larger -limit\n", bytesText(k))
 			return err
 		}
 		shown++

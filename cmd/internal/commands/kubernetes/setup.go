@@ -44,7 +44,7 @@ func setupCommand() cli.Command {
 		Setup: func(set *flag.FlagSet) cli.Action {
 			s := &setup{revived: map[string]bool{}}
 			s.declare(set)
-			set.IntVar(&s.groups, "groups", 0, "`N` data groups of a new cluster; 0 never creates one")
+			set.IntVar(&s.groups, "groups", 0, "`N` number of data groups for a new cluster; with 0, no cluster is created")
 			set.IntVar(&s.streamGroups, "streams.groups", 0, "`N` number of groups that share the streams; 0 is automatic")
 			set.BoolVar(&s.rebalance, "rebalance", false, "adapt the number of groups and rebalance, if nodes have joined or left")
 			set.StringVar(&s.accountFolder, "service-account", accountFolder, "`DIR` with the token, ca.crt and namespace for the API of Kubernetes")
@@ -157,14 +157,14 @@ func (s *setup) scaleOut(ctx context.Context) error {
 	case err != nil:
 		return err
 	case !state.Whole():
-		return errors.New("the directory does not answer; see: skerry doctor")
+		return errors.New("the directory group does not answer; see: skerry doctor")
 	case !resized(state):
 		s.say("no node has joined or left since the last rebalance")
 		return nil
 	}
 	err = clusterv1.CanRebalance(state.GetMap().GetCluster().FormatOrFirst())
 	if err != nil {
-		s.say("the groups stay as they are: %v", err)
+		s.say("the groups are not rebalanced: %v", err)
 		return nil
 	}
 	return s.release.run(ctx, "rebalance", "start", "-wait", "-wait-timeout", s.timeout.String(), "-reason", "the Helm release's number of replicas has changed")

@@ -31,7 +31,7 @@ type shrink struct{ release }
 
 func shrinkCommand() cli.Command {
 	return cli.Command{
-		Name: "kubernetes shrink", Summary: "remove the nodes that a smaller Helm release leaves out", Detail: shrinkDetail,
+		Name: "kubernetes shrink", Summary: "remove the nodes whose pods a Helm scale-down will delete", Detail: shrinkDetail,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			s := &shrink{}
 			s.declare(set)
@@ -68,7 +68,7 @@ func (s *shrink) run(ctx context.Context, std cli.Streams, args []string) error 
 	if err != nil {
 		return &cli.PendingError{Text: fmt.Sprintf("%v; the removal continues: repeat the upgrade, or see: skerry operations", err)}
 	}
-	s.say("no node is left beyond the first %d pods", s.replicas)
+	s.say("only the nodes of the first %d pods remain in the cluster", s.replicas)
 	return nil
 }
 
@@ -106,7 +106,7 @@ func (s *shrink) check(ctx context.Context) ([]*clusterv1.Node, error) {
 
 func checkRemaining(state cluster.State, leaving []*clusterv1.Node) error {
 	if !state.Whole() {
-		return errors.New("the directory does not answer, so no node can be removed; see: skerry doctor")
+		return errors.New("the directory group does not answer, so no node can be removed; see: skerry doctor")
 	}
 	groups, remaining := state.GetMap().GetGroups(), 0
 	for _, node := range state.GetMap().GetNodes() {
@@ -131,7 +131,7 @@ func checkRemaining(state cluster.State, leaving []*clusterv1.Node) error {
 		needed := min(wanted, len(g.Voters()))
 		if needed > remaining {
 			return fmt.Errorf("group %d needs %d nodes, but only %d that are UP would remain: keep more pods, "+
-				"or first lower the setting %s with skerry settings set",
+				"or first lower the setting %s with the command: skerry settings set",
 				g.GetGroupId(), needed, remaining, setting)
 		}
 	}

@@ -31,7 +31,7 @@ import (
 func Commands() []cli.Command {
 	return []cli.Command{
 		{
-			Name: "mirror", Summary: "copy a running metastore to or from Skerry, and follow it",
+			Name: "mirror", Summary: "copy a running metastore to or from Skerry, and keep the copy up to date",
 			Detail: `One of -from and -to is Pyroscope's own metastore, and the other is Skerry. The target must
 be empty at the first start. The command runs until Ctrl-C or skerry mirror finish, and
 continues where it was when it is started again. It keeps its state in the bucket, so it
@@ -46,7 +46,7 @@ Exit codes: 0 stopped cleanly; 1 failed, or -compare found a difference; 2 wrong
 			Setup: setUpMirror,
 		},
 		{
-			Name: "mirror finish", Summary: "complete a switch: verify the target, and let it take over the bucket",
+			Name: "mirror finish", Summary: "complete a switch of metastores: verify the target, which then owns the bucket",
 			Detail: `Give it the same -from, -to and storage settings as the mirror. It takes over from the running
 mirror, and follows the source until no compaction-worker or segment-writer uses it. Then it
 checks the target against the source and the bucket.
@@ -212,7 +212,7 @@ func setUpMirror(set *flag.FlagSet) cli.Action {
 			case err != nil:
 				return err
 			default:
-				fmt.Fprintf(std.Out, "%s; the switch is not finished: start the mirror again, or run skerry mirror finish\n", totals(m))
+				fmt.Fprintf(std.Out, "%s; the switch of metastores is not finished: start the mirror again, or run: skerry mirror finish\n", totals(m))
 			}
 			if !*compare {
 				return nil

@@ -36,7 +36,7 @@ skerry retention plan
 func setUpUndo(set *flag.FlagSet) cli.Action {
 	scan := bucket.ScanFlags(set)
 	set.Lookup("since").Usage = "`TIME` undo removals since this time, such as -2h or 2026-01-31T00:00:00Z"
-	set.Lookup("tenant").Usage = "`TENANT` restore only this tenant's blocks and segments; the objects of all tenants are kept"
+	set.Lookup("tenant").Usage = "`TENANT` restore only this tenant's blocks and segments; the deletion of objects is still cancelled for all tenants"
 	dryRun := set.Bool("dry-run", false, "only show how many removed shards could be restored")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		now := time.Now()
@@ -79,7 +79,7 @@ func writeUndone(w io.Writer, answer *adminv1.UndoRetentionResponse, dry bool) (
 		return nil, err
 	}
 	if late > 0 {
-		if _, err := fmt.Fprintf(w, "too late for %s: their objects will be deleted together with earlier removals\n",
+		if _, err := fmt.Fprintf(w, "too late to restore %s: the objects will be deleted together with those of earlier removals\n",
 			output.Plural(late, "removed shard")); err != nil {
 			return nil, err
 		}

@@ -30,7 +30,7 @@ func (i *Import) announceExpired(ctx context.Context) {
 		return
 	case periods == nil:
 		i.options.Note("this cluster may remove imported data that is past its retention period, and will not ask for approval, " +
-			"because the cluster is not yet in data format 8: see skerry upgrade status. " + keepAdvice)
+			"because the cluster is not yet in data format 8 (see: skerry upgrade status). " + keepAdvice)
 		return
 	}
 	expired := i.countExpired(ctx, periods)

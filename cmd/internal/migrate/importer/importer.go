@@ -152,7 +152,7 @@ func (i *Import) paused(ctx context.Context) error {
 		// These groups were already paused. The importer cannot tell whether an operator paused them, or an earlier import that was
 		// killed.
 		i.options.Note(fmt.Sprintf("compaction stays paused in %d groups, as it was before the import: "+
-			"if an interrupted import paused it, run: skerry compaction resume", n))
+			"if an earlier, interrupted import paused compaction, run: skerry compaction resume", n))
 	}
 	return nil
 }

@@ -120,7 +120,7 @@ func (i *Import) checkBefore(ctx context.Context) (bool, error) {
 	}
 	present := c.total.blocks - c.total.missing
 	if held > present && !i.options.Merge {
-		return false, fmt.Errorf("%w: %d of its %d blocks; if they were compacted from an earlier import of this source, "+
+		return false, fmt.Errorf("%w: %d of the cluster's %d blocks; if these blocks were compacted from an earlier import of this source, "+
 			"import into an empty cluster; if other clients added them, use -merge",
 			ErrOthers, held-present, held)
 	}

@@ -255,7 +255,7 @@ func (m *Mirror) forget(ctx context.Context, at place, ids []string) error {
 		return err
 	}
 	if busy := response.GetOutcome().GetBusy(); len(busy) > 0 {
-		return fatalf("Skerry is compacting block %s, although its compaction should be suspended: see skerry doctor", busy[0])
+		return fatalf("Skerry is compacting block %s, although its compaction should be suspended; see: skerry doctor", busy[0])
 	}
 	m.state.drop(ids...)
 	m.mu.Lock()

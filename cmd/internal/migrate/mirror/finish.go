@@ -29,7 +29,8 @@ func (m *Mirror) Finish(ctx context.Context) (next string, err error) {
 			}
 			return m.state.update(ctx, func(r *stateRecord) { r.Finished = true })
 		})
-		return "Pyroscope's metastore has all blocks, and now owns the bucket: connect the compaction-workers to it, and stop Skerry", err
+		return "Pyroscope's metastore has all blocks, and now owns the bucket: connect the compaction-workers to that metastore, " +
+			"and stop Skerry", err
 	}
 	if err := m.following(ctx, m.awaitStop); err != nil {
 		return "", err
@@ -43,7 +44,7 @@ func (m *Mirror) Finish(ctx context.Context) (next string, err error) {
 	if err := m.takeOver(ctx); err != nil {
 		return "", err
 	}
-	return "Skerry has all blocks, and now owns the bucket: connect the compaction-workers to it; " +
+	return "Skerry has all blocks, and now owns the bucket: connect the compaction-workers to Skerry; " +
 		"later, to delete the old metastore's leftover objects, run: skerry check objects -delete-leftovers", nil
 }
 

@@ -23,7 +23,7 @@ func newMetrics(registerer prometheus.Registerer, m *Mirror) *metrics {
 	} {
 		with.NewCounterFunc(prometheus.CounterOpts{
 			Name: "skerry_mirror_blocks_total", ConstLabels: prometheus.Labels{"action": action},
-			Help: "Blocks that the mirror added to the target or removed from its index, and adds that the target rejected.",
+			Help: "Blocks that the mirror added to the target or removed from the target's index, and blocks that the target rejected.",
 		}, func() float64 { return float64(count(m.Totals())) })
 	}
 	return &metrics{

@@ -50,7 +50,7 @@ func (m *Mirror) start(ctx context.Context, finishing bool) error {
 	case finishing && same && finished:
 		return ErrFinished
 	case finishing:
-		return fmt.Errorf("no mirror is active in %s: run skerry mirror first; nothing was changed", m.options.Bucket)
+		return fmt.Errorf("no mirror is active in %s; nothing was changed; to start a mirror, run: skerry mirror", m.options.Bucket)
 	case ownerContent != nil && !owner.Mirror && owner.ClusterID != cluster:
 		return fmt.Errorf("another Skerry cluster, %s, owns the bucket; if that cluster is permanently stopped, delete %s; nothing was changed",
 			owner.ClusterID, ownerName)
@@ -172,7 +172,7 @@ func (m *Mirror) checkStock(ctx context.Context) error {
 	before := m.state.commitIndex(0)
 	response, err := m.stock.raft.ReadIndex(ctx, &raftnode.ReadIndexRequest{})
 	if err != nil {
-		return fmt.Errorf("%w; is Pyroscope's metastore running, and is its leader among the addresses?", err)
+		return fmt.Errorf("%w; is Pyroscope's metastore running, and is its leader among the addresses in -from or -to?", err)
 	}
 	if response.GetCommitIndex() < before {
 		return fatalf("the metastore at %s has lost its data or is a different metastore: its Raft index is %d, but was %d before; "+

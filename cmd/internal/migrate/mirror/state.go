@@ -83,7 +83,8 @@ func writeJSON[T ownerRecord | stateRecord](ctx context.Context, bucket objects.
 		return err
 	}
 	if len(content) > maxStateBytes {
-		return fatalf("the source has too many segments that wait for compaction, so %s would exceed %d MiB: let its compaction-workers catch up",
+		return fatalf("the source has too many segments that wait for compaction, so %s would exceed %d MiB: "+
+			"let the source's compaction-workers catch up",
 			name, maxStateBytes>>20)
 	}
 	if err := bucket.Put(ctx, name, append(content, '\n')); err != nil {

@@ -90,7 +90,7 @@ func checkKind(tx *bbolt.Tx) error {
 		}
 		return nil
 	})
-	return errors.Join(fmt.Errorf("%w: it has no bucket %q; its buckets are %q", ErrNotPyroscope, partitionName, names), err)
+	return errors.Join(fmt.Errorf("%w: the file has no BoltDB bucket %q; its buckets are %q", ErrNotPyroscope, partitionName, names), err)
 }
 
 // Close closes the database.

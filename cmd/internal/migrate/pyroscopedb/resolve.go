@@ -48,7 +48,7 @@ func (r *resolver) block(key, value []byte, place Place) (*metastorev1.BlockMeta
 		return nil, fmt.Errorf("%w: not a block's metadata: %w", errRow, err)
 	}
 	if block.GetId() != string(key) {
-		return nil, fmt.Errorf("%w: it holds block %.64q, which does not match its key", errRow, block.GetId())
+		return nil, fmt.Errorf("%w: the row holds block %.64q, which does not match the row's key", errRow, block.GetId())
 	}
 	if block.GetShard() != place.Shard {
 		return nil, fmt.Errorf("%w: the block's metadata has shard %d, which does not match where the row is stored", errRow, block.GetShard())

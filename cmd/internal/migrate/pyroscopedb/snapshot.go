@@ -91,7 +91,7 @@ func readMeta(directory string) (snapshotMeta, error) {
 	var meta snapshotMeta
 	encoded, err := os.ReadFile(filepath.Join(directory, metaFile))
 	if errors.Is(err, os.ErrNotExist) {
-		return meta, fmt.Errorf("%s: %w: it has no %s: want a subdirectory of Pyroscope's snapshots/, named TERM-INDEX-TIME",
+		return meta, fmt.Errorf("%s: %w: the directory has no %s: want a subdirectory of Pyroscope's snapshots/, named TERM-INDEX-TIME",
 			directory, ErrSnapshot, metaFile)
 	}
 	if err != nil {
@@ -105,10 +105,10 @@ func readMeta(directory string) (snapshotMeta, error) {
 
 func (m snapshotMeta) check(size int64, sum []byte) error {
 	if size != m.Size {
-		return fmt.Errorf("%w: it has %d bytes, but %s says %d: it was not copied completely", ErrSnapshot, size, metaFile, m.Size)
+		return fmt.Errorf("%w: the file has %d bytes, but %s says %d: the file was not copied completely", ErrSnapshot, size, metaFile, m.Size)
 	}
 	if !bytes.Equal(sum, m.CRC) {
-		return fmt.Errorf("%w: its checksum is %x, but %s says %x: it is damaged", ErrSnapshot, sum, metaFile, m.CRC)
+		return fmt.Errorf("%w: the file's checksum is %x, but %s says %x: the file is damaged", ErrSnapshot, sum, metaFile, m.CRC)
 	}
 	return nil
 }

@@ -73,7 +73,7 @@ func TestSnapshotRefusals(t *testing.T) {
 		"cut":        {edit("state.bin", func(b []byte) []byte { return b[:len(b)-100] }), ""},
 		"bit flip":   {edit("state.bin", func(b []byte) []byte { b[len(b)-1] ^= 1; return b }), ""},
 		"more":       {edit("state.bin", func(b []byte) []byte { return append(b, 0) }), ""},
-		"no content": {edit("state.bin", func([]byte) []byte { return nil }), "it has 0 bytes"},
+		"no content": {edit("state.bin", func([]byte) []byte { return nil }), "the file has 0 bytes"},
 	} {
 		for _, compress := range []bool{false, true} {
 			directory, temporary := snapshot(t, compress, newBlock(0, "", 1, 0, "x")), t.TempDir()

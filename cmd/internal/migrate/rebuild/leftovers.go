@@ -36,9 +36,9 @@ func (r *run) findLeftovers(ctx context.Context, all []*object, found []*judged)
 		candidates = append(candidates, j)
 		own := profileDatasets(j.block)
 		if r.young(j.object) {
-			p.doubt(j.object, "it is younger than -min-age")
+			p.doubt(j.object, "the object is younger than -min-age")
 		} else if len(own) == 0 {
-			p.doubt(j.object, "it has no profiles to compare")
+			p.doubt(j.object, "the object has no profiles to compare")
 		}
 		for _, dataset := range own {
 			key := datasetOf(j.block, dataset)
@@ -50,7 +50,7 @@ func (r *run) findLeftovers(ctx context.Context, all []*object, found []*judged)
 	}
 	for _, j := range candidates {
 		if doubt := p.keepReasons[j.object]; doubt != "" {
-			j.detail = "it stays: " + doubt
+			j.detail = "not deleted: " + doubt
 			continue
 		}
 		j.verdict, j.detail = Superfluous, ""
@@ -96,7 +96,7 @@ func (p *proof) examine(ctx context.Context, datasets []span) error {
 		})
 		doubt, err := p.compare(ctx, candidate, holders, known)
 		if unreadable(err) {
-			doubt = "its profiles, or those of a block that overlaps it in time, cannot be read"
+			doubt = "the object's profiles, or those of a block with an overlapping time range, cannot be read"
 		} else if err != nil {
 			return err
 		}
@@ -115,7 +115,7 @@ func (p *proof) compare(ctx context.Context, candidate span, holders []span, kno
 		return "", err
 	}
 	if len(own) == 0 || own[0] == (profileids.ID{}) {
-		return "its profiles have no ids", nil
+		return "the object's profiles have no ids", nil
 	}
 	lacking := slices.Clone(own)
 	for _, holder := range holders {

@@ -19,7 +19,7 @@ import (
 )
 
 // ErrUnreadable is returned for a dataset whose profiles are not in the expected format.
-var ErrUnreadable = errors.New("the ids of its profiles cannot be read")
+var ErrUnreadable = errors.New("the ids of the dataset's profiles cannot be read")
 
 // ID identifies a pushed profile. It may occur in several rows, one for each sample type.
 type ID [16]byte
@@ -135,7 +135,7 @@ func (s *section) footer() (fields, error) {
 	}
 	s.tail = tail
 	if len(tail) < 8 || string(tail[len(tail)-4:]) != magic {
-		return nil, fmt.Errorf("%w: its profiles are not a Parquet file", ErrUnreadable)
+		return nil, fmt.Errorf("%w: the profile section is not a Parquet file", ErrUnreadable)
 	}
 	length := int64(binary.LittleEndian.Uint32(tail[len(tail)-8:]))
 	if length > footerBytesMax {
