@@ -162,7 +162,7 @@ func (r Reason) compaction() string {
 	case BatchAged:
 		return fmt.Sprintf("%s, the oldest queued at %v", count(r.Have, "block"), r.At)
 	case SpanClosed:
-		return count(r.Have, "block") + ", the next block is outside the job's time span"
+		return count(r.Have, "block") + "; the next queued block is outside the job's time span"
 	case ReturnedDue:
 		return fmt.Sprintf("%s of a failed job, attempt %d", count(r.Have, "block"), r.Want)
 	case CleanupDue:
@@ -170,15 +170,15 @@ func (r Reason) compaction() string {
 	case NothingDue:
 		return "nothing is due"
 	case WaitingForBlocks:
-		return fmt.Sprintf("waits for more blocks: %d of %d are queued; due anyway at %v", r.Have, r.Want, r.At)
+		return fmt.Sprintf("waits for more blocks: %d of %d are queued; a job is due at %v even without them", r.Have, r.Want, r.At)
 	case WaitingForPoll:
-		return "due, waits for a worker to poll"
+		return "a job is due, and waits for a worker to poll"
 	case BackingOff:
-		return fmt.Sprintf("its job failed: attempt %d starts at %v", r.Have, r.At)
+		return fmt.Sprintf("the compaction job failed: attempt %d starts at %v", r.Have, r.At)
 	case Abandoned:
 		return count(r.Have, "failed job") + ": the blocks are not tried again"
 	case OutboxFull:
-		return fmt.Sprintf("the outbox of stream %d is full of blocks that wait for transfer", r.Have)
+		return fmt.Sprintf("the outbox of stream %d is full: too many blocks wait for transfer to their tenants' groups", r.Have)
 	case CapacityUsed:
 		return fmt.Sprintf("all free job slots of the polling worker (%d) are used", r.Want)
 	case JobQueueFull:
@@ -196,11 +196,11 @@ func (r Reason) schedule() string {
 	case AssignedNew:
 		return "it was unassigned"
 	case AssignedAgain:
-		return fmt.Sprintf("its lease ended at %v, which counts as failure %d", r.At, r.Have)
+		return fmt.Sprintf("the job's lease ended at %v, which counts as failure %d", r.At, r.Have)
 	case LeaseHeld:
 		return fmt.Sprintf("leased until %v", r.At)
 	case FailuresExhausted:
-		return fmt.Sprintf("%s, and the limit is %d: it will be given up after %v", count(r.Have, "failure"), r.Want, r.At)
+		return fmt.Sprintf("%s, and the limit is %d: the job will be given up after %v", count(r.Have, "failure"), r.Want, r.At)
 	case Renewed:
 		return fmt.Sprintf("renewed until %v", r.At)
 	case Completed:
@@ -222,9 +222,9 @@ func (r Reason) schedule() string {
 	case RepeatedUpdate:
 		return "the job appears twice in one request"
 	case GivenUp:
-		return fmt.Sprintf("given up after %s, its blocks wait until %v", count(r.Have, "failure"), r.At)
+		return fmt.Sprintf("given up after %s; the job's blocks are not retried before %v", count(r.Have, "failure"), r.At)
 	case Evicted:
-		return fmt.Sprintf("evicted from a full queue after %s, its blocks wait until %v", count(r.Have, "failure"), r.At)
+		return fmt.Sprintf("evicted from a full queue after %s; the job's blocks are not retried before %v", count(r.Have, "failure"), r.At)
 	}
 	return ""
 }
@@ -232,21 +232,21 @@ func (r Reason) schedule() string {
 func (r Reason) retention() string {
 	switch r.Code {
 	case Expired:
-		return fmt.Sprintf("all its data ends before %v, the cutoff for a retention period of %v", r.At, r.For)
+		return fmt.Sprintf("all data in the index shard ends before %v, the cutoff for a retention period of %v", r.At, r.For)
 	case NothingLive:
-		return fmt.Sprintf("no live segments, and its partition closed at %v", r.At)
+		return fmt.Sprintf("the index shard has no live segments, and its partition closed at %v", r.At)
 	case KeptForEver:
 		return fmt.Sprintf("tenant %q is kept for ever", r.Name)
 	case PeriodInDoubt:
 		return "the retention period is unknown: " + r.Name
 	case PartitionOpen:
-		return fmt.Sprintf("too recent: it can be removed from %v on", r.At)
+		return fmt.Sprintf("too recent: the index shard can be removed from %v on", r.At)
 	case RecentData:
 		return fmt.Sprintf("tenant %q has data up to %v, which is still within its retention period of %v", r.Name, r.At, r.For)
 	case OlderPartition:
 		return fmt.Sprintf("the partition of %v must be removed first", r.At)
 	case BudgetUsed:
-		return "left for the next sweep"
+		return "left for the next retention sweep"
 	case SweepsStoodStill:
 		return fmt.Sprintf("needs approval: the data is past its retention period of %v, but retention has not run since %v", r.For, r.At)
 	case RemovalUndone:

@@ -140,7 +140,7 @@ func TestBadInput(t *testing.T) {
 		"id overflows":      {with(func(b *metastorev1.BlockMeta) { b.Id = "8" + strings.Repeat("0", 25) }), "id"},
 		"id not base32":     {with(func(b *metastorev1.BlockMeta) { b.Id = strings.Repeat("!", 26) }), "id"},
 		"id in lower case":  {with(func(b *metastorev1.BlockMeta) { b.Id = strings.ToLower(b.Id) }), "id"},
-		"tenant reference":  {with(func(b *metastorev1.BlockMeta) { b.Tenant = 2 }), "tenant refers to string 2 of 2"},
+		"tenant reference":  {with(func(b *metastorev1.BlockMeta) { b.Tenant = 2 }), "tenant refers to string 2, but the string table has 2 entries"},
 		"negative creator":  {with(func(b *metastorev1.BlockMeta) { b.CreatedBy = -1 }), "created_by"},
 		"first string":      {with(func(b *metastorev1.BlockMeta) { b.StringTable[0] = "x" }), "string_table[0]"},
 		"dataset tenant":    {dataset(&metastorev1.Dataset{Tenant: 9}), "dataset 0: tenant"},

@@ -58,7 +58,7 @@ func TestLostNodeIsReplaced(t *testing.T) {
 	f.stop("c")
 	_, err := f.operate(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_SetNodeState{
 		SetNodeState: &raftlogv1.SetNodeState{NodeId: lost, State: clusterv1.NodeState_NODE_STATE_LOST}}})
-	if err == nil || !strings.Contains(err.Error(), "too few other nodes available") || strings.Contains(err.Error(), "it is alive") {
+	if err == nil || !strings.Contains(err.Error(), "too few other nodes available") || strings.Contains(err.Error(), "the node is alive") {
 		t.Errorf("got %v; want to hear of missing nodes, not that the one that has ended lives", err)
 	}
 	// Start node d only now. Had it started while all nodes were alive, the balancer would have moved replicas to it.

@@ -106,7 +106,7 @@ func TestListsAreBounded(t *testing.T) {
 	clock.advance(due.Sub(clock.now()) + 30*time.Minute)
 	plan := planRetention(t, node, 0)
 	if len(plan.GetRemove()) != 10 || plan.GetTruncated() || plan.GetRemove()[0].GetBlocks() != 1 ||
-		!strings.Contains(plan.GetRemove()[0].GetReason(), "all its data ends before") {
+		!strings.Contains(plan.GetRemove()[0].GetReason(), "all data in the index shard ends before") {
 		t.Errorf("got %v", plan)
 	}
 	if plan := planRetention(t, node, 4); len(plan.GetRemove()) != 4 || !plan.GetTruncated() {

@@ -31,7 +31,7 @@ func (d *diagnosis) backups() {
 		}
 		d.find(warning, "backup-failed", "cluster", "the last backup failed: "+last.GetError(), consequence, remedy)
 	}
-	const look = "check the log of the directory's leader; skerry leaders shows which node that is"
+	const look = "check the log of the directory's leader; to find the leader, run: skerry leaders"
 	age := d.since(last.GetTakenAt())
 	switch {
 	case age > 2*every+time.Minute:
@@ -61,8 +61,8 @@ func (d *diagnosis) restoration() {
 	switch r := d.picture.Map.GetCluster().GetRestoration(); {
 	case r.Loading():
 		d.find(critical, "restore-unfinished", nodev1.GroupNames(r.GetGroupIds()),
-			fmt.Sprintf("backup %s of %s is not loaded completely", r.GetBackupId(), r.GetPlace()),
-			"reads and writes of these ranges fail", "wait for the restore command to finish, or run it again: it resumes where it stopped")
+			fmt.Sprintf("backup %s from %s is not loaded completely", r.GetBackupId(), r.GetPlace()),
+			"reads and writes in these groups fail", "wait for the restore command to finish, or run the command again: it resumes where it stopped")
 	case r.Open():
 		remedy := "skerry rebuild, with the nodes' -storage settings"
 		if d.picture.Map.GetCluster().MayBeCopy() {
@@ -81,7 +81,8 @@ func (d *diagnosis) comparisons() {
 		switch {
 		case len(c.GetDifferences()) == 0 && len(c.GetReplaced()) > 0:
 			d.find(warning, "replica-replaced", subject, "a replica differed and was replaced: "+clusterv1.DescribeDifferences(c.GetReplaced()),
-				"all replicas agree again, but the cause may still be there", "check that node's disk and memory; skerry check replicas clears this finding")
+				"all replicas agree again, but the cause of the difference may remain",
+				"check the disk and memory of the replaced replica's node; to clear this finding, run: skerry check replicas")
 		case len(c.GetDifferences()) == 0:
 		case c.Repairs():
 			d.find(warning, "replicas-differ", subject, "a minority of the replicas differs "+where, wrong,

@@ -142,8 +142,8 @@ func (d *review) examineLeaders() {
 		if id := group.GetGroupId(); id > 1 && !leads[id] {
 			d.find(&nodev1.Finding{
 				Severity: critical, Code: "no-leader", Subject: fmt.Sprintf("group %d", id),
-				Cause: "no reachable node leads it", Consequence: "its part of the data can be neither written nor queried",
-				Command: "start the nodes that have replicas of it; see: skerry status",
+				Cause: "no reachable node leads the group", Consequence: "the group's data can be neither written nor queried",
+				Command: "start the nodes that have replicas of the group; see: skerry status",
 			})
 		}
 	}
@@ -160,7 +160,7 @@ func (d *review) examineNodes() {
 			// The node runs but has a certificate problem. Add that cause to the existing finding.
 			if f := d.findings[known]; strings.Contains(node.GetError(), "certificate") && f.GetCode() == "node-silent" {
 				d.findings[known] = &nodev1.Finding{ // a copy, because the survey must stay as it is
-					Severity: f.Severity, Code: f.Code, Subject: f.Subject, Cause: f.Cause + "; the router cannot call it: " + node.GetError(),
+					Severity: f.Severity, Code: f.Code, Subject: f.Subject, Cause: f.Cause + "; the router cannot call the node: " + node.GetError(),
 					Consequence: f.Consequence, Command: f.Command,
 				}
 			}
@@ -168,12 +168,13 @@ func (d *review) examineNodes() {
 		}
 		finding := &nodev1.Finding{
 			Severity: warning, Code: "node-unreachable", Subject: "node " + node.GetNodeId(), Cause: node.GetError(),
-			Consequence: "each of its groups is missing a replica, and becomes unavailable if it loses its quorum",
-			Command:     "see whether it runs, and whether the router can reach its address; see: skerry nodes",
+			Consequence: "each group on this node is missing a replica; a group that loses its quorum becomes unavailable",
+			Command:     "check that the node is running, and that the router can reach the node's address; see: skerry nodes",
 		}
 		if live.GetAlive() {
 			// The directory considers the node alive, but it takes a few seconds to notice a failure, so the node may have just died.
-			finding.Consequence = fmt.Sprintf("it was alive %s ago: if it is still running, this router cannot reach it, and fails the calls that need it",
+			finding.Consequence = fmt.Sprintf(
+				"the node was alive %s ago: if it is still running, this router cannot reach it, so calls that need the node fail",
 				time.Duration(live.GetSilentFor()).Round(100*time.Millisecond))
 		}
 		d.find(finding)
@@ -224,9 +225,10 @@ func (d *review) examineMaps() {
 	for _, who := range d.behind() {
 		d.find(&nodev1.Finding{
 			Severity: warning, Code: "map-behind", Subject: who.subject,
-			Cause:       fmt.Sprintf("its copy of the cluster map has version %d, but version %d was already current %s ago", who.version, want, d.Later.After),
+			Cause: fmt.Sprintf("this process's copy of the cluster map has version %d, but version %d was already current %s ago",
+				who.version, want, d.Later.After),
 			Consequence: "calls take longer: groups must redirect callers that have an outdated map",
-			Command:     "check that it can reach the nodes that hold the directory, and read its log",
+			Command:     "check that this process can reach the nodes that hold the directory, and read the process's log",
 		})
 	}
 }

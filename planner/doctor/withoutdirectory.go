@@ -24,8 +24,8 @@ func WithoutDirectory(m *clusterv1.Map, statuses []*adminv1.NodeStatus, reason s
 		if !alive[id] && node.GetState() != clusterv1.NodeState_NODE_STATE_REMOVED {
 			silent = append(silent, &nodev1.Finding{
 				Severity: warning, Code: "node-silent", Subject: "node " + id,
-				Cause:       "the router cannot reach it at " + whereIs(node) + ": " + answer.GetError(),
-				Consequence: "its replicas count as lost as long as it is silent",
+				Cause:       "the router cannot reach the node at " + whereIs(node) + ": " + answer.GetError(),
+				Consequence: "the node's replicas count as lost until the node responds again",
 				Command:     "start the node again, or fix its network",
 			})
 		}
@@ -56,7 +56,7 @@ func WithoutDirectory(m *clusterv1.Map, statuses []*adminv1.NodeStatus, reason s
 			if leaderless[key] == nil {
 				leaderless[key] = &nodev1.Finding{
 					Severity: critical, Code: "no-quorum", Cause: cause,
-					Consequence: "reads and writes of these ranges fail", Command: remedy,
+					Consequence: "reads and writes in these groups fail", Command: remedy,
 				}
 				findings = append(findings, leaderless[key])
 			}
@@ -121,7 +121,7 @@ func directoryRecovery(m *clusterv1.Map, alive map[string]bool) string {
 	}
 	for _, node := range m.Proto().GetNodes() {
 		if alive[node.GetNodeId()] && !node.Gone() {
-			return "; if they are lost for good: skerry recover -from " + node.GetApiAddress()
+			return "; if the unreachable nodes are lost for good: skerry recover -from " + node.GetApiAddress()
 		}
 	}
 	return "; if all nodes are lost for good, start new ones, and restore a backup: skerry init -nodes HOST:PORT,... -restore BACKUP"
@@ -155,7 +155,7 @@ func members(m *clusterv1.Map, group *clusterv1.Group, alive, full map[string]bo
 		steps = append(steps, "free space on the full disks of "+strings.Join(filled, ", "))
 	}
 	if len(steps) == 0 {
-		return up, "all its nodes answer: if this lasts, look at their logs, and at the network between them: " + strings.Join(well, ", ")
+		return up, "all nodes of the group answer: if the problem persists, look at their logs, and at the network between them: " + strings.Join(well, ", ")
 	}
 	return up, strings.Join(steps, "; ")
 }

@@ -38,7 +38,7 @@ func Check(p Picture, c Config, id string, to clusterv1.NodeState) Verdict {
 	}
 	switch to {
 	case clusterv1.NodeState_NODE_STATE_UP:
-		v.step("it can receive leaders and replicas again; those that were moved away do not return immediately")
+		v.step("the node can receive leaders and replicas again; leaders and replicas that were moved away do not return immediately")
 	case clusterv1.NodeState_NODE_STATE_DRAINING:
 		v.drain(w, n)
 	default:
@@ -128,7 +128,7 @@ func (v *verdict) drain(w *world, n *node) {
 	if leads > 0 {
 		v.step("%s handed over to other nodes", are(leads, "leader"))
 	}
-	v.step("it keeps its replicas, is given no new ones, and may be stopped")
+	v.step("the node keeps its replicas, is given no new ones, and may be stopped")
 	if len(single) > 0 {
 		v.step("%s no other voter, and will be unavailable while the node is stopped", have(single))
 	}
@@ -136,7 +136,7 @@ func (v *verdict) drain(w *world, n *node) {
 		v.obstacle("%s no other voter that has caught up and may lead", have(stuck))
 	}
 	if len(unknown) > 0 {
-		v.obstacle("%s: no node has reported the members, so it is unknown whether a quorum remains", named(unknown))
+		v.obstacle("%s: no node has reported the Raft membership, so it is unknown whether a quorum remains", named(unknown))
 	}
 	for _, reason := range reasons {
 		v.obstacle("%s would lose the quorum of %s", named(without[reason]), reason)
@@ -156,7 +156,7 @@ func missed(g *group, r *replica) string {
 		switch {
 		case o == r:
 		case o.silent:
-			without = append(without, o.nodeID+" does not respond to its leader's Raft messages")
+			without = append(without, o.nodeID+" does not respond to Raft messages from the group's leader")
 		case !o.alive():
 			without = append(without, o.nodeID+" is not alive")
 		case o.node.state == clusterv1.NodeState_NODE_STATE_DRAINING:
@@ -178,11 +178,11 @@ func missed(g *group, r *replica) string {
 func (v *verdict) retire(w, after *world, n *node) {
 	lost := v.to == clusterv1.NodeState_NODE_STATE_LOST
 	if lost && n.alive {
-		v.obstacle("it is alive, and last reported %v ago: decommission it, so that it hands over its replicas",
+		v.obstacle("the node is alive, and last reported %v ago: decommission it instead, so that it hands over its replicas",
 			rounded(w.Now.Sub(w.Nodes[n.id].LastHeard)))
 	}
 	if !lost && !n.alive {
-		v.obstacle("it has been silent for %v: if it does not come back, replace it", rounded(n.silent))
+		v.obstacle("the node has been silent for %v: if it does not come back, replace it", rounded(n.silent))
 	}
 	moves := 0
 	fewer := map[[2]int][]uint64{}
@@ -214,20 +214,20 @@ func (v *verdict) retire(w, after *world, n *node) {
 	}
 	switch {
 	case moves == 0:
-		v.step("it has no replicas")
+		v.step("the node has no replicas")
 	case lost:
 		v.step("%s rebuilt on other nodes from the remaining copies", are(moves, "replica"))
 	default:
 		v.step("%s moved to other nodes, %d at a time", are(moves, "replica"), w.c.AddsMax)
 	}
-	v.step("then it is REMOVED, and can never rejoin")
+	v.step("then the node is REMOVED, and can never rejoin")
 }
 
 // intended returns advice for groups that would be left with only the given number of voters. The advice is to add a node, or to
 // lower the configured number of replicas to match. The settings accept only odd numbers, so for an even number of voters the only
 // advice is to add a node.
 func intended(groups []uint64, voters int) string {
-	const add = "; first add a node that takes its place"
+	const add = "; first add a replacement node"
 	if voters < 3 || voters%2 == 0 {
 		return add
 	}
@@ -248,7 +248,7 @@ func intended(groups []uint64, voters int) string {
 // changeable reports whether a group has the quorum to change its membership. If not, it records an obstacle.
 func (v *verdict) changeable(g *group, r *replica, lost bool) bool {
 	if g.members == nil {
-		v.obstacle("group %d: no node has reported its members yet, so nothing can be changed: try again in some seconds", g.id)
+		v.obstacle("group %d: no node has reported the group's members yet, so nothing can be changed: try again in a few seconds", g.id)
 		return false
 	}
 	voters, alive := len(g.voters()), answering(g.voters(), nil)
@@ -257,9 +257,9 @@ func (v *verdict) changeable(g *group, r *replica, lost bool) bool {
 	}
 	switch {
 	case lost && r.voter && voters == 1:
-		v.obstacle("group %d has its only voter on this node: its data would be lost", g.id)
+		v.obstacle("group %d has its only voter on this node: the group's data would be lost", g.id)
 	case alive < quorum(voters):
-		v.obstacle("group %d has no quorum without the node, so its replicas cannot be rebuilt: %d of %d voters alive", g.id, alive, voters)
+		v.obstacle("group %d has no quorum without the node, so the group's replicas cannot be rebuilt: %d of %d voters alive", g.id, alive, voters)
 	default:
 		return true
 	}

@@ -67,7 +67,7 @@ func Replacement(p Picture, c Config) (Action, bool) {
 		if wrong := g.Differing(); len(wrong) > 0 && g.GetComparison().Repairs() && 2*len(wrong) < len(g.Voters()) {
 			return Action{
 				Kind: SetRole, Group: g.GetGroupId(), Replica: wrong[0].GetReplicaId(), Node: wrong[0].GetNodeId(), Role: leavingRole,
-				Reason: "it differs from the majority: " + clusterv1.DescribeDifferences(wrong[:1]),
+				Reason: "the replica differs from the majority: " + clusterv1.DescribeDifferences(wrong[:1]),
 			}, !slices.ContainsFunc(Judge(p, c).Groups, func(h GroupHealth) bool { return !h.Complete() })
 		}
 	}

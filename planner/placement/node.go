@@ -123,9 +123,9 @@ func (n *node) trouble() string {
 	case n.gone():
 		return fmt.Sprintf("node %s is %s", n.id, stateName(n.state))
 	case n.dead && n.replaced:
-		return fmt.Sprintf("an empty node has taken the place of node %s", n.id)
+		return fmt.Sprintf("a node with an empty data directory has taken the address of node %s", n.id)
 	case n.dead:
-		return fmt.Sprintf("node %s is silent for %v", n.id, rounded(n.silent))
+		return fmt.Sprintf("node %s has been silent for %v", n.id, rounded(n.silent))
 	}
 	return ""
 }

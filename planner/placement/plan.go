@@ -194,10 +194,10 @@ func (w stepper) removeNodes() {
 		case !leaves && !(n.replaced && n.dead):
 		case slices.ContainsFunc(w.groups, func(g *group) bool { return g.occupied(n.id) }):
 		case leaves:
-			w.act(Action{Kind: RemoveNode, Node: n.id}, "it is %s and has no replica any more", stateName(n.state))
+			w.act(Action{Kind: RemoveNode, Node: n.id}, "the node is %s and has no replicas left", stateName(n.state))
 		default:
 			// LOST is permanent, so it is set only when no group could still need the node's data.
-			w.act(Action{Kind: GiveUpNode, Node: n.id}, "an empty node has taken its place, and it has no replica any more")
+			w.act(Action{Kind: GiveUpNode, Node: n.id}, "the node has no replicas left, and another node, with an empty data directory, has taken its address")
 		}
 	}
 }

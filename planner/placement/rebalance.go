@@ -89,7 +89,7 @@ func (g *group) closed(most int) string {
 	switch {
 	case voters == 0: // the membership has not been reported yet
 	case voters < most:
-		return fmt.Sprintf("it has only %s, while other groups have %d", count(voters, "voter"), most)
+		return fmt.Sprintf("the group has only %s, while other groups have %d", count(voters, "voter"), most)
 	case alive < most:
 		return fmt.Sprintf("%d of %d voters alive", alive, voters)
 	case slow >= quorum(voters):

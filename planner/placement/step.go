@@ -25,7 +25,7 @@ func (w stepper) step(g *group) {
 	}
 	if g.members == nil {
 		w.busy[g.id] = true
-		w.note("group %d: no node has reported its members", g.id)
+		w.note("group %d: no node has reported the group's members", g.id)
 		return
 	}
 	if w.correctRows(g) {
@@ -57,15 +57,15 @@ func (w stepper) correctRows(g *group) bool {
 	for _, r := range g.rows {
 		switch {
 		case r.role == leavingRole && !r.member():
-			w.act(Action{Kind: RemoveReplica, Group: g.id, Replica: r.id, Node: r.nodeID}, "it is no longer a member")
+			w.act(Action{Kind: RemoveReplica, Group: g.id, Replica: r.id, Node: r.nodeID}, "the replica is no longer a member of the group")
 		case r.role == learnerRole && r.voter:
-			w.setRole(g, r, voterRole, "it votes")
+			w.setRole(g, r, voterRole, "the replica is a voter in Raft")
 		case r.removed && r.role == learnerRole, r.removed && r.role == voterRole && g.otherVoterRow(r):
-			w.setRole(g, r, leavingRole, "it was removed from the group")
+			w.setRole(g, r, leavingRole, "the replica was removed from the group")
 		case !r.member() && r.role == voterRole && r.trouble() != "" && g.otherVoterRow(r):
-			w.setRole(g, r, leavingRole, "it is not a member, and %s", r.trouble())
+			w.setRole(g, r, leavingRole, "the replica is not a member of the group, and %s", r.trouble())
 		case !r.voter && r.role == learnerRole && w.shouldGiveUp(r):
-			w.setRole(g, r, leavingRole, "it has not caught up, and %s", w.giveUpReason(r))
+			w.setRole(g, r, leavingRole, "the replica has not caught up, and %s", w.giveUpReason(r))
 		default:
 			continue
 		}
@@ -88,7 +88,7 @@ func (w stepper) giveUpReason(r *replica) string {
 	case r.node == nil || r.node.trouble() != "":
 		return r.trouble()
 	case !r.node.alive && r.node.silent >= w.c.LearnerSilence:
-		return "node " + r.nodeID + " is silent for " + rounded(r.node.silent).String()
+		return "node " + r.nodeID + " has been silent for " + rounded(r.node.silent).String()
 	}
 	return ""
 }
@@ -134,7 +134,7 @@ func (w stepper) expel(g *group, r *replica, why string) bool {
 		w.note("group %d: replica %d on node %s must be removed, but is the only voter", g.id, r.id, r.nodeID)
 		return false
 	case !g.quorumWithout(r):
-		w.note("group %d: replica %d on node %s must be removed, but %d of %d voters are alive and the rest would have no quorum; %s",
+		w.note("group %d: replica %d on node %s must be removed, but %d of %d voters are alive and the other voters would have no quorum; %s",
 			g.id, r.id, r.nodeID, answering(g.voters(), nil), voters, g.missing())
 		return false
 	}
@@ -167,7 +167,7 @@ func (w stepper) advanceLearners(g *group) bool {
 		case !r.node.alive:
 			w.note("group %d: replica %d waits for node %s, which has been silent for %v", g.id, r.id, r.nodeID, rounded(r.node.silent))
 		case !r.learner:
-			w.raft(RaftAddLearner, g, r, "it needs to receive the log")
+			w.raft(RaftAddLearner, g, r, "the replica needs to receive the Raft log")
 			return true
 		case !g.caughtUp(r, w.c.GapMax):
 			w.note("group %d: replica %d on node %s is catching up: %s", g.id, r.id, r.nodeID, g.behind(r))
@@ -175,7 +175,7 @@ func (w stepper) advanceLearners(g *group) bool {
 			w.note("group %d: replica %d on node %s has caught up and waits for a second learner: an even number of voters adds no fault tolerance",
 				g.id, r.id, r.nodeID)
 		default:
-			w.raft(RaftPromote, g, r, "it has caught up")
+			w.raft(RaftPromote, g, r, "the replica has caught up")
 			return true
 		}
 	}
@@ -246,13 +246,13 @@ func (w stepper) dismiss(g *group) bool {
 	case r == nil:
 	case !r.voter && r.alive() && w.Unsteady: // keep the learner: an earlier controller may have added it based on weights not measured here yet
 	case !r.voter:
-		w.setRole(g, r, leavingRole, "it is not needed any more")
+		w.setRole(g, r, leavingRole, "the replica is not needed any more")
 		g.decideMove(r)
 		return true
 	// A voter is removed only after its replacement has become a voter.
 	case voting < len(kept) || !g.otherVoterRow(r):
 	case g.slackWithout(r) >= min(now, slack(goal, goal)):
-		w.setRole(g, r, leavingRole, "%d voters are enough, and removing this one leaves the remaining replicas best distributed", goal)
+		w.setRole(g, r, leavingRole, "%d voters are enough, and removing this replica leaves the remaining replicas best distributed", goal)
 		g.decideMove(r)
 		return true
 	}
@@ -300,7 +300,7 @@ func votersOf(rows []*replica) int {
 // retire starts to remove a voter whose node is leaving the cluster.
 func (w stepper) retire(g *group, r *replica, after int) bool {
 	if after < 0 {
-		w.note("group %d: replica %d must be removed because %s, but the rest would have no quorum; %s", g.id, r.id, r.trouble(), g.missing())
+		w.note("group %d: replica %d must be removed because %s, but the other voters would have no quorum; %s", g.id, r.id, r.trouble(), g.missing())
 		return false
 	}
 	if rest := len(g.voters()) - 1; rest < g.factor {

@@ -113,7 +113,7 @@ func (p *Pilot) holdsBack(c Cluster) string {
 	lately := func(at int64) bool { return c.Now.Sub(planner.Time(at)).Abs() < rest }
 	switch {
 	case c.Map.GetCluster().GetRestoration().Open():
-		return "the cluster was restored: run skerry rebuild first"
+		return "the cluster was restored from a backup; first run: skerry rebuild"
 	case c.Busy:
 		return "waiting for replicas to catch up, or for a group to be removed"
 	case p.plan.spreads: // urgent: the stream groups are near their limit of AddBlock calls per second
@@ -130,7 +130,7 @@ func (p *Pilot) holdsBack(c Cluster) string {
 	for _, op := range c.Operations {
 		if op.GetKind() == clusterv1.Operation_KIND_MOVE && op.GetError() == "" && lately(op.GetEndedAt()) &&
 			slices.ContainsFunc(p.plan.GetMoves(), func(m *clusterv1.PlannedMove) bool { return op.GetBefore()[0].Overlaps(m.Span()) }) {
-			return fmt.Sprintf("operation %d moved some of the same data less than %s ago", op.GetOperationId(), rest)
+			return fmt.Sprintf("operation %d moved some of the data in this plan less than %s ago", op.GetOperationId(), rest)
 		}
 	}
 	return ""
@@ -183,7 +183,7 @@ func (p *Pilot) Next(c Cluster) *Step {
 func (p *Pilot) adoptPlan(c Cluster) *Step {
 	if len(p.plan.GetMoves()) > 0 {
 		p.waiting = 0
-		return c.steer(clusterv1.Rebalance_STATE_RUNNING, "its plan is ready", p.plan.GetMoves()...)
+		return c.steer(clusterv1.Rebalance_STATE_RUNNING, "the rebalance plan is ready", p.plan.GetMoves()...)
 	}
 	if step, _ := c.createGroup(); step != nil {
 		return step
@@ -242,7 +242,7 @@ func (p *Pilot) findings(c Cluster, waits string) (all []*nodev1.Finding) {
 	}
 	if p.knows(c) && p.short != 0 && p.looked.Sub(p.short) >= c.settings().RebalanceAfterOrDefault() {
 		find(warning, "groups-too-few", "cluster", p.plan.short, "AddBlock calls and compaction may fall behind",
-			"skerry groups create -fill; or, if the groups keep up: skerry settings set group-adds=N")
+			"skerry groups create -fill; or, if the groups handle the load, raise their AddBlock rate limit: skerry settings set group-adds=N")
 	}
 	command := func(manual string) string {
 		if c.Map.GetCluster().GetRestoration().Open() { // a rebalance would be refused
@@ -256,9 +256,9 @@ func (p *Pilot) findings(c Cluster, waits string) (all []*nodev1.Finding) {
 	const stays = "groups stay uneven, and no other rebalance can start"
 	switch subject := fmt.Sprintf("rebalance %d", c.Rebalance.GetId()); {
 	case c.Rebalance.GetState() == clusterv1.Rebalance_STATE_PAUSED:
-		find(info, "rebalance-paused", subject, "it is paused", stays, "skerry rebalance resume, or skerry rebalance stop")
+		find(info, "rebalance-paused", subject, "the rebalance is paused", stays, "skerry rebalance resume, or skerry rebalance stop")
 	case c.Rebalance.Open() && p.stuck(c) && waits != "":
-		find(warning, "rebalance-stuck", subject, "it is not making progress: "+waits, stays, "fix the cause, or run skerry rebalance stop")
+		find(warning, "rebalance-stuck", subject, "the rebalance is not making progress: "+waits, stays, "fix the cause, or run skerry rebalance stop")
 	case p.knows(c) && !c.Rebalance.Open() && p.resizing != 0 && !p.plan.spreads:
 		find(info, "groups-mismatch-nodes", "cluster", p.plan.reason(),
 			"with too few groups, some nodes do not get their share of the work; with too many, each query costs more",

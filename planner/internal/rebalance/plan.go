@@ -226,7 +226,7 @@ func (m *planning) explain(ofTenants []*atom) {
 		m.note("a plan has %d moves at most: make another plan after this one has run", clusterv1.MaxPlannedMoves)
 	}
 	for _, id := range slices.Sorted(maps.Keys(m.full)) {
-		m.note("group %d: receives no more ranges: the disk of node %s has no room for them", id, m.full[id])
+		m.note("group %d: receives no more ranges, because the disk of node %s has no room", id, m.full[id])
 	}
 	for _, a := range ofTenants {
 		if times := vectorOf(a.load).over(m.mean).most(); times > 1+tolerance {

@@ -24,7 +24,7 @@ type streamCount struct {
 // remain for three times the current AddBlock rate, so that streams do not move back and forth with the daily load cycle.
 func (c Cluster) countStreamGroups(goal *clusterv1.RebalanceGoal, have int, adds float64) streamCount {
 	if asked := int(goal.GetStreamGroups()); asked > 0 {
-		return streamCount{have: have, want: asked, why: fmt.Sprintf("the request asks for %d of the groups to own streams", asked)}
+		return streamCount{have: have, want: asked, why: fmt.Sprintf("the rebalance request asks for %d of the groups to own streams", asked)}
 	}
 	groupsFor := func(adds float64) int {
 		return int(math.Ceil(adds / (usableAdds * float64(c.settings().GroupAddsOrDefault()))))

@@ -124,7 +124,7 @@ func validateDataset(dataset *Dataset, strings int) error {
 		// Compare in 64 bits, so that a count near 2^31 does not overflow.
 		pairs, refs := rest[0], rest[1:]
 		if pairs < 0 || 2*int64(pairs) > int64(len(refs)) {
-			return fmt.Errorf("labels: a set announces %d pairs, %d references follow", pairs, len(refs))
+			return fmt.Errorf("labels: a label set declares %d name-value pairs, but %d string references follow", pairs, len(refs))
 		}
 		for _, ref := range refs[:2*pairs] {
 			if !validRef(ref, strings) {
@@ -143,7 +143,7 @@ func validateRef(field string, ref int32, strings int) error {
 	if validRef(ref, strings) {
 		return nil
 	}
-	return fmt.Errorf("%s refers to string %d of %d", field, ref, strings)
+	return fmt.Errorf("%s refers to string %d, but the string table has %d entries", field, ref, strings)
 }
 
 // CheckLimits rejects blocks that exceed a size limit. It runs only before a block is proposed to Raft, and not when the Raft entry is

@@ -10,23 +10,23 @@ import (
 // FullFinding returns the skerry doctor finding for a node that has stopped its replicas because its disk is full. The second argument
 // lists the groups that have lost their quorum as a result. The finding names these groups, so they need no findings of their own.
 func (x *DiskReport) FullFinding(node string, halted []uint64) *Finding {
-	consequence := "its replicas are stopped, so their groups have less redundancy"
+	consequence := "the node's replicas are stopped, so their groups have less redundancy"
 	if len(halted) > 0 {
-		consequence = "its replicas are stopped, so " + GroupNames(halted) + " cannot accept blocks or serve queries for recent data"
+		consequence = "the node's replicas are stopped, so " + GroupNames(halted) + " cannot accept blocks or serve queries for recent data"
 	}
 	if slices.Contains(halted, clusterv1.DirectoryGroup) {
 		consequence += "; group 1 is the directory, so the cluster cannot repair, move or reconfigure anything"
 	}
 	return &Finding{
 		Severity: Finding_SEVERITY_CRITICAL, Code: "disk-full", Subject: "node " + node, Cause: x.Space(), Consequence: consequence,
-		Command: "free space on this disk, or give the node a larger one: its replicas resume automatically",
+		Command: "free space on this disk, or give the node a larger disk: the replicas then resume automatically",
 	}
 }
 
 // Space describes the disk's folder and free space, for messages. Older nodes do not report the folder.
 func (x *DiskReport) Space() string {
 	if x == nil {
-		return "its disk has no space left"
+		return "the node's disk has no space left"
 	}
 	folder := x.GetFolder()
 	if folder == "" {

@@ -104,7 +104,7 @@ func someNode[A any](ctx context.Context, s *Service, name string, call func(con
 	}
 	inner, cancel := context.WithTimeout(ctx, lettersBudget)
 	defer cancel()
-	last := status.Error(codes.FailedPrecondition, "no node is known")
+	last := status.Error(codes.FailedPrecondition, "the router knows of no node to ask")
 	for _, node := range presentNodes(m) {
 		deadline, _ := inner.Deadline()
 		limited, stop := context.WithTimeout(inner, min(lettersNodeBudget, time.Until(deadline)/2))

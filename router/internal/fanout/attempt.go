@@ -68,7 +68,7 @@ func (j *job) try(ctx context.Context, m *clusterv1.Map, p Part, a attempt) (str
 	node, ok := j.replicas.choose(m, m.Group(p.Group), j.call, a)
 	if !ok {
 		j.leave()
-		return "", j.judged(status.Error(codes.Unavailable, "no replica is known"))
+		return "", j.judged(status.Error(codes.Unavailable, "the router knows of no replica of the group"))
 	}
 	bound := j.bound(ctx, p.Group, len(askable(m.Group(p.Group))), a.timeouts)
 	var r result

@@ -77,7 +77,7 @@ type Ask func(ctx context.Context, node nodev1.NodeServiceClient, p Part) (Take,
 type Take func() error
 
 // panicText is the log message for a panic during a call to a node.
-const panicText = "panic in a fan-out"
+const panicText = "panic during a call to a node"
 
 // Fanout sends requests to the groups that own spans.
 type Fanout struct {

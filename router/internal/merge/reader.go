@@ -104,7 +104,7 @@ func (a *agreement) next() ([]fanout.Span, error) {
 // reread drops the results of the stale points and returns their spans. Other points are not read again.
 func (a *agreement) reread(behind stale) ([]fanout.Span, error) {
 	if a.rereads == maxRereads {
-		a.log.Warn("the groups of streams and the groups of tenants disagree about which blocks were transferred", zap.String("call", a.call),
+		a.log.Warn("the groups that own streams and the groups that own tenants disagree about which blocks were transferred", zap.String("call", a.call),
 			zap.Int("streams_behind", len(behind.streams)), zap.Int("tenants_behind", len(behind.tenants)))
 		return nil, a.exhausted("transfers", "the query got inconsistent results in all %d reads, because blocks kept moving between groups", maxRereads+1)
 	}

@@ -186,11 +186,13 @@ func TestDamage(t *testing.T) {
 		path  string
 		want  string
 	}{
-		"a string too far": {row(func(b *metastorev1.BlockMeta) { b.CreatedBy = 99 }), place + bad, "created_by refers to string 99, but the string table has 4 entries"},
-		"a negative label": {row(func(b *metastorev1.BlockMeta) { b.Datasets = []*metastorev1.Dataset{{Labels: []int32{-1}}} }), place + bad, "announces -1 pairs"},
-		"another shard":    {row(func(b *metastorev1.BlockMeta) { b.Shard = 5 }), place + bad, "shard 5"},
-		"another tenant":   {row(func(b *metastorev1.BlockMeta) { b.Tenant = 2 }), place + bad, `tenant "checkout"`},
-		"another block":    {row(func(b *metastorev1.BlockMeta) { b.Id = good.Id }), place + bad, `the row holds block "` + good.Id},
+		"a string too far": {row(func(b *metastorev1.BlockMeta) { b.CreatedBy = 99 }), place + bad,
+			"created_by refers to string 99, but the string table has 4 entries"},
+		"a negative label": {row(func(b *metastorev1.BlockMeta) { b.Datasets = []*metastorev1.Dataset{{Labels: []int32{-1}}} }), place + bad,
+			"declares -1 name-value pairs"},
+		"another shard":  {row(func(b *metastorev1.BlockMeta) { b.Shard = 5 }), place + bad, "shard 5"},
+		"another tenant": {row(func(b *metastorev1.BlockMeta) { b.Tenant = 2 }), place + bad, `tenant "checkout"`},
+		"another block":  {row(func(b *metastorev1.BlockMeta) { b.Id = good.Id }), place + bad, `the row holds block "` + good.Id},
 		"no message": {func(_ *testing.T, w *pyroscopedbtest.Writer) { w.Bucket(names...).Put([]byte(bad), []byte{0xff}) },
 			place + bad, "not a block's metadata"},
 		"no id": {func(_ *testing.T, w *pyroscopedbtest.Writer) {
@@ -249,7 +251,8 @@ func TestDamagedStrings(t *testing.T) {
 				spoil(w)
 			}))
 			wantBlocks(t, got, []*metastorev1.BlockMeta{first})
-			if len(damage) == 0 || !strings.Contains(damage[len(damage)-1], second.Id) || !strings.Contains(damage[len(damage)-1], "refers to string 4, but the string table has 4 entries") {
+			if len(damage) == 0 || !strings.Contains(damage[len(damage)-1], second.Id) ||
+				!strings.Contains(damage[len(damage)-1], "refers to string 4, but the string table has 4 entries") {
 				t.Errorf("damage is told as %q", damage)
 			}
 		})
