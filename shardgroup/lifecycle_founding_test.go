@@ -34,7 +34,7 @@ func TestFoundingIsInterrupted(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := node.Ready(); err == nil || !strings.Contains(err.Error(), "create one with skerry init, or join one with -join") {
+		if err := node.Ready(); err == nil || !strings.Contains(err.Error(), "set -join to join an existing cluster, or create a cluster with skerry init") {
 			t.Errorf("a waiting node says: %v", err)
 		}
 		if _, err := node.Service().RangeMap(t.Context(), &nodev1.RangeMapRequest{}); status.Code(err) != codes.FailedPrecondition ||

@@ -107,7 +107,7 @@ func TestNodeChoosesNoCluster(t *testing.T) {
 	}
 	await(t, "the reason", func() bool {
 		err := d.Ready().Error()
-		return strings.Contains(err, "b leads to cluster "+b.ClusterID()+": list only nodes of one cluster in -join")
+		return strings.Contains(err, "the node at b belongs to cluster "+b.ClusterID()+": list only nodes of one cluster in -join")
 	})
 	f.stop("b")
 	f.ready(d)

@@ -168,7 +168,7 @@ func TestDisplacedNodeLivesOn(t *testing.T) {
 	await(t, "the displaced node to be refused", func() bool {
 		_, err := f.node("a").Service().Join(t.Context(),
 			&nodev1.JoinRequest{Node: f.hello(c).GetNode(), ClusterId: c.ClusterID(), ProcessId: f.hello(c).GetProcessId()})
-		return status.Code(err) == codes.Unavailable && strings.Contains(err.Error(), "the address c is answered by node "+x.ID()+", not node "+c.ID())
+		return status.Code(err) == codes.Unavailable && strings.Contains(err.Error(), "the address c reaches node "+x.ID()+" instead of node "+c.ID())
 	})
 	if m := directoryMap(); placeOf(m, x.ID()) != "c" || placeOf(m, c.ID()) != "" {
 		t.Errorf("the directory has %v", m.GetNodes())

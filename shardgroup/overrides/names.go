@@ -113,5 +113,5 @@ func (r *reader) checkName(e entry) {
 func disguisedLimit(name string) bool { return !known[name] && known[strings.TrimSpace(name)] }
 
 func disguisedLimitText(name string) string {
-	return fmt.Sprintf("%+.64q has white space that YAML treats as part of the key, such as no-break spaces: replace it with ordinary spaces", name)
+	return fmt.Sprintf("%+.64q has white space that YAML treats as part of the key, such as no-break spaces: use ordinary spaces instead", name)
 }

@@ -83,10 +83,10 @@ func (v *values) scalar(node *yaml.Node, name, advice string) bool {
 	case node == nil:
 		return false
 	case empty(node):
-		v.fault(node, name, "it has no value: "+advice)
+		v.fault(node, name, "the key has no value: "+advice)
 		return false
 	case node.Kind != yaml.ScalarNode:
-		v.fault(node, name, "it has several values instead of one: "+advice)
+		v.fault(node, name, "the key has several values instead of one: "+advice)
 		return false
 	}
 	return true

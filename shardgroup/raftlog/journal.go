@@ -168,7 +168,7 @@ func (j *journal) open(position []byte) error {
 		}
 		j.segments = append(j.segments, s)
 		if number == last && s.size != int(size) {
-			return damaged(s.path, "it has %d bytes instead of %d", s.size, size)
+			return damaged(s.path, "this journal file has %d bytes instead of %d", s.size, size)
 		}
 	}
 	return nil

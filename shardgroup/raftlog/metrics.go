@@ -53,7 +53,7 @@ func newMetrics(registerer prometheus.Registerer) *metrics {
 		}),
 		unmade: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_raft_log_journal_failures_total",
-			Help: "Failed attempts to prepare the next journal file. Writes continue without it. Check the node's log output and the disk.",
+			Help: "Failed attempts to prepare the next journal file. Writes continue without that file. Check the node's log output and the disk.",
 		}),
 	}
 	m.all = []prometheus.Collector{m.syncs, m.bytes, m.avoided, m.stalls, m.bypassed, m.moved, m.unmade, prometheus.NewGaugeFunc(prometheus.GaugeOpts{

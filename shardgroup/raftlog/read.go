@@ -182,7 +182,7 @@ func (l *Log) list(kind byte) ([]id, error) {
 	for ok := iterator.First(); ok; ok = iterator.Next() {
 		of, known := decodeRow(iterator.Key())
 		if !known {
-			return nil, errors.Join(fmt.Errorf("%w: it has the bad key %x", ErrDamaged, iterator.Key()), iterator.Close())
+			return nil, errors.Join(fmt.Errorf("%w: the log's Pebble database has the bad key %x", ErrDamaged, iterator.Key()), iterator.Close())
 		}
 		all = append(all, of)
 	}

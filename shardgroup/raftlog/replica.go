@@ -57,7 +57,7 @@ func (l *Log) load(of id) (*replica, error) {
 	}
 	var ok bool
 	if r.places, ok = decodePlaces(row); !ok {
-		return nil, damaged(l.journal.dir, "the stored locations of its entries are malformed")
+		return nil, damaged(l.journal.dir, "the stored locations of the replica's entries are malformed")
 	}
 	iterator, err := l.entries(of, 0, 0)
 	if err != nil {

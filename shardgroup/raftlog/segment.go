@@ -66,7 +66,7 @@ func (s *segment) write(offset int, record []byte) error {
 func (s *segment) read(into []byte, offset int) error {
 	if n, err := s.file.ReadAt(into, int64(offset)); n < len(into) {
 		if errors.Is(err, io.EOF) {
-			return damaged(s.path, "it ends before byte %d", offset+len(into))
+			return damaged(s.path, "this journal file ends before byte %d", offset+len(into))
 		}
 		return err
 	}

@@ -91,7 +91,7 @@ func readPrefix(from io.Reader) ([]byte, error) {
 
 func stranger(begin []byte) error {
 	if begin[0] == 0x16 || begin[0] == 0x15 { // TLS record types: handshake, alert
-		return fmt.Errorf("%w: it speaks TLS, but TLS is not configured on this node", ErrStranger)
+		return fmt.Errorf("%w: the other side speaks TLS, but TLS is not configured on this node", ErrStranger)
 	}
 	return fmt.Errorf("%w: the connection begins with %q", ErrStranger, begin)
 }
@@ -110,7 +110,7 @@ func readHello(from io.Reader) (hello, error) {
 	h := hello{kind: kind(binary.BigEndian.Uint16(rest)), deployment: binary.BigEndian.Uint64(rest[2:])}
 	length := int(binary.BigEndian.Uint16(rest[10:]))
 	if length > addressBytesMax {
-		return hello{}, fmt.Errorf("%w: the address in its hello message is too long (%d bytes)", ErrStranger, length)
+		return hello{}, fmt.Errorf("%w: the address in the caller's hello message is too long (%d bytes)", ErrStranger, length)
 	}
 	tail := make([]byte, length+4)
 	if _, err := io.ReadFull(from, tail); err != nil {
@@ -118,10 +118,10 @@ func readHello(from io.Reader) (hello, error) {
 	}
 	h.address = string(tail[:length])
 	if crc32.Checksum(append(content, tail[:length]...), castagnoli) != binary.BigEndian.Uint32(tail[length:]) {
-		return hello{}, fmt.Errorf("%w: its hello message is damaged", ErrStranger)
+		return hello{}, fmt.Errorf("%w: the caller's hello message is damaged", ErrStranger)
 	}
 	if h.kind != messageKind && h.kind != snapshotKind {
-		return hello{}, fmt.Errorf("%w: its connection kind (%d) is unknown", ErrStranger, h.kind)
+		return hello{}, fmt.Errorf("%w: the caller's connection kind (%d) is unknown", ErrStranger, h.kind)
 	}
 	return h, nil
 }
@@ -155,16 +155,16 @@ func readAnswer(from io.Reader, deployment uint64) error {
 		return err
 	}
 	if crc32.Checksum(content[:answerBytes-4], castagnoli) != binary.BigEndian.Uint32(rest[10:]) {
-		return fmt.Errorf("%w: its handshake response is damaged", ErrStranger)
+		return fmt.Errorf("%w: the other side's handshake response is damaged", ErrStranger)
 	}
 	theirs := binary.BigEndian.Uint64(rest[2:])
 	switch v := verdict(binary.BigEndian.Uint16(rest)); {
 	case v == otherCluster || theirs != deployment:
-		return fmt.Errorf("%w: its deployment id is %d, but this node's is %d", ErrForeign, theirs, deployment)
+		return fmt.Errorf("%w: the peer's deployment id is %d, but this node's is %d", ErrForeign, theirs, deployment)
 	case v == otherVersion:
 		return fmt.Errorf("%w: the peer does not accept this node's version %d", ErrVersion, formatVersion)
 	case v != accepted:
-		return fmt.Errorf("%w: its handshake response (%d) is unknown", ErrStranger, v)
+		return fmt.Errorf("%w: the other side's handshake response (%d) is unknown", ErrStranger, v)
 	}
 	return nil
 }

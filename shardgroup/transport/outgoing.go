@@ -111,7 +111,8 @@ func (t *Transport) present(ctx context.Context, raw net.Conn, target string, k 
 		return nil, err
 	}
 	if err := readAnswer(conn, self.deployment); errors.Is(err, io.EOF) {
-		return nil, fmt.Errorf("the peer hung up during the handshake: it has too many connections, or only one side uses TLS; see its log: %w", err)
+		return nil, fmt.Errorf("the peer hung up during the handshake: "+
+			"the peer has too many connections, or only one side uses TLS; see the peer's log: %w", err)
 	} else if err != nil && strings.Contains(err.Error(), "remote error: tls: expired certificate") {
 		return nil, fmt.Errorf("this node's certificate is expired or not yet valid by the peer's clock: "+
 			"correct that clock if it is wrong, or renew the certificate: %w", err)

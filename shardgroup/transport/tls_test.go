@@ -182,7 +182,7 @@ func TestTLSIsRequired(t *testing.T) {
 		"to another authority":  {strange, options, "tls", "unknown authority", "TLS failed"},
 		"under another name":    {elsewhere, options, "tls", "elsewhere.example", "TLS failed"},
 		"plain to TLS":          {Options{}, options, "tls", "only one side uses TLS", "TLS failed"},
-		"TLS to plain":          {options, Options{}, "hello", "TLS failed", "it speaks TLS"},
+		"TLS to plain":          {options, Options{}, "hello", "TLS failed", "the other side speaks TLS"},
 		"nothing wrong":         {options, options, "", "", ""},
 		"nothing wrong, no TLS": {Options{}, Options{}, "", "", ""},
 	} {

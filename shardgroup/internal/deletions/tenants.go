@@ -35,7 +35,8 @@ func (d *Deletions) deleteTenant(ctx context.Context, request *nodev1.DeleteTena
 	}
 	// Refuse a cutoff in the future, because the group would then reject the tenant's new data until the cutoff has passed.
 	if latest := uint64(d.options.Clock.Time().Add(clockSkew).UnixMilli()); request.GetUntil() > latest {
-		return nil, fmt.Errorf("%w: the deletion's cutoff %d is later than the limit %d: check the router's clock", fault.ErrBadRequest, request.GetUntil(), latest)
+		return nil, fmt.Errorf("%w: the deletion's cutoff %d is too far in the future, the latest allowed is %d: check the router's clock",
+			fault.ErrBadRequest, request.GetUntil(), latest)
 	}
 	group, err := d.options.Groups.Data(request.GetGroupId())
 	if err != nil {

@@ -14,7 +14,8 @@ const (
 
 // WayOut returns advice on how to recover from an unusable data directory. nodeID is empty if it is unknown.
 func WayOut(dir, nodeID string) string {
-	return fmt.Sprintf("%s%s; for a single server, save what can be read: skerry backup -data-dir %s -to PLACE; then restore that or an earlier backup: %s",
+	return fmt.Sprintf("%s%s; for a single server, save what can be read: skerry backup -data-dir %s -to PLACE; "+
+		"then restore that backup or an earlier one: %s",
 		replaceAdvice, cmp.Or(nodeID, "NODE"), dir, restoreAdvice)
 }
 

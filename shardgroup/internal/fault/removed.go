@@ -29,7 +29,7 @@ type removedError struct {
 
 // NodeRemoved returns the error with which a removed node is refused.
 func NodeRemoved(node *clusterv1.Node) error {
-	e := &removedError{text: fmt.Sprintf("%v: node %s was removed from the cluster: to use the machine again, start it with an empty data directory",
+	e := &removedError{text: fmt.Sprintf("%v: node %s was removed from the cluster: to use the machine again, start a node with an empty data directory",
 		ErrUnwanted, node.GetNodeId())}
 	if node.GetStateSince() > 0 {
 		e.at = time.Unix(0, node.GetStateSince())

@@ -67,7 +67,7 @@ func (h hosted) Replica(groupID uint64) (*raft.Replica, error) {
 
 func (h hosted) Data(groupID uint64) (*raft.Replica, error) {
 	if groupID == clusterv1.DirectoryGroup {
-		return nil, fmt.Errorf("%w: group %d is the directory, it holds no data", fault.ErrBadRequest, groupID)
+		return nil, fmt.Errorf("%w: group %d is the directory group, which holds no block metadata", fault.ErrBadRequest, groupID)
 	}
 	return h.Replica(groupID)
 }

@@ -178,7 +178,7 @@ func (j *joiner) askAround(ctx context.Context) error {
 	if errors.Is(refusal, fault.ErrSuperseded) {
 		return fmt.Errorf("%w %s: %w", fault.ErrDataDir, j.options.DataDir, refusal)
 	}
-	return fmt.Errorf("%w %s: the cluster refuses it: %w", fault.ErrDataDir, j.options.DataDir, fault.ReadRefusal(refusal))
+	return fmt.Errorf("%w %s: the cluster refuses this node: %w", fault.ErrDataDir, j.options.DataDir, fault.ReadRefusal(refusal))
 }
 
 // register records the node's current addresses in the directory.

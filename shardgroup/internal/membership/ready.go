@@ -66,7 +66,7 @@ func (j *joiner) waiting() error {
 	if errors.As(fault, &outside) {
 		return outside
 	}
-	return fmt.Errorf("create one with skerry init, or join one with -join%s", because(fault))
+	return fmt.Errorf("set -join to join an existing cluster, or create a cluster with skerry init%s", because(fault))
 }
 
 func (m *Member) judge() error {

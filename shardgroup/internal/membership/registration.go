@@ -119,8 +119,8 @@ func (r *registrar) registration(ctx context.Context, m *clusterv1.Map, came *cl
 			if leader := r.cluster.Book.API(r.LeaderNode(clusterv1.DirectoryGroup)); leader != "" {
 				at = " -addr " + leader
 			}
-			return nil, fmt.Errorf("address %[1]s belongs to node %[2]s; if all nodes run this release, "+
-				"the address can be reused after skerry upgrade finalize%[3]s; if node %[2]s will never come back: skerry replace %[2]s -force%[3]s",
+			return nil, fmt.Errorf("address %[1]s belongs to node %[2]s; to reuse the address once all nodes run this release, "+
+				"run: skerry upgrade finalize%[3]s; if node %[2]s will never come back: skerry replace %[2]s -force%[3]s",
 				address, other.GetNodeId(), at)
 		}
 		if err := r.checkOver(ctx, other, came, processID); err != nil {
@@ -147,7 +147,7 @@ func (r *registrar) checkOver(ctx context.Context, known, came *clusterv1.Node, 
 	case err != nil:
 		return fmt.Errorf("node %s cannot be reached at %s to verify its address: %s", came.GetNodeId(), came.GetApiAddress(), status.Convert(err).Message())
 	case answer.GetNode().GetNodeId() != came.GetNodeId() || answer.GetProcessId() != processID:
-		return fmt.Errorf("the address %s is answered by node %s, not node %s: give each node its own address; see -node.advertise-address",
+		return fmt.Errorf("the address %s reaches node %s instead of node %s: give each node its own address; see -node.advertise-address",
 			came.GetApiAddress(), answer.GetNode().GetNodeId(), came.GetNodeId())
 	case known.GetApiAddress() == came.GetApiAddress():
 		return nil

@@ -135,7 +135,7 @@ func oneCluster(found []helloResult) error {
 			first = d
 		case id != first.hello.GetClusterId():
 			return &outsideError{first.hello.GetClusterId(), first.address,
-				fmt.Errorf("%s leads to cluster %s: list only nodes of one cluster in -join", d.address, id)}
+				fmt.Errorf("the node at %s belongs to cluster %s: list only nodes of one cluster in -join", d.address, id)}
 		}
 	}
 	return nil
@@ -166,7 +166,7 @@ func (j *joiner) checkBeside(ctx context.Context, created *clusterv1.Cluster) er
 		if other := d.hello.GetClusterId(); other != "" && other != created.GetClusterId() && !created.Supersedes(other) {
 			beside := &outsideError{other, d.address, errors.New("the node retries every second")}
 			errors.As(j.attempts.last(), &beside)
-			return fmt.Errorf("%w: %w; to create another cluster with this node, restart it with -join addresses that do not lead to an existing cluster",
+			return fmt.Errorf("%w: %w; to create another cluster with this node, restart the node without any address of an existing cluster in -join",
 				fault.ErrUnwanted, beside)
 		}
 	}

@@ -51,7 +51,7 @@ func (m *Member) startKnown(known *clusterv1.Map) error {
 		case errors.Is(err, raft.ErrSuspended): // the reconciler starts the replica later
 		case errors.Is(err, raft.ErrStopped): // the node runs without this replica
 		case errors.Is(err, raft.ErrReplaced):
-			m.log.Info("the replica on disk is not the one that the range map lists; removing it before starting the new one",
+			m.log.Info("the replica on disk is not the replica that the range map lists; removing the old replica before starting the new one",
 				zap.Uint64("group", record.GetGroupId()))
 		case errors.Is(err, raft.ErrRemoved):
 			m.log.Info("the node's range map is outdated: it lists a replica that has left its group", zap.Uint64("group", record.GetGroupId()))

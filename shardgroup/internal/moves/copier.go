@@ -129,7 +129,7 @@ func (c *Copier) Run(ctx context.Context) (Outcome, error) {
 		case errors.Is(err, errWrong):
 			c.wrong++
 			if c.wrong >= c.options.Attempts {
-				return Outcome{Refusal: fmt.Sprintf("%s, in %d attempts to copy the range: report this as a bug", err, c.wrong)}, nil
+				return Outcome{Refusal: fmt.Sprintf("%s; this happened in %d attempts to copy the range: report this as a bug", err, c.wrong)}, nil
 			}
 			c.drop()
 		case errors.Is(err, statemachine.ErrWatchLost):

@@ -22,8 +22,8 @@ func newMetrics() *metrics {
 		}),
 		rest: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_moves_rest_ratio",
-			Help: "How long the node asks range moves to pause, as a multiple of the time that they work. " +
-				"It rises to 9 while moves slow down adds or queries, and is 0 without clients.",
+			Help: "How long the node asks range moves to pause, as a multiple of the moves' working time. " +
+				"The ratio rises to 9 while moves slow down AddBlock calls or queries, and is 0 without clients.",
 		}),
 	}
 }

@@ -93,10 +93,10 @@ func (b *Bucket) CheckFree(ctx context.Context) error {
 			RecordName, store, err)
 	case found != nil && found.Mirror:
 		return status.Errorf(codes.FailedPrecondition,
-			"skerry mirror has reserved %s for Pyroscope's metastore: if no other Skerry cluster uses the bucket, delete %s",
+			"the mirror command has reserved %s for Pyroscope's metastore: if no other Skerry cluster uses the bucket, delete %s",
 			store, RecordName)
 	case found != nil:
-		return status.Errorf(codes.FailedPrecondition, "%s belongs to cluster %s, and a new cluster would know none of the blocks in it: "+
+		return status.Errorf(codes.FailedPrecondition, "%s belongs to cluster %s, and a new cluster would know none of the bucket's blocks: "+
 			"bring back the old volumes, restore a backup with skerry init -restore, or use another bucket", store, found.ClusterID)
 	}
 	return nil
@@ -112,7 +112,7 @@ func (b *Bucket) CompleteTakeOver(ctx context.Context, request *nodev1.OperateRe
 	step, err := guard.TakeOver(ctx, request.GetActor(), request.GetReason(), request.GetDryRun())
 	if err != nil {
 		return nil, status.Errorf(codes.FailedPrecondition,
-			"node %s cannot make this cluster the bucket's owner in %s: %v; run skerry check bucket with its settings, then repeat the command",
+			"node %s cannot record this cluster as the bucket's owner in %s: %v; run skerry check bucket with the node's settings, then repeat the command",
 			b.cluster.ID(), RecordName, err)
 	}
 	if step != "" {

@@ -42,7 +42,7 @@ type record struct {
 }
 
 // errDamaged means that the record exists but names no valid owner.
-var errDamaged = errors.New("it is damaged")
+var errDamaged = errors.New("the owner record is damaged")
 
 // read returns the record, or nil if the bucket has none.
 func read(ctx context.Context, bucket objects.Bucket) (*record, error) {
@@ -60,7 +60,7 @@ func read(ctx context.Context, bucket objects.Bucket) (*record, error) {
 		return nil, fmt.Errorf("%w: %w", errDamaged, err)
 	}
 	if uuid.Validate(r.ClusterID) != nil {
-		return nil, fmt.Errorf("%w: it names no cluster", errDamaged)
+		return nil, fmt.Errorf("%w: the record has no valid cluster id", errDamaged)
 	}
 	return r, nil
 }

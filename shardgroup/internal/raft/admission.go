@@ -118,7 +118,7 @@ func (i *inventory) admit(groupID, replicaID uint64, logged bool) error {
 	}
 	switch fault := h.fault(); {
 	case errors.Is(fault, ErrReplaced):
-		return fmt.Errorf("group %d: %w: it has replica %d, but the range map names replica %d", groupID, ErrReplaced, h.recorded, h.replicaID)
+		return fmt.Errorf("group %d: %w: the store has replica %d, but the range map names replica %d", groupID, ErrReplaced, h.recorded, h.replicaID)
 	case errors.Is(fault, ErrRemoved):
 		return fmt.Errorf("group %d: %w: replica %d cannot be started again", groupID, ErrRemoved, h.replicaID)
 	case fault != nil:

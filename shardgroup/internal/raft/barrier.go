@@ -59,7 +59,7 @@ func (b *barrier) join() *round {
 	if b.closed {
 		ended := make(chan struct{})
 		close(ended)
-		return &round{ended: ended, err: fmt.Errorf("%w: it is shutting down", fault.ErrNotReady)}
+		return &round{ended: ended, err: fmt.Errorf("%w: this replica is shutting down", fault.ErrNotReady)}
 	}
 	if b.next == nil {
 		b.next = &round{ended: make(chan struct{})}

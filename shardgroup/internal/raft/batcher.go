@@ -172,7 +172,7 @@ func (b *batcher) sendBatch(batch []*proposal) {
 	}
 }
 
-var errClosing = fmt.Errorf("%w: it is shutting down", fault.ErrNotReady)
+var errClosing = fmt.Errorf("%w: this replica is shutting down", fault.ErrNotReady)
 
 // close refuses new commands, fails the queued ones, and waits until no entry is in flight. Queued commands are not sent,
 // because the queue may be long and the disk may be full.

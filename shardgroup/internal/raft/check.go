@@ -89,11 +89,11 @@ func checkLogOf(log *raftlog.Log, raftDir string, groupID, replicaID uint64) err
 		return err
 	}
 	if len(found) == 0 {
-		return fmt.Errorf("the snapshot that it received at entry %d is missing", record.Index)
+		return fmt.Errorf("the snapshot that the replica received at entry %d is missing", record.Index)
 	}
 	err = catch(func() error { return checkSnapshotStart(found[0]) })
 	if err != nil && !isTransient(err) {
-		return fmt.Errorf("the snapshot that it received is damaged: %s: %w", found[0], err)
+		return fmt.Errorf("the snapshot that the replica received is damaged: %s: %w", found[0], err)
 	}
 	return err
 }
@@ -122,10 +122,10 @@ func checkSnapshotStart(path string) error {
 		return errors.New("the file is truncated")
 	}
 	if !validSnapshotHeader(content[:snapshotHeaderBytes]) {
-		return errors.New("its header is malformed")
+		return errors.New("the file's header is malformed")
 	}
 	if !endsInChecksum(content[snapshotHeaderBytes : len(content)-snapshotTailBytes]) {
-		return errors.New("its first block has a wrong checksum")
+		return errors.New("the file's first block has a wrong checksum")
 	}
 	return nil
 }

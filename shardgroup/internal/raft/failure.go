@@ -234,7 +234,7 @@ func (h *Host) fatal(err error) error {
 	if err == nil || h.life.Err() != nil {
 		return err
 	}
-	h.options.Listener.Fail(fmt.Errorf("%w; check the disk and start the node again; it will then run without any replica that is damaged", err))
+	h.options.Listener.Fail(fmt.Errorf("%w; check the disk and start the node again; the node will then start only its undamaged replicas", err))
 	loops.Pause(h.life, fatalTimeout)
 	return err
 }

@@ -121,7 +121,7 @@ func (l *leadership) tenure(ctx context.Context, term uint64) {
 		case ctx.Err() != nil:
 			return
 		case errors.Is(err, fault.ErrRefused):
-			l.log.Info("a later leader claimed the group first", zap.Uint64("term", term), zap.Error(err))
+			l.log.Info("a leader with a higher term claimed the group first", zap.Uint64("term", term), zap.Error(err))
 			return
 		}
 		l.log.Debug("claiming leadership failed, will retry", zap.Uint64("term", term), zap.Error(err))

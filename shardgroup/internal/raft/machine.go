@@ -245,7 +245,7 @@ func (r *machine) RecoverFromSnapshot(reader io.Reader, stop <-chan struct{}) er
 	r.applied(0, 0)
 	var panicked *panicError
 	if errors.As(err, &panicked) || errors.Is(err, kv.ErrCorruptStream) || paced.IsDamage(err) {
-		r.stop(failure{cause: fmt.Errorf("the snapshot that it received cannot be restored: %w", err)})
+		r.stop(failure{cause: fmt.Errorf("the snapshot that the replica received cannot be restored: %w", err)})
 		return dbsm.ErrSnapshotStopped
 	}
 	return h.recovered(g, err)

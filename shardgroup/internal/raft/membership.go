@@ -106,7 +106,7 @@ func (g *Replica) ChangeMembership(ctx context.Context, request *nodev1.ChangeMe
 		case result.Completed():
 			return nil
 		case result.Rejected():
-			return fmt.Errorf("group %d: %w: its membership has changed since the request was made", g.GroupID, fault.ErrNotReady)
+			return fmt.Errorf("group %d: %w: the group's membership has changed since the request was made", g.GroupID, fault.ErrNotReady)
 		case result.Dropped():
 			return fmt.Errorf("group %d has no leader: %w", g.GroupID, fault.ErrNotReady)
 		}

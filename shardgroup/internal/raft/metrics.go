@@ -77,7 +77,7 @@ func NewMetrics() *Metrics {
 			Help: "Times that the node's replica became the group's leader. Frequent changes without restarts point to an unstable network or disk.",
 		}, []string{"group"}),
 		fsmApply: prometheus.NewHistogramVec(native("pyroscope_metastore_fsm_apply_command_duration_seconds",
-			"Time to apply a batch of entries, by its highest command type: 1 adds, 3 compaction, 4 retention, 0 others. "+
+			"Time to apply a batch of entries, by the highest command type in the batch: 1 AddBlock, 3 compaction, 4 retention, 0 others. "+
 				"High values mean too little CPU or an overloaded store."), []string{"command"}),
 		recording: latency("pyroscope_metastore_boltdb_persist_snapshot_duration_seconds",
 			"Time to flush the store and write snapshot records, which let Raft drop old entries. Several seconds indicate a slow disk."),
@@ -102,7 +102,7 @@ func NewMetrics() *Metrics {
 			}, []string{"group"}),
 			waiting: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 				Name: "skerry_group_waiting_commands",
-				Help: "Commands queued while a Raft entry is in flight. Hundreds mean that adds arrive faster than the group can write them.",
+				Help: "Commands queued while a Raft entry is in flight. Hundreds mean that AddBlock calls arrive faster than the group can commit them.",
 			}, []string{"group"}),
 			refused: prometheus.NewCounterVec(prometheus.CounterOpts{
 				Name: "skerry_group_refused_commands_total", Help: "Commands refused because the group's queue was full. If it grows, spread streams over more groups.",
@@ -138,7 +138,8 @@ func NewMetrics() *Metrics {
 		}),
 		undelivered: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_node_undelivered_raft_messages_total",
-			Help: "Raft messages dropped because their node could not be reached, or this node's disk hung. Steady growth means that a node is down or cut off.",
+			Help: "Raft messages dropped because the destination node could not be reached, or this node's disk hung. " +
+				"Steady growth means that a node is down or cut off.",
 		}),
 	}
 	for _, item := range nodev1.CostItems() {

@@ -51,7 +51,7 @@ type noRoomError struct {
 }
 
 func (e *noRoomError) Error() string {
-	return fmt.Sprintf("the group's data does not fit on the disk: it needs at least %d MB, but %d MB are free, of which %d MB must stay free: "+
+	return fmt.Sprintf("the group's data does not fit on the disk: the data needs at least %d MB, but %d MB are free, of which %d MB must stay free: "+
 		"free up space, or enlarge the disk",
 		(e.needs-e.kept)>>20, e.free>>20, e.kept>>20)
 }

@@ -173,7 +173,7 @@ func (h *Host) startReplica(g *Replica, record *clusterv1.Group, db *kv.DB) erro
 		})
 		var panicked *panicError // for example, on a damaged metadata file of a snapshot
 		if errors.As(err, &panicked) && !isTransient(err) {
-			h.fail(&failure{groupID: g.GroupID, replicaID: g.ID, cause: fmt.Errorf("its Raft files cannot be loaded: %w", err)})
+			h.fail(&failure{groupID: g.GroupID, replicaID: g.ID, cause: fmt.Errorf("the replica's Raft files cannot be loaded: %w", err)})
 		}
 		if err != nil {
 			return err

@@ -85,7 +85,7 @@ func (l *limits) enter(who readKind, group uint64) error {
 	if own.AtATime != nil && l.asked[as] >= int(*own.AtATime) {
 		l.metrics.readsRefused.WithLabelValues("tenant").Inc()
 		return fmt.Errorf("%w: tenant %.64q has reached its limit of %d concurrent queries: "+
-			"try again later, or raise its skerry_max_reads in the overrides file", fault.ErrOverloaded, tenant, *own.AtATime)
+			"try again later, or raise the tenant's skerry_max_reads in the overrides file", fault.ErrOverloaded, tenant, *own.AtATime)
 	}
 	if l.entered >= l.most || l.tenants[tenant] >= own.places {
 		l.metrics.readsRefused.WithLabelValues("queue").Inc()
@@ -171,7 +171,7 @@ const (
 
 func (g *growing) to(bytes uint64) error {
 	if g.most != nil && bytes > *g.most {
-		return fmt.Errorf("%w: it exceeds the tenant's limit of %d bytes (skerry_max_answer_bytes)", statemachine.ErrTooLarge, *g.most)
+		return fmt.Errorf("%w: the response exceeds the tenant's limit of %d bytes (skerry_max_answer_bytes)", statemachine.ErrTooLarge, *g.most)
 	}
 	if bytes <= g.taken {
 		return nil

@@ -89,7 +89,8 @@ func checkTransferredBlocks(request *nodev1.AcceptTransfersRequest) error {
 				err = metastorev1.CheckLimits(block)
 			}
 			if err == nil && (block.TenantName() != transfer.GetTenant() || block.GetShard() != transfer.GetStream()) {
-				err = fmt.Errorf("%w: the block belongs to tenant %.128q and shard %d", fault.ErrBadRequest, block.TenantName(), block.GetShard())
+				err = fmt.Errorf("%w: the block belongs to tenant %.128q and shard %d, which does not match the transfer's tenant and stream",
+					fault.ErrBadRequest, block.TenantName(), block.GetShard())
 			}
 			if err != nil {
 				return fmt.Errorf("block %.128q in transfer %d of stream %d to tenant %.128q: %w",

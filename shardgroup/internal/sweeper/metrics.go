@@ -14,7 +14,7 @@ func newMetrics() *metrics {
 		sweeps: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_retention_sweeps_total",
 			Help: "Sweeps for expired data, by outcome: complete, budget (the work limit of one sweep was reached), " +
-				"superseded by another leader, held for a mirror, failed.",
+				"superseded (another leader took over), held (retention waits while a mirror is running), failed.",
 		}, []string{"outcome"}),
 		removedShards: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_retention_removed_index_shards_total",
@@ -26,7 +26,7 @@ func newMetrics() *metrics {
 		}),
 		removedObjects: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_retention_removed_object_bytes_total",
-			Help: "Bytes of the objects of blocks that retention removed. The bucket shrinks by as much once workers have deleted them.",
+			Help: "Bytes of the objects of blocks that retention removed. The bucket shrinks by as much once workers have deleted those objects.",
 		}),
 		lastSweep: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_retention_last_success_timestamp_seconds", Help: "When a sweep of any group that the node leads last succeeded; 0 for never.",
