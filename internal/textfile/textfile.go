@@ -24,7 +24,7 @@ func Read(path string, bytesMax int) ([]byte, error) {
 		return nil, errors.New("the value looks like a key or a token, not a file path: save it in a file, and give that file's path")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w: check that the path is right and that this user may read it", err)
+		return nil, fmt.Errorf("%w: check that the path is right and that this user may read the file", err)
 	}
 	defer file.Close()
 	content, err := io.ReadAll(io.LimitReader(file, int64(bytesMax)+1))
@@ -70,7 +70,7 @@ func Check(text []byte) error {
 		var line []byte
 		line, rest, _ = bytes.Cut(rest, []byte("\n"))
 		if !utf8.Valid(line) {
-			return fmt.Errorf("line %d is not in UTF-8: save the file in that encoding", number)
+			return fmt.Errorf("line %d is not in UTF-8: save the file as UTF-8", number)
 		}
 	}
 	return nil

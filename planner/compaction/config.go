@@ -92,7 +92,7 @@ func (c Config) Validate() error {
 	fault(c.TombstoneRide < 0, "the time that a tombstone waits to be attached to a compaction job is %v, must not be negative", c.TombstoneRide)
 	fault(c.TombstonesMax < 0, "the maximum number of tombstones per job is %d, must not be negative", c.TombstonesMax)
 	fault(c.JobsMax < 0, "the maximum number of jobs is %d, must not be negative", c.JobsMax)
-	fault(c.SkipsMax < 1, "the limit on rows that one plan may skip per level is %d, must be at least 1", c.SkipsMax)
+	fault(c.SkipsMax < 1, "the number of blocked queues and job batches that one compaction plan may skip per level is %d, must be at least 1", c.SkipsMax)
 	return errors.Join(faults...)
 }
 

@@ -142,8 +142,8 @@ func lettersLeftAlone(status *nodev1.GetDLQStatusResponse) *nodev1.Finding {
 	finding := &nodev1.Finding{
 		Severity: info, Code: "dead-letters-left", Subject: "objects",
 		Cause:       "this cluster has not taken over its bucket: dead letters in " + status.GetObjects() + " are left to another metastore",
-		Consequence: "queries on this cluster do not find those blocks until it takes over the bucket",
-		Command:     "nothing while the other metastore runs; once it is stopped for good: skerry dlq take-over",
+		Consequence: "queries on this cluster do not find the dead letters' blocks until this cluster takes over the bucket",
+		Command:     "nothing while the other metastore runs; once that metastore is stopped for good: skerry dlq take-over",
 	}
 	if waiting := time.Duration(status.GetNow() - status.GetOldestLeft()); waiting >= lettersLate {
 		finding.Severity = warning
@@ -155,7 +155,7 @@ func lettersLeftAlone(status *nodev1.GetDLQStatusResponse) *nodev1.Finding {
 func (d *review) examineRecovery(node string, status *nodev1.GetDLQStatusResponse) {
 	if why := status.GetListError(); why != "" && status.GetInterval() != 0 && d.BucketFaults[node] == (BucketFault{}) {
 		d.find(&nodev1.Finding{
-			Severity: warning, Code: "dead-letters-unseen", Subject: "node " + node, Cause: "it cannot list dead letters: " + why,
+			Severity: warning, Code: "dead-letters-unseen", Subject: "node " + node, Cause: "the node cannot list dead letters: " + why,
 			Consequence: "in the groups that this node leads, queries do not find the blocks that writers could not add",
 			Command:     "check that the node can reach its object store and has permission to list it; see: skerry dlq list",
 		})

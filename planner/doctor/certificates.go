@@ -32,10 +32,10 @@ func (d *diagnosis) certificates() {
 	}
 	const consequence = "existing connections keep working, but new ones fail after the expiry: restarted nodes and clients cannot connect"
 	for _, same := range ended.all {
-		d.find(critical, "certificate-ended", same.subject(), same.text, consequence, "renew it: the file is reloaded automatically")
+		d.find(critical, "certificate-ended", same.subject(), same.text, consequence, "renew the certificate: the file is reloaded automatically")
 	}
 	for _, same := range due.all {
-		d.find(warning, "certificate-ends", same.subject(), same.text, consequence, "renew it: the file is reloaded automatically")
+		d.find(warning, "certificate-ends", same.subject(), same.text, consequence, "renew the certificate: the file is reloaded automatically")
 	}
 	for _, same := range young.all {
 		d.find(info, "certificate-ends", same.subject(), same.text, consequence, "nothing, if the certificate will be renewed in time")

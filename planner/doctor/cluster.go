@@ -24,7 +24,7 @@ func (d *diagnosis) operations(all []*clusterv1.Operation) {
 		kind := strings.ToLower(strings.TrimPrefix(o.GetKind().String(), "KIND_"))
 		d.find(warning, "operation-stuck", fmt.Sprintf("operation %d", o.GetOperationId()),
 			fmt.Sprintf("a %s in group %d has been running for %s%s", kind, o.GetGroupId(), span(lasting), because(o.GetError())),
-			"no other split or merge of its ranges can start until it ends", "skerry ranges; skerry groups: the group must have a leader")
+			"until this operation ends, no other split or merge of the same ranges can start", "skerry ranges; skerry groups: the group must have a leader")
 	}
 }
 
@@ -35,10 +35,11 @@ func (d *diagnosis) move(o *clusterv1.Operation, lasting time.Duration) {
 	switch waits := o.GetProgress().GetWaits(); {
 	case o.GetPaused():
 		d.find(info, "operation-paused", subject, fmt.Sprintf("%s, which started %s ago, is paused", what, span(lasting)),
-			"no other split, merge or move of its range can start", "skerry operations; resume or cancel it")
+			"no other split, merge or move of the same range can start", "skerry operations; resume or cancel the move")
 	case waits != "":
 		d.find(warning, "operation-stuck", subject, fmt.Sprintf("%s, which started %s ago, is not making progress: %s", what, span(lasting), waits),
-			"no other split, merge or move of its range can start until it ends", "skerry operations; skerry groups: both groups must have a leader")
+			"until this move ends, no other split, merge or move of the same range can start",
+			"skerry operations; skerry groups: both groups must have a leader")
 	}
 }
 
@@ -64,7 +65,7 @@ func (d *diagnosis) formats() {
 	callers := d.namelessCallers()
 	if clusterv1.FeatureNamedCalls.In(active) && len(callers) > 0 {
 		d.find(warning, "old-router", "cluster", "calls from routers of an older version are refused; they come from "+strings.Join(callers, ", "),
-			"their clients can neither add blocks nor run queries", "upgrade or stop these routers")
+			"the clients of these routers can neither add blocks nor run queries", "upgrade or stop these routers")
 	}
 	switch {
 	case len(versions) > 1:
@@ -73,7 +74,7 @@ func (d *diagnosis) formats() {
 			parts = append(parts, fmt.Sprintf("%s running %s", count(versions[version], "node"), text(version, "an unknown version")))
 		}
 		d.find(info, "mixed-versions", "cluster", strings.Join(parts, ", "),
-			"new features stay off until all nodes support them", "upgrade the rest, one by one")
+			"new features stay off until all nodes support them", "upgrade the remaining nodes, one by one")
 	case len(versions) == 1 && lowest > active:
 		command := "skerry upgrade finalize"
 		if len(callers) > 0 {

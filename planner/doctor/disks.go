@@ -17,7 +17,8 @@ func (d *diagnosis) disk(n placement.NodeHealth) {
 	switch disk.GetLevel() {
 	case nodev1.DiskReport_LEVEL_LOW:
 		d.find(warning, "disk-low", "node "+n.ID, disk.Space(),
-			"it leads no group and refuses new blocks; once the disk is full, its replicas stop", "give it a larger disk, or "+decommission(n.ID))
+			"the node leads no group and refuses new blocks; once the disk is full, the node's replicas stop",
+			"give the node a larger disk, or "+decommission(n.ID))
 	case nodev1.DiskReport_LEVEL_FULL:
 		d.findings = append(d.findings, disk.FullFinding(n.ID, d.halted(n.ID)))
 	}
@@ -29,8 +30,8 @@ func (d *diagnosis) disk(n placement.NodeHealth) {
 	case nodev1.DiskReport_HEALTH_SLOW:
 		d.slowDisk(n)
 	case nodev1.DiskReport_HEALTH_STALLED:
-		d.find(critical, "disk-stalled", "node "+n.ID, "writes to its disk hang or fail",
-			"the node stops", "check the disk, and start the node again; if its data is lost, "+d.replacement(n.ID))
+		d.find(critical, "disk-stalled", "node "+n.ID, "writes to the node's disk hang or fail",
+			"the node stops", "check the disk, and start the node again; if the node's data is lost, "+d.replacement(n.ID))
 	}
 }
 
@@ -61,9 +62,9 @@ func suspended(r placement.ReplicaHealth) bool {
 
 // slowDisk reports a slow disk. The advice depends on whether most other disks are slow too.
 func (d *diagnosis) slowDisk(n placement.NodeHealth) {
-	cause := "a write to its disk takes seconds"
+	cause := "a write to the node's disk takes seconds"
 	if sync := time.Duration(n.Report.GetDisk().GetSync()); sync > 0 {
-		cause = fmt.Sprintf("a sync of its disk takes %s, while the median of the live nodes is %s", short(sync), short(d.UsualSync))
+		cause = fmt.Sprintf("a sync of the node's disk takes %s, while the median of the live nodes is %s", short(sync), short(d.UsualSync))
 	}
 	if !n.SlowDisk {
 		d.find(warning, "disk-slow", "node "+n.ID, cause,

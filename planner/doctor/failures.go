@@ -42,7 +42,7 @@ func stoppedFinding(groupID uint64, voters int, failures []*nodev1.ReplicaFailur
 	finding := &nodev1.Finding{
 		Severity: critical, Code: "group-stopped", Subject: fmt.Sprintf("group %d", groupID),
 		Cause:       fmt.Sprintf("%d of %d voters have stopped: %s", len(failures), voters, failures[0].GetError()),
-		Consequence: "it accepts no blocks and answers no queries; the other groups are not affected",
+		Consequence: "the group accepts no blocks and answers no queries; the other groups are not affected",
 		Command:     cmp.Or(recovery, fmt.Sprintf("skerry recover %d", groupID)),
 	}
 	if groupID == placement.DirectoryGroup {
@@ -64,15 +64,15 @@ func (d *diagnosis) replicaFailure(g placement.GroupHealth, r placement.ReplicaH
 	for _, other := range g.Replicas {
 		whole += one(other.Voter && other.Alive && other.Report.GetFailure() == nil)
 	}
-	remedy := "nothing: it is replaced automatically; look at the node's disk and log for the cause"
+	remedy := "nothing: the replica is replaced automatically; look at the node's disk and log for the cause"
 	switch {
 	case g.Voters == 1 && r.Voter:
 		remedy = "this replica is the only copy: restore a backup, or stop the server and back up its other groups: " +
 			"skerry backup -data-dir DIR -to PLACE -force"
 	case whole < g.Quorum:
-		remedy = "it is replaced once a majority of the group is healthy: start the nodes that are down; if all are running, " + decommission(r.Node)
+		remedy = "the replica is replaced once a majority of the group is healthy: start the nodes that are down; if all are running, " + decommission(r.Node)
 	case failure.GetRepeated():
-		remedy = "an earlier replica also failed on this node, so this one is not replaced there: check the disk and the Skerry version; " +
+		remedy = "an earlier replica also failed on this node, so this replica is not replaced on the same node: check the disk and the Skerry version; " +
 			"or stop the node, and " + d.replacement(r.Node)
 	}
 	if stopped(r) != nil {

@@ -88,23 +88,23 @@ func (d *diagnosis) redundancy(g placement.GroupHealth) {
 	case g.Alive < g.Voters && g.Alive+waitForSpace(g) >= g.Voters: // the disk-full finding covers it
 	case slices.ContainsFunc(g.Replicas, func(r placement.ReplicaHealth) bool { return r.Voter && r.CutOff }):
 		d.findTogether(g.ID, warning, "under-replicated", fmt.Sprintf("%d of %d voters respond to the leader", g.Alive, g.Voters), fails(g.Alive-g.Quorum),
-			"see the findings about their nodes")
+			"see the findings about the nodes whose voters do not respond")
 	case g.Alive < g.Voters:
 		d.findTogether(g.ID, warning, "under-replicated", fmt.Sprintf("%d of %d voters alive", g.Alive, g.Voters), fails(g.Alive-g.Quorum),
-			"skerry nodes: start those that are missing, or replace them")
+			"skerry nodes: start the nodes that are missing, or replace them")
 	case g.Voters < g.Goal:
 		d.findTogether(g.ID, warning, "under-replicated", fmt.Sprintf("%s, wanted %d", count(g.Voters, "voter"), g.Goal), fails(g.Alive-g.Quorum),
 			"nothing: replicas are being added; to see what they are waiting for: skerry operations")
 	case nodes == 1 && g.Voters == 1:
 		d.findTogether(g.ID, info, "single-replica", "the cluster has one node", "there is one copy of the index; "+fails(0),
-			"add nodes: with three of them each group has three voters")
+			"add nodes: with three nodes, each group has three voters")
 	case g.Voters == 1 && g.Factor == 1: // configured deliberately, but easily forgotten
 		setting := "replication-factor"
 		if g.ID == placement.DirectoryGroup {
 			setting = "directory-replicas"
 		}
 		d.findTogether(g.ID, warning, "single-replica", fmt.Sprintf("the setting %s is 1, though there are %d nodes", setting, nodes),
-			"there is one copy: if its node's disk fails, the data is lost", "skerry settings set "+setting+"=default")
+			"the data has only one copy: if the disk with that copy fails, the data is lost", "skerry settings set "+setting+"=default")
 	// A directory with three voters is normal in a three-node cluster, so it is not reported.
 	case g.Voters < g.Factor && g.Voters%2 == 1 && (g.ID != placement.DirectoryGroup || g.Voters < 3):
 		d.findTogether(g.ID, info, "few-nodes",
@@ -147,14 +147,15 @@ func (d *diagnosis) replicas(g placement.GroupHealth) {
 		case r.Report.GetFailure() != nil:
 			d.replicaFailure(g, r, subject)
 		case r.Report.GetState() == nodev1.ReplicaState_REPLICA_STATE_FAILED:
-			d.find(critical, "replica-failed", subject, text(r.Report.GetError(), "it cannot be started"),
-				"the group runs without this replica; it is replaced if there is another node",
-				"look at the node's log; if its data is damaged, stop the node, and "+d.replacement(r.Node))
+			d.find(critical, "replica-failed", subject, text(r.Report.GetError(), "the replica cannot be started"),
+				"the group runs without this replica; the replica is replaced if another node is available",
+				"look at the node's log; if the node's data is damaged, stop the node, and "+d.replacement(r.Node))
 		case r.Alive && r.Report.GetError() != "":
 			d.find(warning, "replica-unread", subject, r.Report.GetError(), "the replica's contents are unknown", "look at the node's log")
 		case r.Alive && r.Voter && g.Leader != 0 && !r.CaughtUp:
-			d.find(warning, "replica-lagging", subject, fmt.Sprintf("it is %d log entries behind its leader; a lag of up to %d is normal", r.Behind, d.c.GapMax),
-				"it cannot become the leader, and its queries are delayed", "look at the node's disk and network; it catches up by itself")
+			d.find(warning, "replica-lagging", subject,
+				fmt.Sprintf("the replica is %d log entries behind its leader; a lag of up to %d is normal", r.Behind, d.c.GapMax),
+				"the replica cannot become the leader, and its queries are delayed", "look at the node's disk and network; the replica catches up by itself")
 		}
 	}
 }

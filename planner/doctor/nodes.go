@@ -53,26 +53,26 @@ func (d *diagnosis) silence(n placement.NodeHealth) {
 	if n.Alive || !d.Settled || n.State == clusterv1.NodeState_NODE_STATE_LOST {
 		return
 	}
-	cause := "it has not reported for " + span(n.Silent)
+	cause := "the node has not reported for " + span(n.Silent)
 	if n.Report == nil {
-		cause = fmt.Sprintf("it has not reported since the directory's leader took over %s ago", span(n.Silent))
+		cause = fmt.Sprintf("the node has not reported since the directory's leader took over %s ago", span(n.Silent))
 	}
 	if address := d.row(n.ID).GetApiAddress(); address != "" {
 		cause += "; its address is " + address
 	}
 	after := d.picture.Map.GetCluster().GetSettings().RepairAfterOrDefault()
-	consequence := "its replicas are rebuilt on other nodes, if there are enough"
+	consequence := "the node's replicas are rebuilt on other nodes, if there are enough nodes"
 	switch {
 	case n.Replicas == 0:
-		consequence = "it has no replicas: nothing is missing"
+		consequence = "the node has no replicas: nothing is missing"
 	case n.State == clusterv1.NodeState_NODE_STATE_DECOMMISSIONING:
 	case after == math.MaxInt64:
-		consequence = fmt.Sprintf("%s missing until it is back: replicas are not rebuilt automatically, "+
+		consequence = fmt.Sprintf("%s missing until the node is back: replicas are not rebuilt automatically, "+
 			"because repair-after is set to never", count(n.Replicas, "replica"))
 	case !n.Dead:
 		consequence = fmt.Sprintf("%s missing; rebuilding on other nodes starts in %s", count(n.Replicas, "replica"), span(after-n.Silent))
 	}
-	d.find(warning, "node-silent", "node "+n.ID, cause, consequence, "start it again; if it will never come back, "+d.replacement(n.ID))
+	d.find(warning, "node-silent", "node "+n.ID, cause, consequence, "start the node again; if it will never come back, "+d.replacement(n.ID))
 }
 
 // cutOff reports a node that runs and sends reports, but whose replicas do not respond to their leaders.
@@ -89,11 +89,12 @@ func (d *diagnosis) cutOff(n placement.NodeHealth) {
 			}
 		}
 	}
-	cause := fmt.Sprintf("it is running, but has not responded to Raft messages from the leaders of %s for %s", nodev1.GroupNames(groups), span(longest))
+	cause := fmt.Sprintf("the node is running, but has not responded to Raft messages from the leaders of %s for %s", nodev1.GroupNames(groups), span(longest))
 	if address := d.row(n.ID).GetRaftAddress(); address != "" {
 		cause += "; its Raft address is " + address
 	}
-	d.find(warning, "raft-unreachable", "node "+n.ID, cause, "its replicas count as missing, and are not replaced automatically; do not stop any other node",
+	d.find(warning, "raft-unreachable", "node "+n.ID, cause,
+		"the node's replicas count as missing, and are not replaced automatically; do not stop any other node",
 		`look for "cannot be reached by Raft" in the logs of all nodes; check -raft.advertise-address, DNS, firewalls and certificates`)
 }
 
@@ -111,8 +112,9 @@ func (d *diagnosis) clocks() {
 			word = "behind"
 		}
 		d.find(warning, "clock-skew", "node "+n.ID,
-			fmt.Sprintf("its clock is %s %s the clocks of most nodes", span(time.Duration(clock.GetAhead()).Abs()), word),
-			"it leads only groups that no other node can lead, and deletes no data in them", "correct its clock: the node then recovers automatically")
+			fmt.Sprintf("the node's clock is %s %s the clocks of most nodes", span(time.Duration(clock.GetAhead()).Abs()), word),
+			"the node leads only groups that no other node can lead, and deletes no data in those groups",
+			"correct the node's clock: the node then recovers automatically")
 	}
 	if split {
 		d.find(warning, "clock-skew", "cluster", "the nodes' clocks disagree, and no majority agrees on the time",
@@ -129,13 +131,13 @@ func (d *diagnosis) forgotten(n placement.NodeHealth) {
 	}
 	switch n.State {
 	case clusterv1.NodeState_NODE_STATE_DRAINING:
-		d.find(warning, "drain-forgotten", "node "+n.ID, fmt.Sprintf("it has been DRAINING for %s%s", span(lasting), why(row)),
-			"it leads no groups and gets no new replicas: the others carry its load, and replicas are not balanced", "skerry drain "+n.ID+" -off")
+		d.find(warning, "drain-forgotten", "node "+n.ID, fmt.Sprintf("the node has been DRAINING for %s%s", span(lasting), why(row)),
+			"the node leads no groups and gets no new replicas: the other nodes carry its load, and replicas are not balanced", "skerry drain "+n.ID+" -off")
 	case clusterv1.NodeState_NODE_STATE_DECOMMISSIONING, clusterv1.NodeState_NODE_STATE_LOST:
 		state := strings.TrimPrefix(n.State.String(), "NODE_STATE_")
 		d.find(warning, "node-leaving", "node "+n.ID,
-			fmt.Sprintf("it has been %s for %s%s, with %s left", state, span(lasting), why(row), count(d.replicasOn(n.ID), "replica")),
-			"it becomes REMOVED only after its last replica has moved", "to see what each group is waiting for: skerry operations")
+			fmt.Sprintf("the node has been %s for %s%s, with %s left", state, span(lasting), why(row), count(d.replicasOn(n.ID), "replica")),
+			"the node becomes REMOVED only after its last replica has moved", "to see what each group is waiting for: skerry operations")
 	}
 }
 

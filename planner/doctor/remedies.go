@@ -54,7 +54,7 @@ func (d *diagnosis) replacement(node string) string {
 	case !begun: // the groups that lack a majority are still being created, so forcing loses no data
 		return start + node + " -force"
 	}
-	return "first restore the quorum of its groups: start their other nodes, or follow the advice in the no-quorum finding"
+	return "first restore the quorum of the node's groups: start the other nodes of those groups, or follow the advice in the no-quorum finding"
 }
 
 // decommission returns advice for removing a node. The advice is to add a new node first, because the removal is rejected if no

@@ -41,7 +41,7 @@ func (d *diagnosis) retention() {
 	}
 	for _, same := range stopped.all {
 		d.find(warning, "overrides-unusable", same.subject(), same.text,
-			"no data expires in the groups that these nodes lead", "correct the file: it is reloaded automatically")
+			"no data expires in the groups that these nodes lead", "correct the overrides file: it is reloaded automatically")
 	}
 	for _, same := range faulty.all {
 		consequence := "these limits are not enforced"
@@ -49,7 +49,7 @@ func (d *diagnosis) retention() {
 			consequence = fmt.Sprintf("no data expires for %s", count(int(n), "tenant"))
 		}
 		d.find(warning, "overrides-wrong", same.subject(), same.text, consequence+" in the groups that these nodes lead",
-			"correct the file: it is reloaded automatically")
+			"correct the overrides file: it is reloaded automatically")
 	}
 	if len(following.all) > 1 && !spreading {
 		var parts []string
@@ -78,7 +78,7 @@ func (d *diagnosis) unanswered(questions []*nodev1.RetentionQuestion) {
 
 // undeleted reports deleted tenants' objects that a worker claims to have deleted, if they still exist or cannot be checked.
 func (d *diagnosis) undeleted(groups []*nodev1.UndeletedObjects) {
-	const consequence = "data of a deleted tenant may remain in the bucket; its tombstones are kept, and are handed to the workers again"
+	const consequence = "data of a deleted tenant may remain in the bucket; the tenant's tombstones are kept, and are handed to the workers again"
 	for _, u := range groups {
 		cause := fmt.Sprintf("a worker reported objects as deleted, but %s still exists", u.GetObject())
 		remedy := `look for "failed to delete block" in the compaction-workers' logs, and grant the workers permission to delete objects`

@@ -43,7 +43,8 @@ func (s *server) watchNames(ctx context.Context, gauge prometheus.Gauge) {
 		gauge.Set(float64(len(problems)))
 		for name, problem := range problems {
 			if reported[name] == "" {
-				s.log.Warn("DNS lookups of a host name fail or are slow; its last good addresses are used, if it has any: check the name and the nameservers",
+				s.log.Warn("DNS lookups of a host name fail or are slow; the last addresses that the name resolved to, if any, are used: "+
+					"check the name and the nameservers",
 					zap.String("name", name), zap.String("problem", problem))
 			}
 		}

@@ -102,7 +102,7 @@ func TestRouterOfAnotherProcess(t *testing.T) {
 	router := startProcess(t, settings)
 	url := "http://" + router.ports.http.Addr().String() + "/readyz"
 	if code, body := getTest(t, http.DefaultClient, url); code != http.StatusServiceUnavailable ||
-		!strings.Contains(body, "none of the nodes in -join returned one ("+nodeAddress+")") {
+		!strings.Contains(body, "none of the nodes in -join returned a map ("+nodeAddress+")") {
 		t.Errorf("%d %s", code, body)
 	}
 	conn := dialTest(t, router.ports.public.Addr().String(), insecure.NewCredentials())

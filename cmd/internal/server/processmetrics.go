@@ -40,7 +40,7 @@ func (s *server) describeNode() {
 		"metastore.index.cleanup-interval": s.settings.Retention.Interval == 0 && s.settings.Retention.Period > 0,
 	} {
 		g := s.gauge("skerry_setting_missing",
-			"1 if the setting in the label is missing. Without it, the node cannot recover dead letters or remove expired data.",
+			"1 if the setting in the label is missing. Without that setting, the node cannot recover dead letters or remove expired data.",
 			prometheus.Labels{"setting": setting})
 		if defeats {
 			g.Set(1)

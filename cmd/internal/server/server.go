@@ -122,7 +122,7 @@ func run(ctx context.Context, settings config.Server, stdout io.Writer, log *zap
 	if err := s.start(ctx, failed); err != nil {
 		switch {
 		case ctx.Err() != nil: // a stop was requested during the start, which is not an error
-			log.Info("stopped before it was ready")
+			log.Info("the server was stopped before it was ready")
 			err = nil
 		}
 		return errors.Join(err, s.stop())
@@ -332,7 +332,7 @@ func (s *server) ready() error {
 
 func (s *server) whoIsAsked() string {
 	if s.node != nil {
-		return "the node in this process has none either"
+		return "the node in this process has no map either"
 	}
-	return fmt.Sprintf("none of the nodes in -join returned one (%s)", (&listing{s.settings.Join}).String())
+	return fmt.Sprintf("none of the nodes in -join returned a map (%s)", (&listing{s.settings.Join}).String())
 }

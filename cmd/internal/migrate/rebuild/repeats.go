@@ -96,7 +96,7 @@ func (c *comparison) judge(ctx context.Context, candidates []*judged) error {
 func (c *comparison) conclude(ctx context.Context, s *suspect) error {
 	if s.parts == nil {
 		if !s.indexed && c.within(s.object) {
-			s.verdict, s.detail = Repeated, "another block of the same level covers the same time range; its profiles cannot be compared"
+			s.verdict, s.detail = Repeated, "another block of the same level covers the same time range; this block's profiles cannot be compared"
 			c.gone[s.object] = true
 		}
 		return nil
@@ -125,7 +125,7 @@ func (c *comparison) conclude(ctx context.Context, s *suspect) error {
 	case !s.indexed:
 		s.verdict, s.detail = Repeated, fmt.Sprintf("its %d profiles are in %s", profiles, names(in))
 	case made:
-		s.verdict, s.detail = Doubled, fmt.Sprintf("its %d profiles are in %s; it can be removed once those blocks are compacted", profiles, names(in))
+		s.verdict, s.detail = Doubled, fmt.Sprintf("its %d profiles are in %s; this block can be removed once those blocks are compacted", profiles, names(in))
 	default:
 		s.verdict, s.detail = Doubled, fmt.Sprintf("its %d profiles are in %s", profiles, names(in))
 		c.doubled(repeat)

@@ -127,7 +127,7 @@ func (f *fileToken) mayBeSent(ctx context.Context) error {
 	if credentials.CheckSecurityLevel(info.AuthInfo, credentials.PrivacyAndIntegrity) == nil && info.AuthInfo != nil {
 		return nil
 	}
-	return errors.New("refusing to send the token over a connection that others could read: use TLS, or allow it with -insecure-token")
+	return errors.New("refusing to send the token over a connection that others could read: use TLS, or send the token anyway with -insecure-token")
 }
 
 // read returns the token. If the file has become invalid, it keeps returning the last valid token.

@@ -138,7 +138,7 @@ func parse(content []byte) (*policy, error) {
 		}
 		key := p.tokenKey(holder.hash)
 		if other, twice := p.tokens[key]; twice {
-			fault("%s: has the same token as %.60q: create a new one", where, other.name)
+			fault("%s: has the same token as %.60q: create a new token", where, other.name)
 		}
 		p.tokens[key] = holder
 	}

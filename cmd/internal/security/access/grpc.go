@@ -88,7 +88,7 @@ func (g *Gate) enter(ctx context.Context, method string) (context.Context, error
 	}
 	role, ok := MethodRole(method)
 	if !ok {
-		return ctx, g.refuse(ctx, identity, method, &refusal{reasonUnknownMethod, false, "no role may call this method: the server does not know it"})
+		return ctx, g.refuse(ctx, identity, method, &refusal{reasonUnknownMethod, false, "no role may call this method: the method is unknown to the server"})
 	}
 	if refused := permit(identity, role, method); refused != nil {
 		return ctx, g.refuse(ctx, identity, method, refused)

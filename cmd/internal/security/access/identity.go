@@ -101,7 +101,8 @@ func (p *policy) byToken(authorization []string) (Identity, *refusal) {
 	}
 	holder, ok := p.holder(token)
 	if !ok {
-		return Identity{How: Anonymous}, &refusal{reasonUnknownToken, true, "the token is not known: add its SHA-256 to the access file, or use one that is there"}
+		return Identity{How: Anonymous}, &refusal{reasonUnknownToken, true,
+			"the token is not known: add its SHA-256 to the access file, or use a token listed in that file"}
 	}
 	return Identity{holder.name, holder.roles, ByToken}, nil
 }
@@ -138,10 +139,10 @@ func permit(identity Identity, role Roles, what string) *refusal {
 	case identity.How == Anonymous:
 		return &refusal{reasonNoCredentials, true, fmt.Sprintf("%s requires the role %s: %s", what, role, howToAuthenticate)}
 	case identity.Roles == 0:
-		return &refusal{reasonNoRoles, false, fmt.Sprintf("%s has no role, and %s requires %s: %s", identity, what, role, howToPermit(identity, role))}
+		return &refusal{reasonNoRoles, false, fmt.Sprintf("%s has no role, but %s requires %s: %s", identity, what, role, howToPermit(identity, role))}
 	default:
 		return &refusal{reasonMissingRole, false,
-			fmt.Sprintf("%s has the roles %s, and %s requires %s: %s", identity, identity.Roles, what, role, howToPermit(identity, role))}
+			fmt.Sprintf("%s has the roles %s, but %s requires %s: %s", identity, identity.Roles, what, role, howToPermit(identity, role))}
 	}
 }
 

@@ -39,7 +39,7 @@ func newHandshakes(logger *zap.Logger) handshakes {
 		})),
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_tls_handshake_failures_total",
-			Help: "Connections to the gRPC and HTTP ports whose TLS handshake failed, by reason. If it grows, the log names the callers.",
+			Help: "Connections to the gRPC and HTTP ports whose TLS handshake failed, by reason. The log names the callers whose handshakes failed.",
 		}, []string{"reason"}),
 	}
 	for _, known := range handshakeReasons {

@@ -53,7 +53,7 @@ func (o Options) shape() error {
 	}
 	if o.RequireClientCert && o.CAFile == "" {
 		faults = append(faults, errors.New("client certificates are required but no CA is configured to verify them: "+
-			"specify the CA file, or do not require them"))
+			"specify the CA file, or do not require client certificates"))
 	}
 	if o.RequireClientCert && o.CertFile == "" {
 		faults = append(faults, errors.New("client certificates are required, which needs TLS: specify a certificate file and a key file"))

@@ -30,13 +30,13 @@ func (r *Reloader) checkReplacement(used, next *material, now time.Time) error {
 		_, nextErr := next.verify(next.authorities, usage.ExtKeyUsage, now)
 		if usedErr == nil && nextErr != nil {
 			return fmt.Errorf("peers would refuse the certificate %s: %w: "+
-				"append the intermediate certificates to that file, and keep the root in the CA file", file, nextErr)
+				"append the intermediate certificates to the certificate file, and keep the root in the CA file", file, nextErr)
 		}
 	}
 	for _, host := range slices.Concat(r.options.Hosts, r.called.all()) {
 		if used.leaf.VerifyHostname(host) == nil && next.leaf.VerifyHostname(host) != nil {
 			return fmt.Errorf("the new certificate %s is not valid for %s, a name that peers use to reach this process: "+
-				"renew it with that name, or restart the process to drop the name", file, host)
+				"renew the certificate with that name, or restart the process if the name is no longer needed", file, host)
 		}
 	}
 	if r.options.CheckRole == nil || r.options.CheckRole(used.leaf) != nil {

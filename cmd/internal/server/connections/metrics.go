@@ -17,7 +17,8 @@ func NewMetrics(registerer prometheus.Registerer) (*Metrics, error) {
 	port := []string{"port"}
 	m := &Metrics{
 		open: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "skerry_connections_open", Help: "Open incoming connections, by port. Near skerry_connections_max, idle ones are closed.",
+			Name: "skerry_connections_open",
+			Help: "Open incoming connections, by port. When the number nears skerry_connections_max, idle connections are closed.",
 		}, port),
 		most: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "skerry_connections_max", Help: "Limit of incoming connections, by port.",

@@ -160,7 +160,7 @@ func (f *follower) follow(ctx context.Context, service string, at *place, refuse
 	})
 	if err != nil {
 		explained := refused.Proto()
-		explained.Message = fmt.Sprintf("unknown service %s: it is served at another address, which this client cannot use (%v)", service, err)
+		explained.Message = fmt.Sprintf("unknown service %s: the service is served at another address, which this client cannot use (%v)", service, err)
 		return nil, status.ErrorProto(explained)
 	}
 	return next, nil

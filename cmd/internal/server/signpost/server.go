@@ -39,7 +39,7 @@ func Refer(server grpc.ServiceRegistrar, service *grpc.ServiceDesc, where func(c
 			referral.Addresses = slices.DeleteFunc(slices.Clone(all), onLoopback)
 		}
 		if len(referral.Addresses) == 0 {
-			return referral.refusal(service.ServiceName, "it is reachable only from the server's own machine, at "+strings.Join(all, ", "))
+			return referral.refusal(service.ServiceName, "the service is reachable only from the server's own machine, at "+strings.Join(all, ", "))
 		}
 		return referral.refusal(service.ServiceName, "it is at "+strings.Join(referral.Addresses, ", "))
 	}

@@ -234,7 +234,7 @@ func judgeCapacity(f *frame, nodes []nodeView) verdict {
 		return verdict{"warning", "Add disk space or nodes", reason + " After adding nodes, run:", f.Command("rebalance start")}
 	case measured == 0:
 		return verdict{Severity: "info", Headline: "CPU usage is not known yet",
-			Reason: "It is measured every few seconds, but not on nodes that run an older release."}
+			Reason: "CPU usage is measured every few seconds, but not on nodes that run an older release."}
 	case cpu > busyCPU:
 		return verdict{"warning", "Add nodes", reason + " After adding nodes, run:", f.Command("rebalance start")}
 	}
