@@ -191,6 +191,7 @@ func pebbleOptions(o EngineOptions, fs vfs.FS, events *engineEvents) *pebble.Opt
 	p.ApplyCompressionSettings(func() pebble.DBCompressionSettings {
 		return pebble.DBCompressionBalanced
 	})
+	// With tables of 16 MB instead of 4 MB, random reads switch between tables less often.
 	p.TargetFileSizes[0] = 16 << 20
 	for i := range p.Levels {
 		l := &p.Levels[i]
