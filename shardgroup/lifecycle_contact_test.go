@@ -52,7 +52,7 @@ func TestNodeOutsideOfRaft(t *testing.T) {
 		return err
 	}
 	refusedForC := func(err error) bool {
-		return err != nil && strings.Contains(err.Error(), c+" does not respond to its leader")
+		return err != nil && strings.Contains(err.Error(), c+" does not respond to Raft messages from the group's leader")
 	}
 	for _, cut := range []*atomic.Bool{&toC, &fromC} {
 		cut.Store(true)

@@ -193,7 +193,7 @@ func TestBadBackups(t *testing.T) {
 	s.wantRestored(store.Place)
 	must(0, os.CopyFS(filepath.Join(store.Place, "00000000"+b.Cluster()[8:]), os.DirFS(filepath.Join(store.Place, b.Cluster()))))
 	wantExit(t, 1, "several clusters", "restore", "-from", store.Place, "-data-dir", s.path("new"))
-	wantExit(t, 1, "(?s)unreadable.*belongs to", "backup", "list", store.Place)
+	wantExit(t, 1, "(?s)unreadable.*contains the manifest of", "backup", "list", store.Place)
 }
 
 func TestScheduledBackups(t *testing.T) {

@@ -48,7 +48,7 @@ func TestWhoIsAtAnAddress(t *testing.T) {
 		"nobody answers": {node("new", "a:1", "a:2"), 2, nil, false, "node new cannot be reached at a:1 to verify its address: connection refused"},
 		"the other one answers": {node("new", "a:1", "a:2"), 2, map[string]*nodev1.HelloResponse{"a:1": process("old", "a:2", "q")}, false,
 			"the address a:1 reaches node old instead of node new"},
-		"a copy of it answers": {node("new", "a:1", "a:2"), 2, map[string]*nodev1.HelloResponse{"a:1": process("new", "a:2", "q")}, false, "not node new"},
+		"a copy of it answers": {node("new", "a:1", "a:2"), 2, map[string]*nodev1.HelloResponse{"a:1": process("new", "a:2", "q")}, false, "instead of node new"},
 		"both have a Raft address": {node("new", "c:1", "a:2"), 2,
 			map[string]*nodev1.HelloResponse{"c:1": process("new", "a:2", "p"), "a:1": process("old", "a:2", "q")}, false, "see -raft.advertise-address"},
 		"the other one has moved": {node("new", "c:1", "a:2"), 2,
