@@ -146,9 +146,12 @@ func (r *registrar) checkOver(ctx context.Context, known, came *clusterv1.Node, 
 	switch {
 	case err != nil:
 		return fmt.Errorf("node %s cannot be reached at %s to verify its address: %s", came.GetNodeId(), came.GetApiAddress(), status.Convert(err).Message())
-	case answer.GetNode().GetNodeId() != came.GetNodeId() || answer.GetProcessId() != processID:
+	case answer.GetNode().GetNodeId() != came.GetNodeId():
 		return fmt.Errorf("the address %s reaches node %s instead of node %s: give each node its own address; see -node.advertise-address",
 			came.GetApiAddress(), answer.GetNode().GetNodeId(), came.GetNodeId())
+	case answer.GetProcessId() != processID:
+		return fmt.Errorf("the address %s reaches another process with the same node id %s: if a data directory was copied, stop the copy",
+			came.GetApiAddress(), came.GetNodeId())
 	case known.GetApiAddress() == came.GetApiAddress():
 		return nil
 	}
