@@ -215,6 +215,26 @@ func TestReadOfWhatHasNoFooter(t *testing.T) {
 	}
 }
 
+// hugeObject is an object of 1 GiB whose trailer declares a footer of the given length. It counts the reads.
+type hugeObject struct {
+	footerLength uint32
+	reads        int
+}
+
+func (h *hugeObject) GetRange(context.Context, string, int64, int64) ([]byte, int64, error) {
+	h.reads++
+	return append(binary.BigEndian.AppendUint32(nil, h.footerLength), 0, 0, 0, 0), 1 << 30, nil
+}
+
+// A footer above the size limit is refused without being downloaded, and the error names the limit.
+func TestReadOfTooLongFooter(t *testing.T) {
+	object := &hugeObject{footerLength: blockobject.FooterBytesMax + 1}
+	_, err := blockobject.Read(t.Context(), object, "huge")
+	if !errors.Is(err, blockobject.ErrFooter) || !strings.Contains(err.Error(), "above the limit") || object.reads != 1 {
+		t.Errorf("got %v after %d reads", err, object.reads)
+	}
+}
+
 func TestReadOfWhatIsReplaced(t *testing.T) {
 	long := clone(segment)
 	long.StringTable = append(long.StringTable, strings.Repeat("x", 5000))
