@@ -166,7 +166,7 @@ func Warnings(sides []Side) []string {
 			continue
 		}
 		if a, b := first.Workload, f.Workload; a.Blocks != b.Blocks || a.Days != b.Days {
-			all = append(all, fmt.Sprintf("%s has %d blocks over %g days, but %s has %d over %g: the ratios also reflect the difference in size",
+			all = append(all, fmt.Sprintf("%s has %d blocks over %g days, but %s has %d blocks over %g days: the ratios also reflect the difference in size",
 				sides[0].Name, a.Blocks, a.Days, s.Name, b.Blocks, b.Days))
 		} else if a.Seed != b.Seed {
 			all = append(all, fmt.Sprintf("%s has a different seed than %s: their queries and responses differ", s.Name, sides[0].Name))

@@ -17,7 +17,7 @@ func stopped(r placement.ReplicaHealth) *nodev1.ReplicaFailure {
 	return r.Report.GetFailure()
 }
 
-// groupStopped reports a group that has lost so many voters to permanent failures that starting its nodes cannot restore its quorum.
+// groupStopped reports a group that has lost its quorum to permanent failures of voters. Starting its nodes cannot restore the quorum.
 func (d *diagnosis) groupStopped(g placement.GroupHealth) bool {
 	var failures []*nodev1.ReplicaFailure
 	for _, r := range g.Replicas {

@@ -80,8 +80,8 @@ func (s *sweep) lastPassUnreliable() bool {
 //   - An operator has given an approval.
 //   - Some partition is too recent to expire. Partition times come from the writers' clocks, so those clocks agree with this one.
 //
-// A recent partition is not enough for a day after an operator has undone removals, because the removed index shards may still be
-// coming back. Nor is it enough after a clock jump, because the writers' clocks may have jumped as well.
+// A recent partition confirms nothing in two cases. One is the day after an operator has undone removals, because the removed index
+// shards may still be being restored. The other is a clock jump, because the writers' clocks may have jumped as well.
 func (s *sweep) confirmed() bool {
 	r := s.config.Record
 	if len(r.Approvals) > 0 {

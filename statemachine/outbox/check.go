@@ -59,7 +59,7 @@ type chainID struct {
 	tenant string
 }
 
-// link holds the number that precedes a chain's first transfer, and the number of the last transfer seen so far.
+// link holds two sequence numbers of a chain of transfers: the one before its first transfer, and that of the last transfer seen so far.
 type link struct{ from, to uint64 }
 
 type checker struct {

@@ -43,8 +43,8 @@ type headSet struct {
 // maxHeads limits the number of cached heads. When the limit is reached, the cache is cleared.
 const maxHeads = 256
 
-// maxHeadSets limits how many recent commits a head remembers (head.sets). So the result of a scan can be cached even if this many
-// commits have happened since the scan's snapshot was taken. maxHeadSets is a variable so that a test can lower it.
+// maxHeadSets limits how many recent commits are remembered for each cached first row (head.sets). A scan's result can be cached only
+// if the commits since its snapshot are still remembered. maxHeadSets is a variable so that a test can lower it.
 var maxHeadSets = 64
 
 // all returns the cached heads.

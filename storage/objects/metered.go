@@ -48,7 +48,7 @@ func Metered(bucket Bucket, metrics prometheus.Registerer) (Bucket, error) {
 		}, labels),
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_objects_operation_failures_total",
-			Help: "Object store failures, excluding not-found and already-exists. Such failures block dead letter recovery; see the log.",
+			Help: "Object store failures, excluding not-found and already-exists. Failures block dead letter recovery; see the log.",
 		}, labels),
 		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "skerry_objects_operation_duration_seconds",

@@ -56,7 +56,7 @@ skerry_objects_operations_total{operation="get_range"} 1
 skerry_objects_operations_total{operation="list"} 1
 skerry_objects_operations_total{operation="put"} 2
 skerry_objects_operations_total{operation="put_if_absent"} 1
-# HELP skerry_objects_operation_failures_total Object store failures, excluding not-found and already-exists. Such failures block dead letter recovery; see the log.
+# HELP skerry_objects_operation_failures_total Object store failures, excluding not-found and already-exists. Failures block dead letter recovery; see the log.
 # TYPE skerry_objects_operation_failures_total counter
 skerry_objects_operation_failures_total{operation="attributes"} 0
 skerry_objects_operation_failures_total{operation="check"} 0

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// sweepsPerLook is the number of sweep intervals between two counts of the dead letters that wait for an operator.
+	// Dead letters that wait for an operator are counted once every sweepsPerLook sweep intervals.
 	sweepsPerLook = 4
 	lookTimeout   = time.Minute
 )

@@ -35,7 +35,7 @@ func (m *Member) watchStoppedGroups(ctx context.Context) {
 	}
 }
 
-// findStoppedGroups returns the groups that have no leader, and so many stopped voters that the rest cannot form a majority.
+// findStoppedGroups returns the groups that have no leader, and too few running voters to form a majority.
 func (m *Member) findStoppedGroups(ctx context.Context) map[uint64]bool {
 	known := m.cluster.Map()
 	if known == nil {

@@ -82,7 +82,7 @@ func TestBarrierReadersLeaveAndFail(t *testing.T) {
 		}
 		go func() { _, err := b.wait(t.Context()); failed <- err }()
 		synctest.Wait()
-		h.release <- fault.ErrNotReady // no read waits for this round any more
+		h.release <- fault.ErrNotReady // the reads that needed this round have already ended
 		h.release <- fault.ErrNotReady
 		if err := <-failed; !errors.Is(err, fault.ErrNotReady) {
 			t.Errorf("a round that fails: %v", err)

@@ -23,7 +23,7 @@ type leadership struct {
 	claimTerm func(ctx context.Context, term uint64) (uint64, error)
 	// duties runs the leader's tasks under the claimed epoch, until leadership is lost. It may be nil.
 	duties func(ctx context.Context, epoch uint64)
-	// The callback led, if not nil, is told whether the group has a leader.
+	// led is an optional callback. Its argument says whether the group has a leader.
 	led     func(bool)
 	metrics *groupMetrics
 	log     *zap.Logger

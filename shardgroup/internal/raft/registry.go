@@ -35,7 +35,7 @@ type registry struct {
 // member is the location of a replica.
 type member struct {
 	nodeID string
-	target string // the group's alias of the node's address; empty if unknown
+	target string // the node's address, or its alias ADDRESS/NUMBER; empty if unknown
 	key    string // selects the connection to the node
 }
 
