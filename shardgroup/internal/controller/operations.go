@@ -314,7 +314,7 @@ func (o *operating) nextLeader(group *clusterv1.Group, leader, named string) (ne
 		case view.Report.GetStopping():
 			nextLeader, obstacle = replica, "is stopping"
 		case silent[replica.GetReplicaId()]:
-			nextLeader, obstacle = replica, "does not respond to its leader's Raft messages"
+			nextLeader, obstacle = replica, "does not respond to Raft messages from the group's leader"
 		default:
 			return replica, ""
 		}
