@@ -113,7 +113,15 @@ func TestBucketIsTakenOverByTheFirstAdd(t *testing.T) {
 	await(t, "the queue to be empty", func() bool { return len(letters(t, bucket, "dlq/")) == 0 })
 	wantBlocks(t, f.node("c"), m, append(left, old, first))
 
-	at := f.state().GetMap().GetCluster().GetTakenOverAt()
+	takenOverAt := func() int64 {
+		var state *nodev1.ClusterStateResponse
+		await(t, "the cluster's state", func() bool {
+			state = f.state() // nil while the directory's leader does not respond
+			return state != nil
+		})
+		return state.GetMap().GetCluster().GetTakenOverAt()
+	}
+	at := takenOverAt()
 	for _, name := range names {
 		f.stop(name)
 	}
@@ -129,7 +137,7 @@ func TestBucketIsTakenOverByTheFirstAdd(t *testing.T) {
 	more := leaveLetters(t, bucket)
 	await(t, "the queue to be empty again", func() bool { return len(letters(t, bucket, "dlq/")) == 0 })
 	wantBlocks(t, f.node("a"), rangeMapSoon(t, f.node("a")), more)
-	if got := f.state().GetMap().GetCluster().GetTakenOverAt(); at == 0 || got != at {
+	if got := takenOverAt(); at == 0 || got != at {
 		t.Errorf("taken over at %d, after a restart %d", at, got)
 	}
 }
