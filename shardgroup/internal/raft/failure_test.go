@@ -117,6 +117,13 @@ func TestDamageInTheMiddleOfASnapshot(t *testing.T) {
 	if err := errors.Join(err, m.SaveSnapshot(prepared, &sent, nil)); err != nil {
 		t.Fatal(err)
 	}
+	// Dragonboat never applies entries while it restores a snapshot. This test bypasses dragonboat, so it restores into a state machine
+	// of its own, which the running replica does not update.
+	spare, err := h.options.Engine.DB(99)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.Machine = statemachine.NewDirectory(spare, h.cache)
 	damaged := io.MultiReader(io.LimitReader(&sent, int64(sent.Len()/2)), panickingReader{})
 	if err := m.RecoverFromSnapshot(damaged, nil); !errors.Is(err, dbsm.ErrSnapshotStopped) {
 		t.Errorf("dragonboat gets %v", err)
