@@ -209,7 +209,7 @@ func newEntry(id ulid.ULID, block *metastorev1.BlockMeta, sets [][]int32) ([]byt
 	entry = append(entry, entryFormat)
 	entry = bounds.append(entry)
 	entry = append(entry, id[:]...)
-	var scratch []byte
+	scratch, numbers := make([]byte, 0, 256), make([]byte, 0, 64)
 	previous := int32(0)
 	for _, number := range distinct {
 		scratch = appendNumber(scratch, number-previous)
@@ -224,7 +224,6 @@ func newEntry(id ulid.ULID, block *metastorev1.BlockMeta, sets [][]int32) ([]byt
 	if err != nil {
 		return nil, nil, err
 	}
-	var numbers []byte
 	for i, d := range datasets {
 		numbers = numbers[:0]
 		for _, number := range sets[i] {

@@ -26,7 +26,9 @@ func (s *openShard) boundsIn(block *metastorev1.BlockMeta, createdAt uint64) (fo
 	if !s.key.Segments() {
 		return nil, false
 	}
-	at := make(map[int32]int, len(block.GetDatasets()))
+	// For each string of the block that names a tenant, this holds the tenant's index in found, plus one.
+	at := make([]int32, len(block.GetStringTable()))
+	found = make([]tenantBounds, 0, len(block.GetDatasets()))
 	for _, dataset := range block.GetDatasets() {
 		tenant := block.StringAt(dataset.GetTenant())
 		if tenant == "" {
@@ -37,12 +39,12 @@ func (s *openShard) boundsIn(block *metastorev1.BlockMeta, createdAt uint64) (fo
 			continue
 		}
 		bounds := Bounds{dataset.GetMinTime(), dataset.GetMaxTime()}
-		if i, seen := at[dataset.GetTenant()]; seen {
-			found[i].widen(bounds)
+		if i := at[dataset.GetTenant()]; i > 0 {
+			found[i-1].widen(bounds)
 			continue
 		}
-		at[dataset.GetTenant()] = len(found)
 		found = append(found, tenantBounds{tenant, bounds})
+		at[dataset.GetTenant()] = int32(len(found))
 	}
 	return found, anyHidden
 }
