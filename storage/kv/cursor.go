@@ -68,19 +68,26 @@ func (c *Cursor) First() (key, value []byte) {
 	if c.closed() {
 		return nil, nil
 	}
-	c.refresh()
 	if c.head && !c.bucket.tx.db.NoMemory {
-		return c.arrive(c.headFirst(), 0, unplaced)
+		return c.headFirst()
 	}
+	c.refresh()
 	return c.arrive(c.it.First(), 0, unplaced)
 }
 
-// headFirst moves the iterator to its first row, and skips the rows that are known to be deleted.
-func (c *Cursor) headFirst() bool {
+// headFirst is First for a HeadCursor. It skips the rows that are known to be deleted, and needs no iterator for a queue that is
+// known to be empty.
+func (c *Cursor) headFirst() (key, value []byte) {
 	tx := c.bucket.tx
 	lower, upper := c.bounds()
-	var valid bool
 	floor := tx.db.ns.heads.floor(lower, tx.commits)
+	if bytes.Equal(floor, upper) {
+		c.place = unplaced
+		c.release()
+		return nil, nil
+	}
+	c.refresh()
+	var valid bool
 	if floor == nil {
 		valid = c.it.First()
 	} else {
@@ -89,13 +96,11 @@ func (c *Cursor) headFirst() bool {
 	row := upper
 	if valid {
 		row = c.it.Key()
-	} else if c.it.Error() != nil {
-		return false
 	}
-	if !bytes.Equal(row, floor) {
+	if (valid || c.it.Error() == nil) && !bytes.Equal(row, floor) {
 		tx.db.ns.heads.found(lower, upper, row, tx.commits)
 	}
-	return valid
+	return c.arrive(valid, 0, unplaced)
 }
 
 // Last moves to the last element.
