@@ -1,6 +1,7 @@
 package statemachine
 
 import (
+	"slices"
 	"sync/atomic"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -8,8 +9,10 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/deletions"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/heads"
 	"github.com/skerrydb/skerry/statemachine/internal/moves"
 	"github.com/skerrydb/skerry/statemachine/internal/replaced"
+	"github.com/skerrydb/skerry/statemachine/jobs"
 	"github.com/skerrydb/skerry/statemachine/outbox"
 	"github.com/skerrydb/skerry/statemachine/queue"
 	"github.com/skerrydb/skerry/statemachine/ranges"
@@ -27,7 +30,8 @@ import (
 //	contents of index shards         all states, by version        the node's Cache
 //
 // The group state stays valid because Update is the only writer, and each update starts where the last one ended. All these
-// caches are dropped when an update fails or a snapshot is installed. The store manages its own caches (see package kv).
+// caches are dropped when an update fails or a snapshot is installed. The store manages its own caches (see package kv),
+// and is only told which rows are worth caching.
 type memory struct {
 	db     *kv.DB
 	index  *index.GroupCache
@@ -68,6 +72,9 @@ type groupState struct {
 }
 
 func newMemory(db *kv.DB, cache *Cache) *memory {
+	db.CacheRows(slices.Concat(
+		[]kv.Rows{{Bucket: headerBucket}}, heads.HotRows(), jobs.HotRows(), queue.HotRows(), tombstones.HotRows(), outbox.HotRows(),
+	)...)
 	m := &memory{db: db, index: cache.Group(), blocks: &metastorev1.BlockDecoder{}}
 	m.incarnations.Store(&incarnations{})
 	m.settled.Store(&outbox.Settled{})

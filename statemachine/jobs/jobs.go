@@ -33,6 +33,9 @@ var (
 	errRow = errors.New("jobs: malformed row")
 )
 
+// HotRows returns the rows that the store should cache. A job is read about six times in its short life.
+func HotRows() []kv.Rows { return []kv.Rows{{Bucket: jobsName}, {Bucket: totalsName}} }
+
 func orderKey(state *raftlogv1.JobState) []byte {
 	at := state.GetCreatedAt()
 	if state.GetInProgress() {

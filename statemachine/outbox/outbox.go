@@ -52,6 +52,15 @@ const (
 	tagOwner  = 'w'
 )
 
+// HotRows returns the rows that the store should cache. Queries and polls read each stream's summary and job list. A bundle is read
+// at least three times within a second of being written.
+func HotRows() (rows []kv.Rows) {
+	for _, tag := range []byte{tagStream, tagJobs, tagBundle} {
+		rows = append(rows, kv.Rows{Bucket: rowsName, Prefix: []byte{tag}})
+	}
+	return rows
+}
+
 // streamSize is the length of a key's tag, point and shard.
 const streamSize = 1 + 8 + 4
 

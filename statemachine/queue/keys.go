@@ -147,6 +147,9 @@ type Totals struct {
 
 var totalsName = []byte("queue-totals")
 
+// HotRows returns the rows that the store should cache: the totals, which nearly every command changes.
+func HotRows() []kv.Rows { return []kv.Rows{{Bucket: totalsName}} }
+
 func (t Totals) encode() []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, t.Blocks), t.Returned)
 }

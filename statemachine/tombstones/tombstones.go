@@ -31,6 +31,9 @@ var (
 	errRow = errors.New("tombstones: malformed row")
 )
 
+// HotRows returns the rows that the store should cache. Every poll reads the oldest tombstone, and every completion the totals.
+func HotRows() []kv.Rows { return []kv.Rows{{Bucket: rowsName}, {Bucket: totalsName}} }
+
 func orderKey(t *raftlogv1.Tombstone) []byte {
 	return append(binary.BigEndian.AppendUint64(nil, uint64(t.GetSince())^(1<<63)), t.GetName()...)
 }

@@ -130,7 +130,6 @@ func (tx *Tx) removeSpan(s span) error {
 	tx.writes++
 	tx.bucketVersion++
 	tx.removed++
-	tx.changed.span(s.prefix)
 	if tx.follower != nil {
 		defer func() { tx.bucketVersion++ }() // the Tx.Follow callback may open handles of the buckets being deleted
 	}
@@ -138,6 +137,7 @@ func (tx *Tx) removeSpan(s span) error {
 		if tx.follower != nil {
 			tx.notifyFollower(s.prefix, nil, true)
 		}
+		tx.stopCaching()
 		return tx.writer.DeleteRange(s.prefix, s.upper)
 	}
 	for _, key := range rows {
@@ -275,6 +275,5 @@ func (tx *Tx) copySpan(from span, prefix []byte) error {
 	}
 	tx.bucketVersion++
 	tx.removed++
-	tx.changed.span(prefix)
 	return nil
 }

@@ -4,12 +4,11 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"testing"
 )
 
-// The bucket cache must always agree with a transaction's own snapshot, however old the snapshot is, and whichever buckets
+// Cached bucket rows must always agree with a transaction's own snapshot, however old the snapshot is, and whichever buckets
 // were created, dropped, moved or given a new sequence since.
 func TestBucketCacheAgainstModel(t *testing.T) {
 	db := testDB(t)
@@ -110,39 +109,6 @@ func TestBucketCacheAgainstModel(t *testing.T) {
 		}
 		for _, r := range readers {
 			verify(r)
-		}
-	}
-}
-
-// dropFrom must handle many removed prefixes, some nested in others, in one pass over the cached rows.
-func TestDropFromRows(t *testing.T) {
-	random := rand.New(rand.NewPCG(9, 10))
-	word := func(most int) string {
-		b := make([]byte, random.IntN(most+1))
-		for i := range b {
-			b[i] = "abc"[random.IntN(3)]
-		}
-		return string(b)
-	}
-	for range 500 {
-		changes := &bucketChanges{}
-		var prefixes []string
-		for range random.IntN(6) {
-			prefix := "a" + word(4)
-			changes.span([]byte(prefix))
-			prefixes = append(prefixes, prefix)
-		}
-		rows, want := map[string]bucketLookup{}, map[string]bucketLookup{}
-		for range 60 {
-			key := word(6)
-			rows[key] = bucketLookup{}
-			if !slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(key, p) }) {
-				want[key] = bucketLookup{}
-			}
-		}
-		changes.dropFrom(rows)
-		if !slices.Equal(slices.Sorted(maps.Keys(rows)), slices.Sorted(maps.Keys(want))) {
-			t.Fatalf("%q leave %q, want %q", prefixes, slices.Sorted(maps.Keys(rows)), slices.Sorted(maps.Keys(want)))
 		}
 	}
 }

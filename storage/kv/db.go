@@ -28,7 +28,7 @@ type DB struct {
 	// databases, and in engines with WALSync.
 	NoSync bool
 
-	// NoMemory disables the caches shared between transactions (bucket rows and queue heads). Transactions see the same data, but
+	// NoMemory disables the caches shared between transactions (rows and queue heads). Transactions see the same data, but
 	// are slower. It must not be changed while a transaction is open.
 	NoMemory bool
 

@@ -33,6 +33,7 @@ type Engine struct {
 	namespaces map[uint64]*namespace // every namespace that has been opened
 	scratch    uint64                // number of the latest scratch directory
 
+	rows       rowCache
 	blocks     blockPool // pool of blocks for the transactions' arenas
 	txBytesMax int       // maximum size of one transaction's writes
 
@@ -48,13 +49,13 @@ type namespace struct {
 	writer sync.Mutex // held by the write transaction, a restore or a drop
 	txID   uint64     // ID of the last commit; guarded by writer
 
-	buckets bucketCache
-	heads   heads
+	rows  cachedRows
+	heads heads
 }
 
 // replaced runs fn, which replaces all rows of the namespace, and invalidates the namespace's caches.
 func (ns *namespace) replaced(fn func() error) error {
-	return ns.heads.forget(func() error { return ns.buckets.change(fn) })
+	return ns.heads.forget(func() error { return ns.rows.forget(fn) })
 }
 
 // firstTxID is the transaction ID of a namespace that has never been written.
@@ -92,8 +93,8 @@ func OpenEngine(dir string, opts EngineOptions) (*Engine, error) {
 }
 
 // EngineOver returns an engine that keeps its rows in the given store instead of Pebble. It is meant only for comparing
-// stores. Closing the engine closes the store. The only option with an effect is Durability, which decides whether commits are
-// synced. dir is used only as the result of DB.Path.
+// stores. Closing the engine closes the store. Only two options have an effect: Durability decides whether commits are
+// synced, and CacheBytes sizes the row cache. dir is used only as the result of DB.Path.
 func EngineOver(store rowstore.Store, dir string, opts EngineOptions) (*Engine, error) {
 	if err := opts.Validate(); err != nil {
 		return nil, err
@@ -117,6 +118,7 @@ func newEngine(opts EngineOptions, dir *engineDir, events *engineEvents) *Engine
 
 func (e *Engine) begin(store rowstore.Store) {
 	e.store = store
+	e.rows.setLimit(e.opts.CacheBytes / rowCacheShare)
 	e.durable.sync = store.Sync
 	e.syncer = newSyncer(e.durable.flush)
 	e.gate.init()
@@ -156,6 +158,7 @@ func (e *Engine) namespace(id uint64) (*namespace, error) {
 		return ns, nil
 	}
 	ns := &namespace{id: id, meta: metaKey(id), root: newSpan(rootPrefix(id))}
+	ns.rows.cache = &e.rows
 	ns.span.ID = id
 	ns.span.Lower, ns.span.Upper = namespaceSpan(id)
 	view, err := e.store.View(ns.span)

@@ -181,7 +181,7 @@ func TestNoMemory(t *testing.T) {
 		db.NoMemory = off
 		fill(t, db, "q", 3, 10)
 		must(t, db.View(func(tx *Tx) error { sameFirst(t, tx, 'k'); return nil }))
-		if heads, buckets := len(db.ns.heads.all()), len(db.ns.buckets.rows); (heads == 0) != off || (buckets == 0) != off {
+		if heads, buckets := len(db.ns.heads.all()), cachedRowCount(db.engine); (heads == 0) != off || (buckets == 0) != off {
 			t.Errorf("off is %t, and %d heads and %d buckets are remembered", off, heads, buckets)
 		}
 	}

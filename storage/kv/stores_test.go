@@ -38,6 +38,7 @@ func TestOverBolt(t *testing.T) {
 		"MoveTooLarge":              TestMoveTooLarge,
 		"ManyHandles":               TestManyHandles,
 		"BucketCacheFollowsCommits": TestBucketCacheFollowsCommits,
+		"RowCacheAgainstModel":      TestRowCacheAgainstModel,
 		"RestoreRoundTrip":          TestRestoreRoundTrip,
 		"RestoreKeepsIDsRising":     TestRestoreKeepsIDsRising,
 		"RestorePassesReadErrors":   TestRestorePassesReadErrors,

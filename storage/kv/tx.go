@@ -22,9 +22,9 @@ type Tx struct {
 	rows   rowstore.View   // the transaction's view of the rows; nil after it has ended
 	writer rowstore.Writer // in a write transaction, the same object as tx.rows; otherwise nil
 
-	// version is the version of the bucketCache that matches this transaction's snapshot. The transaction may use cached rows of
-	// that version, except for the rows that it has changed itself (tx.changed).
-	version uint64
+	// These two fields serve the row cache. tx.cacheCommit is the number of a commit that the transaction's snapshot includes.
+	cacheCommit uint64
+	pending     pendingRows
 	// These two fields serve the cache of queue heads (see the type heads). tx.commits is a lower bound on the number of commits
 	// that the transaction sees. tx.heads tracks the transaction's writes to the queues.
 	commits uint64
@@ -35,7 +35,6 @@ type Tx struct {
 	passed        visitedBucket
 	writes        uint64 // incremented on each write
 	bucketVersion uint64 // incremented when a bucket row that a handle may have cached changes
-	changed       bucketChanges
 	removed       uint64 // incremented when a bucket is deleted or moved, after which stale handles may exist
 
 	arena    arena
@@ -57,8 +56,8 @@ const (
 )
 
 func newReadTx(db *DB) (tx *Tx, err error) {
-	tx = &Tx{db: db, commits: db.ns.heads.applied.Load()}
-	tx.version = db.ns.buckets.during(func() { tx.rows, err = db.engine.store.View(db.ns.span) })
+	tx = &Tx{db: db, commits: db.ns.heads.applied.Load(), cacheCommit: db.ns.rows.applied.Load()}
+	tx.rows, err = db.engine.store.View(db.ns.span)
 	if err != nil {
 		return nil, fmt.Errorf("kv: begin: %w", err)
 	}
@@ -72,12 +71,12 @@ func newWriteTx(db *DB) (*Tx, error) {
 		return nil, fmt.Errorf("kv: begin: %w", err)
 	}
 	tx := &Tx{
-		db:       db,
-		writable: true,
-		id:       db.ns.txID + 1,
-		rows:     writer,
-		writer:   writer,
-		version:  db.ns.buckets.version.Load(),
+		db:          db,
+		writable:    true,
+		id:          db.ns.txID + 1,
+		rows:        writer,
+		writer:      writer,
+		cacheCommit: db.ns.rows.applied.Load(),
 	}
 	tx.heads.begin(db.ns.heads.all())
 	tx.init(db.ns)
@@ -86,7 +85,7 @@ func newWriteTx(db *DB) (*Tx, error) {
 
 func (tx *Tx) init(ns *namespace) {
 	if tx.db.NoMemory {
-		tx.version = noVersion
+		tx.stopCaching()
 	}
 	tx.root = Bucket{
 		FillPercent: DefaultFillPercent,
@@ -155,10 +154,7 @@ func (tx *Tx) apply() error {
 	tx.iters.close()
 	sync := tx.db.engine.opts.Durability == WALSync && !tx.db.NoSync
 	return tx.db.ns.heads.commit(&tx.heads, func() error {
-		if tx.changed.none() {
-			return tx.writer.Commit(sync)
-		}
-		return tx.db.ns.buckets.changeSome(&tx.changed, func() error { return tx.writer.Commit(sync) })
+		return tx.db.ns.rows.commit(&tx.pending, func() error { return tx.writer.Commit(sync) })
 	})
 }
 
@@ -203,7 +199,7 @@ func (tx *Tx) end() {
 	}
 	db := tx.db
 	tx.db, tx.rows, tx.writer = nil, nil, nil
-	tx.handles = handles{}
+	tx.handles, tx.pending = handles{}, pendingRows{}
 	tx.arena.release()
 	db.ended(tx)
 }
@@ -231,7 +227,11 @@ func (tx *Tx) set(key, value []byte) error {
 	if len(tx.heads.list) > 0 {
 		tx.heads.set(key)
 	}
-	return tx.writer.Set(key, value)
+	if err := tx.writer.Set(key, value); err != nil {
+		return err
+	}
+	tx.wrote(key, value, true)
+	return nil
 }
 
 // remove deletes a row, whether it exists or not.
@@ -243,7 +243,11 @@ func (tx *Tx) remove(key []byte) error {
 		tx.notifyFollower(key, nil, true)
 	}
 	tx.writes++
-	return tx.writer.Delete(key)
+	if err := tx.writer.Delete(key); err != nil {
+		return err
+	}
+	tx.wrote(key, nil, false)
+	return nil
 }
 
 // setBucketRow writes the row of an existing bucket, and invalidates the copies that handles have cached.
@@ -262,7 +266,6 @@ func (tx *Tx) addBucketRow(key []byte, row bucketRow) error {
 	if err := tx.set(key, tx.rowRoom[:]); err != nil {
 		return err
 	}
-	tx.changed.row(key)
 	if tx.removed > 0 {
 		tx.bucketVersion++
 	}
@@ -284,8 +287,8 @@ func (tx *Tx) order() {
 	}
 }
 
-// lookup returns a row's value, which is valid until the next read. If it also returns a Closer, the caller must close it.
-func (tx *Tx) lookup(key []byte) (value []byte, held io.Closer, found bool) {
+// lookupStored is like lookup, but bypasses the row cache.
+func (tx *Tx) lookupStored(key []byte) (value []byte, held io.Closer, found bool) {
 	value, held, found, err := tx.rows.Get(key)
 	if err != nil {
 		panic(fmt.Errorf("%w: %w", ErrRead, err))
@@ -321,13 +324,6 @@ func (tx *Tx) has(key []byte) bool {
 
 // getBucketRow returns a bucket's own row.
 func (tx *Tx) getBucketRow(key []byte) (row bucketRow, found bool) {
-	cache := &tx.db.ns.buckets
-	cached := !tx.changed.has(key)
-	if cached {
-		if sought, known := cache.get(tx.version, key); known {
-			return sought.bucketRow, sought.exists
-		}
-	}
 	v, held, found := tx.lookup(key)
 	if found {
 		var err error
@@ -336,9 +332,6 @@ func (tx *Tx) getBucketRow(key []byte) (row bucketRow, found bool) {
 		if err != nil {
 			panic(fmt.Errorf("%w: %w", ErrRead, err))
 		}
-	}
-	if cached {
-		cache.put(tx.version, key, bucketLookup{row, found})
 	}
 	return row, found
 }

@@ -329,9 +329,9 @@ func TestRowsOfJobs(t *testing.T) {
 		tenants int
 		most    blockCost
 	}{
-		{20, blockCost{8.5, 11.5, 6.6, 0.6, 150}},
-		{200, blockCost{4.5, 8.6, 2.4, 0.35, 105}},
-		{2000, blockCost{3.3, 4.6, 0.8, 0.04, 55}},
+		{20, blockCost{2.9, 11.5, 6.6, 0.6, 150}},
+		{200, blockCost{1.0, 8.6, 2.4, 0.35, 105}},
+		{2000, blockCost{1.0, 4.6, 0.8, 0.04, 55}},
 	} {
 		t.Run(fmt.Sprint(limit.tenants, " tenants"), func(t *testing.T) {
 			if testing.Verbose() {

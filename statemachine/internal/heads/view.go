@@ -15,6 +15,11 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
+// HotRows returns the rows that the store should cache: the head rows, and the number of queued blocks.
+func HotRows() []kv.Rows {
+	return []kv.Rows{{Bucket: accepted.Name()}, {Bucket: orderName, Prefix: queuedKey}}
+}
+
 // View reads heads and their blocks in one transaction.
 type View struct{ tx *kv.Tx }
 
