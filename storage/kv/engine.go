@@ -118,7 +118,7 @@ func newEngine(opts EngineOptions, dir *engineDir, events *engineEvents) *Engine
 
 func (e *Engine) begin(store rowstore.Store) {
 	e.store = store
-	e.rows.setLimit(e.opts.CacheBytes / rowCacheShare)
+	e.rows.setLimit(min(e.opts.CacheBytes/rowCacheShare, maxRowCacheBytes))
 	e.durable.sync = store.Sync
 	e.syncer = newSyncer(e.durable.flush)
 	e.gate.init()

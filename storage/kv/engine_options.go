@@ -49,7 +49,8 @@ type EngineOptions struct {
 	Durability Durability
 
 	// CacheBytes is the size of the cache of uncompressed table blocks, which all namespaces share. Any memtable beyond the usual
-	// two takes its memory from this cache. The cache of single rows takes up to an eighth more, in the Go heap. The default is 128 MiB.
+	// two takes its memory from this cache. The default is 128 MiB. The cache of single rows takes up to an eighth more in the Go
+	// heap, but at most 32 MiB.
 	CacheBytes int64
 
 	// MemTableBytes is the size at which a memtable is flushed. With NoWAL, this size is also roughly how much data a crash loses.

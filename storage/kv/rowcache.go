@@ -20,8 +20,10 @@ import (
 //   - A transaction adds a row that it has read only if no commit has begun since it took its snapshot.
 
 const (
-	// The row cache takes at most 1/rowCacheShare of EngineOptions.CacheBytes, in addition to the block cache.
-	rowCacheShare = 8
+	// The row cache takes at most 1/rowCacheShare of EngineOptions.CacheBytes, in addition to the block cache. It never takes more
+	// than maxRowCacheBytes, because it is in the Go heap, and a large block cache leaves less memory for that heap.
+	rowCacheShare    = 8
+	maxRowCacheBytes = 32 << 20
 	// maxCachedRowBytes limits the key and value of a cached row, together.
 	maxCachedRowBytes = 32 << 10
 	// maxPendingBytes limits the copies of rows that a write transaction keeps for the cache. A transaction that writes more

@@ -254,3 +254,16 @@ func TestRowCacheIsBounded(t *testing.T) {
 	})
 	expectHot(t, db, "k", "new")
 }
+
+// A large block cache must not make the row cache large, because that is in the Go heap.
+func TestRowCacheStaysSmallBesideALargeBlockCache(t *testing.T) {
+	db := namespaceDB(t, testEngine(t, vfs.NewMem(), EngineOptions{CacheBytes: 64 << 30}), 1)
+	db.CacheRows(Rows{Bucket: hotBucket})
+	value := string(make([]byte, 16<<10))
+	for i := range 2 * maxRowCacheBytes / len(value) {
+		update(t, db, func(tx *Tx) error { return putHot(tx, fmt.Sprint(i), value) })
+	}
+	if held := cachedRowCount(db.engine) * len(value); held > maxRowCacheBytes {
+		t.Errorf("the cache holds %d bytes, want at most %d", held, maxRowCacheBytes)
+	}
+}
