@@ -186,3 +186,20 @@ func TestNoMemory(t *testing.T) {
 		}
 	}
 }
+
+// Polls scan several queues that are nearly always empty, so a repeated scan of an empty queue must not read the store.
+func TestEmptyQueueNeedsNoIterator(t *testing.T) {
+	db := testDB(t)
+	fill(t, db, "q", 3, 10)
+	for scan, want := range []int{1, 0} {
+		must(t, db.View(func(tx *Tx) error {
+			if key, _ := tx.Bucket([]byte("q")).HeadCursor([]byte("a")).First(); key != nil {
+				t.Errorf("scan %d found %q in an empty queue", scan, key)
+			}
+			if opened := len(tx.iters.idle) + len(tx.iters.lending); opened != want {
+				t.Errorf("scan %d opened %d iterators, want %d", scan, opened, want)
+			}
+			return nil
+		}))
+	}
+}
