@@ -49,7 +49,7 @@ type namespace struct {
 	writer sync.Mutex // held by the write transaction, a restore or a drop
 	txID   uint64     // ID of the last commit; guarded by writer
 
-	rows  cachedRows
+	rows  namespaceCache
 	heads heads
 }
 

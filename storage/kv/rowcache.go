@@ -110,8 +110,8 @@ func (s *rowShard) put(hash uint64, row cachedRow) {
 	s.youngBytes += row.bytes()
 }
 
-// cachedRows is a namespace's part of the row cache.
-type cachedRows struct {
+// namespaceCache is a namespace's part of the row cache.
+type namespaceCache struct {
 	cache *rowCache
 	// prefixes holds the row key prefixes of the rows that DB.CacheRows has named.
 	prefixes atomic.Pointer[[][]byte]
@@ -122,7 +122,7 @@ type cachedRows struct {
 }
 
 // get returns a cached row, if it is valid for a snapshot that includes the given commit.
-func (c *cachedRows) get(hash uint64, key []byte, commit uint64) (cachedRow, bool) {
+func (c *namespaceCache) get(hash uint64, key []byte, commit uint64) (cachedRow, bool) {
 	shard := c.cache.shard(hash)
 	shard.mu.Lock()
 	row := shard.get(hash)
@@ -131,7 +131,7 @@ func (c *cachedRows) get(hash uint64, key []byte, commit uint64) (cachedRow, boo
 }
 
 // add caches a row that was read from a snapshot that includes the given commit.
-func (c *cachedRows) add(hash uint64, row cachedRow, commit uint64) {
+func (c *namespaceCache) add(hash uint64, row cachedRow, commit uint64) {
 	shard := c.cache.shard(hash)
 	shard.mu.Lock()
 	defer shard.mu.Unlock()
@@ -143,7 +143,7 @@ func (c *cachedRows) add(hash uint64, row cachedRow, commit uint64) {
 
 // commit puts a transaction's writes into the cache, and then runs the function that makes them visible. The caller must be the
 // namespace's only writer.
-func (c *cachedRows) commit(writes *pendingRows, apply func() error) error {
+func (c *namespaceCache) commit(writes *pendingRows, apply func() error) error {
 	commit := c.begun.Add(1)
 	if writes.untracked {
 		c.floor.Store(commit)
@@ -168,7 +168,7 @@ func (c *cachedRows) commit(writes *pendingRows, apply func() error) error {
 }
 
 // forget invalidates all rows of the namespace, and then runs fn. The caller must be the namespace's only writer.
-func (c *cachedRows) forget(fn func() error) error {
+func (c *namespaceCache) forget(fn func() error) error {
 	return c.commit(&pendingRows{untracked: true}, fn)
 }
 
