@@ -27,7 +27,7 @@ func TestMapsFollowWhatIsRead(t *testing.T) {
 		t.Errorf("by tenant %v, want %v", d.byTenant, want)
 	}
 	for number, s := range all {
-		if got := d.bySeries.find(&d.series, s, s.hash()); got != int32(number) {
+		if got := d.bySeries.of(&d.series, s); got != int32(number) {
 			t.Errorf("series %v is number %d, want %d", s, got, number)
 		}
 	}
@@ -50,7 +50,7 @@ func TestSeriesNumbersAgainstMap(t *testing.T) {
 		if !known {
 			number = absent
 		}
-		if got := d.bySeries.find(&d.series, s, s.hash()); got != number {
+		if got := d.bySeries.of(&d.series, s); got != number {
 			t.Fatalf("series %v is number %d, want %d", s, got, number)
 		}
 		if !known {

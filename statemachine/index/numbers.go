@@ -3,7 +3,6 @@ package index
 import (
 	"hash/maphash"
 	"math/bits"
-	"runtime"
 	"slices"
 )
 
@@ -48,8 +47,8 @@ func newSeriesNumbers(list *seriesList, more int) *seriesNumbers {
 }
 
 // slot returns the slot that holds or would hold the series, and the hash bits to store in the slot's upper part.
-func (n *seriesNumbers) slot(list *seriesList, s series, hash uint64) (slot *uint32, tag uint32) {
-	mask := uint32(len(n.slots) - 1)
+func (n *seriesNumbers) slot(list *seriesList, s series) (slot *uint32, tag uint32) {
+	hash, mask := s.hash(), uint32(len(n.slots)-1)
 	tag = uint32(hash>>32) &^ mask
 	for at := uint32(hash) & mask; ; at = (at + 1) & mask {
 		slot = &n.slots[at]
@@ -61,40 +60,14 @@ func (n *seriesNumbers) slot(list *seriesList, s series, hash uint64) (slot *uin
 }
 
 func (n *seriesNumbers) put(list *seriesList, number int32) {
-	s := list.at(number)
-	slot, tag := n.slot(list, s, s.hash())
+	slot, tag := n.slot(list, list.at(number))
 	*slot = tag | uint32(number+1)
 }
 
-// find returns the number of a series with the given hash, or the constant absent if the series is not in the list.
-func (n *seriesNumbers) find(list *seriesList, s series, hash uint64) int32 {
-	slot, tag := n.slot(list, s, hash)
+// seriesNumbers.of returns the number of a series, or the constant absent if the series is not in the list.
+func (n *seriesNumbers) of(list *seriesList, s series) int32 {
+	slot, tag := n.slot(list, s)
 	return int32(*slot&^tag) - 1
-}
-
-// prefetch loads the memory that lookups of the given hashes will read into the CPU cache. A lookup reads the slot, the series'
-// offset and the series, and each read waits for the one before. Here each of these steps runs for many hashes in a row, so that
-// the CPU waits for their cache misses at the same time.
-func (n *seriesNumbers) prefetch(list *seriesList, hashes []uint64) {
-	mask := uint32(len(n.slots) - 1)
-	var places [64]uint32
-	var sum int32
-	for some := range slices.Chunk(hashes, len(places)) {
-		for i, hash := range some {
-			places[i] = n.slots[uint32(hash)&mask] & mask
-		}
-		for i, place := range places[:len(some)] {
-			if place > 0 {
-				places[i] = list.ends[place-1]
-			}
-		}
-		for _, end := range places[:len(some)] {
-			if end > 0 {
-				sum += list.refs[end-1]
-			}
-		}
-	}
-	runtime.KeepAlive(sum) // keep the compiler from removing the loads
 }
 
 // added inserts a series that was just appended to the list, and grows the table if needed.

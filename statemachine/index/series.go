@@ -3,7 +3,6 @@ package index
 import (
 	"math"
 	"slices"
-	"sync"
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -159,44 +158,17 @@ func (s *openShard) translate(block *metastorev1.BlockMeta) ([][]int32, error) {
 // tenant, creator and dataset references in place. Strings are interned in the order that the exporter uses: block tenant,
 // creator, and then each dataset's tenant, name and labels.
 func (d *dictionary) translate(block *metastorev1.BlockMeta) [][]int32 {
-	i := interner{d: d, block: block, known: make([]int32, len(block.StringTable))}
+	i := interner{
+		d: d, block: block, known: make([]int32, len(block.StringTable)),
+		set: make([]int32, 0, 16), numbers: make([]int32, 0, 8*len(block.Datasets)),
+	}
 	block.Tenant, block.CreatedBy = i.ref(block.Tenant), i.ref(block.CreatedBy)
-	// Translate all strings first, so that the lookups of all series can be prefetched together.
-	all := spareSeries.Get().(*blockSeries)
-	defer all.release()
-	for _, dataset := range block.Datasets {
-		dataset.Tenant, dataset.Name = i.ref(dataset.Tenant), i.ref(dataset.Name)
-		i.sets(dataset, all)
-	}
-	d.bySeries.prefetch(&d.series, all.hashes)
-	numbers := make([]int32, len(all.hashes))
-	for n, hash := range all.hashes {
-		one := all.list.at(int32(n))
-		numbers[n] = d.bySeries.find(&d.series, one, hash)
-		if numbers[n] == absent {
-			numbers[n] = d.addSeries(one)
-		}
-	}
 	sets := make([][]int32, len(block.Datasets))
-	for n, count := range all.counts {
-		sets[n], numbers = numbers[:count], numbers[count:]
+	for n, dataset := range block.Datasets {
+		dataset.Tenant, dataset.Name = i.ref(dataset.Tenant), i.ref(dataset.Name)
+		sets[n] = i.sets(dataset)
 	}
 	return sets
-}
-
-// blockSeries holds the series of one block while it is translated.
-type blockSeries struct {
-	list   seriesList
-	hashes []uint64
-	// counts holds the number of series of each dataset.
-	counts []int
-}
-
-var spareSeries = sync.Pool{New: func() any { return new(blockSeries) }}
-
-func (b *blockSeries) release() {
-	*b = blockSeries{seriesList{b.list.refs[:0], b.list.ends[:0]}, b.hashes[:0], b.counts[:0]}
-	spareSeries.Put(b)
 }
 
 // interner translates one block's references.
@@ -205,6 +177,8 @@ type interner struct {
 	block *metastorev1.BlockMeta
 	// known maps the block's string numbers to the shard's string numbers. Zero means not translated yet, or the empty string.
 	known []int32
+	// The field set is a buffer for the current label set. The field numbers collects the series numbers of all label sets so far.
+	set, numbers []int32
 }
 
 func (i *interner) ref(own int32) int32 {
@@ -222,17 +196,21 @@ func (i *interner) ref(own int32) int32 {
 	return i.known[own]
 }
 
-// sets translates the label sets of a dataset, and appends them to the block's series.
-func (i *interner) sets(dataset *metastorev1.Dataset, to *blockSeries) {
-	first := len(to.hashes)
+// sets returns the series of a dataset's label sets.
+func (i *interner) sets(dataset *metastorev1.Dataset) []int32 {
+	first := len(i.numbers)
 	sets := labelSets(dataset.Labels)
 	for set, ok := sets.next(); ok; set, ok = sets.next() {
-		to.list.add(series{dataset.Tenant, set})
-		one := to.list.at(int32(len(to.hashes)))
-		for at, own := range set {
-			one.set[at] = i.ref(own)
+		i.set = i.set[:0]
+		for _, own := range set {
+			i.set = append(i.set, i.ref(own))
 		}
-		to.hashes = append(to.hashes, one.hash())
+		one := series{dataset.Tenant, i.set}
+		number := i.d.bySeries.of(&i.d.series, one)
+		if number == absent {
+			number = i.d.addSeries(one)
+		}
+		i.numbers = append(i.numbers, number)
 	}
-	to.counts = append(to.counts, len(to.hashes)-first)
+	return i.numbers[first:]
 }
