@@ -23,15 +23,15 @@ const (
 	maxEntryBytes    = 1 << 20
 	// maxEntriesInFlight is 1 because a group's throughput is limited by the number of entries, not by their size, so fuller entries
 	// are better. With 16 callers, an entry was measured to carry 7 blocks with one entry in flight, and 4 blocks with two in flight.
-	// One entry in flight added 50% more blocks per second. Waiting 0.2 to 1 ms for more commands did not raise the throughput either.
+	// One entry in flight added 50% more blocks per second.
 	maxEntriesInFlight = 1
 )
 
 // sendEntry proposes one entry and waits until it is applied.
 type sendEntry func(entry *raftlogv1.Entry) (*raftlogv1.Results, error)
 
-// batcher combines the commands that arrive while an entry is in flight into the next entry. It adds no delay: if no entry is in
-// flight, a command is sent at once.
+// batcher combines the commands that arrive while an entry is in flight into the next entry. If no entry is in flight, a
+// command is sent at once, unless the batcher lingers because the group is busy with adds (see linger.go).
 type batcher struct {
 	send    sendEntry
 	now     func() time.Time
@@ -44,6 +44,9 @@ type batcher struct {
 	inFlight int
 	closed   bool
 	idle     sync.Cond // signalled when inFlight falls to 0
+	// The channel enough is nil unless the batcher lingers. It is closed when the queue has the expected number of adds.
+	enough   chan struct{}
+	expected int
 }
 
 type proposal struct {
@@ -94,6 +97,9 @@ func (b *batcher) enqueue(p *proposal) error {
 	b.waiting = append(b.waiting, p)
 	b.bytes += p.size
 	b.metrics.queued.Inc()
+	if len(b.waiting) >= b.expected || b.bytes >= maxEntryBytes || !p.isAdd() {
+		b.stopLingering()
+	}
 	if b.inFlight < maxEntriesInFlight {
 		b.inFlight++
 		go b.drain()
@@ -108,7 +114,13 @@ func (b *batcher) drain() {
 		if batch == nil {
 			return
 		}
-		b.sendBatch(batch)
+		results, err := b.sendBatch(batch)
+		// The queue is counted before the callers get their results, because they may add again at once.
+		enough := b.startLingering(batch)
+		b.finish(batch, results, err)
+		if enough != nil {
+			b.linger(enough)
+		}
 	}
 }
 
@@ -145,7 +157,7 @@ func (b *batcher) take() []*proposal {
 	return batch
 }
 
-func (b *batcher) sendBatch(batch []*proposal) {
+func (b *batcher) sendBatch(batch []*proposal) (*raftlogv1.Results, error) {
 	entry := &raftlogv1.Entry{
 		ProposedAt: uint64(b.now().UnixNano()),
 		Commands:   make([]*raftlogv1.Command, len(batch)),
@@ -159,6 +171,11 @@ func (b *batcher) sendBatch(batch []*proposal) {
 	if err == nil && len(results.GetResults()) != len(batch) {
 		err = fmt.Errorf("%w: the Raft entry returned %d results for %d commands", fault.ErrAmbiguous, len(results.GetResults()), len(batch))
 	}
+	return results, err
+}
+
+// finish gives each proposal its result.
+func (b *batcher) finish(batch []*proposal, results *raftlogv1.Results, err error) {
 	for i, p := range batch {
 		if err != nil {
 			p.done <- outcome{err: err}
@@ -180,6 +197,7 @@ func (b *batcher) close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.closed = true
+	b.stopLingering()
 	for _, p := range b.waiting {
 		p.done <- outcome{err: errClosing}
 	}
