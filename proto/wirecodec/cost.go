@@ -1,8 +1,10 @@
 package wirecodec
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"math/bits"
 
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
@@ -42,10 +44,13 @@ type walk struct{ left int64 }
 func (w *walk) spend(bytes int64) error {
 	w.left -= bytes
 	if w.left < 0 {
-		return fmt.Errorf("%w: more than %d bytes", ErrTooCostly, int64(MaxDecodedBytes))
+		return errOverLimit
 	}
 	return nil
 }
+
+// errOverLimit is made once, so that spend is small enough to be inlined.
+var errOverLimit = fmt.Errorf("%w: more than %d bytes", ErrTooCostly, int64(MaxDecodedBytes))
 
 // message counts the cost of a message's fields. The caller has already counted the struct itself.
 func (w *walk) message(data []byte, target *layout, depth int) error {
@@ -53,15 +58,22 @@ func (w *walk) message(data []byte, target *layout, depth int) error {
 		return fmt.Errorf("messages are nested more than %d deep", maxDepth)
 	}
 	for len(data) > 0 {
-		number, wire, tag := protowire.ConsumeTag(data)
-		if tag < 0 {
-			return protowire.ParseError(tag)
+		// Nearly all tags and lengths take one byte. Reading those without a call makes the scan much faster.
+		number, wire, tag := protowire.Number(data[0]>>3), protowire.Type(data[0]&7), 1
+		if data[0] >= 0x80 || number == 0 {
+			if number, wire, tag = protowire.ConsumeTag(data); tag < 0 {
+				return protowire.ParseError(tag)
+			}
 		}
 		data = data[tag:]
 		field := target.field(number)
 		if field != nil && wire == protowire.BytesType {
-			content, n := protowire.ConsumeBytes(data)
-			if n < 0 {
+			var content []byte
+			var n int
+			if len(data) > 0 && int(data[0]) < min(len(data), 0x80) {
+				n = 1 + int(data[0])
+				content = data[1:n]
+			} else if content, n = protowire.ConsumeBytes(data); n < 0 {
 				return protowire.ParseError(n)
 			}
 			data = data[n:]
@@ -70,7 +82,12 @@ func (w *walk) message(data []byte, target *layout, depth int) error {
 			}
 			continue
 		}
-		n := protowire.ConsumeFieldValue(number, wire, data)
+		var n int
+		if wire == protowire.VarintType {
+			_, n = protowire.ConsumeVarint(data)
+		} else {
+			n = protowire.ConsumeFieldValue(number, wire, data)
+		}
 		if n < 0 {
 			return protowire.ParseError(n)
 		}
@@ -115,11 +132,13 @@ func (f *field) elements(packed []byte) int {
 	if f.wireBytes > 0 {
 		return len(packed) / f.wireBytes
 	}
+	// Each varint ends with the only one of its bytes that has no high bit. Count eight bytes at a time.
 	ends := 0
+	for ; len(packed) >= 8; packed = packed[8:] {
+		ends += bits.OnesCount64(^binary.LittleEndian.Uint64(packed) & 0x8080808080808080)
+	}
 	for _, b := range packed {
-		if b < 0x80 {
-			ends++
-		}
+		ends += int(^b >> 7)
 	}
 	return ends
 }
