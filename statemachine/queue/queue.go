@@ -104,6 +104,13 @@ func (w *Writer) Len(key Key) (int, error) {
 	if k != nil {
 		return int(k.now.blocks), nil
 	}
+	// The table usually holds no block of level 1, because head rows queue those. The totals show that without a read.
+	if key.Level < Levels {
+		totals, err := w.totalsOf(key.Level)
+		if err != nil || totals.Blocks == 0 {
+			return 0, err
+		}
+	}
 	return lenOf(w.blocks(), key)
 }
 
@@ -217,17 +224,25 @@ func row(prefix []byte, tag byte, rest []byte) []byte {
 	return append(append(append(b, prefix...), tag), rest...)
 }
 
-// count adds to a level's totals, which Flush writes.
-func (w *Writer) count(level uint32, blocks, returned int) error {
+// totalsOf returns the cached totals of a level, and loads them if needed.
+func (w *Writer) totalsOf(level uint32) (*Totals, error) {
 	k := w.known
 	if !k.counted[level] {
 		var err error
 		if k.sums[level], err = loadTotals(w.totals(), level); err != nil {
-			return err
+			return nil, err
 		}
 		k.counted[level] = true
 	}
-	t := &k.sums[level]
+	return &k.sums[level], nil
+}
+
+// count adds to a level's totals, which Flush writes.
+func (w *Writer) count(level uint32, blocks, returned int) error {
+	t, err := w.totalsOf(level)
+	if err != nil {
+		return err
+	}
 	after := Totals{t.Blocks + uint64(blocks), t.Returned + uint64(returned)}
 	if int64(after.Blocks) < 0 || int64(after.Returned) < 0 {
 		return fmt.Errorf("%w: the count of waiting blocks at level %d would become negative", errRow, level)

@@ -61,6 +61,39 @@ func TestTotals(t *testing.T) {
 	}
 }
 
+// Len skips its read if a level has no blocks. It must still count each queue correctly, with a new cache and with a used one.
+func TestLenFollowsTheTotals(t *testing.T) {
+	db := kvtest.DB(t, 2)
+	one, other := queue.Key{Tenant: "a", Shard: 1, Level: 1}, queue.Key{Tenant: "b", Shard: 1, Level: 1}
+	id := ulid.ULID{1}
+	for step, change := range []func(*queue.Writer) error{
+		func(w *queue.Writer) error { return w.Push(one, id, 1) },
+		func(w *queue.Writer) error { return w.Take(one, []ulid.ULID{id}) },
+		func(w *queue.Writer) error { return w.Push(one, id, 2) },
+	} {
+		expect := func(w *queue.Writer, key queue.Key, want int) {
+			if got, err := w.Len(key); got != want || err != nil {
+				t.Errorf("step %d: queue %v has %d blocks (%v), want %d", step, key, got, err, want)
+			}
+		}
+		if err := db.Update(func(tx *kv.Tx) error {
+			w, err := queue.NewWriter(tx, nil)
+			if err != nil {
+				return err
+			}
+			expect(w, one, step%2)
+			if err := change(w); err != nil {
+				return err
+			}
+			expect(w, one, 1-step%2)
+			expect(w, other, 0)
+			return w.Flush()
+		}); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 func check(t *testing.T, view queue.View) error {
 	for level := range uint32(queue.Levels) {
 		var want queue.Totals
