@@ -72,7 +72,9 @@ func (s *openShard) disown(tx *kv.Tx, tenant string, entry uint64) (bool, error)
 		}
 		return true, moveInTimeline(tx, tenant, s.key, &from, nil)
 	}
-	s.writing.tenants[tenant] = after
+	if cached := s.writing.tenants[tenant]; cached != nil {
+		cached.Bounds = after
+	}
 	if err := s.bucket.Put(tenantKey(tenant), after.append(nil)); err != nil {
 		return false, err
 	}

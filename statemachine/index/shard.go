@@ -21,13 +21,11 @@ type openShard struct {
 	writing    *writing
 	dirty      bool
 
-	// These fields record the positions that the shard's timeline rows had before this transaction. s.place is the position of the
-	// shard's own row. s.moved has the positions for those tenants whose time bounds have changed. A nil position means that there
-	// was no row.
+	// s.place is the position that the shard's own timeline row had before this transaction, or nil if there was no row. s.moved
+	// lists the tenants whose time bounds have changed since then.
 	place *place
 	live  bool
-	moved map[string]*place
-	order []string
+	moved []*shardTenant
 
 	// hidden is the map that was passed to Writer.Hide.
 	hidden map[string]uint64
@@ -43,8 +41,8 @@ type writing struct {
 	// removed blocks.
 	ids recent.IDs
 	// tenants holds the time bounds of the tenants seen so far. The field unsettled lists the tenants whose stored bounds are out of date.
-	tenants   map[string]Bounds
-	unsettled map[string]struct{}
+	tenants   map[string]*shardTenant
+	unsettled []*shardTenant
 	// allTenants is true if this writer created the shard, so that the tenants map is complete.
 	allTenants bool
 	// tail summarizes the blocks that no postings node covers yet, in order. It is nil if it has not been loaded, and is loaded
@@ -53,11 +51,11 @@ type writing struct {
 }
 
 func newWriting() *writing {
-	return &writing{tenants: map[string]Bounds{}, unsettled: map[string]struct{}{}}
+	return &writing{tenants: map[string]*shardTenant{}}
 }
 
 func (w *writing) cost() int {
-	cost := 700 + 120*len(w.tenants) + 40*len(w.unsettled) + w.ids.Bytes() + 40*cap(w.tail)
+	cost := 700 + 160*len(w.tenants) + 8*cap(w.unsettled) + w.ids.Bytes() + 40*cap(w.tail)
 	for _, c := range w.tail {
 		cost += 16 + 4*cap(c.series)
 	}
@@ -69,7 +67,6 @@ func (s *openShard) wrap(err error) error { return wrap(s.key, err) }
 // begin initializes a new, empty shard.
 func (s *openShard) begin(entry uint64) {
 	s.record = Record{Bounds: emptyBounds, Born: entry, Revision: entry}
-	s.moved = map[string]*place{}
 	s.writing = newWriting()
 	s.restart(entry)
 	s.dirty = true
@@ -125,7 +122,7 @@ func (s *openShard) loadRecord(rows *rowCursor) error {
 func (s *openShard) begun(record Record) {
 	s.record, s.live = record, record.Blocks > 0
 	at := placeOf(record.Bounds, s.live)
-	s.place, s.moved = &at, map[string]*place{}
+	s.place = &at
 }
 
 // has reports whether the shard contains the block.
@@ -262,7 +259,7 @@ func (s *openShard) flush(tx *kv.Tx) error {
 			return err
 		}
 		for _, t := range tenants {
-			if _, noted := s.moved[t.tenant]; !noted {
+			if s.movedTenant(t.tenant) == nil {
 				from, to := placeOf(t.Bounds, s.live), placeOf(t.Bounds, live)
 				if err := moveInTimeline(tx, t.tenant, s.key, &from, &to); err != nil {
 					return err
@@ -270,14 +267,14 @@ func (s *openShard) flush(tx *kv.Tx) error {
 			}
 		}
 	}
-	for _, tenant := range s.order {
-		to := placeOf(s.writing.tenants[tenant], live)
-		if err := moveInTimeline(tx, tenant, s.key, s.moved[tenant], &to); err != nil {
+	for _, t := range s.moved {
+		to := placeOf(t.Bounds, live)
+		if err := moveInTimeline(tx, t.tenant, s.key, t.formerPlace(), &to); err != nil {
 			return err
 		}
+		t.moved = false
 	}
-	s.place, s.live, s.order, s.dirty = &to, live, nil, false
-	clear(s.moved)
+	s.place, s.live, s.moved, s.dirty = &to, live, nil, false
 	s.writing.record = s.record
 	return nil
 }
@@ -298,10 +295,10 @@ func (s *openShard) leaveTimeline(tx *kv.Tx) error {
 		return err
 	}
 	for _, t := range tenants {
-		from, noted := s.moved[t.tenant]
-		if !noted {
-			at := placeOf(t.Bounds, s.live)
-			from = &at
+		at := placeOf(t.Bounds, s.live)
+		from := &at
+		if moved := s.movedTenant(t.tenant); moved != nil {
+			from = moved.formerPlace()
 		}
 		if err := moveInTimeline(tx, t.tenant, s.key, from, nil); err != nil {
 			return err

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/kv"
@@ -49,43 +50,87 @@ func (s *openShard) boundsIn(block *metastorev1.BlockMeta, createdAt uint64) (fo
 	return found, anyHidden
 }
 
+// shardTenant is what a segment shard's writer keeps in memory about one tenant.
+type shardTenant struct {
+	// The bounds cover all blocks, including the unsettled ones.
+	tenantBounds
+	// unsettled is true while the tenant's bounds row is out of date.
+	unsettled bool
+	// moved is true if the bounds have changed in this transaction. Only then do the next two fields matter. They say whether the
+	// tenant had a timeline row before the transaction, and where.
+	moved  bool
+	listed bool
+	from   place
+}
+
+// movedTenant returns a tenant's state if its bounds have changed in this transaction, and nil otherwise.
+func (s *openShard) movedTenant(name string) *shardTenant {
+	if len(s.moved) == 0 {
+		return nil // s.writing is nil if the shard was opened only for its record
+	}
+	if t := s.writing.tenants[name]; t != nil && t.moved {
+		return t
+	}
+	return nil
+}
+
+// formerPlace returns the position of a moved tenant's timeline row before this transaction, or nil if there was no row.
+func (t *shardTenant) formerPlace() *place {
+	if !t.listed {
+		return nil
+	}
+	return &t.from
+}
+
 // widen extends a tenant's bounds in memory. If they grew, it marks the tenant's bounds row and timeline row for an update.
 func (s *openShard) widen(tenant string, bounds Bounds) error {
-	before, known, err := s.boundsOf(tenant)
+	t, known, err := s.tenant(tenant)
 	if err != nil {
 		return err
 	}
 	if known {
-		bounds.widen(before)
-	}
-	s.writing.tenants[tenant] = bounds
-	if known && bounds == before {
-		return nil
-	}
-	if _, noted := s.moved[tenant]; !noted {
-		s.moved[tenant] = nil
-		s.order = append(s.order, tenant)
-		if known {
-			at := placeOf(before, s.live)
-			s.moved[tenant] = &at
+		bounds.widen(t.Bounds)
+		if bounds == t.Bounds {
+			return nil
 		}
 	}
-	s.writing.unsettled[tenant] = struct{}{}
+	if !t.moved {
+		t.moved, t.listed = true, known
+		if known {
+			t.from = placeOf(t.Bounds, s.live)
+		}
+		s.moved = append(s.moved, t)
+	}
+	s.writing.setBounds(t, bounds)
 	return nil
 }
 
-// boundsOf returns a tenant's bounds over all blocks, including the unsettled ones.
-func (s *openShard) boundsOf(tenant string) (Bounds, bool, error) {
-	bounds, known := s.writing.tenants[tenant]
-	if known || s.writing.allTenants {
-		return bounds, known, nil
+// setBounds changes a tenant's bounds in memory, and marks its bounds row for an update.
+func (w *writing) setBounds(t *shardTenant, bounds Bounds) {
+	t.Bounds = bounds
+	if !t.unsettled {
+		t.unsettled = true
+		w.unsettled = append(w.unsettled, t)
 	}
-	stored := s.bucket.Get(tenantKey(tenant))
-	if stored == nil {
-		return Bounds{}, false, nil
+}
+
+// tenant returns the writer's state of a tenant, and loads it if needed. If the tenant is new to the shard, known is false, and the
+// caller must set the bounds.
+func (s *openShard) tenant(name string) (t *shardTenant, known bool, err error) {
+	if t = s.writing.tenants[name]; t != nil {
+		return t, true, nil
 	}
-	bounds, err := decodeBounds(stored)
-	return bounds, true, err
+	t = &shardTenant{tenantBounds: tenantBounds{tenant: name}}
+	if !s.writing.allTenants {
+		if stored := s.bucket.Get(tenantKey(name)); stored != nil {
+			if t.Bounds, err = decodeBounds(stored); err != nil {
+				return nil, false, err
+			}
+			known = true
+		}
+	}
+	s.writing.tenants[name] = t
+	return t, known, nil
 }
 
 // settle writes the tenants' time bounds that have changed in memory to their rows.
@@ -93,12 +138,15 @@ func (s *openShard) settle() error {
 	if s.record.Settled == s.record.Next {
 		return nil
 	}
-	for _, tenant := range slices.Sorted(maps.Keys(s.writing.unsettled)) {
-		if err := s.bucket.Put(tenantKey(tenant), s.writing.tenants[tenant].append(nil)); err != nil {
+	slices.SortFunc(s.writing.unsettled, func(a, b *shardTenant) int { return strings.Compare(a.tenant, b.tenant) })
+	var row []byte
+	for _, t := range s.writing.unsettled {
+		row, t.unsettled = t.append(row[:0]), false
+		if err := s.bucket.Put(tenantKey(t.tenant), row); err != nil {
 			return err
 		}
 	}
-	clear(s.writing.unsettled)
+	s.writing.unsettled = nil
 	s.record.Settled, s.dirty = s.record.Next, true
 	return nil
 }
@@ -111,13 +159,14 @@ func (s *openShard) loadUnsettled() error {
 		return err
 	}
 	for _, p := range pending {
-		if before, known, err := s.boundsOf(p.tenant); err != nil {
+		t, known, err := s.tenant(p.tenant)
+		if err != nil {
 			return err
-		} else if known {
-			p.widen(before)
 		}
-		s.writing.tenants[p.tenant] = p.Bounds
-		s.writing.unsettled[p.tenant] = struct{}{}
+		if known {
+			p.widen(t.Bounds)
+		}
+		s.writing.setBounds(t, p.Bounds)
 	}
 	return nil
 }
