@@ -137,7 +137,7 @@ func (tx *Tx) removeSpan(s span) error {
 		if tx.follower != nil {
 			tx.notifyFollower(s.prefix, nil, true)
 		}
-		tx.stopCaching()
+		tx.deletingSpan(s)
 		return tx.writer.DeleteRange(s.prefix, s.upper)
 	}
 	for _, key := range rows {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"hash/maphash"
 	"io"
+	"slices"
 	"sync"
 	"sync/atomic"
 )
@@ -235,6 +236,21 @@ func (tx *Tx) wrote(key, value []byte, exists bool) {
 		tx.pending.rows = map[uint64]cachedRow{}
 	}
 	tx.pending.rows[maphash.Bytes(rowSeed, key)] = row
+}
+
+// deletingSpan records that the transaction is about to delete a bucket with a range deletion. Usually the bucket's own row is its
+// only cached row, so the rest of the cache stays valid.
+func (tx *Tx) deletingSpan(s span) {
+	var prefixes [][]byte
+	if named := tx.db.ns.rows.prefixes.Load(); named != nil {
+		prefixes = *named
+	}
+	overlaps := func(prefix []byte) bool { return bytes.HasPrefix(prefix, s.prefix) || bytes.HasPrefix(s.prefix, prefix) }
+	if row, found := tx.getBucketRow(s.prefix); !found || row.nests || slices.ContainsFunc(prefixes, overlaps) {
+		tx.stopCaching()
+		return
+	}
+	tx.wrote(s.prefix, nil, false)
 }
 
 // stopCaching makes the transaction read all rows from the store. Its commit then invalidates the namespace's cached rows.

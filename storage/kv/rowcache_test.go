@@ -202,6 +202,43 @@ func TestRowCacheSavesReads(t *testing.T) {
 	}
 }
 
+// A range deletion must remove the deleted buckets from the cache. It keeps the other rows, unless the bucket has nested buckets.
+func TestRowCacheAfterARangeDeletion(t *testing.T) {
+	large, inner := []byte("large"), []byte("inner")
+	for _, nests := range []bool{false, true} {
+		db, store := hookedDB(t)
+		update(t, db, func(tx *Tx) error {
+			b, err := tx.CreateBucket(large)
+			must(t, err)
+			for i := range 2 * fewRows {
+				must(t, b.Put([]byte{byte(i)}, nil))
+			}
+			if nests {
+				_, err = b.CreateBucket(inner)
+			}
+			return err
+		})
+		update(t, db, func(tx *Tx) error { return tx.DeleteBucket(large) })
+		store.gets = 0
+		expectHot(t, db, "k", "old")
+		if !nests && store.gets > 0 {
+			t.Errorf("%d rows of another bucket were read from the store, want 0", store.gets)
+		}
+		update(t, db, func(tx *Tx) error {
+			b, err := tx.CreateBucket(large) // this fails if the cache still has the bucket's row
+			must(t, err)
+			_, err = b.CreateBucket([]byte("other"))
+			return err
+		})
+		must(t, db.View(func(tx *Tx) error {
+			if tx.Bucket(large).Bucket(inner) != nil {
+				t.Error("the nested bucket still exists")
+			}
+			return nil
+		}))
+	}
+}
+
 // Readers that start in the middle of a commit must see the store's rows, and must not leave old values in the cache.
 func TestRowCacheDuringACommit(t *testing.T) {
 	db, store := hookedDB(t)
