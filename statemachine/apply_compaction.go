@@ -179,7 +179,8 @@ func checkCompletion(state *raftlogv1.JobState, completion *raftlogv1.JobComplet
 		return fmt.Errorf("job %q reports %d sources and %d result blocks: either both counts must be 0, or neither",
 			job.GetName(), len(completion.GetSources()), len(completion.GetBlocks()))
 	}
-	results := map[string]bool{}
+	type result struct{ tenant, id string }
+	results := make(map[result]bool, len(completion.GetBlocks()))
 	for _, block := range completion.GetBlocks() {
 		if err := metastorev1.ValidateBlock(block); err != nil {
 			return fmt.Errorf("job %q: %w", job.GetName(), err)
@@ -190,7 +191,7 @@ func checkCompletion(state *raftlogv1.JobState, completion *raftlogv1.JobComplet
 				job.GetName(), block.GetId(), block.TenantName(), block.GetShard(), block.GetCompactionLevel())
 		}
 		// Object paths include the tenant, so a block id has to be unique only within its tenant.
-		name := block.TenantName() + "/" + block.GetId()
+		name := result{block.TenantName(), block.GetId()}
 		if results[name] || block.TenantName() == job.GetTenant() && slices.Contains(job.GetSources(), block.GetId()) {
 			return fmt.Errorf("job %q: result block %s is listed twice, or is also a source", job.GetName(), block.GetId())
 		}
@@ -206,7 +207,7 @@ type unclaimed struct {
 }
 
 func sourcesOf(job *raftlogv1.CompactionJob) unclaimed {
-	u := unclaimed{job.GetName(), map[string]bool{}}
+	u := unclaimed{job.GetName(), make(map[string]bool, len(job.GetSources()))}
 	for _, id := range job.GetSources() {
 		u.left[id] = true
 	}
@@ -245,7 +246,11 @@ func (d *decided) checkCreate(created []*raftlogv1.CompactionJob) (*raftlogv1.Re
 		shard  uint32
 		id     ulid.ULID
 	}
-	taken, sources := map[string]bool{}, map[source]bool{}
+	blocks := 0
+	for _, job := range created {
+		blocks += len(job.GetSources())
+	}
+	taken, sources := map[string]bool{}, make(map[source]bool, blocks)
 	for _, job := range created {
 		key := keyOf(job)
 		if job.GetName() == "" || len(job.GetName()) > maxNameBytes || job.GetLevel() >= queue.Levels || len(job.GetSources())+len(job.GetTombstones()) == 0 {

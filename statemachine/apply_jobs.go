@@ -110,7 +110,7 @@ func (d *decided) retire(completion *raftlogv1.JobCompletion, job *raftlogv1.Com
 // objects, which still lists the deleted tenant's datasets.
 func (d *decided) addResults(state *raftlogv1.JobState, blocks []*metastorev1.BlockMeta) error {
 	job := state.GetJob()
-	transfers := map[string]*raftlogv1.Transfer{}
+	transfers := make(map[string]*raftlogv1.Transfer, len(blocks))
 	for _, block := range blocks {
 		id, err := metastorev1.ParseID(block.GetId())
 		if err != nil {

@@ -153,7 +153,7 @@ func checkResult(plan compaction.Job, result *metastorev1.CompactedBlocks) error
 	if repeated := repeats(sources.GetBlocks()); repeated != "" {
 		return fmt.Errorf("source %s is listed twice", repeated)
 	}
-	var ids []string
+	ids := make([]string, 0, len(result.GetNewBlocks()))
 	for _, block := range result.GetNewBlocks() {
 		if err := checkBlock(plan, block); err != nil {
 			return err
@@ -188,7 +188,7 @@ func checkBlock(plan compaction.Job, block *metastorev1.BlockMeta) error {
 }
 
 func repeats(ids []string) string {
-	seen := map[string]bool{}
+	seen := make(map[string]bool, len(ids))
 	for _, id := range ids {
 		if seen[id] {
 			return id

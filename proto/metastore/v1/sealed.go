@@ -2,6 +2,7 @@ package metastorev1
 
 import (
 	"encoding/binary"
+	"slices"
 	"unicode/utf8"
 )
 
@@ -27,7 +28,7 @@ func (d *blockMemory) seal(data []byte) bool {
 	}
 	d.block = BlockMeta{}
 	b := &d.block
-	d.table, d.rest = d.table[:0], room(d.rest, len(data))
+	d.table, d.rest = d.table[:0], slices.Grow(d.rest[:0], len(data))
 	// In order, these variables hold: the number of string table entries seen so far, the largest string reference in the datasets,
 	// and the largest string reference in the block's header.
 	var strings, highest, header uint64
