@@ -245,7 +245,9 @@ func (tx *Tx) deletingSpan(s span) {
 	if named := tx.db.ns.rows.prefixes.Load(); named != nil {
 		prefixes = *named
 	}
-	overlaps := func(prefix []byte) bool { return bytes.HasPrefix(prefix, s.prefix) || bytes.HasPrefix(s.prefix, prefix) }
+	overlaps := func(prefix []byte) bool {
+		return bytes.HasPrefix(prefix, s.prefix) || bytes.HasPrefix(s.prefix, prefix)
+	}
 	if row, found := tx.getBucketRow(s.prefix); !found || row.nests || slices.ContainsFunc(prefixes, overlaps) {
 		tx.stopCaching()
 		return
