@@ -1,6 +1,11 @@
 package compactor
 
 import (
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
 	"github.com/skerrydb/skerry/planner/schedule"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/planview"
@@ -10,6 +15,41 @@ import (
 // maxDueJobs limits how many due jobs a group counts for one response, because counting each job costs a row read. If a group reports
 // this many, the router offers that group all of the worker's free slots.
 const maxDueJobs = 16
+
+// recountAfter limits how long a group reuses its count of a backlog. It is far below the difference in age at which routers
+// prefer one group to another.
+const recountAfter = 100 * time.Millisecond
+
+// dueCount is a count of a group's due jobs, with the time at which it was made.
+type dueCount struct {
+	due *nodev1.DueWork
+	at  time.Time
+}
+
+// describes reports whether the count can stand in for a new one after the given decision. That is the case during a backlog at one
+// level: the count reached its limit at that level, and if the poll offered slots, the decision filled them all with jobs of that
+// level. If the backlog has just ended, a router makes one offer in vain, and the response to that offer has a new count.
+func (c dueCount) describes(d schedule.Decision, offered bool, now time.Time) bool {
+	levels := c.due.GetLevels()
+	if !c.due.GetMore() || len(levels) != 1 || now.Sub(c.at) > recountAfter || offered && len(d.Assign) < d.Slots {
+		return false
+	}
+	return !slices.ContainsFunc(d.Assign, func(job schedule.Grant) bool { return job.Was.Level != levels[0].GetLevel() })
+}
+
+// addRemainingWork adds the group's remaining work to the response of a decision. The caller must have the turn. The remaining work is
+// only a hint, so an error is not returned: the worker must get its jobs even without the hint.
+func (p *polls) addRemainingWork(request *nodev1.PollCompactionRequest, d decision) {
+	now, offered := time.Now(), !request.GetReportsOnly() || request.GetAlsoFill()
+	if request.GetCountDue() && p.counted.describes(d.Decision, offered, now) {
+		d.response.Due = p.counted.due
+		return
+	}
+	if err := p.group.Inspect(func(v statemachine.View) error { return p.describe(v, request, d.response) }); err != nil {
+		p.log.Debug("counting the remaining compaction work failed", zap.Error(err))
+	}
+	p.counted = dueCount{d.response.GetDue(), now}
+}
 
 // describe adds the group's remaining work to a response, in the form that the request asks for.
 func (p *polls) describe(v statemachine.View, request *nodev1.PollCompactionRequest, response *nodev1.PollCompactionResponse) (err error) {

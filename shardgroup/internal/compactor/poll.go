@@ -55,6 +55,8 @@ type polls struct {
 	waiting atomic.Int64
 	// lastProposal is how long the last decision took to be applied. Only the poll that has the turn may access it.
 	lastProposal time.Duration
+	// counted is the last count of due jobs. Only the poll that has the turn may access it.
+	counted dueCount
 }
 
 // errStale means that the state machine refused a decision because the state had changed.
@@ -87,10 +89,7 @@ func (p *polls) poll(ctx context.Context, request *nodev1.PollCompactionRequest)
 		p.assignCreated(ctx, d)
 	}
 	d.response.Filled = d.response.Filled && request.GetAlsoFill()
-	// The remaining work is only a hint, and the worker must get its jobs even without it.
-	if err := p.group.Inspect(func(v statemachine.View) error { return p.describe(v, request, d.response) }); err != nil {
-		p.log.Debug("counting the remaining compaction work failed", zap.Error(err))
-	}
+	p.addRemainingWork(request, d)
 	return d.response, nil
 }
 
