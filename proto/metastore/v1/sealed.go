@@ -32,6 +32,9 @@ func (d *blockMemory) seal(data []byte) bool {
 	// In order, these variables hold: the number of string table entries seen so far, the largest string reference in the datasets,
 	// and the largest string reference in the block's header.
 	var strings, highest, header uint64
+	// data[text:textEnd] holds strings that have not been checked for valid UTF-8 yet. The tags and lengths between short strings are
+	// ASCII bytes, so one check of such a run covers all its strings, and is much faster than a check of each.
+	var text, textEnd int
 	for at := 0; at < len(data); {
 		tag, number, content, next := strictField(data, at)
 		switch {
@@ -44,9 +47,16 @@ func (d *blockMemory) seal(data []byte) bool {
 			}
 			highest, d.rest = max(highest, refs), append(d.rest, data[at:next]...)
 		case tag == blockStrings:
-			if len(content) > MaxTenantBytes || strings == 0 && len(content) > 0 || !utf8.Valid(content) {
+			if len(content) > MaxTenantBytes || strings == 0 && len(content) > 0 {
 				return false
 			}
+			if start := next - len(content); at != textEnd || start != at+2 {
+				if !utf8.Valid(data[text:textEnd]) {
+					return false
+				}
+				text = start
+			}
+			textEnd = next
 			if strings <= header {
 				d.table = append(d.table, string(content))
 			} else {
@@ -69,7 +79,7 @@ func (d *blockMemory) seal(data []byte) bool {
 		at = next
 	}
 	_, err := ParseID(b.Id)
-	if err != nil || b.CompactionLevel != sealedLevel || max(highest, header) >= strings {
+	if err != nil || b.CompactionLevel != sealedLevel || max(highest, header) >= strings || !utf8.Valid(data[text:textEnd]) {
 		return false
 	}
 	b.StringTable, b.unknownFields = d.table, d.rest

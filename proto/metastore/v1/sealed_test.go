@@ -88,6 +88,14 @@ func TestSealingChangesNothing(t *testing.T) {
 		} {
 			checkSealing(t, slices.Concat(encoded, more))
 		}
+		// Append strings that are valid UTF-8 only together, or an invalid one before a long string.
+		valid := append([]byte{11<<3 | 2, 0x80, 0x01}, bytes.Repeat([]byte{'x'}, 128)...)
+		for _, more := range [][]byte{{11<<3 | 2, 1, 0xc3, 11<<3 | 2, 1, 0xa9}, append([]byte{11<<3 | 2, 1, 0xff}, valid...)} {
+			checkSealing(t, slices.Concat(encoded, more))
+		}
+		if !checkSealing(t, slices.Concat(encoded, valid, []byte{11<<3 | 2, 2, 0xc3, 0xa9})) {
+			t.Errorf("block %s was not sealed after two valid strings were added", block.GetId())
+		}
 		for range 2000 {
 			damaged := slices.Clone(encoded)
 			for range 1 + random.IntN(2) {
@@ -103,5 +111,19 @@ func TestSealingChangesNothing(t *testing.T) {
 	}
 	if sealed < 1000 || whole < 1000 {
 		t.Errorf("%d damaged blocks were sealed and %d were not: the test should have many of both", sealed, whole)
+	}
+}
+
+func BenchmarkSeal(b *testing.B) {
+	blocks := realBlocks(b)[5:10] // those of level 1
+	decoder := metastorev1.BlockDecoder{Seal: true}
+	b.ReportAllocs()
+	for b.Loop() {
+		for _, encoded := range blocks {
+			if _, err := decoder.DecodeMore(encoded); err != nil {
+				b.Fatal(err)
+			}
+		}
+		decoder.Release()
 	}
 }
