@@ -21,6 +21,8 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/oklog/ulid/v2"
+
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/storage/kv"
 )
@@ -88,7 +90,9 @@ func get(jobs *kv.Bucket, name string) (*raftlogv1.JobState, error) {
 	if stored == nil {
 		return nil, nil
 	}
-	state := &raftlogv1.JobState{}
+	// Most of a row is the ids of the job's sources. Reserving room for them saves growing the list five times.
+	const sourceBytes = 2 + ulid.EncodedSize
+	state := &raftlogv1.JobState{Job: &raftlogv1.CompactionJob{Sources: make([]string, 0, len(stored)/sourceBytes)}}
 	if err := state.UnmarshalVT(stored); err != nil {
 		return nil, fmt.Errorf("%w %q: %w", errRow, name, err)
 	}
