@@ -138,7 +138,11 @@ func (tx *Tx) removeSpan(s span) error {
 			tx.notifyFollower(s.prefix, nil, true)
 		}
 		tx.deletingSpan(s)
-		return tx.writer.DeleteRange(s.prefix, s.upper)
+		err := tx.writer.DeleteRange(s.prefix, s.upper)
+		if err != nil {
+			tx.stopCaching() // the bucket may still exist
+		}
+		return err
 	}
 	for _, key := range rows {
 		if err := tx.remove(key); err != nil {
