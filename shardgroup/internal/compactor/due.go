@@ -6,6 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/planner/compaction"
 	"github.com/skerrydb/skerry/planner/schedule"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/planview"
@@ -27,21 +28,23 @@ type dueCount struct {
 }
 
 // describes reports whether the count can stand in for a new one after the given decision. That is the case during a backlog at one
-// level: the count reached its limit at that level, and if the poll offered slots, the decision filled them all with jobs of that
+// level: the count reached its limit at that level, the decision filled all its slots, and it assigned and created only jobs of that
 // level. If the backlog has just ended, a router makes one offer in vain, and the response to that offer has a new count.
-func (c dueCount) describes(d schedule.Decision, offered bool, now time.Time) bool {
+func (c dueCount) describes(d schedule.Decision, now time.Time) bool {
 	levels := c.due.GetLevels()
-	if !c.due.GetMore() || len(levels) != 1 || now.Sub(c.at) > recountAfter || offered && len(d.Assign) < d.Slots {
+	if !c.due.GetMore() || len(levels) != 1 || now.Sub(c.at) > recountAfter || len(d.Assign) < max(1, d.Slots) {
 		return false
 	}
-	return !slices.ContainsFunc(d.Assign, func(job schedule.Grant) bool { return job.Was.Level != levels[0].GetLevel() })
+	level := levels[0].GetLevel()
+	return !slices.ContainsFunc(d.Assign, func(job schedule.Grant) bool { return job.Was.Level != level }) &&
+		!slices.ContainsFunc(d.Create, func(job compaction.Job) bool { return job.Level != level })
 }
 
 // addRemainingWork adds the group's remaining work to the response of a decision. The caller must have the turn. The remaining work is
 // only a hint, so an error is not returned: the worker must get its jobs even without the hint.
 func (p *polls) addRemainingWork(request *nodev1.PollCompactionRequest, d decision) {
-	now, offered := time.Now(), !request.GetReportsOnly() || request.GetAlsoFill()
-	if request.GetCountDue() && p.counted.describes(d.Decision, offered, now) {
+	now := time.Now()
+	if request.GetCountDue() && p.counted.describes(d.Decision, now) {
 		d.response.Due = p.counted.due
 		return
 	}

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skerrydb/skerry/planner/compaction"
 	"github.com/skerrydb/skerry/planner/schedule"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -18,25 +19,27 @@ func TestWhenACountIsReused(t *testing.T) {
 		name     string
 		due      *nodev1.DueWork
 		age      time.Duration
-		offered  bool
-		assigned []uint32 // the levels of the jobs for a worker's two slots
+		slots    int
+		assigned []uint32 // the level of each assigned job
+		created  uint32   // the level of one new job
 		want     bool
 	}{
-		{"all slots were filled", backlog, recountAfter, true, []uint32{1, 1}, true},
-		{"the poll only reported", backlog, 0, false, nil, true},
-		{"the count is old", backlog, recountAfter + 1, true, []uint32{1, 1}, false},
-		{"a slot stayed free", backlog, 0, true, []uint32{1}, false},
-		{"a lower level has work", backlog, 0, true, []uint32{0, 1}, false},
-		{"the level has no work left", backlog, 0, true, []uint32{1, 2}, false},
-		{"the lowest level had few jobs", twoLevels, 0, true, []uint32{1, 1}, false},
-		{"there was no backlog", few, 0, true, []uint32{1, 1}, false},
-		{"nothing was counted", nil, 0, false, nil, false},
+		{"all slots were filled", backlog, recountAfter, 2, []uint32{1, 1}, 1, true},
+		{"the count is old", backlog, recountAfter + 1, 2, []uint32{1, 1}, 1, false},
+		{"the poll had no slots", backlog, 0, 0, nil, 1, false},
+		{"a slot stayed free", backlog, 0, 2, []uint32{1}, 1, false},
+		{"a job of a lower level was assigned", backlog, 0, 2, []uint32{0, 1}, 1, false},
+		{"a job of a lower level was created", backlog, 0, 2, []uint32{1, 1}, 0, false},
+		{"the level has no work left", backlog, 0, 2, []uint32{1, 2}, 1, false},
+		{"the lowest level had few jobs", twoLevels, 0, 2, []uint32{1, 1}, 1, false},
+		{"there was no backlog", few, 0, 2, []uint32{1, 1}, 1, false},
+		{"nothing was counted", nil, 0, 2, []uint32{0, 0}, 0, false},
 	} {
-		d := schedule.Decision{Slots: 2}
+		d := schedule.Decision{Slots: c.slots, Create: []compaction.Job{{Level: c.created}}}
 		for _, level := range c.assigned {
 			d.Assign = append(d.Assign, schedule.Grant{Was: schedule.Ref{Level: level}})
 		}
-		if got := (dueCount{c.due, counted}).describes(d, c.offered, counted.Add(c.age)); got != c.want {
+		if got := (dueCount{c.due, counted}).describes(d, counted.Add(c.age)); got != c.want {
 			t.Errorf("%s: the count is reused: %v, want %v", c.name, got, c.want)
 		}
 	}
