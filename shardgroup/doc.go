@@ -24,7 +24,8 @@
 // directory's leader. The controller on that leader moves the cluster towards the state recorded in the directory.
 //
 // A proposal is sent at once if its group has no entry in flight. Otherwise it waits in a bounded queue, and is batched with the
-// other waiting proposals into one Raft entry. Each proposal gets its own result.
+// other waiting proposals into one Raft entry. Each proposal gets its own result. A group that is busy with adds of segments
+// also waits up to 2 ms for more of them.
 //
 // A read takes one ReadIndex round, and then reads the local replica's state in the caller's goroutine.
 //

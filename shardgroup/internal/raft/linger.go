@@ -16,6 +16,7 @@ const (
 	maxLinger = 2 * time.Millisecond
 )
 
+// isAdd reports whether the proposal adds a segment. The blocks of tenants are added with another kind of command.
 func (p *proposal) isAdd() bool { return p.command.GetKind() == raftlogv1.Kind_KIND_ADD_BLOCK }
 
 // startLingering decides whether the entry after the given one waits for more adds. It returns a channel that is closed when enough
@@ -23,7 +24,7 @@ func (p *proposal) isAdd() bool { return p.command.GetKind() == raftlogv1.Kind_K
 //
 // The batcher waits for three new adds for every four in the last entry. It does not wait for all four, because some of those
 // callers add to another group next, and the timeout would then lower their throughput. Other commands are never delayed, because
-// their loops propose one at a time.
+// most of them come from loops that propose one at a time.
 func (b *batcher) startLingering(sent []*proposal) <-chan struct{} {
 	adds := 0
 	for _, p := range sent {
