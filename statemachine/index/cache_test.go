@@ -116,44 +116,32 @@ func TestReadersOfOlderStates(t *testing.T) {
 // The cache also holds each shard's frontier, which is the starting point of a search. Each reader must still see only the
 // removals, postings nodes and blocks of its own snapshot.
 func TestFrontiersOfOlderStates(t *testing.T) {
-	numbers := func(from, to int) (all []int) {
-		for n := from; n < to; n++ {
-			all = append(all, n)
-		}
-		return all
-	}
-	remove := func(s *store, entry uint64, n int) {
-		s.change(t, func(w *index.Writer) error {
-			_, _, err := removeFrom(w, labelled(n), entry)
-			return err
-		})
-	}
 	s := newStore(t, 1<<20)
-	addLabelled(t, s, 1, numbers(0, 10)...)
+	addLabelled(t, s, 1, between(0, 10)...)
 	ten := view(t, s)
-	remove(s, 2, 4)
+	removeLabelled(t, s, 2, 4)
 	nine := view(t, s)
-	see(t, s, nine, append(numbers(0, 4), numbers(5, 10)...)...) // this reader goes first, so it fills the cached frontier
-	see(t, s, ten, numbers(0, 10)...)
-	see(t, s, nine, append(numbers(0, 4), numbers(5, 10)...)...)
+	see(t, s, nine, append(between(0, 4), between(5, 10)...)...) // this reader goes first, so it fills the cached frontier
+	see(t, s, ten, between(0, 10)...)
+	see(t, s, nine, append(between(0, 4), between(5, 10)...)...)
 
-	addLabelled(t, s, 3, numbers(10, 20)...)
-	remove(s, 4, 12)
-	left := append(numbers(0, 4), append(numbers(5, 12), numbers(13, 20)...)...)
+	addLabelled(t, s, 3, between(10, 20)...)
+	removeLabelled(t, s, 4, 12)
+	left := append(between(0, 4), append(between(5, 12), between(13, 20)...)...)
 	see(t, s, view(t, s), left...)
-	see(t, s, nine, append(numbers(0, 4), numbers(5, 10)...)...)
+	see(t, s, nine, append(between(0, 4), between(5, 10)...)...)
 
-	addLabelled(t, s, 5, numbers(20, 64)...)
+	addLabelled(t, s, 5, between(20, 64)...)
 	node := view(t, s)
-	addLabelled(t, s, 6, numbers(64, 200)...)
-	see(t, s, view(t, s), append(slices.Clone(left), numbers(20, 200)...)...)
-	see(t, s, node, append(slices.Clone(left), numbers(20, 64)...)...)
-	remove(s, 7, 199)
-	left = append(left, numbers(20, 64)...)
-	more := append(slices.Clone(left), numbers(64, 199)...)
+	addLabelled(t, s, 6, between(64, 200)...)
+	see(t, s, view(t, s), append(slices.Clone(left), between(20, 200)...)...)
+	see(t, s, node, append(slices.Clone(left), between(20, 64)...)...)
+	removeLabelled(t, s, 7, 199)
+	left = append(left, between(20, 64)...)
+	more := append(slices.Clone(left), between(64, 199)...)
 	see(t, s, view(t, s), more...)
 	see(t, s, node, left...)
-	see(t, s, ten, numbers(0, 10)...)
+	see(t, s, ten, between(0, 10)...)
 	see(t, s, view(t, s), more...)
 }
 

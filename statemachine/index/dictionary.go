@@ -28,6 +28,8 @@ type dictionary struct {
 
 	// frontier caches the starting point of searches in this generation of the shard. It is nil until the first search.
 	frontier atomic.Pointer[frontier]
+	// removed caches how many of this generation's first blocks have been removed. It is nil until a search meets a removed block.
+	removed atomic.Pointer[removedBlocks]
 }
 
 func newDictionary(born uint64) *dictionary {

@@ -29,6 +29,9 @@ type search struct {
 	nodes   *rowCursor
 	level   [postingsLevels]node
 	entries entryCursor
+	// The shard has no blocks with numbers below s.first. s.missed is true if the search has looked for a later block in vain.
+	first  uint32
+	missed bool
 }
 
 // run calls the given function for each matching block, in no particular order. It stops if the context ends.
@@ -39,6 +42,7 @@ func (s *search) run(ctx context.Context, found func(head) error) error {
 	defer s.nodes.cursor.Release()
 	defer s.entries.cursor.Release()
 	begin := s.shard.frontier
+	s.first, s.missed = s.shard.knownRemoved(), false
 	for _, root := range begin.roots {
 		if !root.overlaps(s.time) {
 			continue
@@ -58,6 +62,9 @@ func (s *search) run(ctx context.Context, found func(head) error) error {
 			return err
 		}
 	}
+	if s.missed {
+		s.shard.findRemoved()
+	}
 	return nil
 }
 
@@ -66,7 +73,7 @@ func span(level int) uint32 { return 1 << (6 * (level + 1)) }
 
 // node searches the subtree under one postings node.
 func (s *search) node(level int, number uint32) error {
-	if s.wanted.count == 0 {
+	if s.wanted.count == 0 || number < s.first/span(level) {
 		return nil
 	}
 	row := s.nodes.get(postingsKey(tagPostings, level, number))
@@ -106,8 +113,12 @@ func (s *search) node(level int, number uint32) error {
 
 // candidate tests a block that the postings or the frontier refer to. The block may have been removed since.
 func (s *search) candidate(number uint32) error {
+	if number < s.first {
+		return nil
+	}
 	at, stored := s.entries.seek(number)
 	if stored == nil || at != number {
+		s.missed = true
 		return nil
 	}
 	return s.test(stored)
