@@ -101,7 +101,7 @@ func scrapeOnce(ctx context.Context, url string) error {
 	// The handler omits metrics that it fails to collect, and counts these failures.
 	for _, m := range families["promhttp_metric_handler_errors_total"].GetMetric() {
 		if m.GetCounter().GetValue() > 0 {
-			return errors.New("some metrics could not be collected: see the process's log")
+			return fmt.Errorf("some metrics could not be collected (%v): see the process's log", m.GetLabel())
 		}
 	}
 	return nil

@@ -2,6 +2,7 @@ package server
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"net/http"
 	"strings"
@@ -20,10 +21,15 @@ import (
 // metricsHandler serves all metrics that can be collected. If a collector fails or panics, only its own series are missing, and
 // promhttp_metric_handler_errors_total counts the failure.
 func (s *server) metricsHandler() http.Handler {
-	return promhttp.HandlerFor(s.gatherer(), promhttp.HandlerOpts{
+	handler := promhttp.HandlerFor(s.gatherer(), promhttp.HandlerOpts{
 		ErrorHandling: promhttp.ContinueOnError, ErrorLog: scrapeLog{rarely(s.log)}, Registry: s.metrics,
 		// A hanging collector must not use up all connections of the HTTP port.
 		Timeout: scrapeTimeout, MaxRequestsInFlight: scrapesMax,
+	})
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		// A scrape runs to its end even if the scraper hangs up. Otherwise promhttp would count and log each metric that it could
+		// not send as a failure of the server.
+		handler.ServeHTTP(w, r.WithContext(context.WithoutCancel(r.Context())))
 	})
 }
 

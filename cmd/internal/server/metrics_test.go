@@ -1,9 +1,11 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -61,6 +63,26 @@ func TestFaultyCollectors(t *testing.T) {
 	}
 	if n := logged.Len(); n != 1 {
 		t.Errorf("%d lines were logged, want 1", n)
+	}
+}
+
+// A scraper that hangs up is no failure of the server, so nothing is counted or logged.
+func TestAbandonedScrapeIsNoFailure(t *testing.T) {
+	core, logged := observer.New(zap.WarnLevel)
+	s := newServer(config.Default(config.CommandServe), zap.New(core))
+	ctx, hangUp := context.WithCancel(t.Context())
+	defer hangUp()
+	s.metrics.MustRegister(faultyCollector{prometheus.NewDesc("slow", "", nil, nil), func(chan<- prometheus.Metric) { hangUp() }})
+	handler := s.metricsHandler()
+	for scrape := range 2 {
+		answer := httptest.NewRecorder()
+		handler.ServeHTTP(answer, httptest.NewRequestWithContext(ctx, http.MethodGet, "/metrics", nil))
+		if answer.Code != http.StatusOK || !strings.Contains(answer.Body.String(), `promhttp_metric_handler_errors_total{cause="encoding"} 0`) {
+			t.Fatalf("scrape %d has status %d, and does not report zero encoding errors", scrape, answer.Code)
+		}
+	}
+	if logged.Len() != 0 {
+		t.Errorf("logged: %v", logged.All())
 	}
 }
 
