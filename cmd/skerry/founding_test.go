@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/commands/routertest"
+	"github.com/skerrydb/skerry/cmd/internal/cli/routertest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 

@@ -94,8 +94,9 @@ func run(ctx context.Context, std cli.Streams, args []string) int {
 
 // commands returns the command table, in the order of the help.
 func commands() []cli.Command {
-	return slices.Concat(demo.Commands(), serverCommands(), []cli.Command{founding.Command(), configcheck.Command()},
+	return slices.Concat(demo.Commands(cluster.Commands()), serverCommands(), []cli.Command{founding.Command(), configcheck.Command()},
 		blocks.Commands(), cluster.Commands(), []cli.Command{doctor.Command()},
-		compaction.Commands(), retention.Commands(), mirrors.Commands(), bucket.Commands(), backups.Commands(), kubernetes.Commands(),
+		compaction.Commands(), retention.Commands(), mirrors.Commands(), bucket.Commands(), backups.Commands(),
+		kubernetes.Commands(append(cluster.Commands(), founding.Command())),
 		[]cli.Command{completion.Command(), versionCommand()}, bench.Commands(), inspect.Commands())
 }

@@ -18,7 +18,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
-	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
+	"github.com/skerrydb/skerry/cmd/internal/config/clustersettings"
 )
 
 var (
@@ -96,7 +96,7 @@ func checkArgument(command *cli.Command, word string, exact bool) error {
 	if command.Name != "settings set" || !assigns || placeholder.MatchString(name) {
 		return nil
 	}
-	for _, setting := range cluster.ClusterSettings() {
+	for _, setting := range clustersettings.All() {
 		if setting.Name == name {
 			return nil
 		}

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/skerrydb/skerry/cmd/internal/commands/routertest"
+	"github.com/skerrydb/skerry/cmd/internal/cli/routertest"
 	"github.com/skerrydb/skerry/internal/slowtest"
 )
 

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/commands/routertest"
+	"github.com/skerrydb/skerry/cmd/internal/cli/routertest"
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
 	"github.com/skerrydb/skerry/cmd/internal/security/certs"
 	"github.com/skerrydb/skerry/cmd/internal/security/certs/certstest"

@@ -10,8 +10,8 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/cli/routertest"
 	"github.com/skerrydb/skerry/cmd/internal/commands/completion"
-	"github.com/skerrydb/skerry/cmd/internal/commands/routertest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 

@@ -9,9 +9,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
-	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
-	"github.com/skerrydb/skerry/cmd/internal/commands/routertest"
+	"github.com/skerrydb/skerry/cmd/internal/cli/routertest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
@@ -99,7 +99,7 @@ func TestWaitEndsEarly(t *testing.T) {
 		},
 		"somebody changes it": {
 			func(f *routertest.Cluster) {
-				f.Steps = []func(){func() {}, func() { (cluster.State{ClusterStateResponse: f.State}).Node(routertest.NodeC).State = 1 }}
+				f.Steps = []func(){func() {}, func() { (clusterstate.State{ClusterStateResponse: f.State}).Node(routertest.NodeC).State = 1 }}
 			},
 			"node cccccccc-3333 is up now: somebody else changed its state",
 		},
@@ -159,7 +159,7 @@ func TestFinalizeWithAnOldNode(t *testing.T) {
 	old := r.cluster.State.Map.Nodes[1]
 	old.MaxFormat = 1
 	for alive, want := range map[bool]string{true: "restart it with the new release", false: "skerry replace " + old.GetNodeId()} {
-		cluster.State{ClusterStateResponse: r.cluster.State}.Live(old.GetNodeId()).Alive = alive
+		clusterstate.State{ClusterStateResponse: r.cluster.State}.Live(old.GetNodeId()).Alive = alive
 		for _, line := range []string{"upgrade finalize", "upgrade finalize -force"} {
 			if code := r.run(t.Context(), line); code != exitFailure || !strings.Contains(r.screen.String(), want) {
 				t.Errorf("%s, the old node is alive: %t: code %d, %q", line, alive, code, r.screen.String())

@@ -2,6 +2,7 @@ package output
 
 import (
 	"fmt"
+	"io"
 	"strconv"
 	"strings"
 	"time"
@@ -152,4 +153,22 @@ func QuoteForBash(text string, quote byte) (string, bool) {
 func isWordLetter(letter byte) bool {
 	return letter >= 'a' && letter <= 'z' || letter >= 'A' && letter <= 'Z' || letter >= '0' && letter <= '9' ||
 		strings.IndexByte("-_./:=,@%+", letter) >= 0
+}
+
+// EnumName returns the name of an enum value in lower case, without the enum's prefix.
+func EnumName(name, prefix string) string {
+	return strings.ToLower(strings.TrimPrefix(name, prefix))
+}
+
+// WritePlan writes the cluster's planned next steps, if there are any.
+func WritePlan(w io.Writer, before string, plan []string, after string) error {
+	if len(plan) == 0 {
+		return nil
+	}
+	text := before + "next:\n\n"
+	for _, line := range plan {
+		text += "  " + OneLine(line) + "\n"
+	}
+	_, err := io.WriteString(w, text+after)
+	return err
 }

@@ -13,10 +13,10 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/cmd/internal/commands/bucket"
-	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -253,7 +253,7 @@ func (r *recovery) groups(ctx context.Context, o bucket.Operator, m *clusterv1.R
 		return err
 	}
 	runs := func(node string) bool {
-		return cluster.State{ClusterStateResponse: answer.GetState()}.Live(node).GetAlive()
+		return clusterstate.State{ClusterStateResponse: answer.GetState()}.Live(node).GetAlive()
 	}
 	b, err := r.save(ctx, m, backup.Options{Reach: backup.Through(o.Admin), Map: o.Map, Kind: nodev1.Manifest_KIND_GROUPS, Lost: lost}, runs, plan.GetSteps())
 	if err != nil {

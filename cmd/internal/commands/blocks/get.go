@@ -101,24 +101,6 @@ func writeBlocks(w io.Writer, format string, blocks []*metastorev1.BlockMeta, wi
 			Blocks []blockview.Block `json:"blocks"`
 		}{blockview.NewList(blocks)})
 	default:
-		return WriteBlockTable(w, blocks, withLabels)
+		return blockview.WriteTable(w, blocks, withLabels)
 	}
-}
-
-// WriteBlockTable writes a row for each block.
-func WriteBlockTable(w io.Writer, blocks []*metastorev1.BlockMeta, withLabels bool) error {
-	columns := []any{"BLOCK", "TENANT", "SHARD", "LEVEL", "MIN TIME", "MAX TIME", "DATASETS", "SIZE"}
-	if withLabels {
-		columns = append(columns, "LABELS")
-	}
-	table := output.NewGrid(columns...)
-	for _, block := range blocks {
-		b := blockview.New(block)
-		cells := []any{b.ID, b.Tenant, b.Shard, b.Level, b.MinTime, b.MaxTime, len(b.Datasets), output.Size(b.Size)}
-		if withLabels {
-			cells = append(cells, strings.Join(b.LabelSets(), "\n"))
-		}
-		table.Row(cells...)
-	}
-	return table.Write(w)
 }

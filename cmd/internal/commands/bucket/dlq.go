@@ -10,11 +10,10 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/blockfile"
 	"github.com/skerrydb/skerry/cmd/internal/cli/blockview"
+	"github.com/skerrydb/skerry/cmd/internal/cli/change"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
-	"github.com/skerrydb/skerry/cmd/internal/commands/blocks"
-	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -59,7 +58,7 @@ The command also writes this cluster's id to the bucket's owner record. Another 
 that owned the bucket then stops deleting objects, recovering dead letters and writing placement
 rules.
 
-` + cluster.ChangeHelp, Setup: setUpDLQTakeOver,
+` + change.Help, Setup: setUpDLQTakeOver,
 		},
 		{
 			Name: "dlq purge", Args: "[KEY...]", Summary: "delete rejected dead letters",
@@ -333,5 +332,5 @@ func writeLetter(w io.Writer, view letterView, block *metastorev1.BlockMeta) err
 		return err
 	}
 	return output.WriteAll(w, func(w io.Writer) error { _, err := fmt.Fprintln(w); return err },
-		func(w io.Writer) error { return blocks.WriteBlockTable(w, []*metastorev1.BlockMeta{block}, true) })
+		func(w io.Writer) error { return blockview.WriteTable(w, []*metastorev1.BlockMeta{block}, true) })
 }

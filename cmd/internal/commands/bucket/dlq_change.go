@@ -9,10 +9,10 @@ import (
 	"strings"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/change"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
-	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -134,12 +134,12 @@ func setUpDLQRetry(set *flag.FlagSet) cli.Action {
 }
 
 func setUpDLQTakeOver(set *flag.FlagSet) cli.Action {
-	ch := cluster.ChangeFlags(set)
+	ch := change.Flags(set)
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) > 0 {
 			return flags.Usagef("unexpected argument %q", args[0])
 		}
-		return ch.Run(ctx, std, func(ask *cluster.Asker) (*cluster.ChangePlan, error) {
+		return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
 			state, err := ask.Cluster()
 			if err != nil {
 				return nil, err
@@ -148,9 +148,9 @@ func setUpDLQTakeOver(set *flag.FlagSet) cli.Action {
 			// record keeps such a cluster from using the bucket, send the request anyway, so that the user sees the rejection.
 			held := slices.ContainsFunc(state.GetNodes(), func(n *nodev1.NodeLiveness) bool { return n.GetReport().GetBucket() != nil })
 			if !state.GetMap().GetCluster().Supports(clusterv1.FeatureTakeOver) && !held {
-				return &cluster.ChangePlan{Nothing: "the cluster has taken over its bucket already"}, nil
+				return &change.Plan{Nothing: "the cluster has taken over its bucket already"}, nil
 			}
-			return &cluster.ChangePlan{Action: func(request *nodev1.OperateRequest) {
+			return &change.Plan{Action: func(request *nodev1.OperateRequest) {
 				request.Action = &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}
 			}}, nil
 		})

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/change"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -40,42 +42,41 @@ type comparisonView struct {
 }
 
 func setUpCheckReplicas(set *flag.FlagSet) cli.Action {
-	ch := &change{client: client.Flags(set), routerTimeout: defaultRouterTimeout, lines: output.ImportLineInterval}
+	ch := change.WaitFlags(set, time.Hour)
 	last := set.Bool("last", false, "only show the last comparisons")
-	set.DurationVar(&ch.waitTimeout, "wait-timeout", time.Hour, "`DURATION` how long to wait")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) > 0 {
 			return flags.Usagef("unexpected argument %q", args[0])
 		}
-		conn, err := ch.client.Dial()
+		conn, err := ch.Client.Dial()
 		if err != nil {
 			return err
 		}
 		defer conn.Close()
-		state, err := Ask(ctx, ch.client, conn)
+		state, err := clusterstate.Ask(ctx, ch.Client, conn)
 		if err == nil && !*last {
-			state, err = ch.compare(&Asker{ctx, ch.client, conn}, std, state)
+			state, err = compare(ch, &change.Asker{Context: ctx, Client: ch.Client, Conn: conn}, std, state)
 		}
 		if err != nil {
 			return err
 		}
-		return writeComparisons(std, ch.client, state.GetMap().GetGroups())
+		return writeComparisons(std, ch.Client, state.GetMap().GetGroups())
 	}
 }
 
 // compare requests a new comparison in every group, waits for all of them, and returns the resulting state.
-func (ch *change) compare(ask *Asker, std cli.Streams, state State) (State, error) {
+func compare(ch *change.Runner, ask *change.Asker, std cli.Streams, state clusterstate.State) (clusterstate.State, error) {
 	cluster := state.GetMap().GetCluster()
 	if err := clusterv1.NeedsFormat("comparing replicas", clusterv1.FeatureComparisons.Format(), cluster.FormatOrFirst()); err != nil {
 		return state, err
 	}
 	round := cluster.GetComparisons() + 1
-	w := &ChangePlan{
-		watch: "skerry check replicas -last", long: true,
+	w := &change.Plan{
+		Watch: "skerry check replicas -last", Long: true,
 		Action: func(r *nodev1.OperateRequest) {
 			r.Action = &nodev1.OperateRequest_AskComparisons{AskComparisons: round}
 		},
-		left: func(now State, _ *nodev1.OperateResponse) (string, error) {
+		Left: func(now clusterstate.State, _ *nodev1.OperateResponse) (string, error) {
 			var left []uint64
 			for _, g := range now.GetMap().GetGroups() {
 				if g.GetComparison().GetRound() < round {
@@ -83,12 +84,15 @@ func (ch *change) compare(ask *Asker, std cli.Streams, state State) (State, erro
 				}
 			}
 			state = now
-			return ifSet(len(left), "not compared yet (all replicas must be available): "+nodev1.GroupNames(left)), nil
+			if len(left) == 0 {
+				return "", nil
+			}
+			return "not compared yet (all replicas must be available): " + nodev1.GroupNames(left), nil
 		},
 	}
-	answer, err := ch.operate(ask, w)
+	answer, err := ch.Operate(ask, w)
 	if err == nil {
-		err = ch.await(ask, std, w, answer)
+		err = ch.Await(ask, std, w, answer)
 	}
 	return state, err
 }

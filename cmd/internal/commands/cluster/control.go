@@ -6,6 +6,9 @@ import (
 	"fmt"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/change"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -13,9 +16,9 @@ import (
 func operationsPauseCommand() cli.Command {
 	return cli.Command{
 		Name: "operations pause", Args: "OPERATION", Summary: "pause the move of a range",
-		Detail: "The range is still served by its current group. To resume the copy: skerry operations resume\n\n" + ChangeHelp,
+		Detail: "The range is still served by its current group. To resume the copy: skerry operations resume\n\n" + change.Help,
 		Setup: func(set *flag.FlagSet) cli.Action {
-			return setUpControl(set, func(o *clusterv1.Operation) (*ChangePlan, error) {
+			return setUpControl(set, func(o *clusterv1.Operation) (*change.Plan, error) {
 				return control(o, nodev1.ControlOperationAction_ACTION_PAUSE, nil), checkControllable(o)
 			})
 		},
@@ -25,9 +28,9 @@ func operationsPauseCommand() cli.Command {
 func operationsResumeCommand() cli.Command {
 	return cli.Command{
 		Name: "operations resume", Args: "OPERATION", Summary: "resume a paused move",
-		Detail: "With -wait the command returns when the range has moved.\n\n" + ChangeHelp,
+		Detail: "With -wait the command returns when the range has moved.\n\n" + change.Help,
 		Setup: func(set *flag.FlagSet) cli.Action {
-			return setUpControl(set, func(o *clusterv1.Operation) (*ChangePlan, error) {
+			return setUpControl(set, func(o *clusterv1.Operation) (*change.Plan, error) {
 				return control(o, nodev1.ControlOperationAction_ACTION_RESUME, operationLeft), checkControllable(o)
 			})
 		},
@@ -38,40 +41,40 @@ func operationsCancelCommand() cli.Command {
 	return cli.Command{
 		Name: "operations cancel", Args: "OPERATION", Summary: "cancel a move: the range stays in its group",
 		Detail: "The range gets a new id, and the partial copy in the target group is removed. Once the\ntarget group serves the range, " +
-			"the move cannot be cancelled: move the range back instead.\n\n" + ChangeHelp,
+			"the move cannot be cancelled: move the range back instead.\n\n" + change.Help,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			return setUpControl(set, planCancel)
 		},
 	}
 }
 
-func planCancel(o *clusterv1.Operation) (*ChangePlan, error) {
+func planCancel(o *clusterv1.Operation) (*change.Plan, error) {
 	w := control(o, nodev1.ControlOperationAction_ACTION_CANCEL, cancelLeft)
 	switch {
 	case o.GetKind() != clusterv1.Operation_KIND_MOVE:
 	case o.GetState() == clusterv1.Operation_STATE_FAILED:
-		return &ChangePlan{Nothing: fmt.Sprintf("operation %d was given up already, and %s", o.GetOperationId(), whereIs(o))}, nil
+		return &change.Plan{Nothing: fmt.Sprintf("operation %d was given up already, and %s", o.GetOperationId(), whereIs(o))}, nil
 	case o.GetState() == clusterv1.Operation_STATE_GIVEN_UP:
-		w.begun = &nodev1.OperateResponse{OperationId: o.GetOperationId(), Steps: []string{fmt.Sprintf("operation %d was given up already", o.GetOperationId())}}
+		w.Begun = &nodev1.OperateResponse{OperationId: o.GetOperationId(), Steps: []string{fmt.Sprintf("operation %d was given up already", o.GetOperationId())}}
 		return w, nil
 	}
 	return w, checkControllable(o)
 }
 
 // setUpControl sets up a command that pauses, resumes or cancels an operation.
-func setUpControl(set *flag.FlagSet, plan func(*clusterv1.Operation) (*ChangePlan, error)) cli.Action {
-	ch := ChangeFlags(set)
+func setUpControl(set *flag.FlagSet, plan func(*clusterv1.Operation) (*change.Plan, error)) cli.Action {
+	ch := change.Flags(set)
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		id, err := oneID(args, "move", "skerry operations")
 		if err != nil {
 			return err
 		}
-		return ch.Run(ctx, std, func(ask *Asker) (*ChangePlan, error) {
+		return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
 			state, err := ask.Cluster()
 			if err != nil {
 				return nil, err
 			}
-			o := state.operation(id)
+			o := state.Operation(id)
 			if o == nil {
 				return nil, fmt.Errorf("there is no operation %d: see: skerry operations", id)
 			}
@@ -80,19 +83,19 @@ func setUpControl(set *flag.FlagSet, plan func(*clusterv1.Operation) (*ChangePla
 	}
 }
 
-// control builds the ChangePlan for pausing, resuming or cancelling an operation. The last parameter is an optional function that
+// control builds the change.Plan for pausing, resuming or cancelling an operation. The last parameter is an optional function that
 // describes the remaining work. That function always receives the operation's id, even if the cluster's response does not include
 // it.
-func control(o *clusterv1.Operation, action nodev1.ControlOperationAction_Action, left func(State, *nodev1.OperateResponse) (string, error)) *ChangePlan {
+func control(o *clusterv1.Operation, action nodev1.ControlOperationAction_Action, left func(clusterstate.State, *nodev1.OperateResponse) (string, error)) *change.Plan {
 	id := o.GetOperationId()
-	w := &ChangePlan{
+	w := &change.Plan{
 		Action: func(request *nodev1.OperateRequest) {
 			request.Action = &nodev1.OperateRequest_ControlOperation{ControlOperation: &nodev1.ControlOperationAction{OperationId: id, Action: action}}
 		},
-		watch: "skerry operations", long: true,
+		Watch: "skerry operations", Long: true,
 	}
 	if left != nil {
-		w.left = func(state State, _ *nodev1.OperateResponse) (string, error) {
+		w.Left = func(state clusterstate.State, _ *nodev1.OperateResponse) (string, error) {
 			return left(state, &nodev1.OperateResponse{OperationId: id})
 		}
 	}
@@ -104,7 +107,7 @@ func checkControllable(o *clusterv1.Operation) error {
 	id := o.GetOperationId()
 	switch {
 	case o.GetKind() != clusterv1.Operation_KIND_MOVE:
-		return fmt.Errorf("operation %d is a %s: only moves can be paused, resumed and cancelled", id, EnumName(o.GetKind().String(), "KIND_"))
+		return fmt.Errorf("operation %d is a %s: only moves can be paused, resumed and cancelled", id, output.EnumName(o.GetKind().String(), "KIND_"))
 	case o.GetState() == clusterv1.Operation_STATE_RUNNING:
 		return nil
 	case targetOf(o) == 0 || len(o.Placed()) == 0 || o.Placed()[0].GetGroupId() != targetOf(o):
@@ -119,9 +122,9 @@ func checkControllable(o *clusterv1.Operation) error {
 }
 
 // cancelLeft describes the progress of rolling back a cancelled move.
-func cancelLeft(state State, answer *nodev1.OperateResponse) (string, error) {
+func cancelLeft(state clusterstate.State, answer *nodev1.OperateResponse) (string, error) {
 	id := answer.GetOperationId()
-	o := state.operation(id)
+	o := state.Operation(id)
 	switch {
 	case o != nil && o.GetState() == clusterv1.Operation_STATE_FAILED:
 		return "", nil

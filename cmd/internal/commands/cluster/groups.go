@@ -10,7 +10,9 @@ import (
 	"strings"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/change"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -25,7 +27,7 @@ shown by node id. LAG is the number of log entries that the slowest live voter h
 yet.
 `,
 		Setup: func(set *flag.FlagSet) cli.Action {
-			return setUpCluster(set, func(std cli.Streams, c *client.Client, state State) error {
+			return setUpCluster(set, func(std cli.Streams, c *client.Client, state clusterstate.State) error {
 				view := newGroupsView(state)
 				return client.Show(std, c, view, func(w io.Writer) error { return writeGroups(w, view, state) }, nil)
 			})
@@ -62,7 +64,7 @@ type groupReplicaView struct {
 	Error    string `json:"error,omitempty"`
 }
 
-func newGroupsView(state State) groupsView {
+func newGroupsView(state clusterstate.State) groupsView {
 	view := groupsView{Groups: []raftGroupView{}}
 	for _, group := range state.GetMap().GetGroups() {
 		view.Groups = append(view.Groups, newRaftGroupView(state, group))
@@ -70,21 +72,21 @@ func newGroupsView(state State) groupsView {
 	return view
 }
 
-func newRaftGroupView(state State, group *clusterv1.Group) raftGroupView {
+func newRaftGroupView(state clusterstate.State, group *clusterv1.Group) raftGroupView {
 	lead := state.Leader(group.GetGroupId())
 	view := raftGroupView{
-		ID: group.GetGroupId(), State: EnumName(group.GetState().String(), "GROUP_STATE_"),
-		Leader: lead.Node, Term: lead.term, Replicas: []groupReplicaView{}, Ranges: []rangeView{},
+		ID: group.GetGroupId(), State: output.EnumName(group.GetState().String(), "GROUP_STATE_"),
+		Leader: lead.Node, Term: lead.Term, Replicas: []groupReplicaView{}, Ranges: []rangeView{},
 	}
 	slowest := uint64(math.MaxUint64)
 	for _, replica := range group.GetReplicas() {
 		r := groupReplicaView{
 			ReplicaID: replica.GetReplicaId(), NodeID: replica.GetNodeId(),
-			Role: EnumName(replica.GetRole().String(), "REPLICA_ROLE_"), State: "unknown",
+			Role: output.EnumName(replica.GetRole().String(), "REPLICA_ROLE_"), State: "unknown",
 		}
-		if report := state.report(replica.GetNodeId(), group.GetGroupId()); report != nil {
+		if report := state.Report(replica.GetNodeId(), group.GetGroupId()); report != nil {
 			r.Reported, r.Applied, r.Error = true, report.GetAppliedIndex(), report.GetError()
-			r.State = EnumName(report.GetState().String(), "REPLICA_STATE_")
+			r.State = output.EnumName(report.GetState().String(), "REPLICA_STATE_")
 			if r.Error == "" && slices.Contains(state.Live(r.NodeID).GetCutOffGroups(), view.ID) {
 				r.Error = "the replica does not respond to its leader"
 			}
@@ -108,21 +110,7 @@ func newRaftGroupView(state State, group *clusterv1.Group) raftGroupView {
 	return view
 }
 
-// report returns a node's last report about its replica of a group. It returns nil if the node is not alive.
-func (s State) report(node string, group uint64) *nodev1.GroupReplica {
-	live := s.Live(node)
-	if !live.GetAlive() {
-		return nil
-	}
-	for _, replica := range live.GetReport().GetReplicas() {
-		if replica.GetGroupId() == group {
-			return replica
-		}
-	}
-	return nil
-}
-
-func writeGroups(w io.Writer, view groupsView, state State) error {
+func writeGroups(w io.Writer, view groupsView, state clusterstate.State) error {
 	shorten := state.Shortener()
 	if err := writeClusterLine(w, state, shorten); err != nil {
 		return err
@@ -163,13 +151,13 @@ func groupsCreateCommand() cli.Command {
 status. Without -fill the groups stay empty until you run skerry rebalance start or
 skerry ranges move.
 
-` + ChangeHelp,
+` + change.Help,
 		Setup: setUpGroupsCreate,
 	}
 }
 
 func setUpGroupsCreate(set *flag.FlagSet) cli.Action {
-	ch := ChangeFlags(set)
+	ch := change.Flags(set)
 	count := set.Uint("count", 1, "`N` number of groups to create")
 	fill := set.Bool("fill", false, "move ranges to the new groups to even out the load")
 	goal := goalFlags(set)
@@ -183,25 +171,25 @@ func setUpGroupsCreate(set *flag.FlagSet) cli.Action {
 		if !*fill && goal.GetStreamGroups() > 0 {
 			return flags.Usagef("-streams.groups requires -fill")
 		}
-		return ch.Run(ctx, std, func(ask *Asker) (*ChangePlan, error) {
+		return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
 			if *fill {
 				return planFill(ask, uint32(*count), goal)
 			}
-			return &ChangePlan{
+			return &change.Plan{
 				Action: func(request *nodev1.OperateRequest) {
 					request.Action = &nodev1.OperateRequest_CreateGroups{CreateGroups: &nodev1.CreateGroupsAction{Count: uint32(*count)}}
 				},
-				left:  groupsNotActive,
-				watch: "skerry groups",
+				Left:  groupsNotActive,
+				Watch: "skerry groups",
 			}, nil
 		})
 	}
 }
 
-func groupsNotActive(state State, answer *nodev1.OperateResponse) (string, error) {
+func groupsNotActive(state clusterstate.State, answer *nodev1.OperateResponse) (string, error) {
 	waiting := uint64(0)
 	for _, id := range answer.GetGroupIds() {
-		if state.group(id).GetState() != clusterv1.GroupState_GROUP_STATE_ACTIVE {
+		if state.Group(id).GetState() != clusterv1.GroupState_GROUP_STATE_ACTIVE {
 			waiting++
 		}
 	}

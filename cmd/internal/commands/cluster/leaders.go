@@ -9,7 +9,9 @@ import (
 	"strconv"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/change"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -20,7 +22,7 @@ func leadersCommand() cli.Command {
 	return cli.Command{
 		Name: "leaders", Summary: "show the leader of each group, and the number of leaders on each node",
 		Setup: func(set *flag.FlagSet) cli.Action {
-			return setUpCluster(set, func(std cli.Streams, c *client.Client, state State) error {
+			return setUpCluster(set, func(std cli.Streams, c *client.Client, state clusterstate.State) error {
 				view := newLeadersView(state)
 				return client.Show(std, c, view, func(w io.Writer) error { return writeLeaders(w, view, state) }, nil)
 			})
@@ -48,12 +50,12 @@ type nodeLeadersView struct {
 	Groups  []uint64 `json:"group_ids"`
 }
 
-func newLeadersView(state State) leadersView {
+func newLeadersView(state clusterstate.State) leadersView {
 	view := leadersView{Groups: []groupLeaderView{}, Nodes: []nodeLeadersView{}}
 	voters := map[string]int{}
 	for _, group := range state.GetMap().GetGroups() {
 		lead := state.Leader(group.GetGroupId())
-		view.Groups = append(view.Groups, groupLeaderView{group.GetGroupId(), lead.Node, lead.replica, lead.term})
+		view.Groups = append(view.Groups, groupLeaderView{group.GetGroupId(), lead.Node, lead.Replica, lead.Term})
 		for _, replica := range group.GetReplicas() {
 			if replica.GetRole() == clusterv1.ReplicaRole_REPLICA_ROLE_VOTER {
 				voters[replica.GetNodeId()]++
@@ -61,7 +63,7 @@ func newLeadersView(state State) leadersView {
 		}
 	}
 	for _, node := range state.GetMap().GetNodes() {
-		led := state.led(node.GetNodeId())
+		led := state.Led(node.GetNodeId())
 		if node.GetState() == clusterv1.NodeState_NODE_STATE_REMOVED && len(led) == 0 {
 			continue
 		}
@@ -70,7 +72,7 @@ func newLeadersView(state State) leadersView {
 	return view
 }
 
-func writeLeaders(w io.Writer, view leadersView, state State) error {
+func writeLeaders(w io.Writer, view leadersView, state clusterstate.State) error {
 	shorten := state.Shortener()
 	if err := writeClusterLine(w, state, shorten); err != nil {
 		return err
@@ -93,45 +95,45 @@ func writeLeaders(w io.Writer, view leadersView, state State) error {
 func leadersTransferCommand() cli.Command {
 	return cli.Command{
 		Name: "leaders transfer", Args: "GROUP", Summary: "transfer the leadership of a group to another node",
-		Detail: "The current leader decides when to hand over. Elections and leader balancing may undo the transfer; see: skerry settings\n\n" + ChangeHelp,
+		Detail: "The current leader decides when to hand over. Elections and leader balancing may undo the transfer; see: skerry settings\n\n" + change.Help,
 		Setup:  setUpLeadersTransfer,
 	}
 }
 
 func setUpLeadersTransfer(set *flag.FlagSet) cli.Action {
-	ch := ChangeFlags(set)
+	ch := change.Flags(set)
 	to := set.String("to", "", "`NODE` the new leader, which must be a voter; by default any other voter")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		group, err := oneID(args, "group", "skerry groups")
 		if err != nil {
 			return err
 		}
-		return ch.Run(ctx, std, func(ask *Asker) (*ChangePlan, error) {
+		return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
 			state, err := ask.Cluster()
 			if err != nil {
 				return nil, err
 			}
-			if state.group(group) == nil {
+			if state.Group(group) == nil {
 				return nil, fmt.Errorf("there is no group %d: see: skerry groups", group)
 			}
 			before, target := state.Leader(group).Node, ""
 			if *to != "" {
-				node, err := state.find(*to)
+				node, err := state.Find(*to)
 				if err != nil {
 					return nil, fmt.Errorf("-to: %w", err)
 				}
 				target = node.GetNodeId()
-				if !slices.ContainsFunc(state.group(group).GetReplicas(), func(r *clusterv1.Replica) bool {
+				if !slices.ContainsFunc(state.Group(group).GetReplicas(), func(r *clusterv1.Replica) bool {
 					return r.GetNodeId() == target && r.GetRole() == clusterv1.ReplicaRole_REPLICA_ROLE_VOTER
 				}) {
 					return nil, fmt.Errorf("node %s is not a voter of group %d: see: skerry groups", target, group)
 				}
 			}
-			return &ChangePlan{
+			return &change.Plan{
 				Action: func(request *nodev1.OperateRequest) {
 					request.Action = &nodev1.OperateRequest_TransferLeader{TransferLeader: &nodev1.TransferLeaderAction{GroupId: group, NodeId: target}}
 				},
-				left: func(state State, answer *nodev1.OperateResponse) (string, error) {
+				Left: func(state clusterstate.State, answer *nodev1.OperateResponse) (string, error) {
 					now := state.Leader(group).Node
 					switch {
 					case now == "":
@@ -141,7 +143,7 @@ func setUpLeadersTransfer(set *flag.FlagSet) cli.Action {
 					}
 					return "still led by " + now, nil
 				},
-				watch: "skerry leaders",
+				Watch: "skerry leaders",
 			}, nil
 		})
 	}

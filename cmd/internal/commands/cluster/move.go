@@ -4,10 +4,11 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"slices"
 	"strconv"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/change"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -20,13 +21,13 @@ func rangesMoveCommand() cli.Command {
 and the range gets a new id. To see the progress: skerry operations. To resume waiting, repeat
 the command with -wait.
 
-` + ChangeHelp,
+` + change.Help,
 		Setup: setUpRangesMove,
 	}
 }
 
 func setUpRangesMove(set *flag.FlagSet) cli.Action {
-	ch := ChangeFlags(set)
+	ch := change.Flags(set)
 	to := set.String("to", "", "`GROUP` number of the target group; required")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		id, err := oneID(args, "range", "skerry ranges")
@@ -43,7 +44,7 @@ func setUpRangesMove(set *flag.FlagSet) cli.Action {
 		if target == clusterv1.DirectoryGroup {
 			return flags.Usagef("-to is %d: that group is the directory, which takes no ranges; see: skerry groups", target)
 		}
-		return ch.Run(ctx, std, func(ask *Asker) (*ChangePlan, error) {
+		return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
 			state, err := ask.Cluster()
 			if err != nil {
 				return nil, err
@@ -55,33 +56,33 @@ func setUpRangesMove(set *flag.FlagSet) cli.Action {
 
 // planMove plans the move according to whether the range is still in its old group, is moving, or has already moved. Handling all
 // three cases makes the command safe to repeat.
-func planMove(state State, id, to uint64) (*ChangePlan, error) {
-	if state.group(to) == nil {
+func planMove(state clusterstate.State, id, to uint64) (*change.Plan, error) {
+	if state.Group(to) == nil {
 		return nil, fmt.Errorf("there is no group %d: see: skerry groups", to)
 	}
 	if err := rangesMove(state); err != nil {
 		return nil, err
 	}
-	w := &ChangePlan{
+	w := &change.Plan{
 		Action: func(request *nodev1.OperateRequest) {
 			request.Action = &nodev1.OperateRequest_Move{Move: &nodev1.MoveAction{RangeId: id, GroupId: to}}
 		},
-		left: operationLeft, watch: "skerry operations", long: true,
+		Left: operationLeft, Watch: "skerry operations", Long: true,
 	}
-	last := state.lastOf(id)
-	switch r := state.rangeOf(id); {
+	last := state.LastOf(id)
+	switch r := state.Range(id); {
 	case r.GetGroupId() == to && r.GetOperationId() == 0:
-		return &ChangePlan{Nothing: fmt.Sprintf("range %d is in group %d already", id, to)}, nil
+		return &change.Plan{Nothing: fmt.Sprintf("range %d is in group %d already", id, to)}, nil
 	case targetOf(last) == to && last.GetState() != clusterv1.Operation_STATE_GIVEN_UP && !last.Ended():
-		w.begun = &nodev1.OperateResponse{
+		w.Begun = &nodev1.OperateResponse{
 			OperationId: last.GetOperationId(), Steps: []string{fmt.Sprintf("operation %d is already moving the range", last.GetOperationId())},
 		}
 		if last.GetPaused() && last.GetState() == clusterv1.Operation_STATE_RUNNING {
-			w.begun.Steps = append(w.begun.Steps, fmt.Sprintf("the move is paused; to resume it: skerry operations resume %d", last.GetOperationId()))
+			w.Begun.Steps = append(w.Begun.Steps, fmt.Sprintf("the move is paused; to resume it: skerry operations resume %d", last.GetOperationId()))
 		}
 	case r != nil:
-	case len(last.Placed()) == 1 && state.rangeOf(last.Placed()[0].GetRangeId()).GetGroupId() == to:
-		return &ChangePlan{Nothing: fmt.Sprintf("operation %d has ended, and %s", last.GetOperationId(), whereIs(last))}, nil
+	case len(last.Placed()) == 1 && state.Range(last.Placed()[0].GetRangeId()).GetGroupId() == to:
+		return &change.Plan{Nothing: fmt.Sprintf("operation %d has ended, and %s", last.GetOperationId(), whereIs(last))}, nil
 	case len(last.Placed()) > 0:
 		return nil, fmt.Errorf("there is no range %d any more, operation %d replaced it: see: skerry ranges", id, last.GetOperationId())
 	default:
@@ -91,21 +92,10 @@ func planMove(state State, id, to uint64) (*ChangePlan, error) {
 }
 
 // rangesMove returns an error unless the cluster's data format supports moving ranges.
-func rangesMove(state State) error {
+func rangesMove(state clusterstate.State) error {
 	if active := state.GetMap().GetCluster().FormatOrFirst(); !clusterv1.FeatureMoves.In(active) {
 		return fmt.Errorf("moving ranges needs data format %d or later, but the cluster uses %d: once all nodes run this release, run: skerry upgrade finalize",
 			clusterv1.FeatureMoves.Format(), active)
 	}
 	return nil
-}
-
-// lastOf returns the most recent operation on the given range, or nil if none is known.
-func (s State) lastOf(id uint64) *clusterv1.Operation {
-	var last *clusterv1.Operation
-	for _, o := range s.GetOperations() {
-		if o.GetOperationId() > last.GetOperationId() && slices.ContainsFunc(o.GetBefore(), func(r *clusterv1.Range) bool { return r.GetRangeId() == id }) {
-			last = o
-		}
-	}
-	return last
 }

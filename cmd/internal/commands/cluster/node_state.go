@@ -7,10 +7,13 @@ import (
 	"fmt"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/change"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
 func nodeStateCommands() []cli.Command {
@@ -19,8 +22,8 @@ func nodeStateCommands() []cli.Command {
 			name: "drain", summary: "move all leadership off a node before a restart",
 			detail: "The node keeps its replicas, gets no new ones, and other nodes lead its groups. End the drain with -off.\n",
 			state:  clusterv1.NodeState_NODE_STATE_DRAINING, canEnd: true,
-			left: func(state State, node string) string {
-				if n := len(state.led(node)); n > 0 {
+			left: func(state clusterstate.State, node string) string {
+				if n := len(state.Led(node)); n > 0 {
 					return output.Plural(uint64(n), "group") + " still led by the node"
 				}
 				return ""
@@ -45,9 +48,9 @@ func nodeStateCommands() []cli.Command {
 // stillNeeded returns a warning if stopping the drained node would cost a group its quorum, because the group's new leader cannot
 // reach another voter whose node is running. The safety check before the drain misses this case: the new leader and that voter were
 // both followers then, and a broken connection between followers cannot be detected.
-func stillNeeded(state State, node string) string {
+func stillNeeded(state clusterstate.State, node string) string {
 	for _, group := range state.GetMap().GetGroups() {
-		silent := state.report(state.Leader(group.GetGroupId()).Node, group.GetGroupId()).GetSilentFollowers()
+		silent := state.Report(state.Leader(group.GetGroupId()).Node, group.GetGroupId()).GetSilentFollowers()
 		answering, cutOff := 0, ""
 		for _, voter := range group.Voters() {
 			_, isSilent := silent[voter.GetReplicaId()]
@@ -68,12 +71,12 @@ func stillNeeded(state State, node string) string {
 }
 
 // replicasLeft describes what remains to be done before a node is removed. It returns "" once the node is removed.
-func replicasLeft(state State, node string) string {
+func replicasLeft(state clusterstate.State, node string) string {
 	record := state.Node(node)
 	if record == nil || record.GetState() == clusterv1.NodeState_NODE_STATE_REMOVED {
 		return ""
 	}
-	if n := state.replicas(node); n > 0 {
+	if n := state.Replicas(node); n > 0 {
 		return output.Plural(uint64(n), "replica") + " left"
 	}
 	return "no replicas left, but the node is not removed yet"
@@ -88,21 +91,21 @@ type nodeChange struct {
 	// removes is true if the change ends with the node's removal. There is then nothing to do for a node that is already removed.
 	removes bool
 	// The function in the field left describes the remaining work. It returns "" when the change is complete.
-	left func(state State, node string) string
+	left func(state clusterstate.State, node string) string
 	// The field unsafe is an optional function. It explains why the node is still needed even though no work remains. -force skips
 	// this check.
-	unsafe func(state State, node string) string
+	unsafe func(state clusterstate.State, node string) string
 }
 
 func nodeStateCommand(n nodeChange) cli.Command {
 	return cli.Command{
-		Name: n.name, Args: "NODE", Summary: n.summary, Detail: n.detail + "\n" + nodeHelp + "\n" + ChangeHelp,
+		Name: n.name, Args: "NODE", Summary: n.summary, Detail: n.detail + "\n" + nodeHelp + "\n" + change.Help,
 		Setup: n.setUp,
 	}
 }
 
 func (n nodeChange) setUp(set *flag.FlagSet) cli.Action {
-	ch := ChangeFlags(set)
+	ch := change.Flags(set)
 	off, ifPresent := new(bool), new(bool)
 	if n.removes {
 		set.BoolVar(ifPresent, "if-present", false, "for scripts: succeed if no node matches NODE")
@@ -114,32 +117,32 @@ func (n nodeChange) setUp(set *flag.FlagSet) cli.Action {
 		if len(args) != 1 || args[0] == "" {
 			return flags.Usagef("give one node; see: skerry nodes")
 		}
-		return ch.Run(ctx, std, func(ask *Asker) (*ChangePlan, error) {
+		return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
 			state, err := ask.Cluster()
 			if err != nil {
 				return nil, err
 			}
-			node, err := state.find(args[0])
-			if *ifPresent && errors.Is(err, errNoNode) {
-				return &ChangePlan{Nothing: err.Error()}, nil
+			node, err := state.Find(args[0])
+			if *ifPresent && errors.Is(err, clusterstate.ErrNoNode) {
+				return &change.Plan{Nothing: err.Error()}, nil
 			}
 			if err != nil {
 				return nil, err
 			}
 			id := node.GetNodeId()
 			if n.removes && !*off && node.GetState() == clusterv1.NodeState_NODE_STATE_REMOVED {
-				return &ChangePlan{Nothing: fmt.Sprintf("node %s is REMOVED already", id)}, nil
+				return &change.Plan{Nothing: fmt.Sprintf("node %s is REMOVED already", id)}, nil
 			}
 			if !*off {
-				return &ChangePlan{
+				return &change.Plan{
 					Action: setNodeState(id, n.state),
-					watch:  "skerry nodes",
-					left: func(state State, _ *nodev1.OperateResponse) (string, error) {
+					Watch:  "skerry nodes",
+					Left: func(state clusterstate.State, _ *nodev1.OperateResponse) (string, error) {
 						if now := state.Node(id).GetState(); now != n.state && now != clusterv1.NodeState_NODE_STATE_REMOVED && state.Node(id) != nil {
 							return "", fmt.Errorf("node %s is %s now: somebody else changed its state", id, nodeState(now))
 						}
 						left := n.left(state, id)
-						if left == "" && n.unsafe != nil && !ch.force {
+						if left == "" && n.unsafe != nil && !ch.Force {
 							left = n.unsafe(state, id)
 						}
 						return left, nil
@@ -149,7 +152,13 @@ func (n nodeChange) setUp(set *flag.FlagSet) cli.Action {
 			if now := node.GetState(); now != n.state && now != clusterv1.NodeState_NODE_STATE_UP {
 				return nil, fmt.Errorf("node %s is %s, not %s: there is nothing for -off to cancel", id, nodeState(now), nodeState(n.state))
 			}
-			return &ChangePlan{Action: setNodeState(id, clusterv1.NodeState_NODE_STATE_UP)}, nil
+			return &change.Plan{Action: setNodeState(id, clusterv1.NodeState_NODE_STATE_UP)}, nil
 		})
+	}
+}
+
+func setNodeState(id string, state clusterv1.NodeState) func(*nodev1.OperateRequest) {
+	return func(request *nodev1.OperateRequest) {
+		request.Action = &nodev1.OperateRequest_SetNodeState{SetNodeState: &raftlogv1.SetNodeState{NodeId: id, State: state}}
 	}
 }

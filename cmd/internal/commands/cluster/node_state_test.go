@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -11,7 +12,7 @@ import (
 // After node a is drained, b leads the group, but b cannot reach c by Raft. So a is still needed for the quorum.
 func TestDrainedNodeIsStillNeeded(t *testing.T) {
 	group := &clusterv1.Group{GroupId: 2}
-	state := State{ClusterStateResponse: &nodev1.ClusterStateResponse{Map: &clusterv1.RangeMap{Groups: []*clusterv1.Group{group}}}}
+	state := clusterstate.State{ClusterStateResponse: &nodev1.ClusterStateResponse{Map: &clusterv1.RangeMap{Groups: []*clusterv1.Group{group}}}}
 	for i, node := range []string{"a", "b", "c"} {
 		id := uint64(i + 1)
 		group.Replicas = append(group.Replicas, &clusterv1.Replica{ReplicaId: id, NodeId: node, Role: clusterv1.ReplicaRole_REPLICA_ROLE_VOTER})
@@ -21,7 +22,7 @@ func TestDrainedNodeIsStillNeeded(t *testing.T) {
 	if reason := stillNeeded(state, "a"); reason != "" {
 		t.Errorf("all voters answer: %s", reason)
 	}
-	state.report("b", 2).SilentFollowers = map[uint64]int64{3: 0}
+	state.Report("b", 2).SilentFollowers = map[uint64]int64{3: 0}
 	if reason := stillNeeded(state, "a"); !strings.Contains(reason, "node c does not answer the leader of group 2") {
 		t.Errorf("c is silent: %q", reason)
 	}

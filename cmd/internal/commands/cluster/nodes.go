@@ -11,6 +11,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -29,7 +30,7 @@ data directory. Removed nodes are listed only with -all, and in the JSON output.
 
 func setUpNodes(set *flag.FlagSet) cli.Action {
 	all := set.Bool("all", false, "list removed nodes, too")
-	return setUpCluster(set, func(std cli.Streams, c *client.Client, state State) error {
+	return setUpCluster(set, func(std cli.Streams, c *client.Client, state clusterstate.State) error {
 		view := newNodesView(state)
 		return client.Show(std, c, view, func(w io.Writer) error { return writeNodes(w, view, state, *all) }, nil)
 	})
@@ -72,7 +73,7 @@ type nodeDetailView struct {
 	DiskHealth    string  `json:"disk_health"`
 }
 
-func newNodesView(state State) nodesView {
+func newNodesView(state clusterstate.State) nodesView {
 	view := nodesView{
 		ClusterID: state.GetMap().GetCluster().GetClusterId(), MapVersion: state.GetMap().GetCluster().GetMapVersion(),
 		DirectoryLead: state.GetLeaderNodeId(), Nodes: []nodeDetailView{},
@@ -91,10 +92,10 @@ func newNodesView(state State) nodesView {
 			APIAddress: node.GetApiAddress(), RaftAddress: node.GetRaftAddress(),
 			Version: node.GetVersion(), MinFormat: node.GetMinFormat(), MaxFormat: node.GetMaxFormat(),
 			Boots: node.GetBoots(), JoinedAt: output.Moment(node.GetJoinedAt()), MapVersion: report.GetMapVersion(),
-			Replicas: state.replicas(node.GetNodeId()), Leaders: len(state.led(node.GetNodeId())),
+			Replicas: state.Replicas(node.GetNodeId()), Leaders: len(state.Led(node.GetNodeId())),
 			DiskFree: report.GetDisk().GetFreeBytes(), DiskTotal: report.GetDisk().GetTotalBytes(),
-			DiskLevel:  EnumName(report.GetDisk().GetLevel().String(), "LEVEL_"),
-			DiskHealth: EnumName(report.GetDisk().GetHealth().String(), "HEALTH_"),
+			DiskLevel:  output.EnumName(report.GetDisk().GetLevel().String(), "LEVEL_"),
+			DiskHealth: output.EnumName(report.GetDisk().GetHealth().String(), "HEALTH_"),
 		})
 	}
 	slices.SortStableFunc(view.Nodes, func(a, b nodeDetailView) int {
@@ -103,7 +104,9 @@ func newNodesView(state State) nodesView {
 	return view
 }
 
-func nodeState(state clusterv1.NodeState) string { return EnumName(state.String(), "NODE_STATE_") }
+func nodeState(state clusterv1.NodeState) string {
+	return output.EnumName(state.String(), "NODE_STATE_")
+}
 
 // cutOffText appears in the column ALIVE for a node that sends heartbeats but does not respond to Raft messages.
 const cutOffText = "not by Raft"
@@ -141,8 +144,8 @@ func (n nodeDetailView) diskFreeText() string {
 func (n nodeDetailView) diskText() string {
 	var parts []string
 	for _, part := range []struct{ is, good string }{
-		{n.DiskLevel, EnumName(nodev1.DiskReport_LEVEL_NORMAL.String(), "LEVEL_")},
-		{n.DiskHealth, EnumName(nodev1.DiskReport_HEALTH_GOOD.String(), "HEALTH_")},
+		{n.DiskLevel, output.EnumName(nodev1.DiskReport_LEVEL_NORMAL.String(), "LEVEL_")},
+		{n.DiskHealth, output.EnumName(nodev1.DiskReport_HEALTH_GOOD.String(), "HEALTH_")},
 	} {
 		if part.is != part.good && part.is != "unspecified" {
 			parts = append(parts, part.is)
@@ -163,7 +166,7 @@ func (n nodeDetailView) why() string {
 	return n.StateReason
 }
 
-func writeNodes(w io.Writer, view nodesView, state State, all bool) error {
+func writeNodes(w io.Writer, view nodesView, state clusterstate.State, all bool) error {
 	shorten := state.Shortener()
 	if err := writeClusterLine(w, state, shorten); err != nil {
 		return err
@@ -180,7 +183,7 @@ func writeNodes(w io.Writer, view nodesView, state State, all bool) error {
 }
 
 // writeClusterLine writes the header line: the cluster's id, the map version, and the source of the state.
-func writeClusterLine(w io.Writer, state State, shorten func(string) string) error {
+func writeClusterLine(w io.Writer, state clusterstate.State, shorten func(string) string) error {
 	who := "by the router alone: the directory does not answer, see: skerry doctor"
 	if state.Whole() {
 		who = "by node " + output.Printable(shorten(state.GetLeaderNodeId()))

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
@@ -21,7 +22,7 @@ moves and what they are waiting for. Finally it shows the steps that the directo
 plans, and the steps that are blocked, with the reason.
 `,
 		Setup: func(set *flag.FlagSet) cli.Action {
-			return setUpCluster(set, func(std cli.Streams, c *client.Client, state State) error {
+			return setUpCluster(set, func(std cli.Streams, c *client.Client, state clusterstate.State) error {
 				view := newOperationsView(state)
 				return client.Show(std, c, view, func(w io.Writer) error { return writeOperations(w, view, state) }, nil)
 			})
@@ -53,11 +54,11 @@ type operationView struct {
 	Progress  *moveProgressView `json:"progress,omitempty"`
 }
 
-func newOperationsView(state State) operationsView {
+func newOperationsView(state clusterstate.State) operationsView {
 	view := operationsView{Operations: []operationView{}, Plan: append([]string{}, state.GetPlan()...)}
 	for _, o := range state.GetOperations() {
 		view.Operations = append(view.Operations, operationView{
-			ID: o.GetOperationId(), Kind: EnumName(o.GetKind().String(), "KIND_"), State: EnumName(o.GetState().String(), "STATE_"),
+			ID: o.GetOperationId(), Kind: output.EnumName(o.GetKind().String(), "KIND_"), State: output.EnumName(o.GetState().String(), "STATE_"),
 			GroupID: o.GetGroupId(), Before: rangeViews(o.GetBefore()), After: rangeViews(o.GetAfter()),
 			Actor: o.GetActor(), Reason: o.GetReason(), Error: o.GetError(), StartedAt: output.Moment(o.GetStartedAt()), EndedAt: output.Moment(o.GetEndedAt()),
 			ToGroupID: targetOf(o), Kept: rangeViews(o.GetKept()), Paused: o.GetPaused(), Progress: newMoveProgressView(o.GetProgress()),
@@ -74,7 +75,7 @@ func rangeViews(ranges []*clusterv1.Range) []rangeView {
 	return views
 }
 
-func writeOperations(w io.Writer, view operationsView, state State) error {
+func writeOperations(w io.Writer, view operationsView, state clusterstate.State) error {
 	if err := writeClusterLine(w, state, state.Shortener()); err != nil {
 		return err
 	}
@@ -107,18 +108,5 @@ func writeOperations(w io.Writer, view operationsView, state State) error {
 	if err := writeMoves(w, state.GetOperations()); err != nil {
 		return err
 	}
-	return WritePlan(w, "\n", view.Plan, "")
-}
-
-// WritePlan writes the cluster's planned next steps, if there are any.
-func WritePlan(w io.Writer, before string, plan []string, after string) error {
-	if len(plan) == 0 {
-		return nil
-	}
-	text := before + "next:\n\n"
-	for _, line := range plan {
-		text += "  " + output.OneLine(line) + "\n"
-	}
-	_, err := io.WriteString(w, text+after)
-	return err
+	return output.WritePlan(w, "\n", view.Plan, "")
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -53,12 +54,12 @@ func targetOf(o *clusterv1.Operation) uint64 {
 }
 
 // operationLeft describes the progress of the operation that the response names. It returns "" once the operation is done.
-func operationLeft(state State, answer *nodev1.OperateResponse) (string, error) {
+func operationLeft(state clusterstate.State, answer *nodev1.OperateResponse) (string, error) {
 	id := answer.GetOperationId()
 	if id == 0 {
 		return "", nil
 	}
-	o := state.operation(id)
+	o := state.Operation(id)
 	switch {
 	case o == nil:
 		return "", fmt.Errorf("operation %d is not listed any more: to see whether it completed: skerry ranges", id)
@@ -71,7 +72,7 @@ func operationLeft(state State, answer *nodev1.OperateResponse) (string, error) 
 	case o.GetKind() == clusterv1.Operation_KIND_MOVE:
 		return fmt.Sprintf("operation %d: %s", id, moveText(o)), nil
 	}
-	return fmt.Sprintf("operation %d is %s", id, EnumName(o.GetState().String(), "STATE_")), nil
+	return fmt.Sprintf("operation %d is %s", id, output.EnumName(o.GetState().String(), "STATE_")), nil
 }
 
 // whereIs describes which group has the range after a move was committed or abandoned.

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -71,7 +72,7 @@ func TestMovesAreTold(t *testing.T) {
 }
 
 func TestOperationsShowMoves(t *testing.T) {
-	state := State{&nodev1.ClusterStateResponse{LeaderNodeId: "a", Operations: []*clusterv1.Operation{moveIn(givenUp, true, "too large", &clusterv1.MoveProgress{
+	state := clusterstate.State{ClusterStateResponse: &nodev1.ClusterStateResponse{LeaderNodeId: "a", Operations: []*clusterv1.Operation{moveIn(givenUp, true, "too large", &clusterv1.MoveProgress{
 		Phase: "checking", Rows: 1, Bytes: 2, TotalBytes: 3, BytesPerSecond: 4, Waits: "x", WritePause: 5e6,
 	})}}}
 	view := newOperationsView(state)
@@ -118,12 +119,12 @@ func TestWaitForMoves(t *testing.T) {
 		},
 		"forgotten": {nil, outcome{fault: "operation 9 is not listed any more"}, outcome{fault: "operation 9 is not listed any more"}},
 	} {
-		state := State{&nodev1.ClusterStateResponse{}}
+		state := clusterstate.State{ClusterStateResponse: &nodev1.ClusterStateResponse{}}
 		if c.move != nil {
 			state.Operations = []*clusterv1.Operation{c.move}
 		}
 		for what, one := range map[string]struct {
-			look func(State, *nodev1.OperateResponse) (string, error)
+			look func(clusterstate.State, *nodev1.OperateResponse) (string, error)
 			want outcome
 		}{"move": {operationLeft, c.done}, "cancel": {cancelLeft, c.cancel}} {
 			left, err := one.look(state, answer)
@@ -137,7 +138,7 @@ func TestWaitForMoves(t *testing.T) {
 
 func TestWaitForTheRemovalOfAGroup(t *testing.T) {
 	group := &clusterv1.Group{GroupId: 2, State: clusterv1.GroupState_GROUP_STATE_LEAVING}
-	state := State{&nodev1.ClusterStateResponse{
+	state := clusterstate.State{ClusterStateResponse: &nodev1.ClusterStateResponse{
 		Map: &clusterv1.RangeMap{Groups: []*clusterv1.Group{group}, Ranges: []*clusterv1.Range{{RangeId: 1, GroupId: 2}, {RangeId: 2, GroupId: 3}}},
 		Operations: []*clusterv1.Operation{
 			moveIn(running, false, "", &clusterv1.MoveProgress{Phase: "copying"}), moveIn(clusterv1.Operation_STATE_DONE, false, "", nil),

@@ -9,7 +9,9 @@ import (
 	"strings"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/change"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -23,7 +25,7 @@ func rangesCommand() cli.Command {
 "end" is the end of the keyspace. OPERATION is the unfinished operation on the range, if any.
 `,
 		Setup: func(set *flag.FlagSet) cli.Action {
-			return setUpCluster(set, func(std cli.Streams, c *client.Client, state State) error {
+			return setUpCluster(set, func(std cli.Streams, c *client.Client, state clusterstate.State) error {
 				view := newRangesView(state)
 				return client.Show(std, c, view, func(w io.Writer) error { return writeRanges(w, view, state) }, nil)
 			})
@@ -42,7 +44,7 @@ type ownedRangeView struct {
 	OperationID uint64 `json:"operation_id"`
 }
 
-func newRangesView(state State) rangesView {
+func newRangesView(state clusterstate.State) rangesView {
 	view := rangesView{Ranges: []ownedRangeView{}}
 	for _, r := range state.GetMap().GetRanges() {
 		view.Ranges = append(view.Ranges, ownedRangeView{newRangeView(r), r.GetGroupId(), r.GetOperationId()})
@@ -50,7 +52,7 @@ func newRangesView(state State) rangesView {
 	return view
 }
 
-func writeRanges(w io.Writer, view rangesView, state State) error {
+func writeRanges(w io.Writer, view rangesView, state clusterstate.State) error {
 	if err := writeClusterLine(w, state, state.Shortener()); err != nil {
 		return err
 	}
@@ -60,7 +62,7 @@ func writeRanges(w io.Writer, view rangesView, state State) error {
 		if r.OperationID != 0 {
 			operation = fmt.Sprint(r.OperationID)
 		}
-		table.Row(r.ID, r.Keyspace, r.Lo, endText(r.Hi), share(state.rangeOf(r.ID)), r.GroupID, r.Epoch, operation)
+		table.Row(r.ID, r.Keyspace, r.Lo, endText(r.Hi), share(state.Range(r.ID)), r.GroupID, r.Epoch, operation)
 	}
 	return table.Write(w)
 }
@@ -87,13 +89,13 @@ at that tenant's data, or at one of its data shards. For a range of streams, -te
 name) starts the second part at that shard's segments. The second part also has all data that
 follows the tenant in the hash space, unless you split that part again.
 
-` + ChangeHelp,
+` + change.Help,
 		Setup: setUpRangesSplit,
 	}
 }
 
 func setUpRangesSplit(set *flag.FlagSet) cli.Action {
-	ch := ChangeFlags(set)
+	ch := change.Flags(set)
 	at := set.String("at", "", "`HEX` position in the hash space at which the second range starts")
 	tenant := set.String("tenant", "", "`TENANT[:SHARD]` tenant, or data shard of a tenant, at which the second range starts")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
@@ -112,7 +114,7 @@ func setUpRangesSplit(set *flag.FlagSet) cli.Action {
 		if err != nil {
 			return err
 		}
-		return ch.Run(ctx, std, func(ask *Asker) (*ChangePlan, error) {
+		return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
 			if *tenant != "" {
 				state, err := ask.Cluster()
 				if err != nil {
@@ -123,11 +125,11 @@ func setUpRangesSplit(set *flag.FlagSet) cli.Action {
 				}
 				point = tenantPoint
 			}
-			return &ChangePlan{
+			return &change.Plan{
 				Action: func(request *nodev1.OperateRequest) {
 					request.Action = &nodev1.OperateRequest_Split{Split: &nodev1.SplitAction{RangeId: id, At: point}}
 				},
-				left: operationLeft, watch: "skerry operations",
+				Left: operationLeft, Watch: "skerry operations",
 			}, nil
 		})
 	}
@@ -171,8 +173,8 @@ func parseTenantPoint(text string) (clusterv1.Keyspace, uint64, error) {
 }
 
 // holdsPoint returns an error unless the range can be split at the point.
-func holdsPoint(state State, id uint64, keyspace clusterv1.Keyspace, point uint64, what string) error {
-	r := state.rangeOf(id)
+func holdsPoint(state clusterstate.State, id uint64, keyspace clusterv1.Keyspace, point uint64, what string) error {
+	r := state.Range(id)
 	if r == nil {
 		return fmt.Errorf("there is no range %d: see: skerry ranges", id)
 	}
@@ -193,24 +195,24 @@ func holdsPoint(state State, id uint64, keyspace clusterv1.Keyspace, point uint6
 func rangesMergeCommand() cli.Command {
 	return cli.Command{
 		Name: "ranges merge", Args: "RANGE", Summary: "merge a range with the next one",
-		Detail: "Both ranges must be owned by the same group.\n\n" + ChangeHelp,
+		Detail: "Both ranges must be owned by the same group.\n\n" + change.Help,
 		Setup:  setUpRangesMerge,
 	}
 }
 
 func setUpRangesMerge(set *flag.FlagSet) cli.Action {
-	ch := ChangeFlags(set)
+	ch := change.Flags(set)
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		id, err := oneID(args, "range", "skerry ranges")
 		if err != nil {
 			return err
 		}
-		return ch.Run(ctx, std, func(*Asker) (*ChangePlan, error) {
-			return &ChangePlan{
+		return ch.Run(ctx, std, func(*change.Asker) (*change.Plan, error) {
+			return &change.Plan{
 				Action: func(request *nodev1.OperateRequest) {
 					request.Action = &nodev1.OperateRequest_Merge{Merge: &nodev1.MergeAction{RangeId: id}}
 				},
-				left: operationLeft, watch: "skerry operations",
+				Left: operationLeft, Watch: "skerry operations",
 			}, nil
 		})
 	}

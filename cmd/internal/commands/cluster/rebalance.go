@@ -9,9 +9,12 @@ import (
 	"strings"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/change"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/config/clustersettings"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -28,7 +31,7 @@ executes a plan that was shown by skerry rebalance plan, unless that plan is out
 -wait also waits until replicas and leaders are spread. If a rebalance is already running, the
 command waits for that one.
 
-` + ChangeHelp,
+` + change.Help,
 			Setup: setUpRebalanceStart,
 		},
 		rebalanceStatusCommand(),
@@ -38,18 +41,18 @@ command waits for that one.
 	}
 }
 
-// rebalanceChange returns a ChangePlan that sends a rebalance action and waits for the rebalance.
-func rebalanceChange(action *nodev1.RebalanceAction) *ChangePlan {
-	return &ChangePlan{
+// rebalanceChange returns a change.Plan that sends a rebalance action and waits for the rebalance.
+func rebalanceChange(action *nodev1.RebalanceAction) *change.Plan {
+	return &change.Plan{
 		Action: func(request *nodev1.OperateRequest) {
 			request.Action = &nodev1.OperateRequest_Rebalance{Rebalance: action}
 		},
-		left: rebalanceLeft, watch: "skerry rebalance status", again: "skerry rebalance start -wait", long: true,
+		Left: rebalanceLeft, Watch: "skerry rebalance status", Again: "skerry rebalance start -wait", Long: true,
 	}
 }
 
 // rebalancing returns the last rebalance. It fails if the cluster's data format does not support rebalancing.
-func rebalancing(ask *Asker) (*clusterv1.Rebalance, error) {
+func rebalancing(ask *change.Asker) (*clusterv1.Rebalance, error) {
 	state, err := ask.Cluster()
 	if err != nil {
 		return nil, err
@@ -58,12 +61,12 @@ func rebalancing(ask *Asker) (*clusterv1.Rebalance, error) {
 }
 
 func limitFlags(set *flag.FlagSet, action *nodev1.RebalanceAction) {
-	set.Func("rate", "`BYTES` maximum bytes to copy per second; overrides the setting rebalance-rate", setRate(&action.BytesPerSecond))
-	set.Func("moves", "`N` number of concurrent range moves; overrides the setting rebalance-moves", setNumber(&action.MovesAtOnce, clusterv1.MaxMovesAtOnce))
+	set.Func("rate", "`BYTES` maximum bytes to copy per second; overrides the setting rebalance-rate", clustersettings.SetRate(&action.BytesPerSecond))
+	set.Func("moves", "`N` number of concurrent range moves; overrides the setting rebalance-moves", clustersettings.SetNumber(&action.MovesAtOnce, clusterv1.MaxMovesAtOnce))
 }
 
 func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
-	ch, goal, action := ChangeFlags(set), goalFlags(set), &nodev1.RebalanceAction{Action: nodev1.RebalanceAction_ACTION_START}
+	ch, goal, action := change.Flags(set), goalFlags(set), &nodev1.RebalanceAction{Action: nodev1.RebalanceAction_ACTION_START}
 	set.Func("plan", "`ID` carry out the plan with this id, as shown by: skerry rebalance plan", func(id string) error {
 		action.PlanId = id
 		if id == "" {
@@ -80,10 +83,10 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 			return flags.Usagef("-streams.groups cannot be combined with -plan, because a plan is carried out as it was shown: " +
 				"give -streams.groups to skerry rebalance plan")
 		}
-		return ch.Run(ctx, std, func(ask *Asker) (*ChangePlan, error) {
+		return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
 			last, err := rebalancing(ask)
 			w := rebalanceChange(action)
-			w.left = untilSpread(std)
+			w.Left = untilSpread(std)
 			plain := action.GetPlanId() == "" && action.GetBytesPerSecond() == 0 && action.GetMovesAtOnce() == 0 && goal.GetStreamGroups() == 0
 			switch {
 			case err != nil:
@@ -91,13 +94,13 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 			case last.GetState() == clusterv1.Rebalance_STATE_PAUSED:
 				return nil, fmt.Errorf("rebalance %d is paused: run skerry rebalance resume, or skerry rebalance stop", last.GetId())
 			case last.Open() && plain:
-				w.begun = &nodev1.OperateResponse{RebalanceId: last.GetId(), Steps: []string{fmt.Sprintf("rebalance %d is already running", last.GetId())}}
+				w.Begun = &nodev1.OperateResponse{RebalanceId: last.GetId(), Steps: []string{fmt.Sprintf("rebalance %d is already running", last.GetId())}}
 				return w, nil
 			case last.Open() || action.GetPlanId() != "": // send the request as it is, and let the cluster accept or refuse it
 				return w, nil
 			}
 			plan, err := askPlan(ask, std, goal)
-			if err == nil && ch.client.Format.Value == client.FormatTable {
+			if err == nil && ch.Client.Format.Value == client.FormatTable {
 				err = newPlanView(plan).write(std.Out)
 			}
 			switch {
@@ -107,25 +110,25 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 				// have joined or left, replicas and leaders are still moving between nodes. Given only a goal, the cluster plans
 				// after that movement has ended.
 				action.Goal = goal
-				w.left = untilResized(w.left, plan, func() (bool, error) { return stillResizes(ask, std, goal) })
+				w.Left = untilResized(w.Left, plan, func() (bool, error) { return stillResizes(ask, std, goal) })
 			case !plan.Empty():
 				action.PlanId = plan.GetId()
 			case plan.GetHindered():
 				err = errors.New(hindered)
 			default:
-				err = onlySpread(ask, w, ch.wait)
+				err = onlySpread(ask, w, ch.Wait)
 			}
 			return w, err
 		})
 	}
 }
 
-// onlySpread adjusts the ChangePlan when the rebalance would move no ranges. With -wait, the command still waits until replicas and
+// onlySpread adjusts the change.Plan when the rebalance would move no ranges. With -wait, the command still waits until replicas and
 // leaders are spread evenly over the nodes.
-func onlySpread(ask *Asker, w *ChangePlan, wait bool) error {
+func onlySpread(ask *change.Asker, w *change.Plan, wait bool) error {
 	state, err := ask.Cluster()
 	if status := state.GetRebalance(); wait && (status.GetSpreading() != "" || status.GetSpreadingBlocked() != "") {
-		w.begun = &nodev1.OperateResponse{Steps: []string{noMoves}}
+		w.Begun = &nodev1.OperateResponse{Steps: []string{noMoves}}
 	} else {
 		w.Nothing = noMoves
 	}
@@ -134,9 +137,9 @@ func onlySpread(ask *Asker, w *ChangePlan, wait bool) error {
 
 // untilSpread returns a progress function for -wait. It first waits for the rebalance that the cluster's response names, if any, and
 // then until replicas and leaders are spread over the nodes.
-func untilSpread(std cli.Streams) func(State, *nodev1.OperateResponse) (string, error) {
+func untilSpread(std cli.Streams) func(clusterstate.State, *nodev1.OperateResponse) (string, error) {
 	ended := false
-	return func(state State, response *nodev1.OperateResponse) (string, error) {
+	return func(state clusterstate.State, response *nodev1.OperateResponse) (string, error) {
 		if !ended && response.GetRebalanceId() != 0 {
 			left, err := rebalanceLeft(state, response)
 			if left != "" || err != nil {
@@ -159,9 +162,9 @@ func untilSpread(std cli.Streams) func(State, *nodev1.OperateResponse) (string, 
 // is needed because the cluster makes its own plan after the preview. The cluster's plan may make fewer changes than the preview: if
 // a group is unavailable at that moment, or if a node of an earlier release has become the directory's leader.
 func untilResized(
-	wait func(State, *nodev1.OperateResponse) (string, error), preview *nodev1.RebalancePlan, resizes func() (bool, error),
-) func(State, *nodev1.OperateResponse) (string, error) {
-	return func(state State, response *nodev1.OperateResponse) (string, error) {
+	wait func(clusterstate.State, *nodev1.OperateResponse) (string, error), preview *nodev1.RebalancePlan, resizes func() (bool, error),
+) func(clusterstate.State, *nodev1.OperateResponse) (string, error) {
+	return func(state clusterstate.State, response *nodev1.OperateResponse) (string, error) {
 		if left, err := wait(state, response); left != "" || err != nil {
 			return left, err
 		}
@@ -178,7 +181,7 @@ func untilResized(
 }
 
 // stillResizes reports whether a new plan for the same goal would change the number of groups or of stream groups.
-func stillResizes(ask *Asker, std cli.Streams, goal *clusterv1.RebalanceGoal) (bool, error) {
+func stillResizes(ask *change.Asker, std cli.Streams, goal *clusterv1.RebalanceGoal) (bool, error) {
 	plan, err := askPlan(ask, std, goal)
 	if goal.GetStreamGroups() > 0 {
 		// The plan's Resizes field cannot tell whether anything is left to do. It is set whenever the requested number of stream
@@ -188,7 +191,7 @@ func stillResizes(ask *Asker, std cli.Streams, goal *clusterv1.RebalanceGoal) (b
 	return plan.GetResizes(), err
 }
 
-func planFill(ask *Asker, count uint32, goal *clusterv1.RebalanceGoal) (*ChangePlan, error) {
+func planFill(ask *change.Asker, count uint32, goal *clusterv1.RebalanceGoal) (*change.Plan, error) {
 	w := rebalanceChange(nil)
 	w.Action = func(request *nodev1.OperateRequest) {
 		request.Action = &nodev1.OperateRequest_CreateGroups{CreateGroups: &nodev1.CreateGroupsAction{Count: count, Fill: goal}}
@@ -197,11 +200,11 @@ func planFill(ask *Asker, count uint32, goal *clusterv1.RebalanceGoal) (*ChangeP
 	return w, err
 }
 
-func steerCommand(name, summary string, action nodev1.RebalanceAction_Action, left func(State, *nodev1.OperateResponse) (string, error)) cli.Command {
+func steerCommand(name, summary string, action nodev1.RebalanceAction_Action, left func(clusterstate.State, *nodev1.OperateResponse) (string, error)) cli.Command {
 	return cli.Command{
-		Name: "rebalance " + name, Summary: summary, Detail: ChangeHelp,
+		Name: "rebalance " + name, Summary: summary, Detail: change.Help,
 		Setup: func(set *flag.FlagSet) cli.Action {
-			ch, wanted := ChangeFlags(set), &nodev1.RebalanceAction{Action: action}
+			ch, wanted := change.Flags(set), &nodev1.RebalanceAction{Action: action}
 			if action == nodev1.RebalanceAction_ACTION_RESUME {
 				limitFlags(set, wanted)
 			}
@@ -209,10 +212,10 @@ func steerCommand(name, summary string, action nodev1.RebalanceAction_Action, le
 				if len(args) > 0 {
 					return flags.Usagef("unexpected argument %q", args[0])
 				}
-				return ch.Run(ctx, std, func(ask *Asker) (*ChangePlan, error) {
+				return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
 					last, err := rebalancing(ask)
 					w := rebalanceChange(wanted)
-					w.left, w.again = left, ""
+					w.Left, w.Again = left, ""
 					if action == nodev1.RebalanceAction_ACTION_STOP && (last == nil || last.GetState() == clusterv1.Rebalance_STATE_DONE) {
 						w.Nothing = "no rebalance is running"
 					}
@@ -223,18 +226,8 @@ func steerCommand(name, summary string, action nodev1.RebalanceAction_Action, le
 	}
 }
 
-// operationsOf returns the operations of a rebalance that have not ended.
-func (s State) operationsOf(rebalance uint32) (open []*clusterv1.Operation) {
-	for _, o := range s.GetOperations() {
-		if rebalance != 0 && o.Rebalance() == rebalance && !o.Ended() {
-			open = append(open, o)
-		}
-	}
-	return open
-}
-
 // rebalanceLeft describes the progress of the rebalance that the response names. It returns "" once the rebalance is done.
-func rebalanceLeft(state State, answer *nodev1.OperateResponse) (string, error) {
+func rebalanceLeft(state clusterstate.State, answer *nodev1.OperateResponse) (string, error) {
 	status, id := state.GetRebalance(), answer.GetRebalanceId()
 	r := status.GetRebalance()
 	switch {
@@ -248,14 +241,14 @@ func rebalanceLeft(state State, answer *nodev1.OperateResponse) (string, error) 
 		return fmt.Sprintf("rebalance %d is paused", id), nil
 	}
 	parts := []string{fmt.Sprintf("%d of %d moves made", len(r.GetMoves())-status.Pending(), len(r.GetMoves()))}
-	if open := state.operationsOf(id); len(open) > 0 && targetOf(open[len(open)-1]) != 0 {
+	if open := state.OperationsOf(id); len(open) > 0 && targetOf(open[len(open)-1]) != 0 {
 		parts = append(parts, moveText(open[len(open)-1]))
 	}
 	return fmt.Sprintf("rebalance %d: %s", id, cmp.Or(status.GetWaits(), strings.Join(parts, "; "))), nil
 }
 
-func stopLeft(state State, answer *nodev1.OperateResponse) (string, error) {
-	for _, o := range state.operationsOf(answer.GetRebalanceId()) {
+func stopLeft(state clusterstate.State, answer *nodev1.OperateResponse) (string, error) {
+	for _, o := range state.OperationsOf(answer.GetRebalanceId()) {
 		return fmt.Sprintf("operation %d has not ended", o.GetOperationId()), nil
 	}
 	return "", nil

@@ -8,9 +8,11 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/change"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/config/clustersettings"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -41,7 +43,7 @@ divided by the mean of all groups, so 1 is perfectly even.
 					return err
 				}
 				defer conn.Close()
-				plan, err := askPlan(&Asker{ctx, c, conn}, std, goal)
+				plan, err := askPlan(&change.Asker{Context: ctx, Client: c, Conn: conn}, std, goal)
 				if err != nil {
 					return err
 				}
@@ -66,15 +68,15 @@ divided by the mean of all groups, so 1 is perfectly even.
 func goalFlags(set *flag.FlagSet) *clusterv1.RebalanceGoal {
 	goal := &clusterv1.RebalanceGoal{}
 	set.Func("streams.groups", "`N` number of groups that share the streams (default: chosen from the number of nodes and the rate of new segments)",
-		setNumber(&goal.StreamGroups, 4096))
+		clustersettings.SetNumber(&goal.StreamGroups, 4096))
 	return goal
 }
 
 // askPlan polls the cluster until the load has been measured and a plan is available.
-func askPlan(ask *Asker, std cli.Streams, goal *clusterv1.RebalanceGoal) (*nodev1.RebalancePlan, error) {
+func askPlan(ask *change.Asker, std cli.Streams, goal *clusterv1.RebalanceGoal) (*nodev1.RebalancePlan, error) {
 	progress := cli.ProgressLine{Std: std, Told: time.Now(), Lines: output.ImportLineInterval}
 	defer progress.Clear()
-	for began, pause := time.Now(), firstPollInterval; ; pause = min(2*pause, maxPollInterval) {
+	for began, pause := time.Now(), change.FirstPollInterval; ; pause = min(2*pause, change.MaxPollInterval) {
 		answer, err := client.Call(ask.Context, ask.Client, adminv1.NewAdminServiceClient(ask.Conn).PlanRebalance, &nodev1.PlanRebalanceRequest{Goal: goal})
 		if err != nil || answer.GetPlan() != nil {
 			return answer.GetPlan(), err
@@ -152,7 +154,7 @@ func newPlannedMoveViews(moves []*clusterv1.PlannedMove) []plannedMoveView {
 	views := []plannedMoveView{}
 	for _, m := range moves {
 		views = append(views, plannedMoveView{
-			Space: EnumName(m.GetKeyspace().String(), "KEYSPACE_"), First: fmt.Sprintf("%016x", m.GetLo()), Last: fmt.Sprintf("%016x", m.GetHi()-1),
+			Space: output.EnumName(m.GetKeyspace().String(), "KEYSPACE_"), First: fmt.Sprintf("%016x", m.GetLo()), Last: fmt.Sprintf("%016x", m.GetHi()-1),
 			From: m.GetFromGroup(), To: m.GetToGroup(), Blocks: m.GetBlocks(), Bytes: m.GetBytes(), Processors: m.GetProcessors(), Why: m.GetWhy(),
 		})
 	}

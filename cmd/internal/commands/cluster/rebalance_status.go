@@ -9,6 +9,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 )
 
@@ -16,7 +17,7 @@ func rebalanceStatusCommand() cli.Command {
 	return cli.Command{
 		Name: "rebalance status", Summary: "show how even the groups are, and the progress of a rebalance",
 		Setup: func(set *flag.FlagSet) cli.Action {
-			return setUpCluster(set, func(std cli.Streams, c *client.Client, state State) error {
+			return setUpCluster(set, func(std cli.Streams, c *client.Client, state clusterstate.State) error {
 				if !state.Whole() {
 					return errors.New("the directory does not answer: see: skerry doctor")
 				}
@@ -51,7 +52,7 @@ type rebalanceView struct {
 	Moves          []plannedMoveView `json:"moves"`
 }
 
-func newBalanceView(state State) balanceView {
+func newBalanceView(state clusterstate.State) balanceView {
 	status, settings := state.GetRebalance(), state.GetMap().GetCluster().GetSettings()
 	view := balanceView{Mode: settings.GetRebalance().Word(), Advised: status.GetAdvisedMoves(), Waits: status.GetWaits()}
 	if status.GetSkew() != nil {
@@ -62,17 +63,17 @@ func newBalanceView(state State) balanceView {
 		return view
 	}
 	view.Rebalance = &rebalanceView{
-		ID: r.GetId(), State: EnumName(r.GetState().String(), "STATE_"), Automatic: r.GetAutomatic(), Reason: r.GetReason(), Outcome: r.GetOutcome(),
+		ID: r.GetId(), State: output.EnumName(r.GetState().String(), "STATE_"), Automatic: r.GetAutomatic(), Reason: r.GetReason(), Outcome: r.GetOutcome(),
 		StartedAt: output.Moment(r.GetStartedAt()), EndedAt: output.Moment(r.GetEndedAt()), Moves: newPlannedMoveViews(r.GetMoves()),
 		BytesPerSecond: cmp.Or(r.GetBytesPerSecond(), settings.RebalanceRateOrDefault()), MovesAtOnce: cmp.Or(r.GetMovesAtOnce(), settings.RebalanceMovesOrDefault()),
 	}
 	for i := range min(len(status.GetStages()), len(r.GetMoves())) {
-		view.Rebalance.Moves[i].Stage = EnumName(status.GetStages()[i].String(), "STAGE_")
+		view.Rebalance.Moves[i].Stage = output.EnumName(status.GetStages()[i].String(), "STAGE_")
 	}
 	return view
 }
 
-func (v balanceView) write(w io.Writer, state State) error {
+func (v balanceView) write(w io.Writer, state clusterstate.State) error {
 	text, r, open := "rebalance="+v.Mode, v.Rebalance, state.GetRebalance().GetRebalance().Open()
 	if v.Skew != nil {
 		text += fmt.Sprintf("; skew of load %.2f, of size %.2f", v.Skew.Load, v.Skew.Size)
@@ -100,5 +101,5 @@ func (v balanceView) write(w io.Writer, state State) error {
 	if err := movesTable(r.Moves, "STAGE", func(m plannedMoveView) string { return m.Stage }).Write(w); err != nil {
 		return err
 	}
-	return writeMoves(w, state.operationsOf(r.ID))
+	return writeMoves(w, state.OperationsOf(r.ID))
 }

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -15,9 +16,9 @@ func TestResizingIsCheckedAfterwards(t *testing.T) {
 		resizes   bool
 		want      string
 	}{{8, false, ""}, {6, false, "without creating groups"}, {8, true, "do not suit the number of nodes yet"}} {
-		ended := func(State, *nodev1.OperateResponse) (string, error) { return "", nil }
+		ended := func(clusterstate.State, *nodev1.OperateResponse) (string, error) { return "", nil }
 		resizes := func() (bool, error) { return test.resizes, nil }
-		state := State{ClusterStateResponse: &nodev1.ClusterStateResponse{Map: &clusterv1.RangeMap{Cluster: &clusterv1.Cluster{NextGroupId: test.nextGroup}}}}
+		state := clusterstate.State{ClusterStateResponse: &nodev1.ClusterStateResponse{Map: &clusterv1.RangeMap{Cluster: &clusterv1.Cluster{NextGroupId: test.nextGroup}}}}
 		_, err := untilResized(ended, &nodev1.RebalancePlan{CreatedGroups: []uint64{6, 7}}, resizes)(state, nil)
 		if (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
 			t.Errorf("%+v: got %v", test, err)

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/change"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -21,13 +23,13 @@ meanwhile. To see the progress: skerry operations. Until the last range has move
 the removal, and the group keeps its remaining ranges. A running move still completes, unless
 you cancel it: skerry operations cancel
 
-` + ChangeHelp,
+` + change.Help,
 		Setup: setUpGroupsRemove,
 	}
 }
 
 func setUpGroupsRemove(set *flag.FlagSet) cli.Action {
-	ch := ChangeFlags(set)
+	ch := change.Flags(set)
 	keep := set.Bool("keep", false, "cancel the removal, and keep the group")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		id, err := oneID(args, "group", "skerry groups")
@@ -37,7 +39,7 @@ func setUpGroupsRemove(set *flag.FlagSet) cli.Action {
 		if id == clusterv1.DirectoryGroup {
 			return flags.Usagef("group %d is the directory, which cannot be removed; see: skerry groups", id)
 		}
-		return ch.Run(ctx, std, func(ask *Asker) (*ChangePlan, error) {
+		return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
 			state, err := ask.Cluster()
 			if err != nil {
 				return nil, err
@@ -48,34 +50,34 @@ func setUpGroupsRemove(set *flag.FlagSet) cli.Action {
 }
 
 // planRemoval plans the removal of a group. It first checks whether the group still exists, so that the command is safe to repeat.
-func planRemoval(state State, id uint64, keep bool) (*ChangePlan, error) {
+func planRemoval(state clusterstate.State, id uint64, keep bool) (*change.Plan, error) {
 	if err := rangesMove(state); err != nil {
 		return nil, err
 	}
 	switch known := id < state.GetMap().GetCluster().GetNextGroupId(); {
-	case state.group(id) != nil:
+	case state.Group(id) != nil:
 	case known && !keep:
-		return &ChangePlan{Nothing: fmt.Sprintf("group %d was removed already", id)}, nil
+		return &change.Plan{Nothing: fmt.Sprintf("group %d was removed already", id)}, nil
 	case known:
 		return nil, fmt.Errorf("group %d was removed already; to create a new group: skerry groups create", id)
 	default:
 		return nil, fmt.Errorf("there is no group %d: see: skerry groups", id)
 	}
-	w := &ChangePlan{
+	w := &change.Plan{
 		Action: func(request *nodev1.OperateRequest) {
 			request.Action = &nodev1.OperateRequest_RemoveGroup{RemoveGroup: &nodev1.RemoveGroupAction{GroupId: id, Keep: keep}}
 		},
-		watch: "skerry operations", long: true,
+		Watch: "skerry operations", Long: true,
 	}
 	if !keep {
-		w.left = func(state State, _ *nodev1.OperateResponse) (string, error) { return groupLeft(state, id) }
+		w.Left = func(state clusterstate.State, _ *nodev1.OperateResponse) (string, error) { return groupLeft(state, id) }
 	}
 	return w, nil
 }
 
 // groupLeft describes the remaining ranges and running moves of a group that is being removed.
-func groupLeft(state State, id uint64) (string, error) {
-	group := state.group(id)
+func groupLeft(state clusterstate.State, id uint64) (string, error) {
+	group := state.Group(id)
 	if group == nil {
 		return "", nil
 	}

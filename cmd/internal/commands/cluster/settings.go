@@ -3,285 +3,26 @@ package cluster
 import (
 	"context"
 	"flag"
-	"fmt"
 	"io"
-	"slices"
-	"strconv"
-	"strings"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/change"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
-	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/config/clustersettings"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// setting describes one cluster-wide setting.
-type setting struct {
-	Name, Meaning, standard string
-	// read formats the current value. It returns "" if the default applies.
-	read func(*clusterv1.Settings) string
-	// set parses and stores a value other than "default".
-	set func(*clusterv1.Settings, string) error
-	// reset restores the default.
-	reset func(*clusterv1.Settings)
-}
-
-// ClusterSettings returns the settings that skerry settings set can change.
-func ClusterSettings() []setting {
-	var unset *clusterv1.Settings
-	return []setting{
-		{
-			"replication-factor", "voters of each data group, if there are enough nodes; must be odd", "3",
-			func(s *clusterv1.Settings) string { return unlessZero(s.GetReplicationFactor()) },
-			func(s *clusterv1.Settings, value string) (err error) {
-				s.ReplicationFactor, err = oddNumber(value)
-				return err
-			},
-			func(s *clusterv1.Settings) { s.ReplicationFactor = 0 },
-		},
-		{
-			"directory-replicas", "voters of the directory, if there are enough nodes; must be odd", "5",
-			func(s *clusterv1.Settings) string { return unlessZero(s.GetDirectoryReplicas()) },
-			func(s *clusterv1.Settings, value string) (err error) {
-				s.DirectoryReplicas, err = oddNumber(value)
-				return err
-			},
-			func(s *clusterv1.Settings) { s.DirectoryReplicas = 0 },
-		},
-		{
-			"repair-after", "time without heartbeats after which a node's replicas are recreated elsewhere; or never", "5m0s",
-			func(s *clusterv1.Settings) string { return periodText(s.GetRepairAfter()) },
-			setRepairAfter,
-			func(s *clusterv1.Settings) { s.RepairAfter = 0 },
-		},
-		{
-			"leader-balance", "on: leaders are spread over the nodes; off: they are moved only to drain a node", "on",
-			func(s *clusterv1.Settings) string {
-				if s.GetLeaderBalanceOff() {
-					return "off"
-				}
-				return ""
-			},
-			func(s *clusterv1.Settings, value string) error {
-				if value != "on" && value != "off" {
-					return fmt.Errorf("want on or off")
-				}
-				s.LeaderBalanceOff = value == "off"
-				return nil
-			},
-			func(s *clusterv1.Settings) { s.LeaderBalanceOff = false },
-		},
-		{
-			"rebalance", "if groups are uneven: auto moves ranges, advise only adds a doctor finding, off does nothing", "advise",
-			func(s *clusterv1.Settings) string { return ifSet(s.GetRebalance(), s.GetRebalance().Word()) },
-			func(s *clusterv1.Settings, value string) error {
-				mode, known := clusterv1.RebalanceMode_value["REBALANCE_MODE_"+strings.ToUpper(value)]
-				s.Rebalance = clusterv1.RebalanceMode(mode)
-				if !known {
-					return fmt.Errorf("want auto, advise or off")
-				}
-				return nil
-			},
-			func(s *clusterv1.Settings) { s.Rebalance = 0 },
-		},
-		{
-			"rebalance-after", "how long groups must be uneven before rebalance=auto or advise acts; load is averaged over a fifth of this time",
-			unset.RebalanceAfterOrDefault().String(),
-			func(s *clusterv1.Settings) string {
-				return ifSet(s.GetRebalanceAfter(), s.RebalanceAfterOrDefault().String())
-			},
-			func(s *clusterv1.Settings, value string) error {
-				after, err := time.ParseDuration(value)
-				s.RebalanceAfter = int64(after)
-				if err != nil || after != s.RebalanceAfterOrDefault() {
-					return fmt.Errorf("want a duration from 1s to 24h")
-				}
-				return nil
-			},
-			func(s *clusterv1.Settings) { s.RebalanceAfter = 0 },
-		},
-		{
-			"rebalance-rate", "maximum bytes per second that a rebalance copies", flags.FormatBytes(int64(unset.RebalanceRateOrDefault())),
-			func(s *clusterv1.Settings) string {
-				return ifSet(s.GetRebalanceRate(), flags.FormatBytes(int64(s.GetRebalanceRate())))
-			},
-			func(s *clusterv1.Settings, value string) error { return setRate(&s.RebalanceRate)(value) },
-			func(s *clusterv1.Settings) { s.RebalanceRate = 0 },
-		},
-		{
-			"rebalance-moves", "ranges that a rebalance moves at a time", unlessZero(unset.RebalanceMovesOrDefault()),
-			func(s *clusterv1.Settings) string { return unlessZero(s.GetRebalanceMoves()) },
-			func(s *clusterv1.Settings, value string) error {
-				return setNumber(&s.RebalanceMoves, clusterv1.MaxMovesAtOnce)(value)
-			},
-			func(s *clusterv1.Settings) { s.RebalanceMoves = 0 },
-		},
-		{
-			"group-adds", "segments per second that one group can accept; near this rate, streams are spread over more groups",
-			unlessZero(unset.GroupAddsOrDefault()),
-			func(s *clusterv1.Settings) string { return unlessZero(s.GetGroupAdds()) },
-			func(s *clusterv1.Settings, value string) error { return setNumber(&s.GroupAdds, 1_000_000)(value) },
-			func(s *clusterv1.Settings) { s.GroupAdds = 0 },
-		},
-		{
-			"backup-to", "where the cluster puts backups: s3://BUCKET/PREFIX, a folder shared by all nodes, or off", "off",
-			(*clusterv1.Settings).GetBackupTo,
-			func(s *clusterv1.Settings, value string) error {
-				s.BackupTo = ifSet(value != "off", value)
-				if value == "off" {
-					return nil
-				}
-				return config.CheckNodePlace(value)
-			},
-			func(s *clusterv1.Settings) { s.BackupTo = "" },
-		},
-		{
-			"backup-every", "time between scheduled backups", unset.BackupEveryOrDefault().String(),
-			func(s *clusterv1.Settings) string { return periodText(s.GetBackupEvery()) },
-			func(s *clusterv1.Settings, value string) error { return setPeriod(&s.BackupEvery, value) },
-			func(s *clusterv1.Settings) { s.BackupEvery = 0 },
-		},
-		{
-			"backup-keep", "number of scheduled backups to keep", unlessZero(unset.BackupKeepOrDefault()),
-			func(s *clusterv1.Settings) string { return unlessZero(s.GetBackupKeep()) },
-			func(s *clusterv1.Settings, value string) error {
-				return setNumber(&s.BackupKeep, clusterv1.MaxBackupsKept)(value)
-			},
-			func(s *clusterv1.Settings) { s.BackupKeep = 0 },
-		},
-		{
-			"compare-every", "time between comparisons of a group's replicas; or never", unset.CompareEveryOrDefault().String(),
-			func(s *clusterv1.Settings) string { return periodText(s.GetCompareEvery()) },
-			func(s *clusterv1.Settings, value string) error {
-				s.CompareEvery = -1
-				if value == "never" {
-					return nil
-				}
-				return setPeriod(&s.CompareEvery, value)
-			},
-			func(s *clusterv1.Settings) { s.CompareEvery = 0 },
-		},
-		{
-			"job-segments", "segments in one compaction job; larger jobs make fewer objects", unlessZero(unset.JobSegmentsOrDefault()),
-			func(s *clusterv1.Settings) string { return unlessZero(s.GetJobSegments()) },
-			setJobSegments,
-			func(s *clusterv1.Settings) { s.JobSegments = 0 },
-		},
-		{
-			"job-bytes", "size limit of the segments in one compaction job; auto means 512MiB if job-segments is above 20", "auto",
-			func(s *clusterv1.Settings) string {
-				return ifSet(s.GetJobBytes(), flags.FormatBytes(int64(s.GetJobBytes())))
-			},
-			setJobBytes,
-			func(s *clusterv1.Settings) { s.JobBytes = 0 },
-		},
-	}
-}
-
-func setJobSegments(s *clusterv1.Settings, value string) error {
-	n, err := strconv.ParseUint(value, 10, 32)
-	if err != nil || n < clusterv1.MinJobSegments || n > clusterv1.MaxJobSegments {
-		return fmt.Errorf("want a number from %d to %d", clusterv1.MinJobSegments, clusterv1.MaxJobSegments)
-	}
-	s.JobSegments = uint32(n)
-	return nil
-}
-
-func setJobBytes(s *clusterv1.Settings, value string) error {
-	if value == "auto" {
-		s.JobBytes = 0
-		return nil
-	}
-	n, err := flags.ParseBytes(value)
-	if err != nil || n < clusterv1.MinJobBytes {
-		return fmt.Errorf("want a size of at least 1MiB, or auto")
-	}
-	s.JobBytes = uint64(n)
-	return nil
-}
-
-func periodText(nanoseconds int64) string {
-	if nanoseconds < 0 {
-		return "never"
-	}
-	return ifSet(nanoseconds, time.Duration(nanoseconds).String())
-}
-
-func setPeriod(to *int64, value string) error {
-	period, err := time.ParseDuration(value)
-	*to = int64(period)
-	if err != nil || period < clusterv1.MinPeriod || period > clusterv1.MaxPeriod {
-		return fmt.Errorf("want a duration such as 30m or 24h, from 1s to a year")
-	}
-	return nil
-}
-
-// ifSet returns text, or "" if value is the zero value, which stands for the default.
-func ifSet[T comparable](value T, text string) string {
-	if value == *new(T) {
-		return ""
-	}
-	return text
-}
-
-func unlessZero(n uint32) string { return ifSet(n, strconv.FormatUint(uint64(n), 10)) }
-
-// setNumber returns a parser for a setting or flag whose value is a number between 1 and the given maximum.
-func setNumber(to *uint32, most uint64) func(string) error {
-	return func(text string) error {
-		n, err := strconv.ParseUint(text, 10, 32)
-		*to = uint32(n)
-		if err != nil || n < 1 || n > most {
-			return fmt.Errorf("want a number from 1 to %d", most)
-		}
-		return nil
-	}
-}
-
-func setRate(to *uint64) func(string) error {
-	return func(text string) error {
-		n, err := flags.ParseBytes(strings.TrimSuffix(text, "/s"))
-		*to = uint64(n)
-		if err != nil || n < clusterv1.MinRebalanceRate {
-			return fmt.Errorf("want bytes such as 16MiB, at least %s", flags.FormatBytes(clusterv1.MinRebalanceRate))
-		}
-		return nil
-	}
-}
-
-func oddNumber(text string) (uint32, error) {
-	n, err := strconv.ParseUint(text, 10, 32)
-	if err != nil || n%2 == 0 || n > 9 {
-		return 0, fmt.Errorf("want an odd number from 1 to 9")
-	}
-	return uint32(n), nil
-}
-
-func setRepairAfter(s *clusterv1.Settings, value string) error {
-	if value == "never" {
-		s.RepairAfter = -1
-		return nil
-	}
-	after, err := time.ParseDuration(value)
-	if err != nil || after < 10*time.Second {
-		return fmt.Errorf("want a duration such as 10m, at least 10s, or never")
-	}
-	s.RepairAfter = int64(after)
-	return nil
-}
-
 func settingsCommand() cli.Command {
 	return cli.Command{
 		Name: "settings", Summary: "show the cluster-wide settings",
 		Setup: func(set *flag.FlagSet) cli.Action {
-			return setUpCluster(set, func(std cli.Streams, c *client.Client, state State) error {
+			return setUpCluster(set, func(std cli.Streams, c *client.Client, state clusterstate.State) error {
 				view := newSettingsView(state)
 				return client.Show(std, c, view, view.write, nil)
 			})
@@ -290,32 +31,11 @@ func settingsCommand() cli.Command {
 }
 
 type settingsView struct {
-	Settings []SettingView `json:"settings"`
+	Settings []clustersettings.View `json:"settings"`
 }
 
-// SettingView is a setting of the cluster with the value that is in force.
-type SettingView struct {
-	Name      string `json:"name"`
-	Value     string `json:"value"`
-	IsDefault bool   `json:"is_default"`
-	Meaning   string `json:"meaning"`
-}
-
-func newSettingsView(state State) settingsView {
-	return settingsView{ViewSettings(state.GetMap().GetCluster().GetSettings())}
-}
-
-// ViewSettings lists all settings of the cluster.
-func ViewSettings(settings *clusterv1.Settings) (rows []SettingView) {
-	for _, s := range ClusterSettings() {
-		value := s.read(settings)
-		row := SettingView{s.Name, value, value == "", s.Meaning}
-		if row.IsDefault {
-			row.Value = s.standard
-		}
-		rows = append(rows, row)
-	}
-	return rows
+func newSettingsView(state clusterstate.State) settingsView {
+	return settingsView{clustersettings.Views(state.GetMap().GetCluster().GetSettings())}
 }
 
 func (v settingsView) write(w io.Writer) error {
@@ -333,19 +53,19 @@ func (v settingsView) write(w io.Writer) error {
 func settingsSetCommand() cli.Command {
 	return cli.Command{
 		Name: "settings set", Args: "NAME=VALUE...", Summary: "change cluster-wide settings",
-		Detail: "The value \"default\" goes back to the default. Names and values: see skerry settings\n\n" + ChangeHelp,
+		Detail: "The value \"default\" goes back to the default. Names and values: see skerry settings\n\n" + change.Help,
 		Setup:  setUpSettingsSet,
 	}
 }
 
 func setUpSettingsSet(set *flag.FlagSet) cli.Action {
-	ch := ChangeFlags(set)
+	ch := change.Flags(set)
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		// Validate the arguments before connecting, so that usage errors are reported even without a cluster.
-		if err := changeSettings(&clusterv1.Settings{}, args); err != nil {
+		if err := clustersettings.Change(&clusterv1.Settings{}, args); err != nil {
 			return err
 		}
-		return ch.Run(ctx, std, func(ask *Asker) (*ChangePlan, error) {
+		return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
 			state, err := ask.Cluster()
 			if err != nil {
 				return nil, err
@@ -356,7 +76,7 @@ func setUpSettingsSet(set *flag.FlagSet) cli.Action {
 			}
 			settings := &clusterv1.Settings{}
 			proto.Merge(settings, before)
-			if err := changeSettings(settings, args); err != nil {
+			if err := clustersettings.Change(settings, args); err != nil {
 				return nil, err
 			}
 			// Check the data format here, because a leader of an older release would store unknown settings without an error.
@@ -364,42 +84,11 @@ func setUpSettingsSet(set *flag.FlagSet) cli.Action {
 				return nil, err
 			}
 			if proto.Equal(settings, before) {
-				return &ChangePlan{Nothing: "the settings already have these values"}, nil
+				return &change.Plan{Nothing: "the settings already have these values"}, nil
 			}
-			return &ChangePlan{Action: func(request *nodev1.OperateRequest) {
+			return &change.Plan{Action: func(request *nodev1.OperateRequest) {
 				request.Action = &nodev1.OperateRequest_ChangeSettings{ChangeSettings: &raftlogv1.ChangeSettings{Settings: settings, Before: before}}
 			}}, nil
 		})
 	}
-}
-
-func changeSettings(settings *clusterv1.Settings, args []string) error {
-	known := ClusterSettings()
-	if len(args) == 0 {
-		return flags.Usagef("give NAME=VALUE; see: skerry settings")
-	}
-	for _, arg := range args {
-		name, value, ok := strings.Cut(arg, "=")
-		i := slices.IndexFunc(known, func(s setting) bool { return s.Name == name })
-		if near := nearestSetting(known, name); ok && i < 0 && near != "" {
-			return flags.Usagef("%q is not a setting: did you mean %s?", name, near)
-		}
-		if !ok || i < 0 {
-			return flags.Usagef("%q is not a setting with a value: want NAME=VALUE; see: skerry settings", arg)
-		}
-		if value == "default" {
-			known[i].reset(settings)
-		} else if err := known[i].set(settings, value); err != nil {
-			return flags.Usagef("%s: %w, or default", arg, err)
-		}
-	}
-	return nil
-}
-
-func nearestSetting(known []setting, name string) string {
-	var names []string
-	for _, s := range known {
-		names = append(names, s.Name)
-	}
-	return flags.Nearest(name, names)
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -66,14 +67,14 @@ const livenessTimeout = 3 * time.Second
 // livenessView is the cluster's state as the directory's leader sees it. If that leader did not respond, it is the state as the
 // router sees it, and the field fault says why.
 type livenessView struct {
-	State
+	clusterstate.State
 	fault string
 }
 
 func seeCluster(ctx context.Context, c *client.Client, conn grpc.ClientConnInterface) livenessView {
 	hasty := *c
 	hasty.Timeout = min(c.Timeout, livenessTimeout)
-	state, err := Ask(ctx, &hasty, conn)
+	state, err := clusterstate.Ask(ctx, &hasty, conn)
 	var failed *client.Error
 	switch {
 	case err == nil && !state.Whole():
@@ -201,7 +202,7 @@ func (v *statusView) addNodes(status *adminv1.StatusResponse, reports map[string
 		view := nodeView{
 			ID:          node.GetNodeId(),
 			Zone:        node.GetZone(),
-			State:       EnumName(node.GetState().String(), "NODE_STATE_"),
+			State:       output.EnumName(node.GetState().String(), "NODE_STATE_"),
 			APIAddress:  node.GetApiAddress(),
 			RaftAddress: node.GetRaftAddress(),
 			Error:       "not asked",
@@ -303,7 +304,7 @@ func newReplicaView(node string, replica *nodev1.GroupReplica) replicaView {
 func newRangeView(r *clusterv1.Range) rangeView {
 	return rangeView{
 		ID:       r.GetRangeId(),
-		Keyspace: EnumName(r.GetKeyspace().String(), "KEYSPACE_"),
+		Keyspace: output.EnumName(r.GetKeyspace().String(), "KEYSPACE_"),
 		Lo:       fmt.Sprintf("%016x", r.GetLo()),
 		Hi:       fmt.Sprintf("%016x", r.GetHi()),
 		Epoch:    r.GetEpoch(),
@@ -347,9 +348,4 @@ func shortPoint(digits string) string {
 		return digits[:shown]
 	}
 	return digits[:shown] + "~"
-}
-
-// EnumName returns the name of an enum value in lower case, without the enum's prefix.
-func EnumName(name, prefix string) string {
-	return strings.ToLower(strings.TrimPrefix(name, prefix))
 }

@@ -10,7 +10,9 @@ import (
 	"strings"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/change"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -23,7 +25,7 @@ func upgradeStatusCommand() cli.Command {
 		Name: "upgrade status", Summary: "show the nodes' releases, and the data formats they support",
 		Detail: "Once all nodes run the new release: skerry upgrade finalize. Until then each node can be rolled back.\n",
 		Setup: func(set *flag.FlagSet) cli.Action {
-			return setUpCluster(set, func(std cli.Streams, c *client.Client, state State) error {
+			return setUpCluster(set, func(std cli.Streams, c *client.Client, state clusterstate.State) error {
 				view := newUpgradeView(state)
 				return client.Show(std, c, view, func(w io.Writer) error { return view.write(w, state) }, nil)
 			})
@@ -46,32 +48,21 @@ type nodeUpgradeView struct {
 	MaxFormat uint32 `json:"max_format"`
 }
 
-func newUpgradeView(state State) upgradeView {
+func newUpgradeView(state clusterstate.State) upgradeView {
 	view := upgradeView{ActiveFormat: state.GetMap().GetCluster().GetActiveVersion(), CommonFormat: commonFormat(state), Nodes: []nodeUpgradeView{}}
-	for _, node := range Present(state) {
+	for _, node := range state.Present() {
 		view.Nodes = append(view.Nodes, nodeUpgradeView{node.GetNodeId(), nodeState(node.GetState()), node.GetVersion(), node.GetMinFormat(), node.GetMaxFormat()})
 	}
 	return view
 }
 
-// Present lists the nodes that are not removed.
-func Present(state State) []*clusterv1.Node {
-	var nodes []*clusterv1.Node
-	for _, node := range state.GetMap().GetNodes() {
-		if node.GetState() != clusterv1.NodeState_NODE_STATE_REMOVED {
-			nodes = append(nodes, node)
-		}
-	}
-	return nodes
-}
-
 // admitted returns the nodes that may still run. A LOST node can never rejoin, so its release does not matter.
-func admitted(state State) []*clusterv1.Node {
-	return slices.DeleteFunc(Present(state), (*clusterv1.Node).Gone)
+func admitted(state clusterstate.State) []*clusterv1.Node {
+	return slices.DeleteFunc(state.Present(), (*clusterv1.Node).Gone)
 }
 
 // heldBack returns an error if some nodes do not support the newest data format that other nodes support.
-func heldBack(state State) error {
+func heldBack(state clusterstate.State) error {
 	newest := uint32(0)
 	for _, node := range admitted(state) {
 		newest = max(newest, node.GetMaxFormat())
@@ -95,7 +86,7 @@ func heldBack(state State) error {
 }
 
 // commonFormat returns the highest data format that all nodes support, or 0 if there is none.
-func commonFormat(state State) uint32 {
+func commonFormat(state clusterstate.State) uint32 {
 	lowest, highest := uint32(0), uint32(math.MaxUint32)
 	nodes := admitted(state)
 	for _, node := range nodes {
@@ -107,7 +98,7 @@ func commonFormat(state State) uint32 {
 	return highest
 }
 
-func (v upgradeView) write(w io.Writer, state State) error {
+func (v upgradeView) write(w io.Writer, state clusterstate.State) error {
 	shorten := state.Shortener()
 	table := output.NewGrid("NODE", "STATE", "VERSION", "FORMATS")
 	for _, n := range v.Nodes {
@@ -131,31 +122,31 @@ func upgradeFinalizeCommand() cli.Command {
 		Name: "upgrade finalize", Summary: "use the newest data format that all nodes support",
 		Detail: "This cannot be undone: nodes whose release does not support the format are rejected from then on.\n" +
 			"The command fails while any node, even an unreachable one, lacks a format that others support.\nIn that case, -force activates the newest format " +
-			"that all nodes support, if that is newer than the active one.\n\n" + ChangeHelp,
+			"that all nodes support, if that is newer than the active one.\n\n" + change.Help,
 		Setup: setUpUpgradeFinalize,
 	}
 }
 
 func setUpUpgradeFinalize(set *flag.FlagSet) cli.Action {
-	ch := ChangeFlags(set)
+	ch := change.Flags(set)
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) > 0 {
 			return flags.Usagef("unexpected argument %q", args[0])
 		}
-		return ch.Run(ctx, std, func(ask *Asker) (*ChangePlan, error) {
+		return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
 			state, err := ask.Cluster()
 			if err != nil {
 				return nil, err
 			}
 			view := newUpgradeView(state)
 			advances := view.CommonFormat > view.ActiveFormat
-			if err := heldBack(state); err != nil && !(advances && ch.force) {
+			if err := heldBack(state); err != nil && !(advances && ch.Force) {
 				return nil, fmt.Errorf("nothing was changed: %w", err)
 			}
 			if !advances {
-				return &ChangePlan{Nothing: fmt.Sprintf("format %d is active, and the highest that all nodes support", view.ActiveFormat)}, nil
+				return &change.Plan{Nothing: fmt.Sprintf("format %d is active, and the highest that all nodes support", view.ActiveFormat)}, nil
 			}
-			return &ChangePlan{Action: func(request *nodev1.OperateRequest) {
+			return &change.Plan{Action: func(request *nodev1.OperateRequest) {
 				request.Action = &nodev1.OperateRequest_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: view.CommonFormat}}
 			}}, nil
 		})

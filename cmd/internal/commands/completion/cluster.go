@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
-	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -81,7 +81,7 @@ func tenantNames(c *client.Client, conn *grpc.ClientConn, ctx context.Context, w
 
 // nodeNames completes node ids, or node addresses if no id matches the word.
 func nodeNames(c *client.Client, conn *grpc.ClientConn, ctx context.Context, word string) []candidate {
-	state, err := cluster.Ask(ctx, c, conn)
+	state, err := clusterstate.Ask(ctx, c, conn)
 	if err != nil {
 		return nil
 	}
@@ -106,7 +106,7 @@ func nodeNames(c *client.Client, conn *grpc.ClientConn, ctx context.Context, wor
 }
 
 func groupNames(c *client.Client, conn *grpc.ClientConn, ctx context.Context, word string) []candidate {
-	state, err := cluster.Ask(ctx, c, conn)
+	state, err := clusterstate.Ask(ctx, c, conn)
 	if err != nil {
 		return nil
 	}
@@ -122,7 +122,7 @@ func groupNames(c *client.Client, conn *grpc.ClientConn, ctx context.Context, wo
 }
 
 func rangeNames(c *client.Client, conn *grpc.ClientConn, ctx context.Context, word string) []candidate {
-	state, err := cluster.Ask(ctx, c, conn)
+	state, err := clusterstate.Ask(ctx, c, conn)
 	if err != nil {
 		return nil
 	}
@@ -135,7 +135,7 @@ func rangeNames(c *client.Client, conn *grpc.ClientConn, ctx context.Context, wo
 
 // moveNames completes the ids of running moves, which are the operations that can be paused, resumed and cancelled.
 func moveNames(c *client.Client, conn *grpc.ClientConn, ctx context.Context, word string) []candidate {
-	state, err := cluster.Ask(ctx, c, conn)
+	state, err := clusterstate.Ask(ctx, c, conn)
 	if err != nil {
 		return nil
 	}

@@ -11,7 +11,6 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
-	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
 )
 
 const (
@@ -35,7 +34,7 @@ type response struct {
 	Address string
 }
 
-func addNodes(ctx context.Context, std cli.Streams, args []string) error {
+func (table commands) addNodes(ctx context.Context, std cli.Streams, args []string) error {
 	r, err := call(ctx, std, args, requestAddNodes)
 	if err != nil {
 		return err
@@ -43,7 +42,7 @@ func addNodes(ctx context.Context, std cli.Streams, args []string) error {
 	fmt.Fprint(std.Out, "Running skerry rebalance start -wait ...\n\n")
 	// The environment may hold credentials for another cluster, which the demo does not accept.
 	std.Env = nil
-	return cli.Dispatch(ctx, std, cluster.Commands(), []string{"rebalance", "start", "-wait", "-addr", r.Address})
+	return cli.Dispatch(ctx, std, table, []string{"rebalance", "start", "-wait", "-addr", r.Address})
 }
 
 func kill(ctx context.Context, std cli.Streams, args []string) error {

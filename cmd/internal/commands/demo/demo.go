@@ -21,30 +21,30 @@ import (
 	"github.com/skerrydb/skerry/bench/local"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
-	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
 )
 
 const (
-	// The demo starts with one node in each zone, and skerry demo add-nodes adds per second node to each zone.
+	// The demo starts with one node in each zone, and skerry demo add-nodes adds a second node to each zone.
 	zones = 3
 	// victim is the index of the node that skerry demo kill stops. The status page and the load use only the nodes with lower indexes.
 	victim   = 2
 	downtime = 30 * time.Second
 )
 
-// Commands returns the demo, and the commands that change a running demo.
-func Commands() []cli.Command {
+// Commands returns the demo, and the commands that change a running demo. They run skerry settings set and skerry rebalance start,
+// which table must hold.
+func Commands(table []cli.Command) []cli.Command {
 	return []cli.Command{
 		{
 			Name: "demo", Summary: "run three nodes with generated data and load, until Ctrl-C",
 			Detail: "The nodes run in a temporary folder, on free loopback ports. The demo loads a day of data, and then keeps adding,\n" +
 				"compacting and querying. It prints the address of the status page, and commands to try. Ctrl-C ends the nodes and\n" +
 				"removes the folder.\n",
-			Setup: func(*flag.FlagSet) cli.Action { return run },
+			Setup: func(*flag.FlagSet) cli.Action { return commands(table).run },
 		},
 		{
 			Name: "demo add-nodes", Args: "DIR", Summary: "add three nodes to a running demo, and rebalance",
-			Detail: dirHelp, Setup: func(*flag.FlagSet) cli.Action { return addNodes },
+			Detail: dirHelp, Setup: func(*flag.FlagSet) cli.Action { return commands(table).addNodes },
 		},
 		{
 			Name: "demo kill", Args: "DIR", Summary: "kill a node of a running demo; it starts again after " + downtime.String(),
@@ -58,6 +58,7 @@ const dirHelp = "DIR is the temporary folder that skerry demo has printed.\n"
 // demo is a running demo. Only one goroutine uses it.
 type demo struct {
 	std     cli.Streams
+	table   commands
 	dir     string
 	cluster *local.Cluster
 	// address is the public gRPC address of the first node.
@@ -66,7 +67,10 @@ type demo struct {
 	restart <-chan time.Time
 }
 
-func run(ctx context.Context, std cli.Streams, args []string) error {
+// commands holds the other commands that the demo runs.
+type commands []cli.Command
+
+func (table commands) run(ctx context.Context, std cli.Streams, args []string) error {
 	if len(args) > 0 {
 		return flags.Usagef("unexpected argument %q: want add-nodes, kill, or no argument", args[0])
 	}
@@ -84,7 +88,7 @@ func run(ctx context.Context, std cli.Streams, args []string) error {
 	if err != nil {
 		return fmt.Errorf("cannot create a temporary folder: %w", err)
 	}
-	d := &demo{std: std, dir: dir}
+	d := &demo{std: std, table: table, dir: dir}
 	err = d.run(ctx)
 	if d.cluster != nil {
 		err = errors.Join(err, d.cluster.Close())
@@ -169,7 +173,7 @@ func (d *demo) start(ctx context.Context) (*load, error) {
 	}
 	err = traffic.addHistory(ctx)
 	if err == nil {
-		err = cli.Dispatch(ctx, cli.Streams{Out: io.Discard, Err: io.Discard}, cluster.Commands(),
+		err = cli.Dispatch(ctx, cli.Streams{Out: io.Discard, Err: io.Discard}, d.table,
 			[]string{"settings", "set", "backup-to=" + backups, "backup-every=10m", "backup-keep=3", "-addr", d.address})
 	}
 	if err != nil {

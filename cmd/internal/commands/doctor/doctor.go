@@ -13,9 +13,11 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
-	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
+	"github.com/skerrydb/skerry/cmd/internal/cli/survey"
+	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -46,11 +48,11 @@ func setUpDoctor(set *flag.FlagSet) cli.Action {
 			return err
 		}
 		defer conn.Close()
-		d := &doctor{Asker: cluster.Asker{Context: ctx, Client: c, Conn: conn}, again: 2 * time.Second}
-		if err := d.examine(); err != nil {
+		found, err := survey.Take(ctx, c, conn, 2*time.Second)
+		if err != nil {
 			return err
 		}
-		view := d.view()
+		view := newDoctorView(found)
 		return client.Show(std, c, view, func(w io.Writer) error { return writeDiagnosis(w, view) }, view.verdict(*strict))
 	}
 }
@@ -80,14 +82,14 @@ type findingView struct {
 	Command     string `json:"command"`
 }
 
-func (d *doctor) view() doctorView {
-	state := cluster.State{ClusterStateResponse: d.survey.State}
+func newDoctorView(found *diagnosis.Survey) doctorView {
+	state := clusterstate.State{ClusterStateResponse: found.State}
 	view := doctorView{
-		ClusterID: cmp.Or(state.GetMap().GetCluster().GetClusterId(), d.survey.Status.GetMap().GetCluster().GetClusterId()),
+		ClusterID: cmp.Or(state.GetMap().GetCluster().GetClusterId(), found.Status.GetMap().GetCluster().GetClusterId()),
 		Findings:  []findingView{}, Plan: append([]string{}, state.GetPlan()...), Whole: state.Whole(),
 	}
 	if view.Whole {
-		for _, node := range cluster.Present(state) {
+		for _, node := range state.Present() {
 			view.Nodes++
 			if state.Live(node.GetNodeId()).GetAlive() {
 				view.NodesAlive++
@@ -96,7 +98,7 @@ func (d *doctor) view() doctorView {
 			}
 		}
 	}
-	findings := d.survey.Findings()
+	findings := found.Findings()
 	slices.SortStableFunc(findings, func(a, b *nodev1.Finding) int {
 		return cmp.Or(cmp.Compare(b.GetSeverity(), a.GetSeverity()), strings.Compare(a.GetCode(), b.GetCode()), strings.Compare(a.GetSubject(), b.GetSubject()))
 	})
@@ -110,7 +112,7 @@ func (d *doctor) view() doctorView {
 			view.Infos++
 		}
 		view.Findings = append(view.Findings, findingView{
-			cluster.EnumName(f.GetSeverity().String(), "SEVERITY_"), f.GetCode(), f.GetSubject(), f.GetCause(), f.GetConsequence(), f.GetCommand(),
+			output.EnumName(f.GetSeverity().String(), "SEVERITY_"), f.GetCode(), f.GetSubject(), f.GetCause(), f.GetConsequence(), f.GetCommand(),
 		})
 	}
 	return view
@@ -145,7 +147,7 @@ func writeDiagnosis(w io.Writer, view doctorView) error {
 			return err
 		}
 	}
-	if err := cluster.WritePlan(w, "", view.Plan, "\n"); err != nil {
+	if err := output.WritePlan(w, "", view.Plan, "\n"); err != nil {
 		return err
 	}
 	_, err := fmt.Fprintln(w, view.summary())

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
-	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
-	"github.com/skerrydb/skerry/cmd/internal/commands/routertest"
+	"github.com/skerrydb/skerry/cmd/internal/cli/routertest"
+	"github.com/skerrydb/skerry/cmd/internal/cli/survey"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -40,10 +40,9 @@ func examine(t *testing.T, prepare func(*routertest.Cluster)) ([]string, error) 
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	d := &doctor{Asker: cluster.Asker{Context: t.Context(), Client: c, Conn: conn}, again: time.Millisecond}
-	err = d.examine()
+	surveyed, err := survey.Take(t.Context(), c, conn, time.Millisecond)
 	var found []string
-	for _, f := range d.view().Findings {
+	for _, f := range newDoctorView(surveyed).Findings {
 		found = append(found, strings.ReplaceAll(f.Severity+" "+f.Code+" "+f.Subject, addr, "ADDR"))
 	}
 	return found, err
@@ -162,7 +161,7 @@ func TestEachCauseOfABucketIsFound(t *testing.T) {
 	} {
 		report := objects.Report(cause.Mark(errors.New("no")))
 		nodes := []*adminv1.NodeDLQ{{NodeId: "a", Status: &nodev1.GetDLQStatusResponse{Interval: 1, ListError: report}}}
-		found := diagnosis.Survey{DeadLetters: &adminv1.GetDLQStatusResponse{Nodes: nodes}, BucketFaults: BucketFaults(nodes)}.Findings()
+		found := diagnosis.Survey{DeadLetters: &adminv1.GetDLQStatusResponse{Nodes: nodes}, BucketFaults: survey.BucketFaults(nodes)}.Findings()
 		if len(found) != 1 || found[0].GetCode() != "bucket-"+string(cause) || !strings.HasPrefix(found[0].GetCommand(), cause.Remedy()) {
 			t.Errorf("%s: found %v", cause, found)
 		}

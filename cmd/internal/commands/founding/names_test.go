@@ -20,7 +20,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
-	"github.com/skerrydb/skerry/cmd/internal/commands/routertest"
+	"github.com/skerrydb/skerry/cmd/internal/cli/routertest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/proto/wirecodec"

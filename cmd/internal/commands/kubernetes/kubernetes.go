@@ -13,14 +13,17 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
-	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
 	"github.com/skerrydb/skerry/cmd/internal/commands/founding"
 	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
 )
 
-// Commands returns skerry kubernetes setup and skerry kubernetes shrink.
-func Commands() []cli.Command { return []cli.Command{setupCommand(), shrinkCommand()} }
+// Commands returns skerry kubernetes setup and skerry kubernetes shrink. They run skerry init and the commands that change a cluster,
+// which table must hold.
+func Commands(table []cli.Command) []cli.Command {
+	return []cli.Command{setupCommand(table), shrinkCommand(table)}
+}
 
 const connectionHelp = `The command finds the cluster through SKERRY_ADDR and the SKERRY_TLS variables. It is safe to
 repeat.
@@ -37,6 +40,7 @@ type release struct {
 	replicas int
 	timeout  time.Duration
 	std      cli.Streams
+	table    []cli.Command
 	// said is the last progress line, kept to suppress duplicates.
 	said string
 }
@@ -90,23 +94,23 @@ func (r *release) say(format string, args ...any) {
 
 // run runs another skerry command, as an operator would.
 func (r *release) run(ctx context.Context, args ...string) error {
-	return cli.Dispatch(ctx, r.std, append(cluster.Commands(), founding.Command()), args)
+	return cli.Dispatch(ctx, r.std, r.table, args)
 }
 
 // state asks the cluster for its state. Each call makes a new connection, which may lead to another pod.
-func (r *release) state(ctx context.Context) (cluster.State, error) {
+func (r *release) state(ctx context.Context) (clusterstate.State, error) {
 	set := flags.New("kubernetes")
 	c := client.Flags(set)
 	err := cli.FromEnvironment(set, r.std.Env)
 	if err != nil {
-		return cluster.State{}, err
+		return clusterstate.State{}, err
 	}
 	conn, err := c.Dial()
 	if err != nil {
-		return cluster.State{}, err
+		return clusterstate.State{}, err
 	}
 	defer conn.Close()
-	return cluster.Ask(ctx, c, conn)
+	return clusterstate.Ask(ctx, c, conn)
 }
 
 // retry repeats an attempt until it succeeds. After the timeout it returns the last error. The timeout does not interrupt an attempt

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
@@ -38,11 +38,11 @@ type setup struct {
 	revived map[string]bool
 }
 
-func setupCommand() cli.Command {
+func setupCommand(table []cli.Command) cli.Command {
 	return cli.Command{
 		Name: "kubernetes setup", Summary: "bring a Helm release up: replace broken pods, create the cluster, scale out", Detail: setupDetail,
 		Setup: func(set *flag.FlagSet) cli.Action {
-			s := &setup{revived: map[string]bool{}}
+			s := &setup{release: release{table: table}, revived: map[string]bool{}}
 			s.declare(set)
 			set.IntVar(&s.groups, "groups", 0, "`N` number of data groups for a new cluster; with 0, no cluster is created")
 			set.IntVar(&s.streamGroups, "streams.groups", 0, "`N` number of groups that share the streams; 0 is automatic")
@@ -173,7 +173,7 @@ func (s *setup) scaleOut(ctx context.Context) error {
 // resized reports whether the number of nodes has changed since the last rebalance began. If there has been no rebalance, it
 // compares with the cluster's creation instead. It also reports true while a rebalance that was not started automatically is
 // running, so that a repeated Helm job waits for that rebalance.
-func resized(state cluster.State) bool {
+func resized(state clusterstate.State) bool {
 	last := state.GetRebalance().GetRebalance()
 	since := max(state.GetMap().GetCluster().GetCreatedAt(), last.GetStartedAt())
 	change := 0

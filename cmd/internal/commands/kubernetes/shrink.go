@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
@@ -29,11 +29,11 @@ const shrinkReason = "fewer replicas in the Helm release"
 
 type shrink struct{ release }
 
-func shrinkCommand() cli.Command {
+func shrinkCommand(table []cli.Command) cli.Command {
 	return cli.Command{
 		Name: "kubernetes shrink", Summary: "remove the nodes whose pods a Helm scale-down will delete", Detail: shrinkDetail,
 		Setup: func(set *flag.FlagSet) cli.Action {
-			s := &shrink{}
+			s := &shrink{release: release{table: table}}
 			s.declare(set)
 			return s.run
 		},
@@ -79,7 +79,7 @@ func (s *shrink) exists(ctx context.Context, ordinal int) bool {
 	return !errors.As(err, &lookup) || !lookup.IsNotFound
 }
 
-func (s *shrink) leaving(state cluster.State) (nodes []*clusterv1.Node) {
+func (s *shrink) leaving(state clusterstate.State) (nodes []*clusterv1.Node) {
 	for _, node := range state.GetMap().GetNodes() {
 		if s.ordinal(node.GetApiAddress()) >= s.replicas && node.GetState() != clusterv1.NodeState_NODE_STATE_REMOVED {
 			nodes = append(nodes, node)
@@ -104,7 +104,7 @@ func (s *shrink) check(ctx context.Context) ([]*clusterv1.Node, error) {
 	return leaving, checkRemaining(state, leaving)
 }
 
-func checkRemaining(state cluster.State, leaving []*clusterv1.Node) error {
+func checkRemaining(state clusterstate.State, leaving []*clusterv1.Node) error {
 	if !state.Whole() {
 		return errors.New("the directory group does not answer, so no node can be removed; see: skerry doctor")
 	}

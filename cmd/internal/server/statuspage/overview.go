@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skerrydb/skerry/cmd/internal/commands/doctor"
+	"github.com/skerrydb/skerry/cmd/internal/cli/survey"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -42,10 +42,10 @@ type finding struct {
 type phrase struct{ Words, Command string }
 
 func (p *Pages) overview(ctx context.Context, f *frame) overviewView {
-	survey := p.survey(ctx)
-	m := survey.Status.GetMap()
+	found := p.survey(ctx)
+	m := found.Status.GetMap()
 	v := overviewView{Severity: "good", Cluster: m.GetCluster(), Charts: p.charts(f)}
-	findings := survey.Findings()
+	findings := found.Findings()
 	slices.SortStableFunc(findings, func(a, b *nodev1.Finding) int {
 		return cmp.Or(cmp.Compare(b.GetSeverity(), a.GetSeverity()), cmp.Compare(a.GetCode(), b.GetCode()), cmp.Compare(a.GetSubject(), b.GetSubject()))
 	})
@@ -57,7 +57,7 @@ func (p *Pages) overview(ctx context.Context, f *frame) overviewView {
 		v.Severity = v.Findings[0].Severity
 	}
 	versions := map[string]bool{}
-	for _, node := range nodesOf(survey.Status, nil) {
+	for _, node := range nodesOf(found.Status, nil) {
 		v.Nodes++
 		if node.Error == "" {
 			v.NodesAlive++
@@ -65,7 +65,7 @@ func (p *Pages) overview(ctx context.Context, f *frame) overviewView {
 		versions[node.GetVersion()] = true
 	}
 	v.Versions = slices.Sorted(maps.Keys(versions))
-	for _, group := range groupsOf(survey.Status) {
+	for _, group := range groupsOf(found.Status) {
 		v.Blocks, v.ObjectBytes = v.Blocks+group.Blocks, v.ObjectBytes+group.ObjectBytes
 		v.GroupsMissing = v.GroupsMissing || group.Responding == 0
 	}
@@ -77,7 +77,7 @@ func (p *Pages) survey(ctx context.Context) diagnosis.Survey {
 	status := call(ctx, p.admin.Status, &adminv1.StatusRequest{})
 	state := call(ctx, p.admin.ClusterState, &adminv1.ClusterStateRequest{})
 	letters := call(ctx, p.admin.GetDLQStatus, &adminv1.GetDLQStatusRequest{})
-	transfers := call(ctx, p.admin.TransferStatus, &adminv1.TransferStatusRequest{Limit: doctor.LateOutboxes})
+	transfers := call(ctx, p.admin.TransferStatus, &adminv1.TransferStatusRequest{Limit: survey.LateOutboxes})
 	compaction := call(ctx, p.admin.CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
 	s := diagnosis.Survey{Router: p.options.Address}
 	var err error
@@ -96,7 +96,7 @@ func (p *Pages) survey(ctx context.Context) diagnosis.Survey {
 	s.DeadLetters, _ = letters()
 	s.Transfers, _ = transfers()
 	s.Compaction, _ = compaction()
-	s.BucketFaults = doctor.BucketFaults(s.DeadLetters.GetNodes())
+	s.BucketFaults = survey.BucketFaults(s.DeadLetters.GetNodes())
 	return s
 }
 

@@ -4,15 +4,15 @@ import (
 	"context"
 	"slices"
 
-	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
 	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/config/clustersettings"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/mirror"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 type settingsView struct {
-	Cluster       []cluster.SettingView
+	Cluster       []clustersettings.View
 	Set, Defaults []config.InForce
 	// Mirror is set while a mirror has reserved the bucket. Progress is nil if this process cannot read the bucket.
 	Mirror   *nodev1.BucketReport
@@ -32,7 +32,7 @@ func (p *Pages) settings(ctx context.Context, f *frame) (v settingsView) {
 	if f.failed("The cluster's settings are not known", err) {
 		return v
 	}
-	v.Cluster = cluster.ViewSettings(status.GetMap().GetCluster().GetSettings())
+	v.Cluster = clustersettings.Views(status.GetMap().GetCluster().GetSettings())
 	response, err := stateCall()
 	f.failed("Cannot determine whether a mirror is running", leaderless(response, err))
 	nodes := response.GetState().GetNodes()

@@ -1,4 +1,4 @@
-package cluster
+package change
 
 import (
 	"errors"
@@ -12,14 +12,15 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
-	"github.com/skerrydb/skerry/cmd/internal/commands/routertest"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
+	"github.com/skerrydb/skerry/cmd/internal/cli/routertest"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 // -wait must ignore a cluster state whose range map is older than the requested change. In such an old state a node may happen to
 // lead no group, so the node would look drained before the drain has begun.
 func TestWaitForTheMap(t *testing.T) {
-	before := State{routertest.NewCluster().State}
+	before := clusterstate.State{ClusterStateResponse: routertest.NewCluster().State}
 	answer := &nodev1.OperateResponse{MapVersion: before.GetMap().GetCluster().GetMapVersion() + 2}
 	f, addr := startCluster(t)
 	c := &client.Client{Addr: addr, Timeout: time.Second}
@@ -30,8 +31,8 @@ func TestWaitForTheMap(t *testing.T) {
 	defer conn.Close()
 	looked := uint64(0)
 	f.Steps = []func(){func() { f.State.Map.Cluster.MapVersion++ }, func() { f.State.Map.Cluster.MapVersion++ }}
-	err = (&change{client: c, waitTimeout: time.Minute}).await(&Asker{t.Context(), c, conn}, cli.Streams{}, &ChangePlan{
-		left: func(state State, _ *nodev1.OperateResponse) (string, error) {
+	err = (&Runner{Client: c, waitTimeout: time.Minute}).Await(&Asker{t.Context(), c, conn}, cli.Streams{}, &Plan{
+		Left: func(state clusterstate.State, _ *nodev1.OperateResponse) (string, error) {
 			looked = state.GetMap().GetCluster().GetMapVersion()
 			return "", nil
 		},
@@ -49,17 +50,17 @@ func TestWaitEndsWithItsRouter(t *testing.T) {
 	}
 	var screen strings.Builder
 	set := flag.NewFlagSet("", flag.ContinueOnError)
-	ch := ChangeFlags(set)
+	ch := Flags(set)
 	if err := set.Parse([]string{"-addr", addr}); err != nil {
 		t.Fatal(err)
 	}
 	ch.routerTimeout = 100 * time.Millisecond
-	conn, err := ch.client.Dial()
+	conn, err := ch.Client.Dial()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	err = ch.await(&Asker{t.Context(), ch.client, conn}, cli.Streams{Err: &screen}, &ChangePlan{watch: "skerry nodes"}, &nodev1.OperateResponse{})
+	err = ch.Await(&Asker{t.Context(), ch.Client, conn}, cli.Streams{Err: &screen}, &Plan{Watch: "skerry nodes"}, &nodev1.OperateResponse{})
 	var pending *cli.PendingError
 	if !errors.As(err, &pending) || !strings.Contains(err.Error(), "set -addr to another router") {
 		t.Errorf("got %v", err)
@@ -89,9 +90,9 @@ func TestWaitWithoutTerminal(t *testing.T) {
 	} {
 		var screen strings.Builder
 		looks := 0
-		err := (&change{client: c, waitTimeout: time.Minute, lines: test.lines}).await(&Asker{t.Context(), c, conn}, cli.Streams{Err: &screen}, &ChangePlan{
-			long: test.long,
-			left: func(State, *nodev1.OperateResponse) (string, error) {
+		err := (&Runner{Client: c, waitTimeout: time.Minute, lines: test.lines}).Await(&Asker{t.Context(), c, conn}, cli.Streams{Err: &screen}, &Plan{
+			Long: test.long,
+			Left: func(clusterstate.State, *nodev1.OperateResponse) (string, error) {
 				looks++
 				if looks > 2 {
 					return "", nil

@@ -1,4 +1,5 @@
-package cluster
+// Package change sends a change to a cluster on behalf of a command, waits for its effect, and prints the outcome.
+package change
 
 import (
 	"cmp"
@@ -15,27 +16,26 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
-	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
-	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// ChangeHelp is appended to the help of commands that change the cluster.
-const ChangeHelp = `A long-running change continues in the cluster whether or not this command waits for it. Exit
+// Help is appended to the help of commands that change the cluster.
+const Help = `A long-running change continues in the cluster whether or not this command waits for it. Exit
 codes: 0 done, accepted, or nothing to do; 1 failed or refused; 2 wrong usage; 3 accepted, but
 not complete within -wait-timeout. With -dry-run, 0 means that the change would be accepted.
 `
 
-// change holds the flags of commands that change the cluster.
-type change struct {
-	client      *client.Client
+// Runner carries out a Plan as the flags of the command ask.
+type Runner struct {
+	Client      *client.Client
 	dryRun      bool
-	wait        bool
+	Wait        bool
 	waitTimeout time.Duration
-	force       bool
+	Force       bool
 	reason      string
 	actor       string
 	// routerTimeout is how long -wait tolerates a router that does not respond.
@@ -44,41 +44,41 @@ type change struct {
 	lines time.Duration
 }
 
-// ChangeFlags declares the flags of commands that change the cluster.
-func ChangeFlags(set *flag.FlagSet) *change {
-	ch := &change{client: client.Flags(set), routerTimeout: defaultRouterTimeout, lines: output.ImportLineInterval}
+// WaitFlags declares only the client's flags and -wait-timeout, for a command that always waits.
+func WaitFlags(set *flag.FlagSet, timeout time.Duration) *Runner {
+	ch := &Runner{Client: client.Flags(set), routerTimeout: defaultRouterTimeout, lines: output.ImportLineInterval}
+	set.DurationVar(&ch.waitTimeout, "wait-timeout", timeout, "`DURATION` how long to wait")
+	return ch
+}
+
+// Flags declares the flags of commands that change the cluster.
+func Flags(set *flag.FlagSet) *Runner {
+	ch := WaitFlags(set, 10*time.Minute)
 	set.BoolVar(&ch.dryRun, "dry-run", false, "check and show what would happen, but change nothing")
-	set.BoolVar(&ch.wait, "wait", false, "return only when the effect is complete; shows progress on a terminal")
-	set.DurationVar(&ch.waitTimeout, "wait-timeout", 10*time.Minute, "`DURATION` how long to wait")
-	set.BoolVar(&ch.force, "force", false, "proceed even if safety checks fail")
+	set.BoolVar(&ch.Wait, "wait", false, "return only when the effect is complete; shows progress on a terminal")
+	set.BoolVar(&ch.Force, "force", false, "proceed even if safety checks fail")
 	set.StringVar(&ch.reason, "reason", "", "`TEXT` reason for the change, recorded in the audit log")
 	set.StringVar(&ch.actor, "actor", "", "`NAME` who requests the change; ignored if the cluster authenticates the caller (default USER@HOST)")
 	return ch
 }
 
-// ChangePlan describes a change that a command requests, and how to wait for it.
-type ChangePlan struct {
+// Plan describes a change that a command requests, and how to wait for it.
+type Plan struct {
 	Action func(*nodev1.OperateRequest)
-	// The function in the field left briefly describes the remaining work, or returns "" when the change is complete. It returns an
+	// Left briefly describes the remaining work, or returns "" when the change is complete. It returns an
 	// error if the change can no longer complete. The field is nil for changes that take effect immediately.
-	left func(State, *nodev1.OperateResponse) (string, error)
-	// watch is the command that shows the progress of the change.
-	watch string
-	// The field again is the command line with which the user can resume waiting, if that differs from the current command.
-	again string
-	// long marks a change that may take hours. Its progress is printed at intervals even without a terminal.
-	long bool
+	Left func(clusterstate.State, *nodev1.OperateResponse) (string, error)
+	// Watch is the command that shows the progress of the change.
+	Watch string
+	// Again is the command line with which the user can resume waiting, if that differs from the current command.
+	Again string
+	// Long marks a change that may take hours. Its progress is printed at intervals even without a terminal.
+	Long bool
 	// Nothing, if set, explains why there is nothing to do. No request is sent in that case.
 	Nothing string
-	// The field begun is set if the change is already running. No request is sent then, and this value is used as the cluster's
+	// Begun is set if the change is already running. No request is sent then, and this value is used as the cluster's
 	// response.
-	begun *nodev1.OperateResponse
-}
-
-func setNodeState(id string, state clusterv1.NodeState) func(*nodev1.OperateRequest) {
-	return func(request *nodev1.OperateRequest) {
-		request.Action = &nodev1.OperateRequest_SetNodeState{SetNodeState: &raftlogv1.SetNodeState{NodeId: id, State: state}}
-	}
+	Begun *nodev1.OperateResponse
 }
 
 // Asker bundles the context, client settings and connection for calls to one router.
@@ -90,8 +90,8 @@ type Asker struct {
 
 // Cluster returns the cluster's state. It fails if the directory has no leader, because changes must not be based on a stale
 // state.
-func (a *Asker) Cluster() (State, error) {
-	state, err := Ask(a.Context, a.Client, a.Conn)
+func (a *Asker) Cluster() (clusterstate.State, error) {
+	state, err := clusterstate.Ask(a.Context, a.Client, a.Conn)
 	if err == nil && !state.Whole() {
 		return state, errors.New("the directory does not answer, so nothing can be changed: see: skerry doctor")
 	}
@@ -112,16 +112,16 @@ type changeView struct {
 }
 
 // Run builds the change with the given function and sends it to the cluster. It waits if -wait is given, and prints the outcome.
-func (ch *change) Run(ctx context.Context, std cli.Streams, plan func(*Asker) (*ChangePlan, error)) error {
+func (ch *Runner) Run(ctx context.Context, std cli.Streams, plan func(*Asker) (*Plan, error)) error {
 	if ch.waitTimeout <= 0 {
 		return flags.Usagef("-wait-timeout is %s: want more than 0", ch.waitTimeout)
 	}
-	conn, err := ch.client.Dial()
+	conn, err := ch.Client.Dial()
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	ask := &Asker{ctx, ch.client, conn}
+	ask := &Asker{ctx, ch.Client, conn}
 	w, err := plan(ask)
 	if err != nil {
 		return err
@@ -129,36 +129,36 @@ func (ch *change) Run(ctx context.Context, std cli.Streams, plan func(*Asker) (*
 	if w.Nothing != "" {
 		return ch.finish(std, changeView{DryRun: ch.dryRun, Steps: []string{w.Nothing}, Complete: true, GroupIDs: []uint64{}}, "nothing to do", nil)
 	}
-	answer := w.begun
+	answer := w.Begun
 	if answer == nil {
-		if answer, err = ch.operate(ask, w); err != nil {
+		if answer, err = ch.Operate(ask, w); err != nil {
 			return err
 		}
 	}
 	view := changeView{
-		DryRun: ch.dryRun, Changed: answer.GetChanged(), Steps: append([]string{}, answer.GetSteps()...), Complete: w.left == nil && !ch.dryRun,
+		DryRun: ch.dryRun, Changed: answer.GetChanged(), Steps: append([]string{}, answer.GetSteps()...), Complete: w.Left == nil && !ch.dryRun,
 		MapVersion: answer.GetMapVersion(), GroupIDs: append([]uint64{}, answer.GetGroupIds()...), OperationID: answer.GetOperationId(),
 		RebalanceID: answer.GetRebalanceId(),
 	}
 	switch {
 	case ch.dryRun:
 		return ch.finish(std, view, "dry run: nothing was changed", nil)
-	case w.left != nil && ch.wait:
+	case w.Left != nil && ch.Wait:
 		if err := ch.writeSteps(std, view); err != nil {
 			return err
 		}
-		err := ch.await(ask, std, w, answer)
+		err := ch.Await(ask, std, w, answer)
 		view.Complete = err == nil
-		if ch.client.Format.Value == client.FormatTable {
+		if ch.Client.Format.Value == client.FormatTable {
 			view.Steps = nil
 		}
 		return ch.finish(std, view, "done"+made(answer), err)
 	case !answer.GetChanged():
 		return ch.finish(std, view, "nothing to do: the cluster is already in that state", nil)
-	case w.left == nil:
+	case w.Left == nil:
 		return ch.finish(std, view, "done", nil)
 	}
-	return ch.finish(std, view, "accepted: the change continues in the background; see: "+w.watch+made(answer), nil)
+	return ch.finish(std, view, "accepted: the change continues in the background; see: "+w.Watch+made(answer), nil)
 }
 
 // made returns a text that lists the groups created by a change. The user needs their ids to move ranges to the new groups.
@@ -170,19 +170,20 @@ func made(answer *nodev1.OperateResponse) string {
 	return text
 }
 
-func (ch *change) operate(ask *Asker, w *ChangePlan) (*nodev1.OperateResponse, error) {
-	request := &nodev1.OperateRequest{DryRun: ch.dryRun, Actor: ch.actor, Reason: ch.reason, Force: ch.force, RequestId: make([]byte, 16)}
+// Operate sends the action of a plan to the cluster.
+func (ch *Runner) Operate(ask *Asker, w *Plan) (*nodev1.OperateResponse, error) {
+	request := &nodev1.OperateRequest{DryRun: ch.dryRun, Actor: ch.actor, Reason: ch.reason, Force: ch.Force, RequestId: make([]byte, 16)}
 	rand.Read(request.RequestId) // never fails
 	if request.Actor == "" {
 		request.Actor = client.Actor()
 	}
 	w.Action(request)
-	answer, err := client.Call(ask.Context, ch.client, adminv1.NewAdminServiceClient(ask.Conn).Operate, &adminv1.OperateRequest{Operation: request})
+	answer, err := client.Call(ask.Context, ch.Client, adminv1.NewAdminServiceClient(ask.Conn).Operate, &adminv1.OperateRequest{Operation: request})
 	return answer.GetOutcome(), err
 }
 
-func (ch *change) writeSteps(std cli.Streams, view changeView) error {
-	if ch.client.Format.Value == client.FormatJSON {
+func (ch *Runner) writeSteps(std cli.Streams, view changeView) error {
+	if ch.Client.Format.Value == client.FormatJSON {
 		return nil
 	}
 	for _, step := range view.Steps {
@@ -194,8 +195,8 @@ func (ch *change) writeSteps(std cli.Streams, view changeView) error {
 }
 
 // finish writes the outcome. In text output, the final message is printed only if there was no error.
-func (ch *change) finish(std cli.Streams, view changeView, words string, fault error) error {
-	return client.Show(std, ch.client, view, func(w io.Writer) error {
+func (ch *Runner) finish(std cli.Streams, view changeView, words string, fault error) error {
+	return client.Show(std, ch.Client, view, func(w io.Writer) error {
 		if err := ch.writeSteps(std, view); err != nil || fault != nil {
 			return err
 		}
@@ -204,45 +205,45 @@ func (ch *change) finish(std cli.Streams, view changeView, words string, fault e
 	}, fault)
 }
 
-// The interval between polls of the cluster grows from firstPollInterval to maxPollInterval.
+// The interval between polls of the cluster grows from FirstPollInterval to MaxPollInterval.
 const (
-	firstPollInterval = 50 * time.Millisecond
-	maxPollInterval   = time.Second
+	FirstPollInterval = 50 * time.Millisecond
+	MaxPollInterval   = time.Second
 	// defaultRouterTimeout is how long a waiting command keeps polling an unreachable router.
 	defaultRouterTimeout = 30 * time.Second
 )
 
-// await polls the cluster until the change is complete.
-func (ch *change) await(ask *Asker, std cli.Streams, w *ChangePlan, answer *nodev1.OperateResponse) error {
+// Await polls the cluster until the change is complete.
+func (ch *Runner) Await(ask *Asker, std cli.Streams, w *Plan, answer *nodev1.OperateResponse) error {
 	limited, cancel := context.WithTimeout(ask.Context, ch.waitTimeout)
 	defer cancel()
 	progress := cli.ProgressLine{Std: std, Told: time.Now()}
-	if w.long {
+	if w.Long {
 		progress.Lines = ch.lines
 	}
 	defer progress.Clear()
-	left, again := "not checked yet", cmp.Or(w.again, "the same command")
+	left, again := "not checked yet", cmp.Or(w.Again, "the same command")
 	answered, told := time.Now(), false
-	for pause := firstPollInterval; ; pause = min(pause*3/2, maxPollInterval) {
-		state, err := Ask(limited, ch.client, ask.Conn)
+	for pause := FirstPollInterval; ; pause = min(pause*3/2, MaxPollInterval) {
+		state, err := clusterstate.Ask(limited, ch.Client, ask.Conn)
 		if !silent(err) {
 			answered = time.Now()
 		} else if !told {
 			told = true
 			progress.Clear()
-			fmt.Fprintf(std.Err, "the router at %s does not answer: %s; retrying for %s\n", ch.client.Addr, output.OneLine(err.Error()), ch.routerTimeout)
+			fmt.Fprintf(std.Err, "the router at %s does not answer: %s; retrying for %s\n", ch.Client.Addr, output.OneLine(err.Error()), ch.routerTimeout)
 		}
 		switch {
 		case silent(err) && time.Since(answered) > ch.routerTimeout:
 			return &cli.PendingError{Text: fmt.Sprintf("the router at %s has not answered for %s; the change continues in the background: "+
 				"set -addr to another router, then see: %s, or keep waiting through that router with %s",
-				ch.client.Addr, ch.routerTimeout, w.watch, again)}
+				ch.Client.Addr, ch.routerTimeout, w.Watch, again)}
 		case err == nil && !state.Whole():
 			left = "the directory does not answer"
 		case err == nil && state.GetMap().GetCluster().GetMapVersion() < answer.GetMapVersion():
 			left = "the directory's leader has not seen the change yet"
 		case err == nil:
-			if left, err = w.left(state, answer); err != nil || left == "" {
+			if left, err = w.Left(state, answer); err != nil || left == "" {
 				return err
 			}
 		case limited.Err() == nil && !isTransient(err):
@@ -254,10 +255,10 @@ func (ch *change) await(ask *Asker, std cli.Streams, w *ChangePlan, answer *node
 		select {
 		case <-limited.Done():
 			if ask.Context.Err() != nil {
-				return fmt.Errorf("%w, but the change continues: see: %s", client.ErrInterrupted, w.watch)
+				return fmt.Errorf("%w, but the change continues: see: %s", client.ErrInterrupted, w.Watch)
 			}
 			return &cli.PendingError{Text: fmt.Sprintf("not complete after %s: %s; the change continues: see: %s, or keep waiting with %s",
-				ch.waitTimeout, output.OneLine(left), w.watch, again)}
+				ch.waitTimeout, output.OneLine(left), w.Watch, again)}
 		case <-time.After(pause):
 		}
 	}

@@ -1,6 +1,8 @@
-package doctor
+// Package survey collects from a router what package planner/doctor needs to diagnose a cluster.
+package survey
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"time"
@@ -11,7 +13,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
-	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -22,22 +24,26 @@ import (
 // LateOutboxes is how many outboxes are examined in each group, starting with the oldest.
 const LateOutboxes = 10
 
-// doctor collects the state of a cluster from a router. Package planner/doctor turns the responses into findings.
-type doctor struct {
-	cluster.Asker
-	// The field again is the delay before a condition that may be transient is checked once more.
-	again time.Duration
-
+type collector struct {
+	ctx    context.Context
+	client *client.Client
+	conn   grpc.ClientConnInterface
+	again  time.Duration
 	survey diagnosis.Survey
 }
 
-func (d *doctor) admin() adminv1.AdminServiceClient { return adminv1.NewAdminServiceClient(d.Conn) }
+func (d *collector) admin() adminv1.AdminServiceClient { return adminv1.NewAdminServiceClient(d.conn) }
 
-// examine collects the cluster's state in d.survey. It fails only if it is interrupted, if the caller is not authorized, or if the server
-// has no admin API.
-func (d *doctor) examine() error {
-	d.survey.Router = d.Client.Addr
-	status, err := client.Call(d.Context, d.Client, d.admin().Status, &adminv1.StatusRequest{})
+// Take surveys the cluster. A condition that may be transient is checked once more after the delay again. Take fails only if it is
+// interrupted, if the caller is not authorized, or if the server has no admin API.
+func Take(ctx context.Context, c *client.Client, conn grpc.ClientConnInterface, again time.Duration) (*diagnosis.Survey, error) {
+	d := &collector{ctx: ctx, client: c, conn: conn, again: again}
+	return &d.survey, d.examine()
+}
+
+func (d *collector) examine() error {
+	d.survey.Router = d.client.Addr
+	status, err := client.Call(d.ctx, d.client, d.admin().Status, &adminv1.StatusRequest{})
 	if err != nil {
 		failure := failureOf(err)
 		if failure == nil || failure.Unimplemented {
@@ -86,49 +92,49 @@ const looks = 3
 var transientCodes = []string{"members-unknown", "no-leader"}
 
 // askSettled fetches the cluster's state, and retries a few times while the state has transient findings.
-func (d *doctor) askSettled() (cluster.State, error) {
+func (d *collector) askSettled() (clusterstate.State, error) {
 	for look := 1; ; look++ {
-		state, err := cluster.Ask(d.Context, d.Client, d.Conn)
+		state, err := clusterstate.Ask(d.ctx, d.client, d.conn)
 		passing := func(f *nodev1.Finding) bool { return slices.Contains(transientCodes, f.GetCode()) }
 		if err != nil || look == looks || !slices.ContainsFunc(state.GetFindings(), passing) {
 			return state, err
 		}
 		if err := d.pause(); err != nil {
-			return cluster.State{}, err
+			return clusterstate.State{}, err
 		}
 	}
 }
 
-func (d *doctor) pause() error {
+func (d *collector) pause() error {
 	select {
-	case <-d.Context.Done():
+	case <-d.ctx.Done():
 		return client.ErrInterrupted
 	case <-time.After(d.again):
 		return nil
 	}
 }
 
-func (d *doctor) askOpenPorts() {
+func (d *collector) askOpenPorts() {
 	var header metadata.MD
 	// Ignore the error, because an unreachable router is reported by another finding.
-	_, _ = client.Call(d.Context, d.Client, healthv1.NewHealthClient(d.Conn).Check, &healthv1.HealthCheckRequest{}, grpc.Header(&header))
+	_, _ = client.Call(d.ctx, d.client, healthv1.NewHealthClient(d.conn).Check, &healthv1.HealthCheckRequest{}, grpc.Header(&header))
 	d.survey.OpenPorts = header.Get(access.OpenPortsHeader)
 }
 
 // askBacklogs fetches the status of dead letters, transfers and compaction. It ignores all errors except an interruption: older
 // routers lack these calls, and other checks report unreachable nodes.
-func (d *doctor) askBacklogs() (err error) {
+func (d *collector) askBacklogs() (err error) {
 	s := &d.survey
-	s.DeadLetters, err = client.Call(d.Context, d.Client, d.admin().GetDLQStatus, &adminv1.GetDLQStatusRequest{})
+	s.DeadLetters, err = client.Call(d.ctx, d.client, d.admin().GetDLQStatus, &adminv1.GetDLQStatusRequest{})
 	if errors.Is(err, client.ErrInterrupted) {
 		return err
 	}
 	s.BucketFaults = BucketFaults(s.DeadLetters.GetNodes())
-	s.Transfers, err = client.Call(d.Context, d.Client, d.admin().TransferStatus, &adminv1.TransferStatusRequest{Limit: LateOutboxes})
+	s.Transfers, err = client.Call(d.ctx, d.client, d.admin().TransferStatus, &adminv1.TransferStatusRequest{Limit: LateOutboxes})
 	if errors.Is(err, client.ErrInterrupted) {
 		return err
 	}
-	s.Compaction, err = client.Call(d.Context, d.Client, d.admin().CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
+	s.Compaction, err = client.Call(d.ctx, d.client, d.admin().CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
 	if errors.Is(err, client.ErrInterrupted) {
 		return err
 	}
@@ -148,18 +154,18 @@ func BucketFaults(nodes []*adminv1.NodeDLQ) map[string]diagnosis.BucketFault {
 
 // askMapsAgain fetches the status again after a pause if some copies of the range map are stale. The pause gives those copies time
 // to catch up. The function fails only if it is interrupted.
-func (d *doctor) askMapsAgain() error {
+func (d *collector) askMapsAgain() error {
 	for look := 1; look < looks && d.survey.MapsBehind(); look++ {
 		if err := d.pause(); err != nil {
 			return err
 		}
 		later := &diagnosis.LaterLook{After: time.Duration(look) * d.again}
 		d.survey.Later = later
-		status, err := client.Call(d.Context, d.Client, d.admin().Status, &adminv1.StatusRequest{})
+		status, err := client.Call(d.ctx, d.client, d.admin().Status, &adminv1.StatusRequest{})
 		if err != nil {
 			return nil // the router responded a moment ago, so ignore this error and keep the earlier results
 		}
-		state, err := cluster.Ask(d.Context, d.Client, d.Conn)
+		state, err := clusterstate.Ask(d.ctx, d.client, d.conn)
 		if err != nil {
 			return nil
 		}

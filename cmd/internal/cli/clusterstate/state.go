@@ -1,0 +1,258 @@
+// Package clusterstate fetches the state of a cluster from a router, and looks up nodes, groups, ranges and operations in it.
+package clusterstate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// State is the cluster's state as the directory's leader reports it. If there is no leader, it is the router's partial view. The
+// method Whole tells the two apart.
+type State struct {
+	*nodev1.ClusterStateResponse
+}
+
+// Whole reports whether the state comes from the directory's leader. If not, the map may be stale, operations are missing, and a
+// node counts as alive if the router can reach it.
+func (s State) Whole() bool { return s.GetLeaderNodeId() != "" }
+
+// Ask fetches the cluster's state from a router.
+func Ask(ctx context.Context, c *client.Client, conn grpc.ClientConnInterface) (State, error) {
+	answer, err := client.Call(ctx, c, adminv1.NewAdminServiceClient(conn).ClusterState, &adminv1.ClusterStateRequest{})
+	return State{answer.GetState()}, err
+}
+
+// Node returns the record of a node; nil if there is none.
+func (s State) Node(id string) *clusterv1.Node {
+	for _, node := range s.GetMap().GetNodes() {
+		if node.GetNodeId() == id {
+			return node
+		}
+	}
+	return nil
+}
+
+// Present lists the nodes that are not removed.
+func (s State) Present() []*clusterv1.Node {
+	var nodes []*clusterv1.Node
+	for _, node := range s.GetMap().GetNodes() {
+		if node.GetState() != clusterv1.NodeState_NODE_STATE_REMOVED {
+			nodes = append(nodes, node)
+		}
+	}
+	return nodes
+}
+
+// Group returns the record of a group, or nil if there is none.
+func (s State) Group(id uint64) *clusterv1.Group {
+	for _, group := range s.GetMap().GetGroups() {
+		if group.GetGroupId() == id {
+			return group
+		}
+	}
+	return nil
+}
+
+// Range returns the record of a range, or nil if there is none.
+func (s State) Range(id uint64) *clusterv1.Range {
+	for _, r := range s.GetMap().GetRanges() {
+		if r.GetRangeId() == id {
+			return r
+		}
+	}
+	return nil
+}
+
+// Operation returns a running or recently ended operation, or nil if the id is unknown.
+func (s State) Operation(id uint64) *clusterv1.Operation {
+	for _, o := range s.GetOperations() {
+		if o.GetOperationId() == id {
+			return o
+		}
+	}
+	return nil
+}
+
+// LastOf returns the most recent operation on the given range, or nil if none is known.
+func (s State) LastOf(id uint64) *clusterv1.Operation {
+	var last *clusterv1.Operation
+	for _, o := range s.GetOperations() {
+		if o.GetOperationId() > last.GetOperationId() && slices.ContainsFunc(o.GetBefore(), func(r *clusterv1.Range) bool { return r.GetRangeId() == id }) {
+			last = o
+		}
+	}
+	return last
+}
+
+// OperationsOf returns the operations of a rebalance that have not ended.
+func (s State) OperationsOf(rebalance uint32) (open []*clusterv1.Operation) {
+	for _, o := range s.GetOperations() {
+		if rebalance != 0 && o.Rebalance() == rebalance && !o.Ended() {
+			open = append(open, o)
+		}
+	}
+	return open
+}
+
+// Live returns the liveness record of a node, or nil if there is none.
+func (s State) Live(id string) *nodev1.NodeLiveness {
+	for _, live := range s.GetNodes() {
+		if live.GetNodeId() == id {
+			return live
+		}
+	}
+	return nil
+}
+
+// Report returns a node's last report about its replica of a group. It returns nil if the node is not alive.
+func (s State) Report(node string, group uint64) *nodev1.GroupReplica {
+	live := s.Live(node)
+	if !live.GetAlive() {
+		return nil
+	}
+	for _, replica := range live.GetReport().GetReplicas() {
+		if replica.GetGroupId() == group {
+			return replica
+		}
+	}
+	return nil
+}
+
+// Replicas counts the replicas on a node, including those that are leaving.
+func (s State) Replicas(node string) (n int) {
+	for _, group := range s.GetMap().GetGroups() {
+		for _, replica := range group.GetReplicas() {
+			if replica.GetNodeId() == node {
+				n++
+			}
+		}
+	}
+	return n
+}
+
+// Leader identifies the last known leader of a group.
+type Leader struct {
+	// Node is empty if the leader is unknown.
+	Node    string
+	Replica uint64
+	Term    uint64
+}
+
+// Leader returns a group's leader according to the replica that reports the highest term.
+func (s State) Leader(group uint64) Leader {
+	var found Leader
+	for _, live := range s.GetNodes() {
+		for _, report := range live.GetReport().GetReplicas() {
+			id := report.GetLeaderReplicaId()
+			if report.GetGroupId() != group || id == 0 || found.Node != "" && report.GetTerm() <= found.Term {
+				continue
+			}
+			node := s.holder(group, id)
+			if node == "" && id == report.GetReplicaId() {
+				node = live.GetNodeId()
+			}
+			if node != "" {
+				found = Leader{node, id, report.GetTerm()}
+			}
+		}
+	}
+	return found
+}
+
+// holder returns the id of the node that hosts a replica, or "" if there is none.
+func (s State) holder(group, replica uint64) string {
+	for _, r := range s.Group(group).GetReplicas() {
+		if r.GetReplicaId() == replica {
+			return r.GetNodeId()
+		}
+	}
+	return ""
+}
+
+// Led lists the groups that a node leads, in order of their ids.
+func (s State) Led(node string) []uint64 {
+	var groups []uint64
+	for _, group := range s.GetMap().GetGroups() {
+		if s.Leader(group.GetGroupId()).Node == node {
+			groups = append(groups, group.GetGroupId())
+		}
+	}
+	return groups
+}
+
+// ErrNoNode is wrapped by the error of Find if no node matches.
+var ErrNoNode = errors.New("no node matches")
+
+// Find resolves a NODE argument. Removed nodes match only if no other node does, because their addresses may have been reused.
+func (s State) Find(name string) (*clusterv1.Node, error) {
+	var present, removed []*clusterv1.Node
+	for _, node := range s.GetMap().GetNodes() {
+		switch {
+		case node.GetNodeId() == name:
+			return node, nil
+		case !strings.HasPrefix(node.GetNodeId(), name) && !isAt(node, name):
+		case node.GetState() == clusterv1.NodeState_NODE_STATE_REMOVED:
+			removed = append(removed, node)
+		default:
+			present = append(present, node)
+		}
+	}
+	if len(present) == 0 {
+		present = removed
+		// If several removed nodes had the address, choose the one that was removed last.
+		if len(removed) > 1 && !slices.ContainsFunc(removed, func(node *clusterv1.Node) bool { return !isAt(node, name) }) {
+			return slices.MaxFunc(removed, func(a, b *clusterv1.Node) int { return cmp.Compare(a.GetStateSince(), b.GetStateSince()) }), nil
+		}
+	}
+	switch len(present) {
+	case 0:
+		return nil, fmt.Errorf("%w %q: see: skerry nodes", ErrNoNode, name)
+	case 1:
+		return present[0], nil
+	}
+	var all []string
+	for _, node := range present {
+		all = append(all, fmt.Sprintf("%s at %s", node.GetNodeId(), node.GetApiAddress()))
+	}
+	return nil, fmt.Errorf("%q is ambiguous, it matches %s: %s", name, output.Plural(uint64(len(all)), "node"), strings.Join(all, ", "))
+}
+
+func isAt(node *clusterv1.Node, name string) bool {
+	for _, address := range []string{node.GetApiAddress(), node.GetRaftAddress()} {
+		host, _, err := net.SplitHostPort(address)
+		if address == name || err == nil && host == name {
+			return true
+		}
+	}
+	return false
+}
+
+// Shortener returns a function that abbreviates node ids to the shortest length, at least 8, that keeps them distinct.
+func (s State) Shortener() func(string) string {
+	const least = 8
+	length := least
+	nodes := s.GetMap().GetNodes()
+	for i, a := range nodes {
+		for _, b := range nodes[:i] {
+			common := 0
+			for common < min(len(a.GetNodeId()), len(b.GetNodeId())) && a.GetNodeId()[common] == b.GetNodeId()[common] {
+				common++
+			}
+			length = max(length, common+1)
+		}
+	}
+	return func(id string) string { return id[:min(len(id), length)] }
+}
