@@ -41,7 +41,7 @@ var dataHandlers = map[raftlogv1.Kind]versionedHandler{
 	raftlogv1.Kind_KIND_ADD_BLOCK:        {first, addBlock},
 
 	raftlogv1.Kind_KIND_DECIDE_COMPACTION:        {first, decideCompaction},
-	raftlogv1.Kind_KIND_DECIDE_PACKED_COMPACTION: {clusterv1.FeaturePackedTransfers.Format(), decidePackedCompaction},
+	raftlogv1.Kind_KIND_DECIDE_PACKED_COMPACTION: {clusterv1.FeaturePackedTransfers.Format(), decideCompaction},
 	raftlogv1.Kind_KIND_CONTROL_COMPACTION:       {first, controlCompaction},
 	raftlogv1.Kind_KIND_DECIDE_RETENTION:         {first, decideRetention},
 	raftlogv1.Kind_KIND_DELETE_TENANT:            {first, deleteTenant},
@@ -53,7 +53,7 @@ var dataHandlers = map[raftlogv1.Kind]versionedHandler{
 	raftlogv1.Kind_KIND_ACK_TRANSFERS:    {first, ackTransfers},
 
 	raftlogv1.Kind_KIND_IMPORT_TOMBSTONES:          {first, importTombstones},
-	raftlogv1.Kind_KIND_IMPORT_YIELDING_TOMBSTONES: {clusterv1.FeatureYieldingTombstones.Format(), importYieldingTombstones},
+	raftlogv1.Kind_KIND_IMPORT_YIELDING_TOMBSTONES: {clusterv1.FeatureYieldingTombstones.Format(), importTombstones},
 
 	raftlogv1.Kind_KIND_REMOVE_BLOCKS: {clusterv1.FeatureRemoveBlocks.Format(), removeBlocks},
 
@@ -67,13 +67,13 @@ var dataHandlers = map[raftlogv1.Kind]versionedHandler{
 	raftlogv1.Kind_KIND_FORGET_STRAYS: {clusterv1.FeatureStrayHandover.Format(), forgetStrays},
 
 	raftlogv1.Kind_KIND_ADD_TENANT_BLOCK:              {clusterv1.FeatureReplacedBlocks.Format(), addBlock},
-	raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION: {clusterv1.FeatureReplacedBlocks.Format(), decidePackedCompaction},
+	raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION: {clusterv1.FeatureReplacedBlocks.Format(), decideCompaction},
 	raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS:        {clusterv1.FeatureReplacedBlocks.Format(), removeBlocks},
 	raftlogv1.Kind_KIND_CONFIRM_DELETIONS:             {clusterv1.FeatureConfirmedDeletions.Format(), confirmDeletions},
 
 	// A group switches to the row layout of data format 9 when it first applies one of the following kinds of command. From then
 	// on, commands of older kinds use that layout too.
-	raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION: {clusterv1.FeatureBundledTransfers.Format(), decidePackedCompaction},
+	raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION: {clusterv1.FeatureBundledTransfers.Format(), decideCompaction},
 	raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS: {clusterv1.FeatureUnindexedBlocks.Format(), acceptTransfers},
 	raftlogv1.Kind_KIND_INDEX_BLOCKS:               {clusterv1.FeatureUnindexedBlocks.Format(), indexBlocks},
 }
@@ -93,6 +93,7 @@ type update struct {
 	// beforeFormat is the callback that was set by Machine.BeforeFormat.
 	beforeFormat func(uint32) error
 	*groupState
+	rules // of the current command
 	index *index.Writer
 	heads *heads.Writer
 	cache *index.GroupCache
@@ -168,6 +169,7 @@ func (u *update) command(entry *raftlogv1.Entry, command *raftlogv1.Command) (*r
 	if err := u.enter(known.format); err != nil {
 		return nil, err
 	}
+	u.rules = rulesOf(command.GetKind(), &u.header)
 	u.blocks.Seal = u.usesHeads()
 	defer u.blocks.Release()
 	return known.handle(u, command)

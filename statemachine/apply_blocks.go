@@ -55,7 +55,7 @@ func addBlock(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) 
 	if u.deletedBefore(keyspace, tenant, id) {
 		return results.Already(), nil // the block was created before its tenant was deleted
 	}
-	if command.GetKind() == raftlogv1.Kind_KIND_ADD_TENANT_BLOCK {
+	if u.remembers {
 		if err := tables.replaced.NoteAdd(owner, u.header.logTime); err != nil {
 			return nil, err
 		}

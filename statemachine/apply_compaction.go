@@ -7,7 +7,6 @@ import (
 	"github.com/oklog/ulid/v2"
 	"google.golang.org/protobuf/proto"
 
-	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/internal/results"
@@ -26,14 +25,9 @@ func (u *update) stale(epoch uint64) *raftlogv1.Result {
 	}
 }
 
-// decidePackedCompaction applies what the leader has decided in response to one poll from a compaction worker. The decision is
-// applied as a whole, or refused if the state has changed since the decision was made. "Packed" refers to the blocks that jobs make
-// from segments: these blocks are stored inside their transfers, and not in the index.
-func decidePackedCompaction(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	return u.decideCompaction(command, true)
-}
-
-func (u *update) decideCompaction(command *raftlogv1.Command, packs bool) (*raftlogv1.Result, error) {
+// decideCompaction applies what the leader has decided in response to one poll from a compaction worker. The decision is
+// applied as a whole, or refused if the state has changed since the decision was made.
+func decideCompaction(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	decision, err := raftlogv1.DecodeDecision(command.GetPayload(), u.blocks)
 	if err != nil {
 		return results.Invalid(err), nil
@@ -53,10 +47,6 @@ func (u *update) decideCompaction(command *raftlogv1.Command, packs bool) (*raft
 		return nil, err
 	}
 	d := &decided{update: u, compaction: tables, seen: map[string]*raftlogv1.JobState{}}
-	d.bundles = clusterv1.FeatureBundledTransfers.In(u.header.format)
-	d.packs = packs || d.bundles
-	kind := command.GetKind()
-	d.remembers = kind == raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION || kind == raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION
 	d.awaitsConfirmation = d.remembers && decision.GetAwaitConfirmation()
 	if refused, err := d.check(decision); refused != nil || err != nil {
 		return refused, err
@@ -79,12 +69,6 @@ const expiredRowsPerJob = 16
 type decided struct {
 	*update
 	*compaction
-	// packs is true if blocks made from segments are stored inside their transfers, and not in the index.
-	packs bool
-	// bundles is true if the outbox stores the transfers of one job together, in at most 16 rows that are called bundles.
-	bundles bool
-	// remembers is true if the ids of replaced blocks are kept after their tombstone is gone.
-	remembers bool
 	// awaitsConfirmation is true if a tombstone of a deleted tenant is kept after its job has completed, until its objects are
 	// confirmed to be gone; see confirmDeletions.
 	awaitsConfirmation bool

@@ -15,18 +15,14 @@ import (
 
 var errTombstone = errors.New("malformed tombstone")
 
-// importYieldingTombstones stores tombstones from another metastore. It skips tombstones that the group already has, and tombstones
+// importTombstones stores tombstones from another metastore. It skips tombstones that the group already has, and tombstones
 // that would delete the object of an indexed block. That check misses a live block that is still on its way from its stream to this
 // group. Therefore the imported tombstones "yield": if a block that they cover arrives later, the block is taken off the tombstone
-// and keeps its object.
+// and keeps its object. Tombstones that are imported in data format 1 do not yield.
 //
 // The proposer chooses the tombstones' names. A tombstone of blocks has a space in its name, so it cannot collide with a job name.
 // A tombstone of a partition has the name that retention would give it, so that a partition has only one tombstone.
-func importYieldingTombstones(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	return u.importTombstones(command, true)
-}
-
-func (u *update) importTombstones(command *raftlogv1.Command, yield bool) (*raftlogv1.Result, error) {
+func importTombstones(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	request := &raftlogv1.ImportTombstones{}
 	if err := request.UnmarshalVT(command.GetPayload()); err != nil {
 		return results.Invalid(err), nil
@@ -49,7 +45,7 @@ func (u *update) importTombstones(command *raftlogv1.Command, yield bool) (*raft
 	}
 	outcomes := &raftlogv1.ImportOutcomes{}
 	for _, tombstone := range request.GetTombstones() {
-		outcome, err := importTombstone(u, tombstone, yield)
+		outcome, err := importTombstone(u, tombstone, u.yields)
 		if err != nil {
 			return nil, fmt.Errorf("tombstone %.128q: %w", tombstone.GetName(), err)
 		}

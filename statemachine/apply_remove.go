@@ -54,17 +54,16 @@ func removeBlocks(u *update, command *raftlogv1.Command) (*raftlogv1.Result, err
 	if err != nil {
 		return nil, err
 	}
-	withTombstones := command.GetKind() == raftlogv1.Kind_KIND_REMOVE_BLOCKS
-	if !withTombstones {
+	if u.keepsObjects {
 		if err := u.endJobsWith(request, ids); err != nil {
 			return nil, err
 		}
 	}
-	outcome, err := u.remove(request.GetTenant(), request.GetShard(), ids, withTombstones)
+	outcome, err := u.remove(request.GetTenant(), request.GetShard(), ids, !u.keepsObjects)
 	if err != nil {
 		return nil, err
 	}
-	if command.GetKind() == raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS {
+	if u.remembers {
 		if head != nil {
 			head.Raise(ids[len(ids)-1])
 		}

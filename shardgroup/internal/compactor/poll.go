@@ -287,15 +287,7 @@ func (p *polls) confirm(ctx context.Context, epoch uint64) error {
 func (p *polls) propose(ctx context.Context, d decision) error {
 	decision := CompactionDecision(d.epoch, d.Decision)
 	decision.AwaitConfirmation = len(d.Complete) > 0 && p.options.Deletions.Confirms()
-	kind := raftlogv1.Kind_KIND_DECIDE_COMPACTION
-	switch {
-	case p.options.Cluster.Supports(clusterv1.FeatureBundledTransfers):
-		kind = raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION
-	case p.options.Cluster.Supports(clusterv1.FeatureReplacedBlocks):
-		kind = raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION
-	case p.options.Cluster.Supports(clusterv1.FeaturePackedTransfers):
-		kind = raftlogv1.Kind_KIND_DECIDE_PACKED_COMPACTION
-	}
+	kind := statemachine.KindIn(p.options.Cluster.DataFormat(), raftlogv1.Kind_KIND_DECIDE_COMPACTION)
 	result, err := p.options.Groups.Propose(ctx, p.group, groups.Command{Kind: kind, Payload: decision})
 	if result == nil {
 		p.metrics.decisions.WithLabelValues("failed").Inc()

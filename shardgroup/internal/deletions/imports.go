@@ -8,12 +8,12 @@ import (
 
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/retention"
-	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/statemachine"
 )
 
 // maxImportedTombstones bounds one request.
@@ -55,10 +55,7 @@ func (d *Deletions) importTombstones(ctx context.Context, request *nodev1.Import
 	if err != nil {
 		return nil, err
 	}
-	kind := raftlogv1.Kind_KIND_IMPORT_TOMBSTONES
-	if m := d.options.Cluster.Map(); m != nil && m.Proto().GetCluster().Supports(clusterv1.FeatureYieldingTombstones) {
-		kind = raftlogv1.Kind_KIND_IMPORT_YIELDING_TOMBSTONES
-	}
+	kind := statemachine.KindIn(d.options.Cluster.DataFormat(), raftlogv1.Kind_KIND_IMPORT_TOMBSTONES)
 	answer := &raftlogv1.ImportOutcomes{}
 	if _, err := d.options.Groups.Propose(ctx, group, groups.Command{Kind: kind, Range: request.GetRange(), Payload: command, Outcome: answer}); err != nil {
 		return nil, err

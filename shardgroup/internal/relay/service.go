@@ -52,10 +52,8 @@ func (r *Relays) acceptTransfers(ctx context.Context, request *nodev1.AcceptTran
 		return nil, err
 	}
 	outcomes := &raftlogv1.AcceptOutcomes{}
-	command := groups.Command{Kind: raftlogv1.Kind_KIND_ACCEPT_TRANSFERS, Range: request.GetRange(), Payload: request.GetTransfers(), Outcome: outcomes}
-	if r.options.Cluster.Supports(clusterv1.FeatureUnindexedBlocks) {
-		command.Kind = raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS
-	}
+	kind := statemachine.KindIn(r.options.Cluster.DataFormat(), raftlogv1.Kind_KIND_ACCEPT_TRANSFERS)
+	command := groups.Command{Kind: kind, Range: request.GetRange(), Payload: request.GetTransfers(), Outcome: outcomes}
 	if _, err := r.options.Groups.Propose(ctx, group, command); err != nil {
 		return nil, err
 	}

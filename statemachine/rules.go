@@ -1,0 +1,48 @@
+package statemachine
+
+import (
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+)
+
+// rules tell a handler that serves several kinds of command, or several data formats, how to apply the current command.
+type rules struct {
+	packs        bool // blocks made from segments are stored inside their transfers, and not in the index
+	bundles      bool // the outbox stores the transfers of one job together, in at most 16 rows
+	remembers    bool // the command writes to the table of replaced blocks, whose ids outlive their tombstones
+	yields       bool // imported tombstones yield to blocks that arrive later
+	keepsObjects bool // removed blocks get no tombstones
+}
+
+// variants lists how the kinds that share a handler differ. Old logs must give the same results, so released rules never change.
+var variants = map[raftlogv1.Kind]struct {
+	rules rules
+	next  raftlogv1.Kind // the kind that replaces this one in a later data format, with the same payload
+}{
+	raftlogv1.Kind_KIND_DECIDE_COMPACTION:             {next: raftlogv1.Kind_KIND_DECIDE_PACKED_COMPACTION},
+	raftlogv1.Kind_KIND_DECIDE_PACKED_COMPACTION:      {rules{packs: true}, raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION},
+	raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION: {rules{packs: true, remembers: true}, raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION},
+	raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION:    {rules: rules{packs: true, remembers: true}},
+	raftlogv1.Kind_KIND_ACCEPT_TRANSFERS:              {next: raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS},
+	raftlogv1.Kind_KIND_IMPORT_TOMBSTONES:             {next: raftlogv1.Kind_KIND_IMPORT_YIELDING_TOMBSTONES},
+	raftlogv1.Kind_KIND_IMPORT_YIELDING_TOMBSTONES:    {rules: rules{yields: true}},
+	raftlogv1.Kind_KIND_ADD_TENANT_BLOCK:              {rules: rules{remembers: true}},
+	raftlogv1.Kind_KIND_FORGET_BLOCKS:                 {rules: rules{keepsObjects: true}},
+	raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS:        {rules: rules{keepsObjects: true, remembers: true}},
+}
+
+// rulesOf returns the rules of a command. Once a group has switched to bundles, commands of older kinds write them too.
+func rulesOf(kind raftlogv1.Kind, h *header) rules {
+	r := variants[kind].rules
+	r.bundles = clusterv1.FeatureBundledTransfers.In(h.format)
+	r.packs = r.packs || r.bundles
+	return r
+}
+
+// KindIn returns the kind to propose in a data format: the newest replacement of the given kind that the format has, or the kind itself.
+func KindIn(format uint32, kind raftlogv1.Kind) raftlogv1.Kind {
+	if next := variants[kind].next; next != raftlogv1.Kind_KIND_UNSPECIFIED && dataHandlers[next].format <= format {
+		return KindIn(format, next)
+	}
+	return kind
+}
