@@ -116,7 +116,7 @@ func TestOwnershipInRead(t *testing.T) {
 			t.Errorf("%s before init: %v", name, err)
 		}
 	}
-	r.apply(initCommand())
+	r.initialize()
 	for name, query := range queries {
 		var refusal *statemachine.RouteRefusal
 		if _, err := r.machine.Lookup(query(stale())); !errors.As(err, &refusal) || refusal.Detail.GetReason() != clusterv1.RouteError_REASON_EPOCH_AHEAD {
@@ -147,7 +147,7 @@ func TestIdempotent(t *testing.T) {
 
 func TestInitGroupOfAnotherClusterIsRefused(t *testing.T) {
 	r := newReplica(t)
-	r.apply(initCommand())
+	r.initialize()
 	wantStatus(t, r.apply(command(raftlogv1.Kind_KIND_INIT_GROUP, &raftlogv1.InitGroup{ClusterId: "other", GroupId: group})), raftlogv1.Result_STATUS_CONFLICT)
 	wantStatus(t, r.apply(command(raftlogv1.Kind_KIND_INIT_GROUP, &raftlogv1.InitGroup{ClusterId: "cluster", GroupId: group + 1})),
 		raftlogv1.Result_STATUS_CONFLICT)
@@ -159,7 +159,7 @@ func TestInitGroupOfAnotherClusterIsRefused(t *testing.T) {
 
 func TestLeaderEpoch(t *testing.T) {
 	r := newReplica(t)
-	r.apply(initCommand())
+	r.initialize()
 	wantStatus(t, r.apply(claim("a", 0)), raftlogv1.Result_STATUS_CONFLICT) // term 0 is not a valid term
 	first := r.apply(claim("a", 5))
 	wantStatus(t, first, raftlogv1.Result_STATUS_OK)
@@ -185,7 +185,7 @@ func TestLeaderEpoch(t *testing.T) {
 // A command with a bad payload is refused, and the other commands in the same entry still apply.
 func TestRefusalsAreResults(t *testing.T) {
 	r := newReplica(t)
-	r.apply(initCommand())
+	r.initialize()
 	good := realBlocks(t)[0]
 	bad := proto.CloneOf(good)
 	bad.Datasets[0].Labels = []int32{-1}
@@ -216,7 +216,7 @@ func TestRefusalsAreResults(t *testing.T) {
 // If this release does not understand a Raft entry, the replica stops before it can diverge from the other replicas.
 func TestUnknownLogStops(t *testing.T) {
 	r := newReplica(t)
-	r.apply(initCommand())
+	r.initialize()
 	before := r.hash()
 	unknown, err := (&raftlogv1.Entry{Commands: []*raftlogv1.Command{addCommand(realBlocks(t)[0]), {Kind: 99}}}).MarshalVT()
 	if err != nil {

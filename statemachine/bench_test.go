@@ -7,6 +7,7 @@ import (
 	sm "github.com/lni/dragonboat/v4/statemachine"
 	"google.golang.org/protobuf/proto"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/storage/kv"
@@ -30,7 +31,7 @@ func BenchmarkApply(b *testing.B) {
 					b.Fatal(err)
 				}
 			}
-			apply(initCommand())
+			apply(initCommand(), switchCommand(clusterv1.MaxFormat))
 			segment := realBlocks(b)[0]
 			serial := uint64(0)
 			var pending []*raftlogv1.Command

@@ -186,13 +186,9 @@ func indexed(t *testing.T, r *replica) []string {
 // apply completely or change nothing. The tables, views and index must always match the model.
 func TestCompactionAgainstModel(t *testing.T) {
 	slowtest.Skip(t)
-	seeds := uint64(8)
-	if testing.Short() {
-		seeds = 2
-	}
-	for seed := range seeds {
+	for seed := range max(8, usualSeeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			d := newDecider(t, seed, ways[seed%3]...)
+			d := newDecider(t, seed, wayOf(seed)...)
 			for round := range 300 {
 				d.m.now += d.random.Int64N(5)
 				d.step()
@@ -220,10 +216,10 @@ type decider struct {
 	epoch  uint64
 }
 
-func newDecider(t *testing.T, seed uint64, kinds ...raftlogv1.Kind) *decider {
+func newDecider(t *testing.T, seed uint64, formats ...uint32) *decider {
 	d := &decider{t: t, random: rand.New(rand.NewPCG(seed, 5)), m: newTables(), r: newReplica(t)}
-	d.r.kinds = kinds
-	d.r.apply(initCommand())
+	d.r.formats = formats
+	d.r.initialize()
 	d.epoch = d.r.apply(claim("node-a", 1)).GetLeaderEpoch()
 	return d
 }
@@ -276,7 +272,7 @@ func (d *decider) blind() {
 		}
 		d.r.applyEntry(d.entry(addCommand(block)))
 	}
-	d.r.applyEntry(d.entry(d.r.decision(d.decide())))
+	d.r.applyEntry(d.entry(decisionCommand(d.decide())))
 }
 
 func (d *decider) compare() {
@@ -294,7 +290,7 @@ func (d *decider) compare() {
 
 func (d *decider) propose(decision *raftlogv1.CompactionDecision, want raftlogv1.Result_Status) {
 	d.t.Helper()
-	result := d.r.applyEntry(d.entry(d.r.decision(decision)))
+	result := d.r.applyEntry(d.entry(decisionCommand(decision)))
 	if result.GetStatus() != want {
 		d.t.Fatalf("%v: %v, want %s", decision, result, want)
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/storage/kv"
@@ -37,15 +38,16 @@ func TestTombstonesAwaitConfirmation(t *testing.T) {
 		"shared partition": {Partition: partition(10)},
 	}
 	for _, test := range []struct {
-		kind   raftlogv1.Kind
+		format uint32
 		awaits bool
 		kept   []string
 	}{
-		{raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION, true, []string{"blocks", "partition", "segments"}},
-		{raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION, false, nil},
-		{raftlogv1.Kind_KIND_DECIDE_PACKED_COMPACTION, true, nil},
+		{clusterv1.MaxFormat, true, []string{"blocks", "partition", "segments"}},
+		{clusterv1.EighthFormat, true, []string{"blocks", "partition", "segments"}},
+		{clusterv1.MaxFormat, false, nil},
+		{clusterv1.SeventhFormat, true, nil},
 	} {
-		r := claimed(t, test.kind)
+		r := claimed(t, test.format)
 		confirm := &raftlogv1.ConfirmDeletions{}
 		job := &raftlogv1.CompactionJob{Name: "cleanup", Tombstones: slices.Sorted(maps.Keys(all))}
 		for _, name := range job.Tombstones {

@@ -112,17 +112,17 @@ func TestDeleteTenant(t *testing.T) {
 // later jobs are kept.
 func TestDeletionDuringCompaction(t *testing.T) { eachWay(t, testDeletionDuringCompaction) }
 
-func testDeletionDuringCompaction(t *testing.T, kinds []raftlogv1.Kind) {
+func testDeletionDuringCompaction(t *testing.T, formats []uint32) {
 	a, b := inPartition(10, 1, "acme", 1), shared(10, 2)
 	r := filled(t, a, b)
-	r.kinds = kinds
+	r.formats = formats
 	epoch := r.apply(claim("a", 1)).GetLeaderEpoch()
 	own := runningJob(t, r, epoch, a)
 	r.deleteTenant("acme", 10*partitionMillis+100)
 	own.Blocks = []*metastorev1.BlockMeta{inPartition(10, 8, "acme", 2)}
 	complete := func(c *raftlogv1.JobCompletion, lastToken uint64) {
 		t.Helper()
-		wantStatus(t, r.apply(r.decision(&raftlogv1.CompactionDecision{
+		wantStatus(t, r.apply(decisionCommand(&raftlogv1.CompactionDecision{
 			LeaderEpoch: epoch, LastToken: lastToken, Complete: []*raftlogv1.JobCompletion{c},
 		})), raftlogv1.Result_STATUS_OK)
 	}
@@ -135,10 +135,10 @@ func testDeletionDuringCompaction(t *testing.T, kinds []raftlogv1.Kind) {
 	younger := shared(10, 200)
 	r.apply(addCommand(younger))
 	job := &raftlogv1.CompactionJob{Shard: 1, Sources: []string{b.Id, younger.Id}, Name: metastorev1.JobName([]string{b.Id, younger.Id}, "", 1, 0)}
-	wantStatus(t, r.apply(r.decision(&raftlogv1.CompactionDecision{
+	wantStatus(t, r.apply(decisionCommand(&raftlogv1.CompactionDecision{
 		LeaderEpoch: epoch, LastToken: 1, Create: []*raftlogv1.CompactionJob{job},
 	})), raftlogv1.Result_STATUS_OK)
-	wantStatus(t, r.apply(r.decision(&raftlogv1.CompactionDecision{
+	wantStatus(t, r.apply(decisionCommand(&raftlogv1.CompactionDecision{
 		LeaderEpoch: epoch, LastToken: 1, Assign: []*raftlogv1.JobLease{{Job: &raftlogv1.JobRef{Name: job.Name, Revision: r.applied}, Token: 2}},
 	})), raftlogv1.Result_STATUS_OK)
 	revision := r.applied
@@ -158,7 +158,7 @@ func testDeletionDuringCompaction(t *testing.T, kinds []raftlogv1.Kind) {
 func TestDeletionInParts(t *testing.T) {
 	slowtest.Skip(t)
 	r := newReplica(t)
-	r.apply(initCommand())
+	r.initialize()
 	for n := range 1200 {
 		r.apply(addCommand(inPartition(10+n, 1, "acme", 3)))
 	}

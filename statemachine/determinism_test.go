@@ -24,11 +24,11 @@ import (
 
 // history returns a varied log: real and generated blocks, repeats, refusals of each kind, leadership claims, and entries with
 // several commands.
-func history(t *testing.T) []*raftlogv1.Entry {
-	random := rand.New(rand.NewPCG(1, 1))
+func history(t *testing.T, formats ...uint32) []*raftlogv1.Entry {
+	random, proposer := rand.New(rand.NewPCG(1, 1)), &replica{formats: formats}
 	entries := []*raftlogv1.Entry{
 		{ProposedAt: 5, Commands: []*raftlogv1.Command{addCommand(realBlocks(t)[0])}}, // before the group owns anything
-		{ProposedAt: 7, Commands: []*raftlogv1.Command{initCommand()}},
+		{ProposedAt: 7, Commands: []*raftlogv1.Command{initCommand(), switchCommand(proposer.format())}},
 		{ProposedAt: 6, Commands: []*raftlogv1.Command{claim("node-a", 1)}},
 	}
 	var commands []*raftlogv1.Command
@@ -60,7 +60,7 @@ func history(t *testing.T) []*raftlogv1.Entry {
 		case 4:
 			entry.LeaderEpoch = epoch + uint64(random.IntN(2))
 		}
-		entries = append(entries, entry)
+		entries = append(entries, proposer.proposed(entry))
 	}
 	return entries
 }
@@ -69,31 +69,41 @@ func claim(node string, term uint64) *raftlogv1.Command {
 	return command(raftlogv1.Kind_KIND_CLAIM_LEADERSHIP, &raftlogv1.ClaimLeadership{NodeId: node, Term: term})
 }
 
+// A logMaker returns a log whose commands have the given data formats.
+type logMaker func(t *testing.T, formats ...uint32) []*raftlogv1.Entry
+
+// eachLog runs a test on varied logs of a data group: each in the newest data format, and the main ones in older formats too.
+func eachLog(t *testing.T, test func(t *testing.T, log []*raftlogv1.Entry)) {
+	for _, log := range []struct {
+		name    string
+		make    logMaker
+		formats []uint32
+	}{
+		{"adds", history, newest},
+		{"decisions", decisions, newest},
+		{"transfers", transfers, newest},
+		{"moves", moved, newest},
+		{"transfers during an upgrade", transfers, upgrading},
+		{"old adds", history, indexing},
+		{"old decisions", decisions, inTurn},
+		{"old transfers", transfers, inTurn},
+		{"old moves", moved, packing},
+	} {
+		t.Run(log.name, func(t *testing.T) { test(t, log.make(t, log.formats...)) })
+	}
+}
+
 func TestDeterministic(t *testing.T) {
 	slowtest.Skip(t)
-	t.Run("adds", func(t *testing.T) { testDeterministic(t, statemachine.NewData, history(t)) })
+	eachLog(t, func(t *testing.T, log []*raftlogv1.Entry) { testDeterministic(t, statemachine.NewData, log) })
+	t.Run("unindexed blocks", func(t *testing.T) { testDeterministic(t, statemachine.NewData, switchedLayout(t, newest...)) })
 	t.Run("ranges", func(t *testing.T) { testDeterministic(t, statemachine.NewData, rangeChanges(t)) })
-	t.Run("transfers", func(t *testing.T) {
-		log := transfers(t, inTurn...)
-		if testing.Short() {
-			log = log[:100]
-		}
-		testDeterministic(t, statemachine.NewData, log)
-	})
-	t.Run("directory", func(t *testing.T) { testDeterministic(t, statemachine.NewDirectory, directoryChanges(t)) })
-	t.Run("moves", func(t *testing.T) { testDeterministic(t, statemachine.NewData, moved(t)) })
-	t.Run("decisions", func(t *testing.T) {
-		log := decisions(t, inTurn...)
-		if testing.Short() {
-			log = log[:100]
-		}
-		testDeterministic(t, statemachine.NewData, log)
-	})
+	t.Run("directory", func(t *testing.T) { testDeterministic(t, statemachine.NewDirectory, directoryChanges(t, newest...)) })
 }
 
 // directoryChanges returns a log of valid and invalid directory changes.
-func directoryChanges(t *testing.T) []*raftlogv1.Entry {
-	w := newDirectoryWalk(t, 99)
+func directoryChanges(t *testing.T, formats ...uint32) []*raftlogv1.Entry {
+	w := newDirectoryWalk(t, 99, formats[0])
 	for range 150 {
 		w.step()
 	}
@@ -102,8 +112,8 @@ func directoryChanges(t *testing.T) []*raftlogv1.Entry {
 
 // decisions returns a log of valid and invalid compaction decisions, mixed with retention, tenant deletions and operator
 // commands.
-func decisions(t *testing.T, kinds ...raftlogv1.Kind) []*raftlogv1.Entry {
-	d := newDecider(t, 77, kinds...)
+func decisions(t *testing.T, formats ...uint32) []*raftlogv1.Entry {
+	d := newDecider(t, 77, formats...)
 	for range 150 {
 		d.m.now += d.random.Int64N(5)
 		switch d.random.IntN(12) {
@@ -117,7 +127,7 @@ func decisions(t *testing.T, kinds ...raftlogv1.Kind) []*raftlogv1.Entry {
 					decision.Shards = append(decision.Shards, expired(info))
 				}
 			}
-			d.r.apply(command(raftlogv1.Kind_KIND_DECIDE_RETENTION, &decision))
+			d.r.apply(d.r.retention(&decision))
 		case 2:
 			for _, name := range slices.Sorted(maps.Keys(d.jobs()))[:min(1, len(d.jobs()))] {
 				action := raftlogv1.ControlCompaction_Action(3 + d.random.IntN(2))
@@ -131,8 +141,8 @@ func decisions(t *testing.T, kinds ...raftlogv1.Kind) []*raftlogv1.Entry {
 }
 
 // transfers returns the log of a group that sends transfers to itself over an unreliable network.
-func transfers(t *testing.T, kinds ...raftlogv1.Kind) []*raftlogv1.Entry {
-	e := newExchange(t, 5, layouts["one group"], kinds...)
+func transfers(t *testing.T, formats ...uint32) []*raftlogv1.Entry {
+	e := newExchange(t, 5, layouts["one group"], formats...)
 	for range 300 {
 		e.step()
 	}
@@ -140,8 +150,8 @@ func transfers(t *testing.T, kinds ...raftlogv1.Kind) []*raftlogv1.Entry {
 }
 
 // moved returns the log of a group that receives ranges from another group and moves them back.
-func moved(t *testing.T) []*raftlogv1.Entry {
-	e := newExchange(t, 6, layouts["two groups"], packing...)
+func moved(t *testing.T, formats ...uint32) []*raftlogv1.Entry {
+	e := newExchange(t, 6, layouts["two groups"], formats...)
 	e.mover = &mover{}
 	t.Cleanup(func() { e.mover.end(e) }) // runs before the stores are closed
 	for range 300 {
@@ -154,9 +164,9 @@ func moved(t *testing.T) []*raftlogv1.Entry {
 	return e.groups[1].recorded
 }
 
-// moreDirectoryChanges is like directoryChanges, for data format 4.
-func moreDirectoryChanges(t *testing.T) []*raftlogv1.Entry {
-	w := newDirectoryWalk(t, 98)
+// moreDirectoryChanges is like directoryChanges, but long enough to include moves.
+func moreDirectoryChanges(t *testing.T, formats ...uint32) []*raftlogv1.Entry {
+	w := newDirectoryWalk(t, 98, formats[0])
 	for range 300 {
 		w.step()
 	}
@@ -291,7 +301,7 @@ func addUnrelatedState(t *testing.T, r *replica, directory bool) {
 	}
 	for _, garbage := range realBlocks(t)[:20] {
 		garbage.Shard += 100
-		r.apply(initCommand())
+		r.initialize()
 		r.apply(addCommand(garbage))
 	}
 }
@@ -322,7 +332,7 @@ func compareResults(t *testing.T, got, want *raftlogv1.Results) {
 
 func TestSnapshotStops(t *testing.T) {
 	r := newReplica(t)
-	r.apply(initCommand())
+	r.initialize()
 	stop := make(chan struct{})
 	close(stop)
 	prepared, err := r.machine.PrepareSnapshot()
@@ -346,38 +356,36 @@ var rewrite = flag.Bool("rewrite", false, "write the recorded log of this releas
 // A recorded log must give the same results and the same state in every release. A failure here means that replicas of two
 // releases would diverge.
 func TestRecordedLog(t *testing.T) {
-	of := func(log func(*testing.T, ...raftlogv1.Kind) []*raftlogv1.Entry, kinds []raftlogv1.Kind) func(*testing.T) []*raftlogv1.Entry {
-		return func(t *testing.T) []*raftlogv1.Entry { return log(t, kinds...) }
-	}
 	// Each log's name ends with its data format.
 	for name, log := range map[string]struct {
-		maker machineMaker
-		log   func(*testing.T) []*raftlogv1.Entry
+		maker   machineMaker
+		log     logMaker
+		formats []uint32
 	}{
-		"adds-v1":      {statemachine.NewData, history},
-		"decisions-v1": {statemachine.NewData, of(decisions, indexing)},
-		"decisions-v3": {statemachine.NewData, of(decisions, inTurn)},
-		"ranges-v1":    {statemachine.NewData, rangeChanges},
-		"transfers-v1": {statemachine.NewData, of(transfers, indexing)},
-		"transfers-v3": {statemachine.NewData, of(transfers, inTurn)},
-		"directory-v1": {statemachine.NewDirectory, directoryChanges},
-		"directory-v4": {statemachine.NewDirectory, moreDirectoryChanges},
-		"directory-v5": {statemachine.NewDirectory, rebalances},
-		"directory-v6": {statemachine.NewDirectory, safeguards},
-		"restore-v6":   {statemachine.NewData, restores},
-		"strays-v6":    {statemachine.NewData, strayed},
-		"moves-v4":     {statemachine.NewData, moved},
-		"repeats-v8":   {statemachine.NewData, repeats},
-		"layout-v9":    {statemachine.NewData, switchedLayout},
+		"adds-v1":      {statemachine.NewData, history, indexing},
+		"decisions-v1": {statemachine.NewData, decisions, indexing},
+		"decisions-v3": {statemachine.NewData, decisions, inTurn},
+		"ranges-v1":    {statemachine.NewData, rangeChanges, indexing},
+		"transfers-v1": {statemachine.NewData, transfers, indexing},
+		"transfers-v3": {statemachine.NewData, transfers, inTurn},
+		"directory-v1": {statemachine.NewDirectory, directoryChanges, indexing},
+		"directory-v4": {statemachine.NewDirectory, moreDirectoryChanges, []uint32{4}},
+		"directory-v5": {statemachine.NewDirectory, rebalances, []uint32{5}},
+		"directory-v6": {statemachine.NewDirectory, safeguards, []uint32{6}},
+		"restore-v6":   {statemachine.NewData, restores, []uint32{6}},
+		"strays-v6":    {statemachine.NewData, strayed, []uint32{6}},
+		"moves-v4":     {statemachine.NewData, moved, []uint32{4}},
+		"repeats-v8":   {statemachine.NewData, repeats, []uint32{8}},
+		"layout-v9":    {statemachine.NewData, switchedLayout, []uint32{9}},
 	} {
-		t.Run(name, func(t *testing.T) { testRecorded(t, log.maker, "testdata/"+name+".pb", log.log) })
+		t.Run(name, func(t *testing.T) { testRecorded(t, log.maker, "testdata/"+name+".pb", log.log, log.formats) })
 	}
 }
 
-func testRecorded(t *testing.T, maker machineMaker, recorded string, log func(*testing.T) []*raftlogv1.Entry) {
+func testRecorded(t *testing.T, maker machineMaker, recorded string, log logMaker, formats []uint32) {
 	if *rewrite {
 		var content []byte
-		for _, entry := range log(t) {
+		for _, entry := range log(t, formats...) {
 			encoded, err := entry.MarshalVT()
 			if err != nil {
 				t.Fatal(err)

@@ -15,7 +15,7 @@ func removeGroup(id uint64) *raftlogv1.RemoveGroup { return &raftlogv1.RemoveGro
 
 // A leaving group accepts no new ranges, and can be removed once all its ranges have moved away.
 func TestGroupsLeave(t *testing.T) {
-	d := newDirectoryWith(t, clusterv1.FourthFormat)
+	d := newDirectory(t)
 	ranges := d.directory().Map.GetRanges()
 	from, to := ranges[0].GetGroupId(), uint64(0)
 	for _, r := range ranges {

@@ -169,7 +169,7 @@ func TestGarbageChanges(t *testing.T) {
 		t.Skip("long, and in one goroutine")
 	}
 	d, r := newDirectory(t), newReplica(t)
-	r.apply(initCommand())
+	r.initialize()
 	random := rand.New(rand.NewPCG(5, 5))
 	tenants := &clusterv1.Range{RangeId: 1, Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, GroupId: group, Epoch: 1}
 	good := []*raftlogv1.Command{

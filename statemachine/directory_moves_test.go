@@ -30,7 +30,7 @@ func (d *directoryReplica) wantRanges(want string) {
 }
 
 func TestMoveRange(t *testing.T) {
-	d := newDirectoryWith(t, clusterv1.FourthFormat)
+	d := newDirectory(t)
 	d.run([]changeStep{
 		{1, &raftlogv1.CreateGroup{NodeIds: []string{"a"}}, "OK v2 g4", ""},
 		{2, move(9, 1, 3), "CONFLICT v2", "there is no range 9"},
@@ -79,7 +79,7 @@ func TestMoveRange(t *testing.T) {
 }
 
 func TestMoveIsGivenUp(t *testing.T) {
-	d := newDirectoryWith(t, clusterv1.FourthFormat)
+	d := newDirectory(t)
 	d.run([]changeStep{
 		{1, move(3, 1, 3), "OK v2 g2 op1", ""},
 		{0, decide(1, "cancelled"), "OK v3 g2 op1", ""},
@@ -112,7 +112,7 @@ func TestMovesWaitForTheirFormat(t *testing.T) {
 	})
 	c := changeCommand(0, move(1, 1, 3))
 	c.RequestId = nil
-	if got := word(t, newDirectoryWith(t, clusterv1.FourthFormat).apply(c)); !strings.HasPrefix(got, "INVALID") || !strings.Contains(got, "request id") {
+	if got := word(t, newDirectory(t).apply(c)); !strings.HasPrefix(got, "INVALID") || !strings.Contains(got, "request id") {
 		t.Errorf("without a request id: %s", got)
 	}
 }

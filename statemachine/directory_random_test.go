@@ -18,9 +18,9 @@ func TestDirectoryUnderRandomChanges(t *testing.T) {
 		t.Skip("long, and in one goroutine")
 	}
 	made := map[string]bool{}
-	for seed := range uint64(4) {
+	for seed, format := range []uint32{clusterv1.FirstFormat, clusterv1.SecondFormat, clusterv1.FourthFormat, clusterv1.MaxFormat} {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			w := newDirectoryWalk(t, seed)
+			w := newDirectoryWalk(t, uint64(seed), format)
 			for range 800 {
 				w.step()
 			}
@@ -54,17 +54,19 @@ type directoryWalk struct {
 	founders map[uint64]*clusterv1.Group
 	last     *raftlogv1.Command
 	clock    uint64
-	results  map[raftlogv1.Result_Status]int
+	// oldest is the lowest data format that changes name. It is near the directory's format, so that enough nodes can register.
+	oldest  uint32
+	results map[raftlogv1.Result_Status]int
 	// done holds the entries whose change was applied.
 	done map[*raftlogv1.Entry]bool
 }
 
-func newDirectoryWalk(t *testing.T, seed uint64) *directoryWalk {
+func newDirectoryWalk(t *testing.T, seed uint64, format uint32) *directoryWalk {
 	w := &directoryWalk{
-		directoryReplica: newDirectoryWith(t, []uint32{clusterv1.FirstFormat, clusterv1.SecondFormat, clusterv1.FourthFormat}[min(seed, 2)]),
+		directoryReplica: newDirectoryWith(t, format),
 		random:           rand.New(rand.NewPCG(seed, 7)),
 		ids:              map[string]bool{}, founders: map[uint64]*clusterv1.Group{}, results: map[raftlogv1.Result_Status]int{},
-		done: map[*raftlogv1.Entry]bool{},
+		done: map[*raftlogv1.Entry]bool{}, oldest: max(format, 4) - 4,
 	}
 	w.apply(claim("a", 1))
 	w.was = w.directory()
@@ -270,7 +272,7 @@ func (w *directoryWalk) draw() *raftlogv1.Command {
 		if w.random.IntN(3) == 0 {
 			n.RaftAddress = testNode(node(), 0).RaftAddress
 		}
-		n.MaxFormat = w.random.Uint32N(6)
+		n.MaxFormat = w.oldest + w.random.Uint32N(6)
 		part = register(n)
 		if w.random.IntN(2) == 0 {
 			part = w.admission(n)
@@ -321,7 +323,7 @@ func (w *directoryWalk) draw() *raftlogv1.Command {
 			leave(group.GetGroupId()), removeGroup(group.GetGroupId()), removeGroup(group.GetGroupId()), stay(group.GetGroupId()),
 		}[w.random.IntN(4)]
 	default:
-		part = &raftlogv1.ActivateFormat{Format: w.random.Uint32N(5)}
+		part = &raftlogv1.ActivateFormat{Format: w.oldest + w.random.Uint32N(5)}
 	}
 	change := &raftlogv1.DirectoryChange{Actor: "walk"}
 	if w.random.IntN(6) == 0 {

@@ -108,7 +108,7 @@ func TestSplitAndMerge(t *testing.T) {
 }
 
 func TestSettingsAndFormats(t *testing.T) {
-	d := newDirectory(t)
+	d := newDirectoryWith(t, clusterv1.FirstFormat)
 	settings := func(s *clusterv1.Settings) *raftlogv1.ChangeSettings { return &raftlogv1.ChangeSettings{Settings: s} }
 	format := func(f uint32) *raftlogv1.ActivateFormat { return &raftlogv1.ActivateFormat{Format: f} }
 	newer := func(id string, boots uint64) *clusterv1.Node {
@@ -139,7 +139,8 @@ func TestSettingsAndFormats(t *testing.T) {
 		{0, format(2), "OK v9", ""},
 		{0, format(2), "ALREADY v9", ""},
 		{0, format(1), "CONFLICT v9", "cannot go back to 1"},
-		{0, register(testNode("e", 1)), "CONFLICT v9", "the cluster uses data format 2, but the node supports only formats 1 to 1"},
+		{0, register(with(testNode("e", 1), func(n *clusterv1.Node) { n.MaxFormat = 0 })),
+			"CONFLICT v9", "the cluster uses data format 2, but the node supports only formats 1 to 1"},
 	})
 	if c := d.directory().Map.Cluster; c.ActiveVersion != 2 || !proto.Equal(c.Settings, &clusterv1.Settings{}) {
 		t.Errorf("cluster %v", c)

@@ -9,7 +9,7 @@ import (
 )
 
 // rebalances applies valid and invalid rebalance changes to a directory, and returns its log.
-func rebalances(t *testing.T) []*raftlogv1.Entry {
+func rebalances(t *testing.T, formats ...uint32) []*raftlogv1.Entry {
 	const (
 		running, paused = clusterv1.Rebalance_STATE_RUNNING, clusterv1.Rebalance_STATE_PAUSED
 		done, stopped   = clusterv1.Rebalance_STATE_DONE, clusterv1.Rebalance_STATE_STOPPED
@@ -20,7 +20,7 @@ func rebalances(t *testing.T) []*raftlogv1.Entry {
 	steer := func(id uint32, state clusterv1.Rebalance_State, moves ...*clusterv1.PlannedMove) *raftlogv1.SteerRebalance {
 		return &raftlogv1.SteerRebalance{Id: id, State: state, Moves: moves}
 	}
-	d := newDirectoryWith(t, clusterv1.FifthFormat)
+	d := newDirectoryWith(t, formats[0])
 	d.run([]changeStep{
 		{1, steer(1, paused), "CONFLICT", "not the most recent rebalance"},
 		{2, &clusterv1.Rebalance{Id: 2}, "CONFLICT", "the next rebalance must have id 1"},
@@ -50,7 +50,7 @@ func rebalances(t *testing.T) []*raftlogv1.Entry {
 }
 
 func TestRebalancesAreRecorded(t *testing.T) {
-	rebalances(t)
+	rebalances(t, newest...)
 	newDirectoryWith(t, clusterv1.FourthFormat).run([]changeStep{
 		{1, &clusterv1.Rebalance{Id: 1}, "CONFLICT", "needs data format 5"},
 		{2, &raftlogv1.SteerRebalance{Id: 1}, "CONFLICT", "needs data format 5"},

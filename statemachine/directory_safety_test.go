@@ -9,7 +9,7 @@ import (
 
 // safeguards applies valid and invalid changes of data format 6 (backups, recovery, comparisons), and returns the directory's
 // log.
-func safeguards(t *testing.T) []*raftlogv1.Entry {
+func safeguards(t *testing.T, formats ...uint32) []*raftlogv1.Entry {
 	recovery := func(group uint64, node string) *raftlogv1.RecoverGroups {
 		return &raftlogv1.RecoverGroups{
 			Restoration: &clusterv1.Restoration{BackupId: "x", GroupIds: []uint64{group}},
@@ -21,7 +21,7 @@ func safeguards(t *testing.T) []*raftlogv1.Entry {
 	compared := func(group, index uint64) *raftlogv1.RecordComparison {
 		return &raftlogv1.RecordComparison{GroupId: group, Comparison: &clusterv1.Comparison{Index: index}}
 	}
-	d := newDirectoryWith(t, clusterv1.SixthFormat)
+	d := newDirectoryWith(t, formats[0])
 	d.run([]changeStep{
 		{0, &clusterv1.BackupRecord{}, "INVALID", "an id or an error"},
 		{0, &clusterv1.BackupRecord{Id: "x", TakenAt: 5}, "OK", "v"},
@@ -67,7 +67,7 @@ func safeguards(t *testing.T) []*raftlogv1.Entry {
 }
 
 func TestGroupsAreRecovered(t *testing.T) {
-	safeguards(t)
+	safeguards(t, newest...)
 	newDirectoryWith(t, clusterv1.FifthFormat).run([]changeStep{
 		{0, &clusterv1.BackupRecord{Id: "x"}, "CONFLICT", "needs data format 6"},
 		{0, &raftlogv1.RecoverGroups{}, "CONFLICT", "needs data format 6"},
@@ -77,7 +77,7 @@ func TestGroupsAreRecovered(t *testing.T) {
 // The cluster's first map lists the clusters that it has superseded. That list survives directory changes, and reaches routers in a
 // map delta.
 func TestPredecessorsAreKept(t *testing.T) {
-	first := newDirectoryWith(t, clusterv1.EighthFormat).directory().Map
+	first := newDirectory(t).directory().Map
 	if !first.GetCluster().Supersede(&clusterv1.Cluster{ClusterId: "old", Predecessors: []string{"older"}}) {
 		t.Fatal("a cluster of format 8 cannot supersede another one")
 	}

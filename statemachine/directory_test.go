@@ -19,7 +19,7 @@ const half = uint64(1) << 63
 // streams (group 2).
 func newDirectory(t *testing.T) *directoryReplica {
 	t.Helper()
-	return newDirectoryWith(t, clusterv1.FirstFormat)
+	return newDirectoryWith(t, clusterv1.MaxFormat)
 }
 
 // newDirectoryWith is newDirectory with another data format.
@@ -47,7 +47,7 @@ func newDirectoryOf(t *testing.T, m *clusterv1.RangeMap) *directoryReplica {
 type directoryReplica struct{ *replica }
 
 func testNode(id string, boots uint64) *clusterv1.Node {
-	return &clusterv1.Node{NodeId: id, RaftAddress: id + ":1", ApiAddress: id + ":2", Boots: boots}
+	return &clusterv1.Node{NodeId: id, RaftAddress: id + ":1", ApiAddress: id + ":2", Boots: boots, MaxFormat: clusterv1.MaxFormat}
 }
 
 func (d *directoryReplica) directory() statemachine.Directory {
@@ -187,7 +187,8 @@ func TestRegisterNode(t *testing.T) {
 		{0, register(with(testNode("e", 1), func(n *clusterv1.Node) { n.RaftAddress = "b:1" })), "CONFLICT v6", "address b:1 is registered to node b"},
 		{0, register(with(testNode("e", 1), func(n *clusterv1.Node) { n.ApiAddress = "b:2" })), "CONFLICT v6", "address b:2 is registered to node b"},
 		{0, register(with(testNode("e", 1), func(n *clusterv1.Node) { n.MinFormat, n.MaxFormat = 2, 3 })), "CONFLICT v6", "the node supports only formats 2 to 3"},
-		{0, register(with(testNode("d", 3), func(n *clusterv1.Node) { n.MinFormat = 2 })), "CONFLICT v6", "the cluster uses data format 1"},
+		{0, register(with(testNode("d", 3), func(n *clusterv1.Node) { n.MinFormat = clusterv1.MaxFormat + 1 })),
+			"CONFLICT v6", fmt.Sprint("the cluster uses data format ", clusterv1.MaxFormat)},
 		// The addresses of LOST and REMOVED nodes can be reused.
 		{0, setState("c", lost), "OK v7", ""},
 		{0, register(testNode("c", 7)), "CONFLICT v7", "node c is LOST and cannot rejoin"},
@@ -221,9 +222,9 @@ func TestRegisterNode(t *testing.T) {
 // A starting node can take the address of a stopped node, but only if the proposer names that node's current start count. The
 // stopped node then has no address until it starts again.
 func TestAdmitNode(t *testing.T) {
-	d := newDirectoryWith(t, clusterv1.SecondFormat)
+	d := newDirectory(t)
 	admit := func(id, at string, boots uint64, over ...*raftlogv1.NodeStart) *raftlogv1.AdmitNode {
-		return &raftlogv1.AdmitNode{Over: over, Node: with(testNode(at, boots), func(n *clusterv1.Node) { n.NodeId, n.MaxFormat = id, clusterv1.SecondFormat })}
+		return &raftlogv1.AdmitNode{Over: over, Node: with(testNode(at, boots), func(n *clusterv1.Node) { n.NodeId = id })}
 	}
 	start := func(id string, boots uint64) *raftlogv1.NodeStart {
 		return &raftlogv1.NodeStart{NodeId: id, Boots: boots}
@@ -243,7 +244,7 @@ func TestAdmitNode(t *testing.T) {
 		{0, admit("new", "d", 1), "OK v6", ""},
 		{0, admit("new", "e", 1), "CONFLICT v6", "the data directory was copied"},
 		{0, admit("b", "e", 0), "CONFLICT v6", "this process has start count 0"},
-		{0, register(with(testNode("x", 1), func(n *clusterv1.Node) { n.RaftAddress, n.MaxFormat = "d:1", 2 })),
+		{0, register(with(testNode("x", 1), func(n *clusterv1.Node) { n.RaftAddress = "d:1" })),
 			"CONFLICT v6", "address d:1 is registered to node new"},
 		{0, admit("", "f", 1), "INVALID", "needs a Raft address, and an id"},
 	})
@@ -254,7 +255,7 @@ func TestAdmitNode(t *testing.T) {
 	if want := "a at b:2, b at c:2, c at a:2, new at d:2, "; places != want {
 		t.Errorf("%s, want %s", places, want)
 	}
-	newDirectory(t).run([]changeStep{{0, admit("new", "d", 1), "CONFLICT v1", "run skerry upgrade finalize"}})
+	newDirectoryWith(t, clusterv1.FirstFormat).run([]changeStep{{0, admit("new", "d", 1), "CONFLICT v1", "run skerry upgrade finalize"}})
 }
 
 func TestNodeStates(t *testing.T) {

@@ -19,7 +19,7 @@ func (r *replica) decide(d *raftlogv1.CompactionDecision, want raftlogv1.Result_
 		d.LeaderEpoch, d.LastToken = v.LeaderEpoch, v.LastToken
 		return nil
 	}})
-	wantStatus(r.t, r.apply(r.decision(d)), want)
+	wantStatus(r.t, r.apply(decisionCommand(d)), want)
 }
 
 func deletionOf(tenant string, keyspace int, until uint64) *raftlogv1.Command {
@@ -74,7 +74,7 @@ func TestNameGuards(t *testing.T) {
 	}}, raftlogv1.Result_STATUS_INVALID)
 	one := expired(listed(t, r)[0])
 	for _, shards := range [][]*raftlogv1.ExpiredShard{{{Tenant: "acme", Shard: 1, Tombstone: long}}, {{Tenant: "acme", Shard: 1}}, {one, one}} {
-		wantStatus(t, r.apply(command(raftlogv1.Kind_KIND_DECIDE_RETENTION, &raftlogv1.RetentionDecision{LeaderEpoch: epoch, Shards: shards})),
+		wantStatus(t, r.apply(r.retention(&raftlogv1.RetentionDecision{LeaderEpoch: epoch, Shards: shards})),
 			raftlogv1.Result_STATUS_INVALID)
 	}
 	r.apply(command(raftlogv1.Kind_KIND_CONTROL_COMPACTION, &raftlogv1.ControlCompaction{Action: raftlogv1.ControlCompaction_ACTION_PAUSE}))
@@ -220,7 +220,7 @@ func TestDeletionsInOneEntry(t *testing.T) {
 // after the deletion, or if their index shard is renumbered.
 func TestDeletedTenantsStayUnknown(t *testing.T) {
 	r := newReplica(t)
-	r.apply(initCommand())
+	r.initialize()
 	epoch := r.apply(claim("a", 1)).GetLeaderEpoch()
 	var segments []*metastorev1.BlockMeta
 	for i := range 1100 {
@@ -248,7 +248,7 @@ func TestDeletedTenantsStayUnknown(t *testing.T) {
 func TestDeletionOfALongQueue(t *testing.T) {
 	slowtest.Skip(t)
 	r := newReplica(t)
-	r.apply(initCommand())
+	r.initialize()
 	var entry raftlogv1.Entry
 	for n := range 4000 {
 		entry.Commands = append(entry.Commands, addCommand(inPartition(10+n%400, n, "acme", 1)))

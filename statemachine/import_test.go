@@ -40,9 +40,11 @@ func partition(n int) uint64 { return uint64(n * index.PartitionSeconds) }
 
 // An imported tombstone starts waiting for a job at the time of the import. It prevents its blocks from being added. Importing it
 // twice stores it only once.
-func TestImportTombstones(t *testing.T) {
+func TestImportTombstones(t *testing.T) { eachWay(t, testImportTombstones) }
+
+func testImportTombstones(t *testing.T, formats []uint32) {
 	alive, dead := inPartition(12, 1, "acme", 1), inPartition(10, 1, "acme", 1)
-	r := filled(t, alive)
+	r := filledIn(t, formats, alive)
 	r.applyEntry(&raftlogv1.Entry{ProposedAt: 777, Commands: []*raftlogv1.Command{claim("a", 1)}})
 	blocks := &raftlogv1.Tombstone{Name: "imported: job", Tenant: "acme", Shard: 1, Level: 1, Blocks: []string{dead.Id}, Since: 5, Job: "none", Token: 9}
 	buried := &raftlogv1.Tombstone{Name: "imported: old", Tenant: "acme", Shard: 1, Partition: partition(11)}

@@ -9,17 +9,10 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// importedYielding is like imported, but uses the command of data format 2, whose tombstones spare blocks that arrive later.
+// importedYielding imports tombstones that must all be new. From data format 2 on, they spare blocks that arrive later.
 func importedYielding(t *testing.T, r *replica, tombstones ...*raftlogv1.Tombstone) {
 	t.Helper()
-	c := importCommand(tombstones...)
-	c.Kind = raftlogv1.Kind_KIND_IMPORT_YIELDING_TOMBSTONES
-	result, outcomes := r.apply(c), &raftlogv1.ImportOutcomes{}
-	wantStatus(t, result, raftlogv1.Result_STATUS_OK)
-	if err := outcomes.UnmarshalVT(result.GetPayload()); err != nil {
-		t.Fatal(err)
-	}
-	want(t, outcomes.GetOutcomes(), slices.Repeat([]raftlogv1.ImportOutcome{added}, len(tombstones)))
+	want(t, imported(t, r, tombstones...), slices.Repeat([]raftlogv1.ImportOutcome{added}, len(tombstones)))
 }
 
 // toDelete lists the block ids and the partitions that have tombstones.
@@ -85,7 +78,11 @@ func TestImportedTombstoneOfOneBlockYields(t *testing.T) {
 // worker may already have deleted the objects.
 func TestTombstonesThatDoNotYield(t *testing.T) {
 	for name, hold := range map[string]func(t *testing.T, r *replica, tombstone *raftlogv1.Tombstone){
-		"first format": func(t *testing.T, r *replica, tombstone *raftlogv1.Tombstone) { imported(t, r, tombstone) },
+		"first format": func(t *testing.T, r *replica, tombstone *raftlogv1.Tombstone) {
+			r.formats = indexing
+			imported(t, r, tombstone)
+			r.formats = newest
+		},
 		"carried": func(t *testing.T, r *replica, tombstone *raftlogv1.Tombstone) {
 			importedYielding(t, r, tombstone)
 			epoch, token := r.leadership()
@@ -114,9 +111,10 @@ func TestTombstonesThatDoNotYield(t *testing.T) {
 	}
 	t.Run("retention", func(t *testing.T) {
 		_, transfer := moving(t)
-		r := filled(t, inPartition(11, 1, "acme", 1))
+		r := filledIn(t, indexing, inPartition(11, 1, "acme", 1))
 		epoch := r.apply(claim("a", 1)).GetLeaderEpoch()
 		r.retain(epoch, expired(listed(t, r)[0]))
+		r.formats = newest
 		importedYielding(t, r, &raftlogv1.Tombstone{Name: "p10", Tenant: "acme", Shard: 1, Partition: partition(10)})
 		want(t, r.accept(transfer), "[1]")
 		if ids := found(t, r, "acme"); len(ids) > 0 {

@@ -22,7 +22,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-var mixedSeeds = flag.Int("mixed", 3, "seeds of TestMixedHistories")
+var mixedSeeds = flag.Uint64("mixed", usualSeeds, "seeds of TestMixedHistories")
 
 // mixed drives a replica with entries that mix commands of all kinds, both valid and outdated.
 type mixed struct {
@@ -93,7 +93,7 @@ func (m *mixed) command() *raftlogv1.Command {
 		m.added = append(m.added, b)
 		return addCommand(b)
 	case k < 24:
-		return m.r.decision(m.decide())
+		return decisionCommand(m.decide())
 	case k < 26:
 		d := &raftlogv1.RetentionDecision{LeaderEpoch: m.epoch}
 		for _, info := range listed(m.t, m.r) {
@@ -102,7 +102,7 @@ func (m *mixed) command() *raftlogv1.Command {
 					Tombstone: fmt.Sprintf("p%d %s %d", info.Partition, info.Tenant, info.Shard)})
 			}
 		}
-		return command(raftlogv1.Kind_KIND_DECIDE_RETENTION, d)
+		return m.r.retention(d)
 	case k < 28:
 		cmd := command(raftlogv1.Kind_KIND_DELETE_TENANT,
 			&raftlogv1.DeleteTenant{Tenant: mixedTenants[1+m.random.IntN(3)], Until: uint64(m.now/1e6) - m.random.Uint64N(2)*m.random.Uint64N(12*3600*1000)})
@@ -307,8 +307,8 @@ func everything(t *testing.T, r *replica) *nodev1.QueryBlocksResponse {
 }
 
 func (m *mixed) apply(e *raftlogv1.Entry) {
-	m.log = append(m.log, e)
 	m.r.applyEntry(e)
+	m.log = m.r.recorded
 }
 
 func small(bytes int) func(*kv.DB, *statemachine.Cache) *statemachine.Machine {
@@ -325,10 +325,10 @@ func TestMixedHistories(t *testing.T) {
 	if testing.Short() {
 		steps = 80
 	}
-	for seed := range uint64(*mixedSeeds) {
+	for seed := range *mixedSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			m := &mixed{t: t, random: rand.New(rand.NewPCG(seed, 99)), r: newReplica(t), now: 1_760_000_000e9}
-			m.r.kinds = ways[seed%3]
+			m.r.formats = wayOf(seed)
 			m.run(steps)
 			want, answer := m.r.hash(), fmt.Sprint(everything(t, m.r).GetBlocks())
 			status := m.r.status()

@@ -292,7 +292,10 @@ func TestAgainstModel(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 3))
 			r, m := newReplica(t), &model{}
-			r.apply(initCommand())
+			if seed%4 == 3 {
+				r.formats = indexing
+			}
+			r.initialize()
 			if seed%3 == 0 {
 				for _, block := range realBlocks(t) {
 					m.add(block)
@@ -399,7 +402,7 @@ func checkExportedTable(t *testing.T, block *metastorev1.BlockMeta) {
 // identical. Compaction-workers use a different order, so tenant blocks are compared with their strings resolved.
 func TestRealBlocksComeBack(t *testing.T) {
 	r := newReplica(t)
-	r.apply(initCommand())
+	r.initialize()
 	blocks := realBlocks(t)
 	for _, block := range blocks {
 		r.apply(addCommand(block))

@@ -157,7 +157,7 @@ func (m *mover) clean(e *exchange, r *replica) {
 	epoch, token := r.leadership()
 	decide := func(d *raftlogv1.CompactionDecision) bool {
 		d.LeaderEpoch, d.LastToken = epoch, token
-		return r.apply(command(raftlogv1.Kind_KIND_DECIDE_COMPACTION, d)).GetStatus() == raftlogv1.Result_STATUS_OK
+		return r.apply(decisionCommand(d)).GetStatus() == raftlogv1.Result_STATUS_OK
 	}
 	if len(job.Tombstones) > 0 && e.random.IntN(3) == 0 && decide(&raftlogv1.CompactionDecision{Create: []*raftlogv1.CompactionJob{job}}) {
 		m.carried++
@@ -450,7 +450,7 @@ func TestMovesAgainstModel(t *testing.T) {
 	for _, name := range []string{"three groups", "two groups"} {
 		for seed := range *moveSeeds {
 			t.Run(fmt.Sprint(name, " ", seed), func(t *testing.T) {
-				e := newExchange(t, seed, layouts[name], exchangeWays[seed%5]...)
+				e := newExchange(t, seed, layouts[name], wayOf(seed)...)
 				m := &mover{}
 				e.mover = m
 				t.Cleanup(func() { m.end(e) }) // runs before the stores are closed

@@ -66,7 +66,7 @@ func TestReplaceRanges(t *testing.T) {
 	tenants := &clusterv1.Range{RangeId: 1, Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, GroupId: group, Epoch: 1}
 	parts := cut(tenants, 3, half)
 	wantRoute(t, r.apply(replace([]*clusterv1.Range{tenants}, parts)), raftlogv1.Result_STATUS_ROUTE, clusterv1.RouteError_REASON_NOT_READY, "")
-	r.apply(initCommand())
+	r.initialize()
 	const owned = "1:0-0 g7 e1 o0"
 	one := func(change func(before *clusterv1.Range, after []*clusterv1.Range)) *raftlogv1.Command {
 		before, after := proto.CloneOf(tenants), cut(tenants, 3, half)
@@ -160,7 +160,7 @@ func TestReplaceRanges(t *testing.T) {
 // After a split, the next command in the same entry is checked against the new ranges.
 func TestReplacedWithinAnEntry(t *testing.T) {
 	r := newReplica(t)
-	r.apply(initCommand())
+	r.initialize()
 	tenants := r.status().Ranges[0]
 	add := addCommand(realBlocks(t)[100]) // a block that belongs to a tenant
 	entry := &raftlogv1.Entry{Commands: []*raftlogv1.Command{replace([]*clusterv1.Range{tenants}, cut(tenants, 3, half)), add}}
@@ -188,9 +188,10 @@ type rangeWalk struct {
 	blocks []*metastorev1.BlockMeta
 }
 
-func newRangeWalk(t *testing.T, seed uint64) *rangeWalk {
+func newRangeWalk(t *testing.T, seed uint64, formats ...uint32) *rangeWalk {
 	w := &rangeWalk{replica: newReplica(t), random: rand.New(rand.NewPCG(seed, 3)), next: 3, blocks: realBlocks(t)[:50]}
-	w.apply(initCommand())
+	w.formats = formats
+	w.initialize()
 	w.rows = w.status().Ranges
 	return w
 }
@@ -317,8 +318,8 @@ func (w *rangeWalk) askOld(old *clusterv1.Range) {
 }
 
 // rangeChanges returns a log of splits and merges, mixed with adds that name current and outdated ranges.
-func rangeChanges(t *testing.T) []*raftlogv1.Entry {
-	w := newRangeWalk(t, 11)
+func rangeChanges(t *testing.T, formats ...uint32) []*raftlogv1.Entry {
+	w := newRangeWalk(t, 11, formats...)
 	w.apply(claim("a", 1))
 	var last *raftlogv1.Command
 	for range 120 {

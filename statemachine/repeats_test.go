@@ -13,9 +13,8 @@ import (
 )
 
 const (
-	remembering = raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION
-	taken       = raftlogv1.Result_STATUS_OK
-	leftOut     = raftlogv1.Result_STATUS_ALREADY
+	taken   = raftlogv1.Result_STATUS_OK
+	leftOut = raftlogv1.Result_STATUS_ALREADY
 )
 
 // passTo advances log time, and applies a compaction decision at that time.
@@ -40,40 +39,31 @@ func (r *replica) compactAndDelete(source, result *metastorev1.BlockMeta) {
 	}
 }
 
-// clientAdd returns the command that nodes propose for a client's AddBlock call in data format 8.
-func clientAdd(block *metastorev1.BlockMeta) *raftlogv1.Command {
-	c := addCommand(block)
-	if block.TenantName() != "" {
-		c.Kind = raftlogv1.Kind_KIND_ADD_TENANT_BLOCK
-	}
-	return c
-}
-
 // repeats returns the log of a group that records replaced blocks and later expires the records.
-func repeats(t *testing.T) []*raftlogv1.Entry {
-	r, m := claimed(t, remembering), newTables()
+func repeats(t *testing.T, formats ...uint32) []*raftlogv1.Entry {
+	r, m := claimed(t, formats...), newTables()
 	segment, imported := m.fresh("", 0), m.fresh("acme", 1)
 	for _, source := range []*metastorev1.BlockMeta{segment, imported} {
-		wantStatus(t, r.apply(clientAdd(source)), taken)
+		wantStatus(t, r.apply(addCommand(source)), taken)
 		r.passTo(time.Hour)
 		result := m.fresh("acme", source.CompactionLevel+1)
 		r.compactAndDelete(source, result)
 	}
 	restored := r.restored()
-	restored.kinds = r.kinds
+	restored.formats = r.formats
 	for _, group := range []*replica{r, restored} {
 		group.passTo(25 * time.Hour)
 		group.close()
 		group.open()
-		wantStatus(t, group.apply(clientAdd(segment)), leftOut)
-		wantStatus(t, group.apply(clientAdd(imported)), leftOut)
+		wantStatus(t, group.apply(addCommand(segment)), leftOut)
+		wantStatus(t, group.apply(addCommand(imported)), leftOut)
 		group.read(func(tx *kv.Tx) error {
 			return statemachine.Check(t.Context(), tx, func(fault error) { t.Error(fault) })
 		})
 	}
 	r.passTo(27 * time.Hour)
 	want(t, rememberedRows(r), 0)
-	wantStatus(t, r.apply(clientAdd(segment)), taken)
+	wantStatus(t, r.apply(addCommand(segment)), taken)
 	return r.recorded
 }
 
@@ -87,16 +77,20 @@ func rememberedRows(r *replica) (rows int) {
 	return rows
 }
 
-func TestRepeatedAddsOutliveTombstones(t *testing.T) { repeats(t) }
+func TestRepeatedAddsOutliveTombstones(t *testing.T) {
+	repeats(t)
+	repeats(t, clusterv1.EighthFormat)
+}
 
 // Compaction does not record the blocks that it replaces in two cases: if the decision has a data format before 8, or if the blocks
 // belong to a tenant to which no client has added blocks.
 func TestWhatIsNotRemembered(t *testing.T) {
-	for kind, tenant := range map[raftlogv1.Kind]string{packing[0]: "", remembering: "acme"} {
-		t.Run(fmt.Sprint(kind), func(t *testing.T) {
-			r, m := claimed(t, kind), newTables()
+	for format, tenant := range map[uint32]string{clusterv1.SeventhFormat: "", clusterv1.MaxFormat: "acme"} {
+		t.Run(fmt.Sprint(format), func(t *testing.T) {
+			r, m := claimed(t, clusterv1.SeventhFormat), newTables()
 			source, result := m.fresh(tenant, 1), m.fresh("acme", 2)
 			wantStatus(t, r.apply(addCommand(source)), taken)
+			r.formats = []uint32{format} // the add came before format 8, so it is not recorded
 			r.compactAndDelete(source, result)
 			want(t, rememberedRows(r), 0)
 		})
@@ -106,28 +100,28 @@ func TestWhatIsNotRemembered(t *testing.T) {
 // A block can be added again after a rebuild has dropped it with FORGET_BLOCKS, or after retention has removed it. Only a compacted
 // block cannot be added again.
 func TestForgottenBlocksComeBack(t *testing.T) {
-	r, m := claimed(t, remembering), newTables()
+	r, m := claimed(t), newTables()
 	forgotten, source, result := m.fresh("", 0), m.fresh("", 0), m.fresh("acme", 1)
-	wantStatus(t, r.apply(clientAdd(forgotten)), taken)
-	wantStatus(t, r.apply(clientAdd(source)), taken)
+	wantStatus(t, r.apply(addCommand(forgotten)), taken)
+	wantStatus(t, r.apply(addCommand(source)), taken)
 	r.compactAndDelete(source, result)
 	forget := command(raftlogv1.Kind_KIND_FORGET_BLOCKS, &raftlogv1.RemoveBlocks{Shard: forgotten.Shard, Blocks: []string{forgotten.Id}})
 	forget.Range = pointRef("", forgotten.Shard)
 	wantStatus(t, r.apply(forget), raftlogv1.Result_STATUS_OK)
-	wantStatus(t, r.apply(clientAdd(forgotten)), taken)
+	wantStatus(t, r.apply(addCommand(forgotten)), taken)
 }
 
 // After a restore, the cluster catches up with the bucket: it adds the blocks that were compacted from segments, and then marks
 // those segments as replaced. The segments cannot be added again, whether or not they were in the backup.
 func TestForgottenReplacedBlocksStayOut(t *testing.T) {
-	r, m := claimed(t, remembering), newTables()
+	r, m := claimed(t), newTables()
 	indexed, younger := m.fresh("", 0), m.fresh("", 0)
-	wantStatus(t, r.apply(clientAdd(indexed)), taken)
+	wantStatus(t, r.apply(addCommand(indexed)), taken)
 	for _, segment := range []*metastorev1.BlockMeta{indexed, younger} {
 		forget := command(raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS, &raftlogv1.RemoveBlocks{Shard: segment.Shard, Blocks: []string{segment.Id}})
 		forget.Range = pointRef("", segment.Shard)
 		wantStatus(t, r.apply(forget), raftlogv1.Result_STATUS_OK)
-		wantStatus(t, r.apply(clientAdd(segment)), leftOut)
+		wantStatus(t, r.apply(addCommand(segment)), leftOut)
 	}
 	want(t, r.status().Blocks, 0)
 }
@@ -135,9 +129,9 @@ func TestForgottenReplacedBlocksStayOut(t *testing.T) {
 // A rebuild of the index can add a block before the transfer with that block arrives. If the block is compacted in between, the
 // transfer must not bring it back.
 func TestTransfersLeaveReplacedBlocksOut(t *testing.T) {
-	r := claimed(t, remembering)
+	r := claimed(t)
 	source, result := inPartition(10, 1, "acme", 1), inPartition(10, 2, "acme", 2)
-	wantStatus(t, r.apply(clientAdd(source)), taken)
+	wantStatus(t, r.apply(addCommand(source)), taken)
 	r.compactAndDelete(source, result)
 	want(t, r.accept(transferOf(1, source)), "[1]")
 	want(t, found(t, r, "acme"), []string{result.Id})
@@ -145,7 +139,7 @@ func TestTransfersLeaveReplacedBlocksOut(t *testing.T) {
 
 // Records of replaced blocks move with their range, including those written during the copy, and expire in the target group.
 func TestReplacedBlocksMove(t *testing.T) {
-	e := newExchange(t, 1, layouts["two groups"], remembering)
+	e := newExchange(t, 1, layouts["two groups"])
 	source, target, m := e.groups[0], e.groups[1], &mover{}
 	t.Cleanup(func() { m.end(e) })
 	var segments []*metastorev1.BlockMeta

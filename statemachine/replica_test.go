@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"slices"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -26,42 +25,13 @@ type replica struct {
 	machine *twins
 	// applied is the index of the last applied entry.
 	applied uint64
-	// recorded holds all entries that were passed to applyEntry.
+	// recorded holds all entries that applyEntry has applied.
 	recorded []*raftlogv1.Entry
 	make     machineMaker
-	// kinds lists the command kinds that the replica's compaction decisions use in turn. If the list is empty, all decisions use
-	// DECIDE_COMPACTION.
-	kinds   []raftlogv1.Kind
+	// formats lists the data formats in which applyEntry proposes commands. Each compaction decision moves on to the next format, in
+	// a cycle. If the list is empty, all commands have the newest format.
+	formats []uint32
 	decided int
-}
-
-// These lists of decision kinds select where jobs store tenant blocks: in the index, or inside the transfers.
-var (
-	indexing = []raftlogv1.Kind{raftlogv1.Kind_KIND_DECIDE_COMPACTION}
-	packing  = []raftlogv1.Kind{raftlogv1.Kind_KIND_DECIDE_PACKED_COMPACTION}
-	inTurn   = slices.Concat(indexing, packing)
-	bundling = []raftlogv1.Kind{raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION}
-	// upgrading switches a group to data format 9 at its twelfth decision, while older transfers are still waiting.
-	upgrading = slices.Concat(slices.Repeat(inTurn, 5), packing, bundling)
-	// Each random test picks one of these lists by its seed.
-	ways = [][]raftlogv1.Kind{inTurn, packing, indexing, upgrading, bundling}
-)
-
-// eachWay runs a test with each kind of compaction decision, and once with two kinds alternating.
-func eachWay(t *testing.T, test func(t *testing.T, kinds []raftlogv1.Kind)) {
-	for name, kinds := range map[string][]raftlogv1.Kind{"indexed": indexing, "packed": packing, "in turn": inTurn, "bundled": bundling} {
-		t.Run(name, func(t *testing.T) { test(t, kinds) })
-	}
-}
-
-// decision wraps a compaction decision in a command. The command gets the next kind from r.kinds.
-func (r *replica) decision(d *raftlogv1.CompactionDecision) *raftlogv1.Command {
-	kind := indexing[0]
-	if len(r.kinds) > 0 {
-		kind = r.kinds[r.decided%len(r.kinds)]
-	}
-	r.decided++
-	return command(kind, d)
 }
 
 const group = 7
@@ -159,8 +129,10 @@ func (r *replica) apply(command *raftlogv1.Command) *raftlogv1.Result {
 	return r.applyEntry(&raftlogv1.Entry{Commands: []*raftlogv1.Command{command}})
 }
 
+// applyEntry applies an entry as a leader would propose it in the replica's data format, and returns its first command's result.
 func (r *replica) applyEntry(entry *raftlogv1.Entry) *raftlogv1.Result {
 	r.t.Helper()
+	entry = r.proposed(entry)
 	encoded, err := entry.MarshalVT()
 	if err != nil {
 		r.t.Fatal(err)

@@ -112,7 +112,7 @@ func (r *replica) meaning() (lines []string) {
 func TestGroupsAreRestored(t *testing.T) {
 	slowtest.Skip(t)
 	kinds := map[string]bool{}
-	for _, log := range [][]*raftlogv1.Entry{history(t), decisions(t, inTurn...), transfers(t, inTurn...), moved(t)} {
+	eachLog(t, func(t *testing.T, log []*raftlogv1.Entry) {
 		source := newReplica(t)
 		for step := len(log)/8 + 1; int(source.applied)+step <= len(log); {
 			source.update(log, step)
@@ -131,19 +131,20 @@ func TestGroupsAreRestored(t *testing.T) {
 				kinds[fmt.Sprintf("%T", item.GetItem())] = true
 			}
 		}
-	}
-	if len(kinds) != 7 {
+	})
+	if len(kinds) != 8 {
 		t.Errorf("only %v were restored", kinds)
 	}
 }
 
-// restores applies valid and invalid commands of data format 6 to a group, and returns its log.
-func restores(t *testing.T) []*raftlogv1.Entry {
-	log, source := transfers(t, inTurn...), newReplica(t)
+// restores applies valid and invalid restore commands to a group, and returns its log.
+func restores(t *testing.T, formats ...uint32) []*raftlogv1.Entry {
+	log, source := transfers(t, formats...), newReplica(t)
 	source.update(log, len(log)/2)
 	items, end := source.saved()
 	wantStatus(t, source.apply(restoreCommand(0, nil, nil)), raftlogv1.Result_STATUS_CONFLICT)
 	r := emptyGroup(t, source.status().GroupID)
+	r.formats = formats
 	for _, bad := range []*raftlogv1.Saved{
 		{},
 		{Item: &raftlogv1.Saved_Timeline{Timeline: []byte("x")}},
@@ -175,12 +176,17 @@ func restores(t *testing.T) []*raftlogv1.Entry {
 	return r.recorded
 }
 
-func TestRulesOfRestores(t *testing.T) { restores(t) }
+func TestRulesOfRestores(t *testing.T) {
+	restores(t)
+	if !testing.Short() {
+		restores(t, inTurn...)
+	}
+}
 
 func TestYieldingTombstonesAreNotSaved(t *testing.T) {
-	for kind, saved := range map[raftlogv1.Kind]int{raftlogv1.Kind_KIND_IMPORT_TOMBSTONES: 1, raftlogv1.Kind_KIND_IMPORT_YIELDING_TOMBSTONES: 0} {
-		r := claimed(t)
-		c := command(kind, &raftlogv1.ImportTombstones{Tombstones: []*raftlogv1.Tombstone{{Name: "of another", Blocks: []string{realBlocks(t)[0].Id}}}})
+	for format, saved := range map[uint32]int{clusterv1.FirstFormat: 1, clusterv1.MaxFormat: 0} {
+		r := claimed(t, format)
+		c := command(raftlogv1.Kind_KIND_IMPORT_TOMBSTONES, &raftlogv1.ImportTombstones{Tombstones: []*raftlogv1.Tombstone{{Name: "of another", Blocks: []string{realBlocks(t)[0].Id}}}})
 		c.Range = wholeSpans()[1]
 		wantStatus(t, r.apply(c), raftlogv1.Result_STATUS_OK)
 		items, _ := r.saved()
@@ -192,7 +198,7 @@ func TestYieldingTombstonesAreNotSaved(t *testing.T) {
 func TestDigestsAtAMark(t *testing.T) {
 	slowtest.Skip(t)
 	mark := []byte(strings.Repeat("m", 16))
-	for _, log := range [][]*raftlogv1.Entry{history(t), decisions(t, inTurn...), transfers(t, inTurn...), moved(t), restores(t)} {
+	test := func(t *testing.T, log []*raftlogv1.Entry) {
 		at := len(log) * 3 / 4
 		log = slices.Insert(log, at, &raftlogv1.Entry{Commands: []*raftlogv1.Command{{Kind: raftlogv1.Kind_KIND_MARK, RequestId: mark}}})
 		var digests []map[string][]byte
@@ -214,4 +220,6 @@ func TestDigestsAtAMark(t *testing.T) {
 		}
 		want(t, len(digests), 3)
 	}
+	eachLog(t, test)
+	t.Run("restore", func(t *testing.T) { test(t, restores(t)) })
 }

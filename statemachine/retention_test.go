@@ -38,10 +38,10 @@ func runningJob(t *testing.T, r *replica, epoch uint64, sources ...*metastorev1.
 		job.Sources = append(job.Sources, source.Id)
 	}
 	job.Name = metastorev1.JobName(job.Sources, job.Tenant, job.Shard, job.Level)
-	wantStatus(t, r.apply(command(raftlogv1.Kind_KIND_DECIDE_COMPACTION, &raftlogv1.CompactionDecision{
+	wantStatus(t, r.apply(decisionCommand(&raftlogv1.CompactionDecision{
 		LeaderEpoch: epoch, Create: []*raftlogv1.CompactionJob{job},
 	})), raftlogv1.Result_STATUS_OK)
-	wantStatus(t, r.apply(command(raftlogv1.Kind_KIND_DECIDE_COMPACTION, &raftlogv1.CompactionDecision{
+	wantStatus(t, r.apply(decisionCommand(&raftlogv1.CompactionDecision{
 		LeaderEpoch: epoch, Assign: []*raftlogv1.JobLease{{Job: &raftlogv1.JobRef{Name: job.Name, Revision: r.applied}, Token: 1, ExpiresAt: 99}},
 	})), raftlogv1.Result_STATUS_OK)
 	return &raftlogv1.JobCompletion{Job: &raftlogv1.JobRef{Name: job.Name, Revision: r.applied}, Token: 1, Sources: job.Sources}
@@ -49,7 +49,7 @@ func runningJob(t *testing.T, r *replica, epoch uint64, sources ...*metastorev1.
 
 func (r *replica) retain(epoch uint64, expired ...*raftlogv1.ExpiredShard) *raftlogv1.RetentionOutcome {
 	r.t.Helper()
-	result := r.apply(command(raftlogv1.Kind_KIND_DECIDE_RETENTION, &raftlogv1.RetentionDecision{LeaderEpoch: epoch, Shards: expired}))
+	result := r.apply(r.retention(&raftlogv1.RetentionDecision{LeaderEpoch: epoch, Shards: expired}))
 	wantStatus(r.t, result, raftlogv1.Result_STATUS_OK)
 	outcome := &raftlogv1.RetentionOutcome{}
 	if err := outcome.UnmarshalVT(result.GetPayload()); err != nil {
@@ -80,16 +80,18 @@ func expired(info index.ShardInfo) *raftlogv1.ExpiredShard {
 
 // A sweep removes index shards and their queue entries, and creates tombstones. It keeps index shards that have changed since it
 // was planned. A deposed leader's sweep does nothing.
-func TestRetention(t *testing.T) {
+func TestRetention(t *testing.T) { eachWay(t, testRetention) }
+
+func testRetention(t *testing.T, formats []uint32) {
 	old, older := inPartition(11, 1, "acme", 1), inPartition(10, 1, "acme", 1)
 	other, fresh := inPartition(10, 2, "other", 1), inPartition(10, 3, "acme", 1)
-	r := filled(t, old, older, other)
+	r := filledIn(t, formats, old, older, other)
 	epoch := r.apply(claim("a", 1)).GetLeaderEpoch()
 	shards := listed(t, r)
 	if len(shards) != 3 || shards[0].Tenant != "acme" || shards[1].Tenant != "other" || shards[2].Partition != 11*index.PartitionSeconds {
 		t.Fatalf("listed %+v", shards)
 	}
-	wantStatus(t, r.apply(command(raftlogv1.Kind_KIND_DECIDE_RETENTION, &raftlogv1.RetentionDecision{
+	wantStatus(t, r.apply(r.retention(&raftlogv1.RetentionDecision{
 		LeaderEpoch: epoch - 1, Shards: []*raftlogv1.ExpiredShard{expired(shards[0])},
 	})), raftlogv1.Result_STATUS_STALE_LEADER)
 	r.apply(addCommand(fresh))
@@ -114,15 +116,17 @@ func TestRetention(t *testing.T) {
 
 // If retention removes a source while its job runs, the job's results get a tombstone, and the remaining sources are queued
 // again.
-func TestLateCompletion(t *testing.T) {
+func TestLateCompletion(t *testing.T) { eachWay(t, testLateCompletion) }
+
+func testLateCompletion(t *testing.T, formats []uint32) {
 	gone, left := inPartition(10, 1, "acme", 1), inPartition(11, 1, "acme", 1)
-	r := filled(t, gone, left)
+	r := filledIn(t, formats, gone, left)
 	epoch := r.apply(claim("a", 1)).GetLeaderEpoch()
 	completion := runningJob(t, r, epoch, gone, left)
 	r.retain(epoch, expired(listed(t, r)[0]))
 	result := inPartition(10, 9, "acme", 2)
 	completion.Blocks = []*metastorev1.BlockMeta{result}
-	wantStatus(t, r.apply(command(raftlogv1.Kind_KIND_DECIDE_COMPACTION, &raftlogv1.CompactionDecision{
+	wantStatus(t, r.apply(decisionCommand(&raftlogv1.CompactionDecision{
 		LeaderEpoch: epoch, LastToken: 1, Complete: []*raftlogv1.JobCompletion{completion},
 	})), raftlogv1.Result_STATUS_OK)
 	if found := (request{[]string{"acme"}, 0, 9000, `{}`, nil}).blocks(t, r); len(found) != 1 || found[0].Id != left.Id {
@@ -140,15 +144,17 @@ func TestLateCompletion(t *testing.T) {
 
 // When a job that compacts segments completes, its results become visible at the same moment as the segments disappear. A compacted
 // segment cannot be added again.
-func TestCompletionOfSegments(t *testing.T) {
+func TestCompletionOfSegments(t *testing.T) { eachWay(t, testCompletionOfSegments) }
+
+func testCompletionOfSegments(t *testing.T, formats []uint32) {
 	a, b := inPartition(10, 1, "", 0), inPartition(10, 2, "", 0)
 	again := inPartition(10, 1, "", 0)
-	r := filled(t, a, b)
+	r := filledIn(t, formats, a, b)
 	epoch := r.apply(claim("a", 1)).GetLeaderEpoch()
 	completion := runningJob(t, r, epoch, a, b)
 	ofAcme, ofOther := inPartition(10, 1, "acme", 1), inPartition(10, 1, "other", 1)
 	completion.Blocks = []*metastorev1.BlockMeta{ofAcme, ofOther}
-	wantStatus(t, r.apply(command(raftlogv1.Kind_KIND_DECIDE_COMPACTION, &raftlogv1.CompactionDecision{
+	wantStatus(t, r.apply(decisionCommand(&raftlogv1.CompactionDecision{
 		LeaderEpoch: epoch, LastToken: 1, Complete: []*raftlogv1.JobCompletion{completion},
 	})), raftlogv1.Result_STATUS_OK)
 	for _, tenant := range []string{"acme", "other"} {

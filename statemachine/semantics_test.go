@@ -76,8 +76,14 @@ func newBlock(id string, labels ...int32) *metastorev1.BlockMeta {
 
 func filled(t *testing.T, blocks ...*metastorev1.BlockMeta) *replica {
 	t.Helper()
+	return filledIn(t, newest, blocks...)
+}
+
+func filledIn(t *testing.T, formats []uint32, blocks ...*metastorev1.BlockMeta) *replica {
+	t.Helper()
 	r := newReplica(t)
-	r.apply(initCommand())
+	r.formats = formats
+	r.initialize()
 	for _, block := range blocks {
 		r.apply(addCommand(block))
 	}

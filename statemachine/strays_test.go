@@ -22,8 +22,9 @@ func (r *replica) strays(after string, most int) (names []string) {
 
 // strayed returns the log of a group that owns only streams. The group drops its "strays", which here are the tombstones of tenants
 // for which tombstones.MadeAnywhere is true. It keeps all other tombstones.
-func strayed(t *testing.T) []*raftlogv1.Entry {
+func strayed(t *testing.T, formats ...uint32) []*raftlogv1.Entry {
 	r := emptyGroup(t, 2)
+	r.formats = formats
 	var items []*raftlogv1.Saved
 	forget := &raftlogv1.ForgetStrays{Names: []string{"late unknown"}}
 	for i, one := range [][2]string{

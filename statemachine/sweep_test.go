@@ -229,7 +229,7 @@ func TestSweepSparesCompactedSegments(t *testing.T) {
 			}
 			wantStatus(t, r.applyEntry(&raftlogv1.Entry{ProposedAt: c.now, Commands: []*raftlogv1.Command{sweep}}), raftlogv1.Result_STATUS_OK)
 			completion.Blocks = []*metastorev1.BlockMeta{proto.CloneOf(live)}
-			wantStatus(t, r.apply(command(raftlogv1.Kind_KIND_DECIDE_COMPACTION, &raftlogv1.CompactionDecision{
+			wantStatus(t, r.apply(decisionCommand(&raftlogv1.CompactionDecision{
 				LeaderEpoch: epoch, LastToken: 1, Complete: []*raftlogv1.JobCompletion{completion},
 			})), raftlogv1.Result_STATUS_OK)
 			if late := lines(stored(t, r), "tombstone late"); len(late) != c.want {

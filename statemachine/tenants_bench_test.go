@@ -32,7 +32,7 @@ func manyTenants(t testing.TB, names []string) *statemachine.Machine {
 	db := kvtest.Of(t, kvtest.Engine(t, kv.EngineOptions{Durability: kv.NoWAL}), group)
 	machine := statemachine.NewData(db, statemachine.NewCache(64<<20))
 	index := uint64(0)
-	pending := []*raftlogv1.Command{initCommand()}
+	pending := []*raftlogv1.Command{initCommand(), switchCommand(clusterv1.MaxFormat)}
 	flush := func() {
 		encoded, err := (&raftlogv1.Entry{ProposedAt: index, Commands: pending}).MarshalVT()
 		if err != nil {

@@ -20,14 +20,28 @@ func transferOf(number uint64, blocks ...*metastorev1.BlockMeta) *raftlogv1.Outg
 	return &raftlogv1.OutgoingTransfer{Stream: 1, Incarnation: 1, Tenant: "acme", Previous: number - 1, Number: number, Blocks: blocks}
 }
 
+// buryOldest removes acme's oldest index shard with the retention command of data format 1, whose tombstone does not yield to later
+// blocks. Retention sees only indexed blocks, so the others are indexed first.
+func (r *replica) buryOldest(epoch uint64) *raftlogv1.RetentionOutcome {
+	r.t.Helper()
+	if r.unindexed() > 0 {
+		pairs := &raftlogv1.IndexBlocks{Pairs: []*raftlogv1.TenantShard{{Tenant: "acme", Shard: 1}}}
+		wantStatus(r.t, r.apply(command(raftlogv1.Kind_KIND_INDEX_BLOCKS, pairs)), raftlogv1.Result_STATUS_OK)
+	}
+	defer func(formats []uint32) { r.formats = formats }(r.formats)
+	r.formats = indexing
+	return r.retain(epoch, expired(listed(r.t, r)[0]))
+}
+
 // Blocks that arrive after their data was deleted are not indexed, and get tombstones. Their transfer still counts as accepted.
-func TestAcceptedTooLate(t *testing.T) {
-	b := claimed(t)
+func TestAcceptedTooLate(t *testing.T) { eachWay(t, testAcceptedTooLate) }
+
+func testAcceptedTooLate(t *testing.T, formats []uint32) {
+	b := claimed(t, formats...)
 	epoch, _ := b.leadership()
 	gone, left := inPartition(10, 1, "acme", 1), inPartition(20, 2, "acme", 1)
 	want(t, b.accept(transferOf(1, gone, left)), "[1]")
-	shards := listed(t, b)
-	want(t, b.retain(epoch, expired(shards[0])).Blocks, 1)
+	want(t, b.buryOldest(epoch).Blocks, 1)
 	late, before, after := inPartition(10, 3, "acme", 1), inPartition(9, 4, "acme", 2), inPartition(11, 5, "acme", 1)
 	want(t, b.accept(transferOf(2, late, before, after)), "[2]")
 	want(t, found(t, b, "acme"), []string{after.Id, left.Id})
@@ -57,11 +71,13 @@ func TestAcceptedTooLate(t *testing.T) {
 }
 
 // Once a partition's tombstone has been processed, the partition accepts blocks again.
-func TestBuriedPartitionsEnd(t *testing.T) {
-	b := claimed(t)
+func TestBuriedPartitionsEnd(t *testing.T) { eachWay(t, testBuriedPartitionsEnd) }
+
+func testBuriedPartitionsEnd(t *testing.T, formats []uint32) {
+	b := claimed(t, formats...)
 	epoch, _ := b.leadership()
 	want(t, b.accept(transferOf(1, inPartition(10, 1, "acme", 1))), "[1]")
-	b.retain(epoch, expired(listed(t, b)[0]))
+	b.buryOldest(epoch)
 	var name string
 	b.lookup(statemachine.Inspect{Fn: func(v statemachine.View) error {
 		return v.Tombstones.All(func(t *raftlogv1.Tombstone) bool { name = t.Name; return true })
@@ -150,7 +166,7 @@ func FuzzTransfers(f *testing.F) {
 	f.Add(false, ackCommand(ackOf(transferOf(1))).Payload)
 	f.Add(false, []byte("no acks"))
 	f.Fuzz(func(t *testing.T, accept bool, payload []byte) {
-		r, m := claimed(t, ways[len(payload)%len(ways)]...), newTables()
+		r, m := claimed(t, wayOf(uint64(len(payload)))...), newTables()
 		r.finishJob([]*metastorev1.BlockMeta{m.fresh("", 0)}, []*metastorev1.BlockMeta{m.fresh("acme", 1)})
 		c := &raftlogv1.Command{Kind: raftlogv1.Kind_KIND_ACK_TRANSFERS, Payload: payload, Range: wholeSpans()[1]}
 		if accept {
@@ -168,8 +184,8 @@ func FuzzTransfers(f *testing.F) {
 // A query returns the watermarks of exactly the requested spans, wherever the ranges are split.
 func TestWatermarksOfSpans(t *testing.T) { eachWay(t, testWatermarksOfSpans) }
 
-func testWatermarksOfSpans(t *testing.T, kinds []raftlogv1.Kind) {
-	r, m := claimed(t, kinds...), newTables()
+func testWatermarksOfSpans(t *testing.T, formats []uint32) {
+	r, m := claimed(t, formats...), newTables()
 	for stream := uint32(1); stream <= 3; stream++ {
 		segment, block := m.fresh("", 0), m.fresh("acme", 1)
 		segment.Shard, block.Shard = stream, stream
@@ -223,8 +239,8 @@ func testWatermarksOfSpans(t *testing.T, kinds []raftlogv1.Kind) {
 // still sent, so that the chain of transfers has no gaps.
 func TestDeletionOfWaitingBlocks(t *testing.T) { eachWay(t, testDeletionOfWaitingBlocks) }
 
-func testDeletionOfWaitingBlocks(t *testing.T, kinds []raftlogv1.Kind) {
-	a, b := claimed(t, kinds...), claimed(t)
+func testDeletionOfWaitingBlocks(t *testing.T, formats []uint32) {
+	a, b := claimed(t, formats...), claimed(t, formats...)
 	old, older, fresh := inPartition(20, 1, "acme", 1), inPartition(10, 2, "acme", 1), inPartition(20, 9, "acme", 1)
 	a.finishJob([]*metastorev1.BlockMeta{inPartition(30, 3, "", 0)}, []*metastorev1.BlockMeta{older})
 	a.finishJob([]*metastorev1.BlockMeta{inPartition(30, 4, "", 0)}, []*metastorev1.BlockMeta{old, fresh})
@@ -251,9 +267,9 @@ func TestRepeatedDeletionSparesYoungerTransfers(t *testing.T) {
 	eachWay(t, testRepeatedDeletionSparesYoungerTransfers)
 }
 
-func testRepeatedDeletionSparesYoungerTransfers(t *testing.T, kinds []raftlogv1.Kind) {
+func testRepeatedDeletionSparesYoungerTransfers(t *testing.T, formats []uint32) {
 	const until = 20*partitionMillis + 5
-	a, b := claimed(t, kinds...), claimed(t)
+	a, b := claimed(t, formats...), claimed(t, formats...)
 	older, younger := inPartition(20, 1, "", 0), inPartition(20, 9, "", 0)
 	result := inPartition(20, 1, "acme", 1)
 	wantStatus(t, a.apply(addCommand(older)), raftlogv1.Result_STATUS_OK)
@@ -371,8 +387,8 @@ func TestDeletionFromOutboxLeavesTheQueue(t *testing.T) {
 	eachWay(t, testDeletionFromOutboxLeavesTheQueue)
 }
 
-func testDeletionFromOutboxLeavesTheQueue(t *testing.T, kinds []raftlogv1.Kind) {
-	r := claimed(t, kinds...)
+func testDeletionFromOutboxLeavesTheQueue(t *testing.T, formats []uint32) {
+	r := claimed(t, formats...)
 	own, waits := inPartition(20, 9, "acme", 1), inPartition(20, 1, "acme", 1)
 	wantStatus(t, r.apply(addCommand(own)), raftlogv1.Result_STATUS_OK)
 	r.finishJob([]*metastorev1.BlockMeta{inPartition(20, 2, "", 0)}, []*metastorev1.BlockMeta{waits})

@@ -15,10 +15,10 @@ import (
 // Queries find outbox blocks by tenant, time and labels like any other blocks, in every outbox layout.
 func TestWaitingBlocksAgainstModel(t *testing.T) {
 	slowtest.Skip(t)
-	for seed := range uint64(6) {
+	for seed := range usualSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 11))
-			r, m := claimed(t, ways[seed%5]...), &model{}
+			r, m := claimed(t, wayOf(seed)...), &model{}
 			for serial := range byte(12) {
 				id := ulid.ULID{0, 1, 2, 15: serial}
 				segment := &metastorev1.BlockMeta{Id: id.String(), Shard: 1, StringTable: []string{""}}
@@ -47,8 +47,13 @@ func TestWaitingBlocksAgainstModel(t *testing.T) {
 // transfer is dropped.
 func TestDeletionOfManyPackedTransfers(t *testing.T) {
 	slowtest.Skip(t)
+	t.Run("newest", func(t *testing.T) { testDeletionOfManyPackedTransfers(t, newest) })
+	t.Run("packed", func(t *testing.T) { testDeletionOfManyPackedTransfers(t, packing) })
+}
+
+func testDeletionOfManyPackedTransfers(t *testing.T, formats []uint32) {
 	const count, until = deletionShards + 100, 20*partitionMillis + 500
-	r := claimed(t, packing...)
+	r := claimed(t, formats...)
 	var young []string
 	for n := range count {
 		results := []*metastorev1.BlockMeta{inPartition(10, n, "acme", 1)}

@@ -101,7 +101,7 @@ type exchange struct {
 
 var exchanged = []string{"acme", "other", "b", "x", "cpu"}
 
-func newExchange(t *testing.T, seed uint64, layout [][]span, kinds ...raftlogv1.Kind) *exchange {
+func newExchange(t *testing.T, seed uint64, layout [][]span, formats ...uint32) *exchange {
 	e := &exchange{
 		t: t, random: rand.New(rand.NewPCG(seed, 9)), segments: map[uint32][]*metastorev1.BlockMeta{},
 		nextID: 100, clock: 1 << 32, alive: map[string]made{}, issued: map[string]int{}, deleted: map[string][2]uint64{},
@@ -110,7 +110,7 @@ func newExchange(t *testing.T, seed uint64, layout [][]span, kinds ...raftlogv1.
 	id := uint64(0)
 	for n, spans := range layout {
 		r := newReplica(t)
-		r.kinds = kinds
+		r.formats = formats
 		var rows []*clusterv1.Range
 		for _, s := range spans {
 			id++
@@ -261,11 +261,11 @@ func (e *exchange) send() {
 	}
 }
 
-// acceptKind returns the kind of command with which transfers are accepted. If the streams' groups switch to data format 9, it
+// acceptKind returns the kind of command with which transfers are accepted. If the streams' groups switch to the newest format, it
 // makes the tenants' groups switch too after some time.
 func (e *exchange) acceptKind() raftlogv1.Kind {
-	if slices.Contains(e.groups[0].kinds, bundling[0]) && e.events > 100 {
-		return raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS
+	if slices.Contains(e.groups[0].formats, clusterv1.MaxFormat) && e.events > 100 {
+		return statemachine.KindIn(clusterv1.MaxFormat, raftlogv1.Kind_KIND_ACCEPT_TRANSFERS)
 	}
 	return raftlogv1.Kind_KIND_ACCEPT_TRANSFERS
 }
@@ -576,11 +576,6 @@ func (e *exchange) settle() {
 	}
 }
 
-// usualSeeds is the default number of seeds. Each of these seeds covers every kind of event.
-const usualSeeds = 5
-
-var exchangeWays = [][]raftlogv1.Kind{packing, indexing, inTurn, upgrading, bundling}
-
 var transferSeeds = flag.Uint64("transfers", usualSeeds, "seeds of TestTransfersAgainstModel")
 
 // Groups exchange transfers over an unreliable network, crash, split and merge ranges, and delete tenants. Using the watermarks,
@@ -603,7 +598,7 @@ func TestTransfersAgainstModel(t *testing.T) {
 	for name, layout := range layouts {
 		for seed := range *transferSeeds {
 			t.Run(fmt.Sprint(name, " ", seed), func(t *testing.T) {
-				e := newExchange(t, seed, layout, exchangeWays[seed%5]...)
+				e := newExchange(t, seed, layout, wayOf(seed)...)
 				for round := range 600 {
 					e.step()
 					if round%5 == 0 {

@@ -160,11 +160,11 @@ func want(t *testing.T, got, want any) {
 	}
 }
 
-// claimed returns a group that owns everything and has a leader. Its compaction decisions use the given kinds.
-func claimed(t *testing.T, kinds ...raftlogv1.Kind) *replica {
+// claimed returns a group that owns everything and has a leader. Its commands have the given data formats, or else the newest.
+func claimed(t *testing.T, formats ...uint32) *replica {
 	r := newReplica(t)
-	r.kinds = kinds
-	r.apply(initCommand())
+	r.formats = formats
+	r.initialize()
 	r.apply(claim("node", 1))
 	return r
 }
@@ -172,8 +172,8 @@ func claimed(t *testing.T, kinds ...raftlogv1.Kind) *replica {
 // The test follows two transfers from one group to another. It checks both groups' responses at each step, and their final rows.
 func TestTransfers(t *testing.T) { eachWay(t, testTransfers) }
 
-func testTransfers(t *testing.T, kinds []raftlogv1.Kind) {
-	a, b := claimed(t, kinds...), claimed(t)
+func testTransfers(t *testing.T, formats []uint32) {
+	a, b := claimed(t, formats...), claimed(t, formats...)
 	m := newTables()
 	results := func(tenants ...string) (blocks []*metastorev1.BlockMeta) {
 		for _, tenant := range tenants {
@@ -239,8 +239,8 @@ func testTransfers(t *testing.T, kinds []raftlogv1.Kind) {
 // GetBlocks finds an outbox block through the range of its stream.
 func TestGetWaitingBlocks(t *testing.T) { eachWay(t, testGetWaitingBlocks) }
 
-func testGetWaitingBlocks(t *testing.T, kinds []raftlogv1.Kind) {
-	a, m := claimed(t, kinds...), newTables()
+func testGetWaitingBlocks(t *testing.T, formats []uint32) {
+	a, m := claimed(t, formats...), newTables()
 	block := m.fresh("acme", 1)
 	a.finishJob([]*metastorev1.BlockMeta{m.fresh("", 0)}, []*metastorev1.BlockMeta{block})
 	get := func(span *clusterv1.RangeRef) int {

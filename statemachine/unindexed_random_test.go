@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skerrydb/skerry/internal/slowtest"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -24,11 +25,12 @@ import (
 	"github.com/skerrydb/skerry/statemachine/tombstones"
 )
 
-// layoutPair gives the same commands to a group that stays in data format 8 and to one that switches to format 9.
+// layoutPair gives the same commands to a group that stays in data format 8 and to one that switches to a newer format.
 type layoutPair struct {
 	t         *testing.T
 	random    *rand.Rand
 	old, new  *replica
+	format    uint32 // the format of the second group, once it has switched
 	switched  bool
 	now       int64
 	clock     uint64 // the time in new ids, in milliseconds
@@ -41,16 +43,13 @@ type layoutPair struct {
 
 var layoutTenants = []string{"acme", "a", "b"}
 
-// apply applies a command of data format 8 to both groups. Once the second group has switched to format 9, that group gets the
-// format-9 equivalent of the command.
+// apply applies a command of data format 8 to both groups. Once the second group has switched, that group gets the newer
+// kinds of decisions and transfers.
 func (p *layoutPair) apply(c *raftlogv1.Command) *raftlogv1.Result {
 	p.t.Helper()
 	newer := proto.CloneOf(c)
-	if p.switched && c.GetKind() == remembering {
-		newer.Kind = raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION
-	}
-	if p.switched && c.GetKind() == raftlogv1.Kind_KIND_ACCEPT_TRANSFERS {
-		newer.Kind = raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS
+	if p.switched && c.GetKind() != raftlogv1.Kind_KIND_IMPORT_TOMBSTONES {
+		newer.Kind = statemachine.KindIn(p.format, c.GetKind())
 	}
 	return p.applyEach(c, newer)
 }
@@ -72,7 +71,7 @@ func (p *layoutPair) decide(d *raftlogv1.CompactionDecision) bool {
 	for _, lease := range d.Assign {
 		lease.Token = d.LastToken + 1
 	}
-	return p.apply(command(remembering, d)).GetStatus() == raftlogv1.Result_STATUS_OK
+	return p.apply(command(raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION, d)).GetStatus() == raftlogv1.Result_STATUS_OK
 }
 
 func (p *layoutPair) pair() (tenant string, shard uint32) {
@@ -306,7 +305,7 @@ func expireOldest(r *replica, tenant string, shard uint32) *raftlogv1.Command {
 			return decision.Shards == nil, nil
 		})
 	}})
-	return command(raftlogv1.Kind_KIND_DECIDE_RETENTION, decision)
+	return r.retention(decision)
 }
 
 func (p *layoutPair) step() {
@@ -434,13 +433,16 @@ func (r *replica) unindexed() (blocks int) {
 	return blocks
 }
 
-func newLayoutPair(t *testing.T, seed uint64) *layoutPair {
-	return &layoutPair{t: t, random: rand.New(rand.NewPCG(seed, 50)), old: claimed(t), new: claimed(t), clock: 1 << 32}
+// newLayoutPair gives both replicas the first format, in which they replace no kind, because the pair chooses the kinds itself.
+func newLayoutPair(t *testing.T, seed uint64, format uint32) *layoutPair {
+	return &layoutPair{
+		t: t, random: rand.New(rand.NewPCG(seed, 50)), old: claimed(t, indexing...), new: claimed(t, indexing...), format: format, clock: 1 << 32,
+	}
 }
 
-// switchedLayout returns the log of a group that switches to data format 9.
-func switchedLayout(t *testing.T) []*raftlogv1.Entry {
-	p := newLayoutPair(t, 1)
+// switchedLayout returns the log of a group that switches from data format 8 to the given one.
+func switchedLayout(t *testing.T, formats ...uint32) []*raftlogv1.Entry {
+	p := newLayoutPair(t, 1, formats[0])
 	for step := range 200 {
 		p.switched = step >= 40
 		p.step()
@@ -460,7 +462,7 @@ func TestLayoutsAgree(t *testing.T) {
 	slowtest.Skip(t)
 	for seed := range *layoutSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			p := newLayoutPair(t, seed)
+			p := newLayoutPair(t, seed, clusterv1.MaxFormat)
 			for step := range 400 {
 				p.switched = step >= int(seed%4)*40
 				p.step()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine"
@@ -26,11 +27,10 @@ func tenantBlock(shard, level uint32, created uint64) *metastorev1.BlockMeta {
 	return block
 }
 
-// acceptUnindexed gives a group the next transfer of tenant acme, in data format 9.
+// acceptUnindexed gives a group the next transfer of tenant acme.
 func (r *replica) acceptUnindexed(blocks ...*metastorev1.BlockMeta) {
 	r.t.Helper()
 	c := acceptCommand(&raftlogv1.OutgoingTransfer{Stream: blocks[0].GetShard(), Incarnation: 1, Tenant: "acme", Number: r.applied, Blocks: blocks})
-	c.Kind = raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS
 	wantStatus(r.t, r.apply(c), raftlogv1.Result_STATUS_OK)
 }
 
@@ -42,7 +42,7 @@ func (r *replica) acmeBlocks() int {
 // During a compaction backlog, the blocks of a head row move into the index and keep their queue order. Once the queue is empty,
 // new blocks stay unindexed again.
 func TestHeadsAreBounded(t *testing.T) {
-	r := claimed(t, bundling...)
+	r := claimed(t)
 	var blocks []*metastorev1.BlockMeta
 	for n := range uint64(heads.UsualBlocks + 2) {
 		blocks = append(blocks, tenantBlock(1, 1, partitionMillis+n))
@@ -85,7 +85,6 @@ func TestFullHeadsAreIndexedInSteps(t *testing.T) {
 			transfers = append(transfers, transfer)
 		}
 		c := acceptCommand(transfers...)
-		c.Kind = raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS
 		wantStatus(t, r.apply(c), raftlogv1.Result_STATUS_OK)
 	}
 	accept(0, heads.UsualBlocks+1)
@@ -116,13 +115,17 @@ func TestSweepSparesUnindexedBlocks(t *testing.T) {
 			r.check()
 		})
 	}
-	r := claimed(t)
-	wantStatus(t, r.apply(addCommand(tenantBlock(1, 3, 2*partitionMillis))), raftlogv1.Result_STATUS_OK)
-	r.acceptUnindexed(tenantBlock(1, 1, 3*partitionMillis))
-	wantStatus(t, r.apply(expireOldest(r, "acme", 1)), raftlogv1.Result_STATUS_OK)
-	want(t, fmt.Sprint(r.acmeBlocks(), r.unindexed()), "1 1")
-	r.acceptUnindexed(tenantBlock(1, 1, 3*partitionMillis-1))
-	want(t, r.acmeBlocks(), 1) // the new block is dropped, because the partition's tombstone covers it
+	// The partition's tombstone covers a later block. In data format 1 the block is dropped, and in later formats the tombstone yields.
+	for format, blocks := range map[uint32]int{clusterv1.FirstFormat: 1, clusterv1.MaxFormat: 2} {
+		r := claimed(t)
+		wantStatus(t, r.apply(addCommand(tenantBlock(1, 3, 2*partitionMillis))), raftlogv1.Result_STATUS_OK)
+		r.acceptUnindexed(tenantBlock(1, 1, 3*partitionMillis))
+		r.formats = []uint32{format}
+		wantStatus(t, r.apply(expireOldest(r, "acme", 1)), raftlogv1.Result_STATUS_OK)
+		want(t, fmt.Sprint(r.acmeBlocks(), r.unindexed()), "1 1")
+		r.acceptUnindexed(tenantBlock(1, 1, 3*partitionMillis-1))
+		want(t, r.acmeBlocks(), blocks)
+	}
 }
 
 // When a head row is converted to data format 9, its Floor field must become an upper bound on the ids of all blocks that the group
@@ -136,20 +139,22 @@ func TestFloorCoversOlderRows(t *testing.T) {
 	for name, test := range map[string]struct {
 		commands []*raftlogv1.Command
 		blocks   int
+		format   uint32
 	}{
-		"indexed":   {[]*raftlogv1.Command{addCommand(block)}, 1},
-		"tombstone": {[]*raftlogv1.Command{addCommand(block), removal(raftlogv1.Kind_KIND_REMOVE_BLOCKS)}, 0},
-		"replaced":  {[]*raftlogv1.Command{clientAdd(block), removal(raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS)}, 0},
+		"indexed":   {[]*raftlogv1.Command{addCommand(block)}, 1, clusterv1.FirstFormat},
+		"tombstone": {[]*raftlogv1.Command{addCommand(block), removal(raftlogv1.Kind_KIND_REMOVE_BLOCKS)}, 0, clusterv1.SecondFormat},
+		"replaced":  {[]*raftlogv1.Command{addCommand(block), removal(raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS)}, 0, clusterv1.EighthFormat},
 		"buried": {[]*raftlogv1.Command{
 			command(raftlogv1.Kind_KIND_IMPORT_TOMBSTONES, &raftlogv1.ImportTombstones{Tombstones: []*raftlogv1.Tombstone{buried}}),
-		}, 0},
+		}, 0, clusterv1.FirstFormat},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := claimed(t)
+			r := claimed(t, test.format)
 			for _, c := range test.commands {
 				c.Range = pointRef("acme", 1)
 				wantStatus(t, r.apply(c), raftlogv1.Result_STATUS_OK)
 			}
+			r.formats = newest
 			r.acceptUnindexed(block)
 			want(t, r.acmeBlocks(), test.blocks)
 			r.check()
@@ -186,7 +191,7 @@ func TestDeletionOfManyUnindexedBlocks(t *testing.T) {
 
 // Check reports any missing row of the format-9 layout, and DescribeRow can format all of them.
 func TestNewRowsAreChecked(t *testing.T) {
-	r := claimed(t, bundling...)
+	r := claimed(t)
 	m := newTables()
 	r.finishJob([]*metastorev1.BlockMeta{m.fresh("", 0)}, []*metastorev1.BlockMeta{m.fresh("acme", 1), m.fresh("other", 1)})
 	for n := range uint64(heads.Full) {
