@@ -65,7 +65,7 @@ func (u *update) delete(span *clusterv1.RangeRef, request *raftlogv1.DeleteTenan
 	u.index.Hide(u.deleted.Hidden())
 	d := &deletion{
 		update: u, tenant: request.GetTenant(), until: request.GetUntil(), budget: budget,
-		gone: map[uint32]*forgotten{}, younger: map[uint32]map[ulid.ULID]bool{}, goneFromOutbox: map[uint32]map[ulid.ULID]bool{}, settled: map[uint32]bool{},
+		gone: map[uint32]*forgotten{}, indexed: indexedDeletions{}, settled: map[uint32]bool{},
 	}
 	return &d.outcome, d.run(span)
 }
@@ -110,12 +110,8 @@ type deletion struct {
 	budget  *int   // how many more index shards may be changed
 	outcome raftlogv1.DeletionOutcome
 	// gone holds the blocks to remove from the compaction queue, by data shard.
-	gone map[uint32]*forgotten
-	// younger holds, by data shard, the outbox blocks that must be kept. The jobs that made these blocks already knew of the
-	// deletion, so the blocks hold no deleted data.
-	younger map[uint32]map[ulid.ULID]bool
-	// goneFromOutbox holds the blocks to remove from the outbox, by data shard.
-	goneFromOutbox map[uint32]map[ulid.ULID]bool
+	gone    map[uint32]*forgotten
+	indexed indexedDeletions
 	// settled is true for data shards in which deleteFirst has already applied this deletion.
 	settled map[uint32]bool
 }
@@ -144,11 +140,7 @@ func (d *deletion) run(span *clusterv1.RangeRef) error {
 			d.outcome.More = true
 			return false, nil
 		}
-		one := d.shard
-		if key.Segments() {
-			one = func(key index.ShardKey) (bool, error) { return d.index.Disown(key, d.tenant, d.header.applied) }
-		}
-		did, err := one(key)
+		did, err := d.shard(key)
 		if did {
 			*d.budget--
 		}
@@ -169,12 +161,7 @@ func (d *deletion) run(span *clusterv1.RangeRef) error {
 			return err
 		}
 	}
-	for _, shard := range slices.Sorted(maps.Keys(d.goneFromOutbox)) {
-		if err := d.tables.outbox.Forget(shard, d.tenant, d.goneFromOutbox[shard]); err != nil {
-			return err
-		}
-	}
-	return nil
+	return d.forgetIndexed()
 }
 
 // blocksPerShard converts indexing work into the unit of the limit deletionShards. Indexing this many blocks takes as long as
@@ -270,87 +257,56 @@ func (d *deletion) isSettled(key index.ShardKey) (bool, error) {
 	return settled, nil
 }
 
-// shard deletes the blocks that the deletion covers from one of the tenant's index shards. It reports whether anything changed.
+// shard applies the deletion to an index shard with data of the tenant. It reports whether anything changed.
 func (d *deletion) shard(key index.ShardKey) (bool, error) {
+	if key.Segments() {
+		return d.index.Disown(key, d.tenant, d.header.applied)
+	}
+	if key.Keyspace == ofStreams {
+		return d.deleteIndexed(key)
+	}
+	if d.gone[key.Shard] == nil {
+		d.gone[key.Shard] = &forgotten{map[uint64]bool{}, map[ulid.ULID]bool{}}
+	}
+	gone := d.gone[key.Shard]
+	old, dropped, err := d.removeOld(key, nil)
+	if dropped {
+		gone.partitions[key.Partition] = true
+		return true, err
+	}
+	for _, block := range old {
+		gone.ids[block.ID] = true
+	}
+	return len(old) > 0, err
+}
+
+// removeOld removes and returns a shard's blocks up to the cutoff time, except the spared ones. It drops the shard if none is left.
+func (d *deletion) removeOld(key index.ShardKey, spared map[ulid.ULID]bool) (old []index.Listed, dropped bool, err error) {
 	listed, err := d.index.List(key)
 	if err != nil {
-		return false, err
+		return nil, false, err
 	}
-	younger, err := d.spared(key)
-	if err != nil {
-		return false, err
-	}
-	old := slices.DeleteFunc(slices.Clone(listed), func(block index.Listed) bool { return block.ID.Time() > d.until || younger[block.ID] })
-	gone := d.forgotten(key)
+	old = slices.DeleteFunc(slices.Clone(listed), func(block index.Listed) bool { return block.ID.Time() > d.until || spared[block.ID] })
 	if len(old) == len(listed) {
 		blocks, objectBytes, err := d.index.Drop(key)
 		if err != nil {
-			return false, err
+			return nil, false, err
 		}
 		d.header.blocks -= blocks
 		d.header.objectBytes -= objectBytes
 		d.outcome.Blocks += blocks
 		d.outcome.ObjectBytes += objectBytes
-		gone.partitions[key.Partition] = true
-		d.dropFromTransfers(key, old)
-		return true, d.addTombstones(key, old)
+		return old, true, d.addTombstones(key, old)
 	}
 	for _, block := range old {
 		before := d.header.objectBytes
 		if _, err := d.removeBlock(key, block.ID); err != nil {
-			return false, err
+			return nil, false, err
 		}
 		d.outcome.Blocks++
 		d.outcome.ObjectBytes += before - d.header.objectBytes
-		gone.ids[block.ID] = true
 	}
-	d.dropFromTransfers(key, old)
-	return len(old) > 0, d.addTombstones(key, old)
-}
-
-// spared returns the outbox blocks that the deletion must keep. These blocks hold only data from after the deletion, even if their
-// ids are older than the deletion.
-func (d *deletion) spared(key index.ShardKey) (map[ulid.ULID]bool, error) {
-	if !key.Outbox() {
-		return nil, nil
-	}
-	younger, known := d.younger[key.Shard]
-	if !known {
-		var err error
-		if younger, err = d.tables.outbox.Younger(key.Shard, key.Tenant, d.until); err != nil {
-			return nil, err
-		}
-		d.younger[key.Shard] = younger
-	}
-	return younger, nil
-}
-
-// forgotten returns a set that the caller fills with those blocks of the given index shard that must leave the compaction queue. For
-// an outbox shard it returns a throwaway set, because outbox blocks are not queued. The queue of the same tenant and data shard
-// holds other blocks, which must stay.
-func (d *deletion) forgotten(key index.ShardKey) *forgotten {
-	if key.Outbox() {
-		return &forgotten{map[uint64]bool{}, map[ulid.ULID]bool{}}
-	}
-	gone := d.gone[key.Shard]
-	if gone == nil {
-		gone = &forgotten{map[uint64]bool{}, map[ulid.ULID]bool{}}
-		d.gone[key.Shard] = gone
-	}
-	return gone
-}
-
-// dropFromTransfers records deleted outbox blocks, so that they are also removed from their transfers.
-func (d *deletion) dropFromTransfers(key index.ShardKey, old []index.Listed) {
-	if !key.Outbox() || len(old) == 0 {
-		return
-	}
-	if d.goneFromOutbox[key.Shard] == nil {
-		d.goneFromOutbox[key.Shard] = map[ulid.ULID]bool{}
-	}
-	for _, block := range old {
-		d.goneFromOutbox[key.Shard][block.ID] = true
-	}
+	return old, false, d.addTombstones(key, old)
 }
 
 // tombstoneBlocks is the maximum number of blocks in one tombstone.

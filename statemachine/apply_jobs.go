@@ -155,21 +155,14 @@ func (d *decided) addResults(state *raftlogv1.JobState, blocks []*metastorev1.Bl
 	return d.issue(job.GetShard(), transfers)
 }
 
-// keep adds a block to a transfer. If d.packs is set, the transfer holds the block itself. Otherwise the block goes into the index
-// and the transfer holds only its id. In that case keep returns false if the block was already indexed.
+// keep adds a block to a transfer, and reports whether it did.
 func (d *decided) keep(transfer *raftlogv1.Transfer, id ulid.ULID, block *metastorev1.BlockMeta) (bool, error) {
 	if d.packs {
 		encoded, err := d.blocks.Encode(block)
 		outbox.PackEncoded(transfer, block, encoded)
 		return true, err
 	}
-	size := block.SizeVT() // take the size first, because fileBlock modifies the block
-	added, err := d.fileBlock(index.OutboxKey(id, block.TenantName(), block.GetShard()), id, block)
-	if added {
-		transfer.Blocks = append(transfer.Blocks, id.String())
-		transfer.Bytes += uint64(size)
-	}
-	return added, err
+	return d.keepIndexed(transfer, id, block)
 }
 
 // newest returns the creation time of a job's newest source, in Unix milliseconds.

@@ -241,34 +241,13 @@ func ackTransfers(u *update, command *raftlogv1.Command) (*raftlogv1.Result, err
 		return results.Already(), nil
 	}
 	for _, ack := range request.GetAcks() {
-		if err := forgetTransfers(u, ack); err != nil {
+		blocks, err := tables.outbox.Finish(ack.GetStream(), ack.GetTenant(), ack.GetNumber())
+		if err == nil {
+			err = u.removeIndexed(ack.GetStream(), ack.GetTenant(), blocks)
+		}
+		if err != nil {
 			return nil, fmt.Errorf("stream %d to tenant %q: %w", ack.GetStream(), ack.GetTenant(), err)
 		}
 	}
 	return results.OK(), nil
-}
-
-func forgetTransfers(u *update, ack *raftlogv1.TransferAck) error {
-	stream, tenant := ack.GetStream(), ack.GetTenant()
-	blocks, err := u.tables.outbox.Finish(stream, tenant, ack.GetNumber())
-	if err != nil {
-		return err
-	}
-	ids, err := parseIDs(blocks)
-	if err != nil {
-		return err
-	}
-	for _, id := range ids {
-		if _, err := u.removeBlock(index.OutboxKey(id, tenant, stream), id); err != nil {
-			return err
-		}
-	}
-	// Drop the outbox's index shards that are now empty. From now on, the tenant's group keeps the time bounds of the transferred
-	// data.
-	for _, id := range ids {
-		if err := u.index.Tidy(index.OutboxKey(id, tenant, stream)); err != nil {
-			return err
-		}
-	}
-	return nil
 }

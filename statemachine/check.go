@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/oklog/ulid/v2"
-
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/accepted"
 	"github.com/skerrydb/skerry/statemachine/index"
@@ -34,10 +32,7 @@ func Check(ctx context.Context, tx *kv.Tx, report func(fault error)) error {
 	if err := index.Check(ctx, tx, report); err != nil {
 		return err
 	}
-	waiting := map[outbox.Block]bool{}
-	err = index.Waiting(ctx, tx, func(stream uint32, tenant string, id ulid.ULID) {
-		waiting[outbox.Block{Stream: stream, Tenant: tenant, ID: id.String()}] = true
-	})
+	waiting, err := indexedBlocks(ctx, tx)
 	if err != nil {
 		return err
 	}

@@ -12,12 +12,10 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
-	"github.com/skerrydb/skerry/statemachine/deletions"
 	"github.com/skerrydb/skerry/statemachine/directory"
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/internal/heads"
 	"github.com/skerrydb/skerry/statemachine/internal/moves"
-	"github.com/skerrydb/skerry/statemachine/internal/points"
 	"github.com/skerrydb/skerry/statemachine/jobs"
 	"github.com/skerrydb/skerry/statemachine/outbox"
 	"github.com/skerrydb/skerry/statemachine/queue"
@@ -84,28 +82,19 @@ type GetBlocks struct {
 	Deleted bool
 }
 
+func (q GetBlocks) waiting() bool { return q.Tenant != "" && q.Range.GetKeyspace() == ofStreams }
+
 func (q GetBlocks) read(v *view) (any, error) {
 	keyspace, point := clusterv1.BlockPoint(q.Tenant, q.Shard)
-	waiting := q.Tenant != "" && q.Range.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM
-	if waiting {
+	if q.waiting() {
 		keyspace, point = clusterv1.BlockPoint("", q.Shard)
 	}
 	if q.Range.GetKeyspace() != keyspace || !q.Range.Contains(point) {
 		return nil, fmt.Errorf("%w: tenant %q shard %d", ErrWrongSpan, q.Tenant, q.Shard)
 	}
-	if err := v.owns(q.Range); err != nil {
-		return nil, err
-	}
 	var found [][]byte
 	var bytes uint64
-	var hidden map[string]uint64
-	if q.Tenant == "" && !q.Deleted {
-		var err error
-		if hidden, err = deletions.Hidden(v.tx); err != nil {
-			return nil, err
-		}
-	}
-	take := func(encoded []byte) error {
+	err := v.blocks(q.Context).byID(q, func(encoded []byte) error {
 		bytes += uint64(len(encoded))
 		if q.MaxBytes > 0 && bytes > q.MaxBytes {
 			return ErrTooLarge
@@ -115,16 +104,7 @@ func (q GetBlocks) read(v *view) (any, error) {
 			return q.Grown(bytes)
 		}
 		return nil
-	}
-	if waiting {
-		err := v.waitingEntries(q, take)
-		return found, err
-	}
-	if q.Tenant != "" {
-		err := v.tenantEntries(q, take)
-		return found, err
-	}
-	err := v.index.Entries(q.Context, q.Tenant, q.Shard, q.IDs, hidden, take)
+	})
 	return found, err
 }
 
@@ -143,68 +123,18 @@ type BlockQuery struct {
 	Worked func(keyspace clusterv1.Keyspace, work uint64)
 }
 
-// index converts q to an index query. It also returns the transfer watermarks of the queried tenants.
-func (q BlockQuery) index(v *view) (index.Query, *nodev1.Watermarks, error) {
-	var hidden map[string]uint64
-	if len(q.Tenants) > 0 {
-		var err error
-		if hidden, err = deletions.Hidden(v.tx, q.Tenants...); err != nil {
-			return index.Query{}, nil, err
-		}
-	}
-	marks, unindexed, err := v.watermarks(points.Of(q.Ranges), q.Tenants...)
-	time := index.Bounds{Min: q.Start, Max: q.End}
-	outside := func(search func(index.Encoded) error) error {
-		err := v.searchHeads(unindexed, time, search)
-		if err != nil {
-			return err
-		}
-		return v.searchTransfers(q.Context, marks, time, search)
-	}
-	return index.Query{
-		Spans: q.Ranges, Tenants: q.Tenants, Time: time,
-		Matchers: q.Matchers, Labels: q.Labels, MaxBytes: q.MaxBytes, Grown: q.Grown, Worked: q.Worked, Hidden: hidden,
-		Transfer: (&transferNumbers{v.outbox, map[chainOf]map[string]uint64{}}).of,
-		Outside:  outside,
-	}, marks, err
-}
-
 // QueryBlocks returns a *nodev1.QueryBlocksResponse.
 type QueryBlocks BlockQuery
 
 func (q QueryBlocks) read(v *view) (any, error) {
-	if err := v.owns(q.Ranges...); err != nil {
-		return nil, err
-	}
-	query, marks, err := BlockQuery(q).index(v)
-	if err != nil {
-		return nil, err
-	}
-	answer, err := v.index.Blocks(q.Context, query)
-	if err != nil {
-		return nil, err
-	}
-	answer.Watermarks = marks
-	return answer, nil
+	return v.blocks(q.Context, q.Ranges...).matching(BlockQuery(q))
 }
 
 // QueryLabels returns a *nodev1.QueryLabelsResponse.
 type QueryLabels BlockQuery
 
 func (q QueryLabels) read(v *view) (any, error) {
-	if err := v.owns(q.Ranges...); err != nil {
-		return nil, err
-	}
-	query, marks, err := BlockQuery(q).index(v)
-	if err != nil {
-		return nil, err
-	}
-	answer, err := v.index.LabelSets(q.Context, query)
-	if err != nil {
-		return nil, err
-	}
-	answer.Watermarks = marks
-	return answer, nil
+	return v.blocks(q.Context, q.Ranges...).labelSets(BlockQuery(q))
 }
 
 // ListTenants returns the sorted tenant names as a []string.
@@ -214,18 +144,7 @@ type ListTenants struct {
 }
 
 func (q ListTenants) read(v *view) (any, error) {
-	if err := v.owns(q.Ranges...); err != nil {
-		return nil, err
-	}
-	found, err := v.index.Tenants(q.Context, q.Ranges)
-	if err != nil {
-		return nil, err
-	}
-	found, err = v.withUnindexed(q.Context, found, points.Of(q.Ranges))
-	if err != nil {
-		return nil, err
-	}
-	return v.withWaiting(q.Context, found, points.Of(q.Ranges))
+	return v.blocks(q.Context, q.Ranges...).tenants()
 }
 
 // TenantStats returns a *nodev1.TenantStatsResponse. If Tenant is empty, the response describes whole segments instead of one
@@ -237,29 +156,9 @@ type TenantStats struct {
 }
 
 func (q TenantStats) read(v *view) (any, error) {
-	if err := v.owns(q.Ranges...); err != nil {
-		return nil, err
-	}
-	bounds, found, err := v.index.TenantBounds(q.Context, q.Ranges, q.Tenant)
-	if err != nil {
-		return nil, err
-	}
-	marks, unindexed, err := v.watermarks(points.Of(q.Ranges), q.Tenant)
-	if err != nil {
-		return nil, err
-	}
-	waiting, err := v.waitingBounds(q.Context, marks, unindexed)
-	if err != nil {
-		return nil, err
-	}
-	return &nodev1.TenantStatsResponse{Stats: tenantStats(waiting.join(q.Tenant, bounds, found)), Watermarks: marks}, nil
-}
-
-func tenantStats(bounds index.Bounds, found bool) *metastorev1.TenantStats {
-	if !found {
-		return &metastorev1.TenantStats{}
-	}
-	return &metastorev1.TenantStats{DataIngested: true, OldestProfileTime: bounds.Min, NewestProfileTime: bounds.Max}
+	r, stats := v.blocks(q.Context, q.Ranges...), make([]*metastorev1.TenantStats, 1)
+	err := r.stats(stats, q.Tenant)
+	return &nodev1.TenantStatsResponse{Stats: stats[0], Watermarks: r.marks}, err
 }
 
 // ListTenantStats is TenantStats for many tenants. It returns a *nodev1.ListTenantStatsResponse.
@@ -270,22 +169,9 @@ type ListTenantStats struct {
 }
 
 func (q ListTenantStats) read(v *view) (any, error) {
-	if err := v.owns(q.Ranges...); err != nil {
-		return nil, err
-	}
-	marks, unindexed, err := v.watermarks(points.Of(q.Ranges), q.Tenants...)
-	if err != nil {
-		return nil, err
-	}
-	waiting, err := v.waitingBounds(q.Context, marks, unindexed)
-	if err != nil {
-		return nil, err
-	}
-	answer := &nodev1.ListTenantStatsResponse{Stats: make([]*metastorev1.TenantStats, 0, len(q.Tenants)), Watermarks: marks}
-	err = v.index.EachTenantBounds(q.Context, q.Ranges, q.Tenants, func(bounds index.Bounds, found bool) {
-		answer.Stats = append(answer.Stats, tenantStats(waiting.join(q.Tenants[len(answer.Stats)], bounds, found)))
-	})
-	return answer, err
+	r, stats := v.blocks(q.Context, q.Ranges...), make([]*metastorev1.TenantStats, len(q.Tenants))
+	err := r.stats(stats, q.Tenants...)
+	return &nodev1.ListTenantStatsResponse{Stats: stats, Watermarks: r.marks}, err
 }
 
 // ReadMap returns the directory's *clusterv1.RangeMap, nil before bootstrap.

@@ -3,14 +3,9 @@ package statemachine
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 
-	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
-	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
-	"github.com/skerrydb/skerry/statemachine/internal/heads"
-	"github.com/skerrydb/skerry/statemachine/internal/points"
 	"github.com/skerrydb/skerry/statemachine/internal/turn"
 	"github.com/skerrydb/skerry/statemachine/outbox"
 )
@@ -53,14 +48,9 @@ type PendingTransfer struct {
 }
 
 func (q PendingTransfers) read(v *view) (any, error) {
-	table := v.outbox
-	pending, size, looked := &Pending{}, 0, 0
-	for at, err := range table.After(q.After) {
-		looked++
-		if err == nil && looked%transfersPerCheck == 0 {
-			err = turn.Await(q.Context)
-		}
-		if err != nil {
+	pending, size, looked := &Pending{}, 0, turn.Counter(0)
+	for at, err := range v.outbox.After(q.After) {
+		if err := looked.Step(q.Context, transfersPerCheck, err); err != nil {
 			return nil, err
 		}
 		if q.Skip != nil && q.Skip(at.Stream, at.Tenant) {
@@ -70,7 +60,7 @@ func (q PendingTransfers) read(v *view) (any, error) {
 			pending.More = true
 			break
 		}
-		one, err := q.one(v, table, at)
+		one, err := v.transfer(q.Context, at)
 		if err != nil {
 			return nil, err
 		}
@@ -84,12 +74,12 @@ func (q PendingTransfers) read(v *view) (any, error) {
 	return pending, nil
 }
 
-func (q PendingTransfers) one(v *view, table outbox.View, at TransferPosition) (PendingTransfer, error) {
-	transfer, err := table.Get(at)
+func (v *view) transfer(ctx context.Context, at TransferPosition) (PendingTransfer, error) {
+	transfer, err := v.outbox.Get(at)
 	if err != nil {
 		return PendingTransfer{}, err
 	}
-	stream, err := table.Stream(at.Stream)
+	stream, err := v.outbox.Stream(at.Stream)
 	if err != nil {
 		return PendingTransfer{}, err
 	}
@@ -97,25 +87,14 @@ func (q PendingTransfers) one(v *view, table outbox.View, at TransferPosition) (
 		Stream: at.Stream, Incarnation: stream.Incarnation, Tenant: at.Tenant,
 		Previous: transfer.GetPrevious(), Number: at.Number, DeletedUntil: transfer.GetDeletedUntil(),
 	}}
-	if len(transfer.GetPacked()) > 0 {
-		one.Bytes = int(transfer.GetBytes())
-		one.Transfer.Blocks, err = outbox.Unpack(transfer)
+	blocks, err := v.outbox.Blocks(ctx, v.index, outbox.Entry{Position: at, Transfer: transfer})
+	if err != nil || len(blocks) == 0 {
 		return one, err
 	}
-	ids, err := parseIDs(transfer.GetBlocks())
-	if err != nil {
-		return one, err
-	}
-	err = v.index.OutboxEntries(q.Context, at.Tenant, at.Stream, ids, func(encoded []byte) error {
-		block := &metastorev1.BlockMeta{}
-		one.Transfer.Blocks = append(one.Transfer.Blocks, block)
+	for _, encoded := range blocks {
 		one.Bytes += len(encoded)
-		return block.UnmarshalVT(encoded)
-	})
-	if err == nil && len(one.Transfer.Blocks) != len(ids) {
-		err = fmt.Errorf("transfer %d of stream %d to tenant %q lists %d blocks, but the index has only %d of them: inspect the store",
-			at.Number, at.Stream, at.Tenant, len(ids), len(one.Transfer.Blocks))
 	}
+	one.Transfer.Blocks, err = outbox.Unpack(&raftlogv1.Transfer{Packed: blocks})
 	return one, err
 }
 
@@ -133,19 +112,17 @@ type OutboxTotal struct {
 }
 
 func (OutboxTotals) read(v *view) (any, error) {
-	table := v.outbox
 	var totals []OutboxTotal
-	for s, err := range table.Streams() {
+	for s, err := range v.outbox.Streams() {
 		if err != nil {
 			return nil, err
 		}
 		total := OutboxTotal{Stream: s.Shard, Incarnation: s.Incarnation, Transfers: s.Transfers, Blocks: s.Blocks, Bytes: s.Bytes}
 		if s.Transfers > 0 {
-			oldest, err := oldestOf(table, s.Shard)
+			total.Oldest, err = oldestOf(v.outbox, s.Shard)
 			if err != nil {
 				return nil, err
 			}
-			total.Oldest = oldest
 		}
 		totals = append(totals, total)
 	}
@@ -177,22 +154,18 @@ type OutboxChain struct {
 }
 
 func (q OutboxChains) read(v *view) (any, error) {
-	table, places := v.outbox, map[chainOf]int{}
+	table, places := v.outbox, map[TransferPosition]int{}
 	var chains []OutboxChain
-	looked := 0
+	var looked turn.Counter
 	for at, err := range table.After(TransferPosition{}) {
-		looked++
-		if err == nil && looked%transfersPerCheck == 0 {
-			err = turn.Await(q.Context)
-		}
-		if err != nil {
+		if err := looked.Step(q.Context, transfersPerCheck, err); err != nil {
 			return nil, err
 		}
 		transfer, err := table.Get(at)
 		if err != nil {
 			return nil, err
 		}
-		of := chainOf{at.Stream, at.Tenant}
+		of := TransferPosition{Stream: at.Stream, Tenant: at.Tenant}
 		place, known := places[of]
 		if !known {
 			place = len(chains)
@@ -204,79 +177,4 @@ func (q OutboxChains) read(v *view) (any, error) {
 	}
 	slices.SortStableFunc(chains, func(a, b OutboxChain) int { return cmp.Compare(a.Oldest, b.Oldest) })
 	return chains, nil
-}
-
-// watermarks returns the numbers of the last issued, finished and accepted transfers of the given tenants, within the given set of
-// points. It reads the accepted numbers from head rows. It also returns those head rows that list unindexed blocks.
-//
-// It takes a point set because a request can have a span for each tenant, and comparing each row with each span would be slow.
-func (v *view) watermarks(in points.Set, tenants ...string) (marks *nodev1.Watermarks, unindexed []*heads.Head, err error) {
-	marks = &nodev1.Watermarks{}
-	table := v.outbox
-	for _, tenant := range slices.Compact(slices.Sorted(slices.Values(tenants))) {
-		if tenant == "" {
-			continue
-		}
-		for mark, err := range table.ProgressAt(in, tenant) {
-			if err == nil {
-				mark.Incarnation, err = v.incarnations.of(table, mark.Stream)
-			}
-			if err != nil {
-				return nil, nil, err
-			}
-			marks.Issued = append(marks.Issued, &nodev1.IssuedWatermark{
-				Stream: mark.Stream, Tenant: tenant, Incarnation: mark.Incarnation, Issued: mark.Issued, Finished: mark.Finished,
-			})
-		}
-		for head, err := range heads.NewView(v.tx).Of(in, tenant) {
-			if err != nil {
-				return nil, nil, err
-			}
-			marks.Accepted = append(marks.Accepted, &nodev1.AcceptedWatermark{
-				Stream: head.Shard, Tenant: tenant, Incarnation: head.Mark.Incarnation, Accepted: head.Mark.Number,
-			})
-			if len(head.Blocks) > 0 {
-				unindexed = append(unindexed, head)
-			}
-		}
-	}
-	slices.SortFunc(marks.Issued, func(a, b *nodev1.IssuedWatermark) int {
-		return cmp.Or(cmp.Compare(a.Stream, b.Stream), cmp.Compare(a.Tenant, b.Tenant))
-	})
-	slices.SortFunc(marks.Accepted, func(a, b *nodev1.AcceptedWatermark) int {
-		return cmp.Or(cmp.Compare(a.Stream, b.Stream), cmp.Compare(a.Tenant, b.Tenant))
-	})
-	return marks, unindexed, nil
-}
-
-// transferNumbers looks up which transfer an outbox block belongs to. It caches each chain of transfers that it reads.
-type transferNumbers struct {
-	table outbox.View
-	known map[chainOf]map[string]uint64
-}
-
-type chainOf struct {
-	stream uint32
-	tenant string
-}
-
-func (n *transferNumbers) of(stream uint32, tenant, id string) (uint64, error) {
-	numbers := n.known[chainOf{stream, tenant}]
-	if numbers == nil {
-		numbers = map[string]uint64{}
-		for entry, err := range n.table.Chain(stream, tenant) {
-			if err != nil {
-				return 0, err
-			}
-			for _, block := range entry.GetBlocks() {
-				numbers[block] = entry.Number
-			}
-		}
-		n.known[chainOf{stream, tenant}] = numbers
-	}
-	number := numbers[id]
-	if number == 0 {
-		return 0, fmt.Errorf("block %s of tenant %q is in the outbox of stream %d, but in no transfer: inspect the store", id, tenant, stream)
-	}
-	return number, nil
 }

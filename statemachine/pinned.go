@@ -245,7 +245,7 @@ func (s *saving) transfers() error {
 			if err != nil {
 				return err
 			}
-			one, err := PendingTransfers{Context: context.Background()}.one(s.view, s.outbox, at)
+			one, err := s.transfer(context.Background(), at)
 			if err != nil || !s.offer(ofStreams, at.Tenant, at.Stream, &raftlogv1.Saved{Item: &raftlogv1.Saved_Transfer{Transfer: one.Transfer}}) {
 				return err
 			}

@@ -8,8 +8,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/oklog/ulid/v2"
-
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/storage/kv"
 )
@@ -168,7 +166,7 @@ func (c *checker) owners(s *shardView) {
 
 // listed checks that the shard is in the list of its partition.
 func (c *checker) listed(tx *kv.Tx, s *shardView) {
-	if s.key.Outbox() {
+	if !s.key.listed() {
 		return
 	}
 	if list := tx.Bucket(partitionsName); list == nil || list.Get(partitionKey(s.key)) == nil {
@@ -195,23 +193,4 @@ func (c *checker) timeline(ctx context.Context, tx *kv.Tx) error {
 		c.report(fmt.Errorf("timeline: missing row %x (%s, %s)", key, text, shard))
 	}
 	return nil
-}
-
-// Waiting calls fn for each indexed block that waits in a stream's outbox, that is, each block stored under an OutboxKey.
-func Waiting(ctx context.Context, tx *kv.Tx, fn func(stream uint32, tenant string, id ulid.ULID)) error {
-	root := tx.Bucket(rootName(clusterv1.Keyspace_KEYSPACE_STREAM))
-	if root == nil {
-		return nil
-	}
-	return root.ForEachBucket(func(name []byte) error {
-		key, err := decodeShardKey(clusterv1.Keyspace_KEYSPACE_STREAM, name)
-		if err != nil || !key.Outbox() {
-			return ctx.Err()
-		}
-		cursor := root.Bucket(name).Cursor()
-		for k, _ := cursor.Seek([]byte{tagID}); len(k) == 1+16 && k[0] == tagID; k, _ = cursor.Next() {
-			fn(key.Shard, key.Tenant, ulid.ULID(k[1:]))
-		}
-		return ctx.Err()
-	})
 }

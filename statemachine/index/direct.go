@@ -2,6 +2,7 @@ package index
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -235,73 +236,65 @@ func (d *direct) selected() ([]byte, error) {
 	return d.out, d.export.err
 }
 
-// directBlocks searches the blocks that are not in the index, and returns those that the query selects.
-func (q *Query) directBlocks(ctx context.Context, cost *nodev1.QueryCost) ([]*nodev1.EncodedBlock, error) {
-	var d *direct
-	var blocks []*nodev1.EncodedBlock
-	var current ShardKey
-	found := &foundBlocks{}
-	err := q.outside(func(e Encoded) error {
-		if d == nil {
-			d = newDirect(q, cost)
-		}
-		open, err := d.open(ctx, e)
-		if !open {
-			return err
-		}
-		encoded, err := d.selected()
-		if encoded == nil || err != nil {
-			return err
-		}
-		if e.Tenant != current.Tenant || e.Shard != current.Shard {
-			blocks, current = found.finish(current, blocks), ShardKey{Tenant: e.Tenant, Shard: e.Shard}
-		}
-		found.add(d.block.head.id, e.Transfer, encoded)
-		cost.BytesReturned += uint64(len(encoded))
-		return q.grown(cost.BytesReturned)
-	})
-	return found.finish(current, blocks), err
+// running is the common state of BlockSearch and LabelSearch.
+type running struct {
+	query  Query
+	cost   *nodev1.QueryCost
+	direct *direct // nil until a block is added
 }
 
-// directProjections searches the blocks that are not in the index. It reduces each selected label set to the labels in q.Labels,
-// and adds the result (a "projection") to the response.
-func (q *Query) directProjections(ctx context.Context, cost *nodev1.QueryCost, found *distinctProjections) error {
-	var d *direct
-	var key []byte
-	values := make([]string, len(q.Labels))
-	project := func(set []int32) error {
-		for i, name := range q.Labels {
-			values[i] = ""
-			at := d.find(set, name)
-			if at >= 0 {
-				values[i] = d.block.strings[set[at+1]]
-			}
-		}
-		key = appendProjectionKey(key[:0], values)
-		_, known := found.values[string(key)]
-		if known {
-			return nil
-		}
-		copies := make([]string, len(values))
-		for i, value := range values {
-			copies[i] = strings.Clone(value) // clone the value, or it would keep its whole block in memory
-		}
-		return found.add(string(key), copies)
+func (s *running) open(ctx context.Context, e Encoded) (bool, error) {
+	if s.direct == nil {
+		s.direct = newDirect(&s.query, s.cost)
 	}
-	return q.outside(func(e Encoded) error {
-		if d == nil {
-			d = newDirect(q, cost)
-		}
-		open, err := d.open(ctx, e)
-		for i := 0; open && err == nil && i < len(d.block.datasets); i++ {
-			malformed := d.eachSelected(&d.block.datasets[i], func(set []int32) bool {
-				err = project(set)
-				return err == nil
-			})
-			if malformed != nil {
-				return malformed
-			}
-		}
+	return s.direct.open(ctx, e)
+}
+
+// Add searches a block that is not in the index. The block must belong to one of the query's tenants.
+func (s *BlockSearch) Add(ctx context.Context, e Encoded) error {
+	if open, err := s.open(ctx, e); !open {
 		return err
-	})
+	}
+	encoded, err := s.direct.selected()
+	if encoded == nil || err != nil {
+		return err
+	}
+	if e.Tenant != s.current.Tenant || e.Shard != s.current.Shard {
+		s.added, s.current = s.found.finish(s.current, s.added), ShardKey{Tenant: e.Tenant, Shard: e.Shard}
+	}
+	s.found.add(s.direct.block.head.id, e.Transfer, encoded)
+	s.cost.BytesReturned += uint64(len(encoded))
+	return s.query.grown(s.cost.BytesReturned)
+}
+
+// Add is like BlockSearch.Add.
+func (s *LabelSearch) Add(ctx context.Context, e Encoded) error {
+	open, err := s.open(ctx, e)
+	for i := 0; open && err == nil && i < len(s.direct.block.datasets); i++ {
+		malformed := s.direct.eachSelected(&s.direct.block.datasets[i], func(set []int32) bool {
+			err = s.project(set)
+			return err == nil
+		})
+		err = cmp.Or(malformed, err)
+	}
+	return err
+}
+
+// project collects the projection of a label set of the current block.
+func (s *LabelSearch) project(set []int32) error {
+	for i, name := range s.query.Labels {
+		s.values[i] = ""
+		if at := s.direct.find(set, name); at >= 0 {
+			s.values[i] = s.direct.block.strings[set[at+1]]
+		}
+	}
+	s.key = appendProjectionKey(s.key[:0], s.values)
+	if _, known := s.found.values[string(s.key)]; known {
+		return nil
+	}
+	copies := make([]string, len(s.values))
+	for i, value := range s.values {
+		copies[i] = strings.Clone(value) // clone the value, or it would keep its whole block in memory
+	}
+	return s.found.add(string(s.key), copies)
 }

@@ -34,12 +34,6 @@ func KeyOf(id ulid.ULID, tenant string, shard uint32) ShardKey {
 	return ShardKey{keyspace, point, PartitionOf(id), shard, tenant}
 }
 
-// OutboxKey returns the index shard for a tenant's block that has not been transferred yet. Such a block stays in the stream
-// keyspace, with the segments of its data shard.
-func OutboxKey(id ulid.ULID, tenant string, shard uint32) ShardKey {
-	return ShardKey{clusterv1.Keyspace_KEYSPACE_STREAM, clusterv1.StreamPoint(shard), PartitionOf(id), shard, tenant}
-}
-
 // PartitionOf returns the start of a block's partition, in Unix seconds.
 func PartitionOf(id ulid.ULID) uint64 {
 	seconds := id.Time() / 1000
@@ -49,11 +43,6 @@ func PartitionOf(id ulid.ULID) uint64 {
 // Segments reports whether the shard holds segments, which are shared by many tenants.
 func (k ShardKey) Segments() bool {
 	return k.Keyspace == clusterv1.Keyspace_KEYSPACE_STREAM && k.Tenant == ""
-}
-
-// Outbox reports whether the shard holds a tenant's blocks that wait in a stream's outbox for their transfer.
-func (k ShardKey) Outbox() bool {
-	return k.Keyspace == clusterv1.Keyspace_KEYSPACE_STREAM && k.Tenant != ""
 }
 
 const shardKeyFixed = 8 + 8 + 4

@@ -11,12 +11,10 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// The partition list has one row, with an empty value, for each index shard. It is sorted by partition, tenant and data shard,
+// The partition list has one row, with an empty value, for each listed index shard. It is sorted by partition, tenant and data shard,
 // so that callers can visit the shards by age:
 //
 //	partition (8) | tenant, ordered | shard (4)
-//
-// Outbox shards are not listed, because retention applies to their blocks only after the transfer.
 var partitionsName = []byte("partitions")
 
 func partitionKey(key ShardKey) []byte {
@@ -26,7 +24,7 @@ func partitionKey(key ShardKey) []byte {
 }
 
 func enlist(tx *kv.Tx, key ShardKey) error {
-	if key.Outbox() {
+	if !key.listed() {
 		return nil
 	}
 	rows, err := tx.CreateBucketIfNotExists(partitionsName)
@@ -38,7 +36,7 @@ func enlist(tx *kv.Tx, key ShardKey) error {
 
 func delist(tx *kv.Tx, key ShardKey) error {
 	rows := tx.Bucket(partitionsName)
-	if key.Outbox() || rows == nil { // the list may be missing if a move has copied only part of a shard to a new group
+	if !key.listed() || rows == nil { // the list may be missing if a move has copied only part of a shard to a new group
 		return nil
 	}
 	return rows.Delete(partitionKey(key))

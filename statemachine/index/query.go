@@ -164,26 +164,34 @@ func (r Reader) scan(ctx context.Context, q *Query, cost *nodev1.QueryCost, fn f
 	return nil
 }
 
-// Blocks returns the blocks that have matching datasets, sorted by (tenant, shard, id). Each block is encoded with only its
-// matching datasets.
-func (r Reader) Blocks(ctx context.Context, q Query) (*nodev1.QueryBlocksResponse, error) {
-	answer := &nodev1.QueryBlocksResponse{Cost: &nodev1.QueryCost{}}
-	found := &foundBlocks{}
-	err := r.scan(ctx, &q, answer.Cost, func(s *shardView, tenants *tenantNumbers, selected *seriesSet) error {
-		err := s.blocks(ctx, &q, tenants, selected, answer.Cost, found)
-		answer.Blocks = found.finish(s.key, answer.Blocks)
+// BlockSearch collects the blocks that have matching datasets. Each block is encoded with only its matching datasets.
+type BlockSearch struct {
+	running
+	// The blocks in unlisted are also in indexed. The field found holds the added blocks of the current tenant and data shard.
+	indexed, unlisted, added []*nodev1.EncodedBlock
+	current                  ShardKey
+	found                    foundBlocks
+}
+
+// SearchBlocks searches the index. The caller then adds the blocks outside it: q.Transfer, q.Loose and q.Outside are not used.
+func (r Reader) SearchBlocks(ctx context.Context, q Query) (*BlockSearch, error) {
+	s, found := &BlockSearch{running: running{query: q, cost: &nodev1.QueryCost{}}}, &foundBlocks{}
+	return s, r.scan(ctx, &s.query, s.cost, func(shard *shardView, tenants *tenantNumbers, selected *seriesSet) error {
+		err := shard.blocks(ctx, &s.query, tenants, selected, s.cost, found)
+		before := len(s.indexed)
+		s.indexed = found.finish(shard.key, s.indexed)
+		if !shard.key.listed() {
+			s.unlisted = append(s.unlisted, s.indexed[before:]...)
+		}
 		return err
 	})
-	if err != nil {
-		return nil, err
-	}
-	outside, err := q.directBlocks(ctx, answer.Cost)
-	if err != nil {
-		return nil, err
-	}
-	answer.Blocks = mergeBlocks(answer.Blocks, outside)
-	answer.Cost.BlocksReturned = uint64(len(answer.Blocks))
-	return answer, nil
+}
+
+// Response ends the search, and returns the blocks sorted by (tenant, shard, id).
+func (s *BlockSearch) Response() *nodev1.QueryBlocksResponse {
+	blocks := mergeBlocks(s.indexed, s.found.finish(s.current, s.added))
+	s.cost.BlocksReturned = uint64(len(blocks))
+	return &nodev1.QueryBlocksResponse{Blocks: blocks, Cost: s.cost}
 }
 
 func compareBlocks(a, b *nodev1.EncodedBlock) int {
@@ -250,35 +258,34 @@ func (s *shardView) blocks(ctx context.Context, q *Query, tenants *tenantNumbers
 		if err := q.grown(cost.BytesReturned); err != nil {
 			return err
 		}
-		var transfer uint64
-		if s.key.Outbox() && q.Transfer != nil {
-			transfer, err = q.Transfer(s.key.Shard, s.key.Tenant, h.id.String())
-		}
-		found.add(h.id, transfer, found.scratch)
-		return err
+		found.add(h.id, 0, found.scratch)
+		return nil
 	})
 }
 
-// LabelSets reduces each selected label set to the labels named in q.Labels, and returns the distinct results, sorted. Each result
-// (a "projection") has one pair for each name, in the order of q.Labels. The value of an absent label is empty.
-func (r Reader) LabelSets(ctx context.Context, q Query) (*nodev1.QueryLabelsResponse, error) {
-	answer := &nodev1.QueryLabelsResponse{Cost: &nodev1.QueryCost{}}
-	if len(q.Labels) == 0 {
-		return answer, nil
-	}
-	found := distinctProjections{names: q.Labels, grown: q.grown, values: map[string][]string{}}
-	err := r.scan(ctx, &q, answer.Cost, func(s *shardView, tenants *tenantNumbers, selected *seriesSet) error {
-		return s.projections(ctx, &q, tenants, selected, &found, answer.Cost)
+// LabelSearch reduces each selected label set to the labels named in Query.Labels, and collects the distinct results. Each result
+// (a "projection") has one pair for each name, in the order of Query.Labels. The value of an absent label is empty.
+type LabelSearch struct {
+	running
+	found distinctProjections
+	// The fields key and values are buffers for one projection.
+	key    []byte
+	values []string
+}
+
+// SearchLabels is like SearchBlocks, for label sets. The query must name at least one label.
+func (r Reader) SearchLabels(ctx context.Context, q Query) (*LabelSearch, error) {
+	s := &LabelSearch{running: running{query: q, cost: &nodev1.QueryCost{}}, values: make([]string, len(q.Labels))}
+	s.found = distinctProjections{names: q.Labels, grown: s.query.grown, values: map[string][]string{}}
+	return s, r.scan(ctx, &s.query, s.cost, func(shard *shardView, tenants *tenantNumbers, selected *seriesSet) error {
+		return shard.projections(ctx, &s.query, tenants, selected, &s.found, s.cost)
 	})
-	if err == nil {
-		err = q.directProjections(ctx, answer.Cost, &found)
-	}
-	if err != nil {
-		return nil, err
-	}
-	answer.Labels = found.sorted()
-	answer.Cost.BytesReturned = found.bytes
-	return answer, nil
+}
+
+// Response ends the search, and returns the projections, sorted.
+func (s *LabelSearch) Response() *nodev1.QueryLabelsResponse {
+	s.cost.BytesReturned = s.found.bytes
+	return &nodev1.QueryLabelsResponse{Labels: s.found.sorted(), Cost: s.cost}
 }
 
 // projections adds the shard's projections (label sets reduced to q.Labels) to the collected results. It does not search for

@@ -91,11 +91,6 @@ func (r Reader) Entries(ctx context.Context, tenant string, shardNumber uint32, 
 	return r.entries(ctx, ids, hidden, func(id ulid.ULID) ShardKey { return KeyOf(id, tenant, shardNumber) }, fn)
 }
 
-// OutboxEntries is like Entries, for a tenant's blocks that wait in a stream's outbox.
-func (r Reader) OutboxEntries(ctx context.Context, tenant string, shardNumber uint32, ids []ulid.ULID, fn func([]byte) error) error {
-	return r.entries(ctx, ids, nil, func(id ulid.ULID) ShardKey { return OutboxKey(id, tenant, shardNumber) }, fn)
-}
-
 func (r Reader) entries(ctx context.Context, ids []ulid.ULID, hidden map[string]uint64, keyOf func(ulid.ULID) ShardKey, fn func([]byte) error) error {
 	opened := map[uint64]*exportView{} // keyed by partition; nil if the shard does not exist
 	neighbours := len(ids) >= worthWalking && slices.IsSortedFunc(ids, ulid.ULID.Compare)

@@ -20,7 +20,7 @@ func (k ShardKey) saved() *raftlogv1.Saved {
 }
 
 // Save yields the rows of index shards for a backup, oldest partition first, and then their timeline rows. It includes a shard
-// only if the given function returns true for the shard's keyspace and point. It skips outbox shards.
+// only if the given function returns true for the shard's keyspace and point. It skips shards that are not in the partition list.
 func (r Reader) Save(at func(clusterv1.Keyspace, uint64) bool) iter.Seq2[*raftlogv1.Saved, error] {
 	return func(yield func(*raftlogv1.Saved, error) bool) {
 		more := true
@@ -71,7 +71,7 @@ func (r Reader) saveTimeline(keyspace clusterv1.Keyspace, at func(clusterv1.Keys
 	defer cursor.Release()
 	for k, _ := cursor.First(); k != nil; k, _ = cursor.Next() {
 		row, err := decodeTimelineKey(keyspace, k)
-		if err == nil && (row.shard.Outbox() || !at(keyspace, row.shard.Point)) {
+		if err == nil && (!row.shard.listed() || !at(keyspace, row.shard.Point)) {
 			continue
 		}
 		item := row.shard.saved()

@@ -18,7 +18,7 @@ import (
 //
 //	tenant span (8) | length, tenant | level (1) | start (8) | point (8) | partition (8) | shard (4) | kind (1)
 //
-// and its value is empty. The kind byte exists only in the stream keyspace, where it distinguishes outbox shards from segment
+// and its value is empty. The kind byte exists only in the stream keyspace, where it distinguishes a tenant's shards from segment
 // shards. "tenant span" is the tenant's first point in the hash space, which keeps the rows of a range of tenants contiguous.
 //
 // Call the row's start field S. The shard's data begins within 15 minutes after S, and ends before S + window(level). So if a
@@ -97,16 +97,16 @@ const placeSize = 1 + 8
 // Values of the kind byte in the timeline rows of the stream keyspace.
 const (
 	kindSegments = 0
-	kindOutbox   = 1
+	kindTenant   = 1
 )
 
 func timelineKey(owner string, p place, shard ShardKey) []byte {
 	key := shard.appendFixed(p.append(ownerKey(owner)))
 	switch {
-	case shard.Outbox():
-		key = append(key, kindOutbox)
 	case shard.Segments():
 		key = append(key, kindSegments)
+	case shard.Keyspace == clusterv1.Keyspace_KEYSPACE_STREAM:
+		key = append(key, kindTenant)
 	}
 	return key
 }
@@ -134,7 +134,7 @@ func decodeTimelineKey(keyspace clusterv1.Keyspace, key []byte) (timelineRow, er
 	row.level = r.rest[0]
 	row.start = int64(binary.BigEndian.Uint64(r.rest[1:]) ^ (1 << 63))
 	shard, err := decodeShardKey(keyspace, r.rest[placeSize:placeSize+shardKeyFixed])
-	if !stream || key[len(key)-1] == kindOutbox {
+	if !stream || key[len(key)-1] == kindTenant {
 		shard.Tenant = row.owner
 	}
 	row.shard = shard

@@ -28,7 +28,7 @@ func NewWriter(tx *kv.Tx, cache *GroupCache) *Writer {
 	return &Writer{tx: tx, cache: cache, shards: map[ShardKey]*openShard{}}
 }
 
-// Add adds a block to the shard with the given key (see KeyOf and OutboxKey). The parameter entry is the index of the Raft entry
+// Add adds a block to the shard with the given key (see KeyOf). The parameter entry is the index of the Raft entry
 // being applied. Add returns false and changes nothing if the block already exists. The block must be valid
 // (metastorev1.ValidateBlock), and Add modifies it, so the caller must not reuse it.
 func (w *Writer) Add(key ShardKey, id ulid.ULID, block *metastorev1.BlockMeta, entry uint64) (bool, error) {
@@ -118,16 +118,6 @@ func (w *Writer) Drop(key ShardKey) (blocks, objectBytes uint64, err error) {
 	w.forget(shard)
 	blocks, objectBytes = shard.record.Blocks, shard.record.ObjectBytes
 	return blocks, objectBytes, w.tx.Bucket(rootName(key.Keyspace)).DeleteBucket(key.encode())
-}
-
-// Tidy drops a shard if it has no blocks.
-func (w *Writer) Tidy(key ShardKey) error {
-	shard, err := w.openRecord(key)
-	if shard == nil || err != nil || shard.record.Blocks > 0 {
-		return err
-	}
-	_, _, err = w.Drop(key)
-	return err
 }
 
 // openRecord returns a shard without loading more than its record, or nil if the shard does not exist.

@@ -18,6 +18,9 @@ import (
 // of the tenant keyspace. The stream's job list names the bundles that exist, so readers never have to skip deleted rows. For each
 // tenant the stream stores only the number of the last issued transfer. The number of the last finished transfer is derived from
 // the bundles.
+//
+//	'b' point (8) shard (4) x (8) sixteenth (1)      a bundle: transfers of one job
+//	'd' point (8) shard (4)                          the job list: the bundles that exist
 
 // With bundles, each transfer changes only one row of its own: the row with the last issued number. In the older layout a transfer
 // changes eight rows. Dropping that one row too would save about 5 % of the CPU time per segment with 2,000 tenants, but has two
@@ -39,8 +42,10 @@ func partOf(tenant string) uint8 {
 	return uint8(lo >> 60)
 }
 
-// jobList lists the jobs of a stream that have waiting transfers.
+// jobList lists the jobs of a stream that have waiting transfers. It is the layout of a stream that uses bundles.
 type jobList struct {
+	packedBlocks
+	cache *bundles
 	// settled is a transfer number up to which all transfers of the stream are finished.
 	settled uint64
 	jobs    []listedJob
@@ -87,12 +92,12 @@ func (l *jobList) encode() []byte {
 	return row
 }
 
-func decodeJobList(row []byte) (*jobList, error) {
+func decodeJobList(cache *bundles, row []byte) (*jobList, error) {
 	settled, size := binary.Uvarint(row)
 	if size <= 0 {
 		return nil, fmt.Errorf("%w: job list", errRow)
 	}
-	l, number := &jobList{settled: settled}, settled
+	l, number := &jobList{cache: cache, settled: settled}, settled
 	for row = row[size:]; len(row) > 0; row = row[size+2:] {
 		var step uint64
 		step, size = binary.Uvarint(row)
@@ -191,14 +196,14 @@ const viewBytes = 32 << 20
 
 // list returns the job list of a stream, or nil if the stream does not bundle its transfers.
 func (s *bundles) list(shard uint32) (list *jobList, err error) {
-	if s == nil || s.rows == nil {
+	if s.rows == nil {
 		return nil, nil
 	}
 	list, known := s.lists[shard]
 	if known {
 		return list, nil
 	}
-	s.rows.Peek(streamKey(tagJobs, shard), func(row []byte) { list, err = decodeJobList(row) })
+	s.rows.Peek(streamKey(tagJobs, shard), func(row []byte) { list, err = decodeJobList(s, row) })
 	if err != nil {
 		return nil, fmt.Errorf("stream %d: %w", shard, err)
 	}
@@ -240,17 +245,17 @@ func (s *bundles) keep(b *bundle) {
 	s.loaded[b.id] = b
 }
 
-// find returns the bundle that holds a transfer, and the transfer's index in it. The bundle is nil if the transfer is not
+// locate returns the bundle that holds a transfer, and the transfer's index in it. The bundle is nil if the transfer is not
 // waiting.
-func (s *bundles) find(list *jobList, at Position) (*bundle, int, error) {
-	if at.Number <= list.settled {
+func (l *jobList) locate(at Position) (*bundle, int, error) {
+	if at.Number <= l.settled {
 		return nil, 0, nil
 	}
 	part := partOf(at.Tenant)
-	if !list.has(at.Number, part) {
+	if !l.has(at.Number, part) {
 		return nil, 0, nil
 	}
-	b, err := s.load(bundleID{at.Number, at.Stream, part})
+	b, err := l.cache.load(bundleID{at.Number, at.Stream, part})
 	if err != nil {
 		return nil, 0, err
 	}
@@ -261,40 +266,36 @@ func (s *bundles) find(list *jobList, at Position) (*bundle, int, error) {
 	return b, place, nil
 }
 
+func (l *jobList) find(at Position) (*raftlogv1.Transfer, error) {
+	b, place, err := l.locate(at)
+	if b == nil {
+		return nil, err
+	}
+	return shareTransfer(b.transfers[place].encoded)
+}
+
 // chain returns a tenant's waiting transfers in order, and the number of the last finished one.
-func (s *bundles) chain(list *jobList, shard uint32, tenant string, issued uint64) (waiting []Entry, finished uint64, err error) {
+func (l *jobList) chain(shard uint32, tenant string, issued uint64) (waiting []Entry, finished uint64, err error) {
 	at := Position{shard, issued, tenant}
 	for {
-		b, place, err := s.find(list, at)
-		if b == nil {
+		transfer, err := l.find(at)
+		if transfer == nil || err != nil {
 			slices.Reverse(waiting)
 			return waiting, at.Number, err
 		}
-		transfer, err := shareTransfer(b.transfers[place].encoded)
-		if err == nil {
-			err = checkLink(at, transfer)
-		}
-		if err != nil {
-			return nil, 0, err
+		if transfer.GetPrevious() >= at.Number { // a corrupt chain must not cause an endless loop
+			return nil, 0, fmt.Errorf("%w: transfer %d of stream %d to tenant %q has the invalid predecessor %d",
+				errRow, at.Number, shard, tenant, transfer.GetPrevious())
 		}
 		waiting, at.Number = append(waiting, Entry{at, transfer}), transfer.GetPrevious()
 	}
 }
 
-// checkLink checks that a transfer's predecessor has a lower number, so that a corrupt chain cannot cause an endless loop.
-func checkLink(at Position, transfer *raftlogv1.Transfer) error {
-	if transfer.GetPrevious() >= at.Number {
-		return fmt.Errorf("%w: transfer %d of stream %d to tenant %q has the invalid predecessor %d",
-			errRow, at.Number, at.Stream, at.Tenant, transfer.GetPrevious())
-	}
-	return nil
-}
-
 // positions yields the positions of a stream's transfers, starting after the given position.
-func (s *bundles) positions(list *jobList, after Position, yield func(Position, error) bool) {
-	first, _ := list.search(after.Number)
+func (l *jobList) positions(after Position, yield func(Position, error) bool) {
+	first, _ := l.search(after.Number)
 	var tenants []string
-	for _, job := range list.jobs[first:] {
+	for _, job := range l.jobs[first:] {
 		tenants = tenants[:0]
 		for part := range uint8(parts) {
 			if job.parts&(1<<part) == 0 {
@@ -309,7 +310,7 @@ func (s *bundles) positions(list *jobList, after Position, yield func(Position, 
 					}
 				})
 			}
-			if !s.rows.Peek(id.key(), add) {
+			if !l.cache.rows.Peek(id.key(), add) {
 				add(nil)
 			}
 			if err != nil {
@@ -326,43 +327,23 @@ func (s *bundles) positions(list *jobList, after Position, yield func(Position, 
 	}
 }
 
-// pairKey returns the key of the row that holds the transfer numbers of a stream and tenant. Queries scan these rows by tenant.
-func pairKey(shard uint32, tenant string) []byte {
-	key := binary.BigEndian.AppendUint64(ownerKey(tenant), clusterv1.StreamPoint(shard))
-	return binary.BigEndian.AppendUint32(key, shard)
-}
-
-// issued returns the number of the last transfer that a stream has issued to a tenant. It is for streams that use bundles. The
-// second return value is true if the stream-tenant pair still has the two rows ('t' and 'w') of earlier data formats.
-func (s *bundles) issued(key []byte) (number uint64, legacy bool, err error) {
-	s.rows.Peek(key, func(row []byte) {
-		legacy = len(row) == 16
-		if !legacy && len(row) != bundledPairBytes {
-			err = fmt.Errorf("%w: pair %x", errRow, key)
-			return
-		}
-		number = binary.BigEndian.Uint64(row)
-	})
-	return number, legacy, err
-}
-
 // chainOf returns a tenant's waiting transfers in a stream, with the issued and finished numbers.
-func (s *bundles) chainOf(list *jobList, shard uint32, tenant string) ([]Entry, Progress, error) {
-	issued, _, err := s.issued(pairKey(shard, tenant))
+func (l *jobList) chainOf(shard uint32, tenant string) ([]Entry, Progress, error) {
+	issued, _, err := l.cache.issued(pairKey(shard, tenant))
 	if err != nil {
 		return nil, Progress{}, err
 	}
-	waiting, finished, err := s.chain(list, shard, tenant, issued)
+	waiting, finished, err := l.chain(shard, tenant, issued)
 	return waiting, Progress{issued, finished}, err
 }
 
 // entries lists a tenant's waiting transfers in a stream.
-func (s *bundles) entries(list *jobList, shard uint32, tenant string) iter.Seq2[Entry, error] {
+func (l *jobList) entries(shard uint32, tenant string) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
-		if len(list.jobs) == 0 {
+		if len(l.jobs) == 0 {
 			return
 		}
-		waiting, _, err := s.chainOf(list, shard, tenant)
+		waiting, _, err := l.chainOf(shard, tenant)
 		if err != nil {
 			yield(Entry{}, err)
 			return
@@ -382,4 +363,20 @@ func shareTransfer(encoded []byte) (*raftlogv1.Transfer, error) {
 		return nil, fmt.Errorf("%w: %w", errRow, err)
 	}
 	return transfer, checkPacked(transfer)
+}
+
+// BundledPair reports whether a row whose key starts with PairTag has the layout of data format 9, and returns the point of the
+// row's stream. Such a row cannot be derived from other rows, so a move must copy it.
+func BundledPair(key, value []byte) (point uint64, bundled bool) {
+	if len(value) != bundledPairBytes || len(key) < streamSize {
+		return 0, false
+	}
+	return binary.BigEndian.Uint64(key[len(key)-8-4:]), true
+}
+
+// Bundled reports whether a row needs data format 9. The row's key must start with one of the PointTags.
+func Bundled(key []byte) bool { return len(key) > 0 && (key[0] == tagBundle || key[0] == tagJobs) }
+
+func errNoJobList(shard uint32) error {
+	return fmt.Errorf("%w: stream %d has bundled transfers, but no job list", errRow, shard)
 }

@@ -9,28 +9,6 @@ import (
 	"github.com/skerrydb/skerry/statemachine/recent"
 )
 
-// Bundle makes a stream store its transfers in bundles (see bundles.go). It does nothing while the stream still has waiting
-// transfers in the older layout. The switch is permanent, and needs data format 9.
-func (w *Writer) Bundle(shard uint32) error {
-	list, err := w.bundles.list(shard)
-	if list != nil || err != nil {
-		return err
-	}
-	stream, err := w.stream(shard)
-	if err != nil || stream.Transfers > 0 {
-		return err
-	}
-	// Flush the buffered rows of the older layout now. Otherwise they would later overwrite the rows of the new layout.
-	err = w.pairs.flush(w.putProgress)
-	if err != nil {
-		return err
-	}
-	list = &jobList{settled: stream.Last}
-	w.bundles.lists[shard] = list
-	w.changeList(shard, list)
-	return nil
-}
-
 func (w *Writer) changeList(shard uint32, list *jobList) {
 	if !list.changed {
 		list.changed = true
@@ -45,8 +23,8 @@ func (w *Writer) changeBundle(b *bundle) {
 	}
 }
 
-// issueBundled adds a transfer to its bundle, and sets the transfer's Previous field to the number of its predecessor.
-func (w *Writer) issueBundled(list *jobList, at Position, transfer *raftlogv1.Transfer) error {
+// issue adds a transfer to its bundle, and sets the transfer's Previous field to the number of its predecessor.
+func (l *jobList) issue(w *Writer, at Position, transfer *raftlogv1.Transfer) error {
 	key := pairKey(at.Stream, at.Tenant)
 	previous, err := w.lastIssued(at, key)
 	if err != nil {
@@ -59,7 +37,7 @@ func (w *Writer) issueBundled(list *jobList, at Position, transfer *raftlogv1.Tr
 		return err
 	}
 	transfer.Previous = previous
-	return w.putBundled(list, at, transfer)
+	return l.put(w, at, transfer)
 }
 
 // Issued caches the last transfer numbers that streams have issued to their tenants. Only one writer may use it at a time.
@@ -78,37 +56,16 @@ func (w *Writer) Use(cache *Issued) {
 	w.issued = cache
 }
 
-// lastIssued returns the number of the transfer that precedes the given position, for the same stream and tenant. If that stream
-// and tenant still have the two rows of an earlier data format, it deletes the 't' row, which data format 9 does not use.
-func (w *Writer) lastIssued(next Position, key []byte) (uint64, error) {
-	if w.issued == nil {
-		w.issued = NewIssued()
-	}
-	cached := w.issued.pairs.Get(pair{next.Stream, next.Tenant})
-	if cached != nil {
-		previous := *cached
-		*cached = next.Number
-		return previous, nil
-	}
-	previous, legacy, err := w.bundles.issued(key)
-	if legacy {
-		err = w.rows.Delete(tenantKey(next.Stream, next.Tenant))
-	}
-	number := next.Number
-	w.issued.pairs.Put(pair{next.Stream, next.Tenant}, &number)
-	return previous, err
-}
-
-// putBundled adds or replaces a transfer.
-func (w *Writer) putBundled(list *jobList, at Position, transfer *raftlogv1.Transfer) error {
+// put adds or replaces a transfer.
+func (l *jobList) put(w *Writer, at Position, transfer *raftlogv1.Transfer) error {
 	encoded, err := transfer.MarshalVT()
 	if err != nil {
 		return err
 	}
 	id := bundleID{at.Number, at.Stream, partOf(at.Tenant)}
-	if !list.has(id.number, id.part) {
-		w.changeList(at.Stream, list)
-		list.set(id.number, id.part, true)
+	if !l.has(id.number, id.part) {
+		w.changeList(at.Stream, l)
+		l.set(id.number, id.part, true)
 		w.bundles.keep(&bundle{id: id})
 	}
 	b, err := w.bundles.load(id)
@@ -124,41 +81,35 @@ func (w *Writer) putBundled(list *jobList, at Position, transfer *raftlogv1.Tran
 	return nil
 }
 
-// checkBundled is Check for a stream that uses bundles.
-func (w *Writer) checkBundled(list *jobList, at Position) (news bool, err error) {
-	b, _, err := w.bundles.find(list, at)
+func (l *jobList) check(at Position) (news bool, err error) {
+	b, _, err := l.locate(at)
 	if b != nil || err != nil {
 		return b != nil, err
 	}
-	_, p, err := w.bundles.chainOf(list, at.Stream, at.Tenant)
+	_, p, err := l.chainOf(at.Stream, at.Tenant)
 	if err == nil && at.Number > p.Finished {
 		err = notIssued(at, p)
 	}
 	return false, err
 }
 
-func notIssued(at Position, p Progress) error {
-	return fmt.Errorf("%w: stream %d, tenant %q, transfer %d (finished up to %d, issued up to %d)",
-		ErrNotIssued, at.Stream, at.Tenant, at.Number, p.Finished, p.Issued)
-}
-
-// finishBundled removes a transfer and all earlier transfers to the same tenant from their bundles.
-func (w *Writer) finishBundled(list *jobList, stream *Stream, at Position) error {
+// finish removes a transfer and all earlier transfers to the same tenant from their bundles.
+func (l *jobList) finish(w *Writer, stream *Stream, at Position) ([]string, error) {
 	for {
-		b, place, err := w.bundles.find(list, at)
+		b, place, err := l.locate(at)
 		if b == nil {
-			return err
+			return nil, err
 		}
 		sum, err := raftlogv1.SummarizeTransfer(b.transfers[place].encoded)
 		if err != nil {
-			return fmt.Errorf("%w: %w", errRow, err)
+			return nil, fmt.Errorf("%w: %w", errRow, err)
 		}
 		stream.forget(sum.Blocks, sum.Bytes)
 		b.transfers = slices.Delete(b.transfers, place, place+1)
 		w.changeBundle(b)
 		if len(b.transfers) == 0 {
-			w.changeList(at.Stream, list)
-			list.set(b.id.number, b.id.part, false)
+			w.changeList(at.Stream, l)
+			l.set(b.id.number, b.id.part, false)
 		}
 		at.Number = sum.Previous
 	}

@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"context"
 	"fmt"
 	"iter"
 	"slices"
@@ -10,12 +11,17 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/internal/points"
 )
 
-// A packed transfer contains its blocks' metadata, instead of referring to blocks in the index as transfers of data formats 1 and 2
-// do. The blocks wait for only about a second, and creating an index shard for them would cost more than all the other work of
-// completing the job.
+// packedBlocks is part of the layouts whose transfers are packed: they contain their blocks' metadata. The blocks wait for only about
+// a second, and creating an index shard for them would cost more than all the other work of completing the job.
+type packedBlocks struct{}
+
+func (packedBlocks) blocks(_ context.Context, _ index.Reader, e Entry) ([][]byte, error) {
+	return e.GetPacked(), nil
+}
 
 // Pack puts a block into a new transfer.
 func Pack(transfer *raftlogv1.Transfer, block *metastorev1.BlockMeta) error {
@@ -112,25 +118,13 @@ func (v View) packs(shard uint32, tenant string) (bool, error) {
 // transfers that may still be changed, and is counted down. The return value done is false if that number reached 0 before all
 // blocks were removed.
 func (w *Writer) ForgetPacked(shard uint32, tenant string, until uint64, budget *int) (gone []*metastorev1.BlockMeta, done bool, err error) {
-	list, err := w.bundles.list(shard)
-	if err != nil {
-		return nil, false, err
-	}
-	waiting := w.bundles.entries(list, shard, tenant)
-	if list == nil {
-		p, err := w.progress(shard, tenant)
-		if err != nil {
-			return nil, false, err
-		}
-		waiting = chain(w.rows, shard, tenant, *p)
-	}
-	stream, err := w.stream(shard)
+	stream, l, err := w.open(shard)
 	if err != nil {
 		return nil, false, err
 	}
 	var changed []Entry
 	done = true
-	for e, err := range waiting {
+	for e, err := range l.entries(shard, tenant) {
 		if err != nil {
 			return nil, false, err
 		}
@@ -154,12 +148,7 @@ func (w *Writer) ForgetPacked(shard uint32, tenant string, until uint64, budget 
 		gone, changed = append(gone, old...), append(changed, Entry{e.Position, left})
 	}
 	for _, e := range changed {
-		if list != nil {
-			err = w.putBundled(list, e.Position, e.Transfer)
-		} else {
-			err = w.put(entryKey(shard, tenant, e.Number), e.Transfer)
-		}
-		if err != nil {
+		if err := l.put(w, e.Position, e.Transfer); err != nil {
 			return nil, false, err
 		}
 	}
@@ -181,11 +170,7 @@ func divide(transfer *raftlogv1.Transfer, until uint64) (left *raftlogv1.Transfe
 	}
 	left = &raftlogv1.Transfer{Previous: transfer.GetPrevious(), MadeAt: transfer.GetMadeAt(), DeletedUntil: transfer.GetDeletedUntil()}
 	for _, block := range blocks {
-		id, err := ulid.ParseStrict(block.GetId())
-		if err != nil {
-			return nil, nil, fmt.Errorf("%w: block %q", errRow, block.GetId())
-		}
-		if id.Time() <= until {
+		if isOld(block.GetId()) { // Unpack has validated the id
 			old = append(old, block)
 			continue
 		}

@@ -2,14 +2,14 @@ package outbox
 
 import (
 	"bytes"
-	"encoding/binary"
+	"context"
 	"fmt"
 	"iter"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/internal/points"
-	"github.com/skerrydb/skerry/statemachine/ordered"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -47,8 +47,8 @@ type Watermark struct {
 
 // View reads the outbox in one transaction.
 type View struct {
-	rows    *kv.Bucket
-	bundles *bundles
+	rows *kv.Bucket
+	*layouts
 	// The fields settled and applied are set by WithSettled.
 	settled *Settled
 	applied uint64
@@ -57,7 +57,7 @@ type View struct {
 // NewView returns a view; the transaction must outlive it.
 func NewView(tx *kv.Tx) View { return viewOf(tx.Bucket(rowsName)) }
 
-func viewOf(rows *kv.Bucket) View { return View{rows: rows, bundles: &bundles{rows: rows}} }
+func viewOf(rows *kv.Bucket) View { return View{rows: rows, layouts: newLayouts(rows, false)} }
 
 // Stream returns the summary of a stream's transfers.
 func (v View) Stream(shard uint32) (Stream, error) {
@@ -125,7 +125,7 @@ func walk(rows *kv.Bucket, from []byte, open func() *kv.Cursor) iter.Seq2[[]byte
 // After lists the positions of the transfers that follow a position, in order.
 func (v View) After(after Position) iter.Seq2[Position, error] {
 	return func(yield func(Position, error) bool) {
-		start := streamKey(tagOrder, after.Stream)
+		start := streamKey(tagStream, after.Stream)
 		for stream, err := range v.Streams() {
 			if err != nil {
 				yield(Position{}, err)
@@ -138,7 +138,7 @@ func (v View) After(after Position) iter.Seq2[Position, error] {
 			case after == Position{}:
 			case stream.Shard == after.Stream:
 				from = after
-			case bytes.Compare(streamKey(tagOrder, stream.Shard), start) < 0:
+			case bytes.Compare(streamKey(tagStream, stream.Shard), start) < 0:
 				continue
 			}
 			for at, err := range v.Of(from) {
@@ -152,45 +152,16 @@ func (v View) After(after Position) iter.Seq2[Position, error] {
 
 // Of is like After, but lists only the transfers of the given position's stream.
 func (v View) Of(after Position) iter.Seq2[Position, error] {
-	list, err := v.bundles.list(after.Stream)
+	l, err := v.layoutOf(after.Stream)
 	if err != nil {
-		return func(yield func(Position, error) bool) { yield(Position{}, err) }
+		return failing[Position](err)
 	}
-	if list != nil {
-		return func(yield func(Position, error) bool) { v.bundles.positions(list, after, yield) }
-	}
-	var from []byte
-	if after.Number > 0 {
-		from = after.next()
-	}
-	return order(walk(v.rows, from, func() *kv.Cursor { return v.rows.HeadCursor(streamKey(tagOrder, after.Stream)) }))
+	return func(yield func(Position, error) bool) { l.positions(after, yield) }
 }
 
-// next returns the smallest key after a position's row, or nil for the zero position.
-func (p Position) next() []byte {
-	if p == (Position{}) {
-		return nil
-	}
-	return append(orderKey(p.Stream, p.Number, p.Tenant), 0)
-}
-
-func order(rows iter.Seq2[[]byte, []byte]) iter.Seq2[Position, error] {
-	return func(yield func(Position, error) bool) {
-		for k := range rows {
-			at, err := decodeOrder(k)
-			if !yield(at, err) || err != nil {
-				return
-			}
-		}
-	}
-}
-
-func decodeOrder(key []byte) (Position, error) {
-	shard, rest, err := shardOf(key)
-	if err != nil || len(rest) <= 8 {
-		return Position{}, fmt.Errorf("%w: order %x", errRow, key)
-	}
-	return Position{shard, binary.BigEndian.Uint64(rest), string(rest[8:])}, nil
+// failing returns a sequence that yields only an error.
+func failing[T any](err error) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) { yield(*new(T), err) }
 }
 
 // Get returns the transfer at a position, or an error if there is none.
@@ -204,22 +175,25 @@ func (v View) Get(at Position) (*raftlogv1.Transfer, error) {
 
 // Find returns the transfer at a position, or nil if none waits there.
 func (v View) Find(at Position) (*raftlogv1.Transfer, error) {
-	list, err := v.bundles.list(at.Stream)
+	l, err := v.layoutOf(at.Stream)
 	if err != nil || v.rows == nil {
 		return nil, err
 	}
-	if list == nil {
-		stored := v.rows.Get(entryKey(at.Stream, at.Tenant, at.Number))
-		if stored == nil {
-			return nil, nil
-		}
-		return decodeTransfer(stored)
-	}
-	b, place, err := v.bundles.find(list, at)
-	if b == nil {
+	return l.find(at)
+}
+
+// Blocks returns the encoded blocks of a transfer, without validating them. The index must be of the same state as the view.
+func (v View) Blocks(ctx context.Context, from index.Reader, e Entry) ([][]byte, error) {
+	l, err := v.layoutOf(e.Stream)
+	if err != nil {
 		return nil, err
 	}
-	return shareTransfer(b.transfers[place].encoded)
+	blocks, err := l.blocks(ctx, from, e)
+	if err == nil && len(blocks) != len(e.GetBlocks()) {
+		err = fmt.Errorf("transfer %d of stream %d to tenant %.128q lists %d blocks, but only %d of them are stored: %w",
+			e.Number, e.Stream, e.Tenant, len(e.GetBlocks()), len(blocks), ErrBroken)
+	}
+	return blocks, err
 }
 
 // Chain lists a tenant's waiting transfers in a stream, in order.
@@ -227,56 +201,11 @@ func (v View) Chain(shard uint32, tenant string) iter.Seq2[Entry, error] {
 	if v.rows == nil {
 		return func(func(Entry, error) bool) {}
 	}
-	list, err := v.bundles.list(shard)
-	if list != nil {
-		return v.bundles.entries(list, shard, tenant)
-	}
-	var p Progress
-	if err == nil {
-		p, err = decodeProgress(v.rows.Get(tenantKey(shard, tenant)))
-	}
+	l, err := v.layoutOf(shard)
 	if err != nil {
-		return func(yield func(Entry, error) bool) { yield(Entry{}, err) }
+		return failing[Entry](err)
 	}
-	return chain(v.rows, shard, tenant, p)
-}
-
-// chain lists a tenant's waiting transfers in the layout without bundles. It starts after the last finished transfer, because
-// stepping over the deleted rows of finished transfers is as slow as stepping over live rows. Most chains have only one transfer.
-// That transfer is read by its key, which finds it in the memtable without a search of the store's files.
-func chain(rows *kv.Bucket, shard uint32, tenant string, p Progress) iter.Seq2[Entry, error] {
-	prefix := chainKey(shard, tenant)
-	return func(yield func(Entry, error) bool) {
-		if p.Finished == p.Issued {
-			return
-		}
-		if last, alone := onlyTransfer(rows, entryKey(shard, tenant, p.Issued), p.Finished); alone {
-			yield(Entry{Position{shard, p.Issued, tenant}, last}, nil)
-			return
-		}
-		for k, stored := range walk(rows, entryKey(shard, tenant, p.Finished+1), func() *kv.Cursor { return rows.PrefixCursor(prefix) }) {
-			if len(k) != len(prefix)+8 {
-				yield(Entry{}, fmt.Errorf("%w: entry %x", errRow, k))
-				return
-			}
-			transfer, err := decodeTransfer(stored)
-			e := Entry{Position{shard, binary.BigEndian.Uint64(k[len(prefix):]), tenant}, transfer}
-			if !yield(e, err) || err != nil {
-				return
-			}
-		}
-	}
-}
-
-// onlyTransfer returns the last transfer of a chain if all earlier ones are finished. It ignores a corrupt row, because the
-// caller's fallback scan reports it.
-func onlyTransfer(rows *kv.Bucket, key []byte, finished uint64) (last *raftlogv1.Transfer, alone bool) {
-	rows.Peek(key, func(stored []byte) {
-		var err error
-		last, err = decodeTransfer(stored)
-		alone = err == nil && last.GetPrevious() == finished
-	})
-	return last, alone
+	return l.entries(shard, tenant)
 }
 
 // Watermarks lists a tenant's watermarks in point order. There is one for each stream that lies in the given spans and has ever
@@ -325,21 +254,7 @@ func (v View) ProgressAt(in points.Set, tenant string) iter.Seq2[Watermark, erro
 	}
 }
 
-// progressOf decodes the row of a stream and tenant, with or without bundles.
-func (v View) progressOf(shard uint32, tenant string, row []byte) (p Progress, err error) {
-	if len(row) != bundledPairBytes {
-		return decodeProgress(row)
-	}
-	p.Issued = binary.BigEndian.Uint64(row)
-	p.Finished, err = v.finished(shard, tenant, p.Issued)
-	return p, err
-}
-
-// decodePairKey is the inverse of pairKey.
-func decodePairKey(key []byte) (shard uint32, tenant string, err error) {
-	tenant, rest, ok := ordered.Cut(key[1:])
-	if !ok || len(rest) != streamSize-1 {
-		return 0, "", fmt.Errorf("%w: tenant %x", errRow, key)
-	}
-	return binary.BigEndian.Uint32(rest[8:]), tenant, nil
+// AllWatermarks lists the watermarks of all streams and tenants, in no particular order.
+func (v View) AllWatermarks() iter.Seq2[Watermark, error] {
+	return v.WatermarksOfStreams(points.Of([]*clusterv1.RangeRef{{Keyspace: clusterv1.Keyspace_KEYSPACE_STREAM}}))
 }

@@ -2,10 +2,9 @@ package relay
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"iter"
-
-	"github.com/oklog/ulid/v2"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -68,27 +67,13 @@ func (v outboxView) Find(at delivery.Position) (*raftlogv1.Transfer, error) {
 // Load implements delivery.Outbox. It leaves the blocks encoded, because they were validated when their job completed and the receiver
 // validates them again.
 func (v outboxView) Load(row delivery.Row) ([]*metastorev1.BlockMeta, error) {
+	encoded, err := v.Outbox.Blocks(v.context, v.Index, outbox.Entry{Position: outbox.Position(row.Position), Transfer: row.Transfer})
+	if errors.Is(err, outbox.ErrBroken) {
+		return nil, fmt.Errorf("%w: %w", delivery.ErrBroken, err)
+	}
 	var blocks []*metastorev1.BlockMeta
-	for _, encoded := range row.GetPacked() {
-		blocks = append(blocks, metastorev1.EncodedBlock(encoded))
-	}
-	if len(blocks) > 0 {
-		return blocks, nil
-	}
-	ids := make([]ulid.ULID, len(row.GetBlocks()))
-	for i, text := range row.GetBlocks() {
-		var err error
-		if ids[i], err = metastorev1.ParseID(text); err != nil {
-			return nil, fmt.Errorf("%w: %w", delivery.ErrBroken, err)
-		}
-	}
-	err := v.Index.OutboxEntries(v.context, row.Tenant, row.Stream, ids, func(encoded []byte) error {
-		blocks = append(blocks, metastorev1.EncodedBlock(encoded))
-		return nil
-	})
-	if err == nil && len(blocks) != len(ids) {
-		err = fmt.Errorf("%w: transfer %d of stream %d to tenant %.128q has %d blocks, but the index has only %d of them: inspect the store",
-			delivery.ErrBroken, row.Number, row.Stream, row.Tenant, len(ids), len(blocks))
+	for _, block := range encoded {
+		blocks = append(blocks, metastorev1.EncodedBlock(block))
 	}
 	return blocks, err
 }

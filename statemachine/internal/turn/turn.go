@@ -11,3 +11,15 @@ func Await(ctx context.Context) error {
 	}
 	return ctx.Err()
 }
+
+// Counter counts the rows of a read.
+type Counter int
+
+// Step returns a row's error if there is one. Otherwise it calls Await once in the given number of rows.
+func (c *Counter) Step(ctx context.Context, every Counter, err error) error {
+	*c++
+	if err == nil && *c%every == 0 {
+		return Await(ctx)
+	}
+	return err
+}
