@@ -2,7 +2,7 @@ package main
 
 import (
 	"github.com/skerrydb/skerry/cmd/internal/commands/blocks"
-	"github.com/skerrydb/skerry/cmd/internal/commands/bucket"
+	"github.com/skerrydb/skerry/cmd/internal/recovery"
 )
 
 // shift moves a block in time.
@@ -11,6 +11,6 @@ var shift = blocks.Shift
 // These types are the JSON formats that commands print and store.
 type (
 	importView  = blocks.ImportView
-	scanReport  = bucket.ScanReport
-	resumeNotes = bucket.ResumeNotes
+	scanReport  = recovery.ScanReport
+	resumeNotes = recovery.ResumeNotes
 )

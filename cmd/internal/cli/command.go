@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/operation"
 )
 
 // Action does a command's work. args holds the positional arguments.
@@ -197,9 +198,7 @@ type Streams struct {
 }
 
 // PendingError reports a change that the cluster has accepted but not yet completed.
-type PendingError struct{ Text string }
-
-func (e *PendingError) Error() string { return e.Text }
+type PendingError = operation.PendingError
 
 // environmentFlags are the client flags that can also be set in the environment. For example, SKERRY_ADDR sets -addr.
 var environmentFlags = []string{"addr", "tls-ca", "tls-cert", "tls-key", "tls-server-name", "token-file"}

@@ -210,13 +210,6 @@ func splitAddress(address string) (host string, port uint64, err error) {
 	return host, port, nil
 }
 
-// OnLoopback reports whether an address has a loopback host.
-func OnLoopback(address string) bool {
-	host, _, err := net.SplitHostPort(address)
-	ip := net.ParseIP(host)
-	return err == nil && (host == "localhost" || ip != nil && ip.IsLoopback())
-}
-
 // distinctAddresses rejects two settings that would listen on the same port of the same interface. Port 0 never conflicts.
 func distinctAddresses(addresses map[string]string) []error {
 	owners := map[string][]string{}

@@ -13,6 +13,8 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+
+	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
 )
 
 // Command is the name of a server command.
@@ -83,7 +85,7 @@ func (s Server) plaintextTokens() []error {
 		{"grpc.address", s.GRPCAddress}, {"node.address", s.NodeAddress}, {"admin.address", s.AdminAddress}, {"http.address", s.HTTPAddress},
 	} {
 		_, _, malformed := splitAddress(port.address)
-		if all.find(port.name) != nil && malformed == nil && !OnLoopback(port.address) {
+		if all.find(port.name) != nil && malformed == nil && !signpost.OnLoopback(port.address) {
 			faults = append(faults,
 				fmt.Errorf("%s with %s %q would send tokens over the network in the clear: set tls.cert-file and tls.key-file, or listen on 127.0.0.1",
 					setting, port.name, port.address))

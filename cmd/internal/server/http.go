@@ -13,7 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli/build"
-	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/operation"
 	"github.com/skerrydb/skerry/cmd/internal/security/redact"
 	"github.com/skerrydb/skerry/cmd/internal/server/statuspage"
 )
@@ -95,7 +95,7 @@ func (s *server) readyz(w http.ResponseWriter, _ *http.Request) {
 	}
 	fmt.Fprintln(w, "ready")
 	if s.incomplete() {
-		fmt.Fprintln(w, client.IncompleteText)
+		fmt.Fprintln(w, operation.IncompleteText)
 	}
 	if s.node == nil {
 		return

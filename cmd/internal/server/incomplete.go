@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/operation"
 )
 
 // incomplete reports whether the index was restored, and has not caught up with the bucket.
@@ -20,7 +20,7 @@ func (s *server) markIncomplete(ctx context.Context, request any, _ *grpc.UnaryS
 	before := s.incomplete()
 	response, err := handler(ctx, request)
 	if before || s.incomplete() {
-		_ = grpc.SetTrailer(ctx, metadata.Pairs(client.IncompleteTrailer, "1")) // fails only if the caller has gone
+		_ = grpc.SetTrailer(ctx, metadata.Pairs(operation.IncompleteTrailer, "1")) // fails only if the caller has gone
 	}
 	return response, err
 }

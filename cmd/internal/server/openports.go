@@ -9,8 +9,8 @@ import (
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
+	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
 )
 
 // openPort is a port that other machines can use without authentication.
@@ -29,7 +29,7 @@ func (s *server) openPorts() []openPort {
 		add("admin.address", s.ports.admin)
 	}
 	// The Raft port is open only without TLS. With TLS it always requires a node's certificate, and it never uses tokens.
-	if s.settings.HasNode() && s.security.certs == nil && !config.OnLoopback(s.settings.RaftAddress) {
+	if s.settings.HasNode() && s.security.certs == nil && !signpost.OnLoopback(s.settings.RaftAddress) {
 		open = append(open, openPort{"raft.address", s.settings.RaftAddress})
 	}
 	// HTTP never requires a certificate, so only roles protect it.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/operation"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 )
 
@@ -89,12 +90,7 @@ func (s *FailedGroups) Write(w io.Writer) error {
 }
 
 // Err returns an error unless all groups responded.
-func (s *FailedGroups) Err() error {
-	if len(s.Table.Rows) == 0 {
-		return nil
-	}
-	return fmt.Errorf("%d of %s did not answer: the output is incomplete; see: skerry status", len(s.Table.Rows), output.Plural(uint64(s.Asked), "group"))
-}
+func (s *FailedGroups) Err() error { return operation.Unanswered(len(s.Table.Rows), s.Asked) }
 
 // TruncatedGroups holds the groups whose lists were truncated.
 type TruncatedGroups []string

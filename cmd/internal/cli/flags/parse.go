@@ -11,14 +11,16 @@ import (
 	"io"
 	"strings"
 	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/operation"
 )
 
-// UsageError reports an invalid command line. Retrying the same command cannot succeed.
-type UsageError struct{ err error }
+// UsageError reports an invalid command line.
+type UsageError = operation.UsageError
 
 // Usagef formats a UsageError, as fmt.Errorf does.
 func Usagef(format string, args ...any) error {
-	return &UsageError{fmt.Errorf(format, args...)}
+	return &UsageError{Err: fmt.Errorf(format, args...)}
 }
 
 // Usage wraps an error in a UsageError. It returns nil for nil.
@@ -26,12 +28,8 @@ func Usage(err error) error {
 	if err == nil {
 		return nil
 	}
-	return &UsageError{err}
+	return &UsageError{Err: err}
 }
-
-func (e *UsageError) Error() string { return e.err.Error() }
-
-func (e *UsageError) Unwrap() error { return e.err }
 
 // New makes an empty set that returns its errors instead of printing them.
 func New(name string) *flag.FlagSet {

@@ -8,6 +8,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/skerrydb/skerry/cmd/internal/operation"
 	"github.com/skerrydb/skerry/internal/netfault"
 )
 
@@ -68,12 +69,7 @@ func Roughly(d time.Duration) time.Duration {
 }
 
 // Plural formats a count with its noun, such as "1 block" or "2 blocks".
-func Plural(n uint64, thing string) string {
-	if n == 1 {
-		return "1 " + thing
-	}
-	return fmt.Sprintf("%d %ss", n, thing)
-}
+func Plural(n uint64, thing string) string { return operation.Plural(n, thing) }
 
 // Age formats how long ago an event happened. Both times are in Unix nanoseconds. It returns "" if the event's time is 0.
 func Age(now, at int64) string {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
+	"github.com/skerrydb/skerry/cmd/internal/operation"
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -80,7 +81,7 @@ func failureOf(err error) *diagnosis.Failure {
 		failure.NoCluster = failed.Status.Message()
 	}
 	if failed.Unreachable() {
-		failure.ClientRemedy = client.OtherProtocol(failed.Status.Message())
+		failure.ClientRemedy = operation.OtherProtocol(failed.Status.Message())
 	}
 	return failure
 }

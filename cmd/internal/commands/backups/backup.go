@@ -3,20 +3,17 @@ package backups
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/cli/build"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
-	"github.com/skerrydb/skerry/cmd/internal/commands/bucket"
+	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
 	"github.com/skerrydb/skerry/cmd/internal/config"
-	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
@@ -62,29 +59,17 @@ func setUpBackup(set *flag.FlagSet) cli.Action {
 			return flags.Usagef("-force can be used only with -data-dir")
 		}
 		began := time.Now()
-		if *dataDir != "" {
-			b, err := saveStopped(ctx, std, *dataDir, func() (backup.Store, error) { return places.Create(*to) }, *force)
-			if err != nil {
-				return err
-			}
-			return showSaved(std, c, b, began)
+		var b backup.Backup
+		var err error
+		if r := recoverycli.Client(c, places, std); *dataDir != "" {
+			b, err = r.BackUpStopped(ctx, *dataDir, *to, *force)
+		} else {
+			b, err = r.BackUp(ctx, *to)
 		}
-		return operating(ctx, c, func(o bucket.Operator, m *clusterv1.RangeMap) error {
-			store, err := places.Create(*to)
-			if err != nil {
-				return err
-			}
-			b, err := take(ctx, std, store, backup.Options{Reach: backup.Through(o.Admin), Map: o.Map})
-			if err != nil {
-				return err
-			}
-			if m.GetCluster().Supports(clusterv1.FeatureBackups) {
-				if _, err := o.Operate(ctx, b.Recording()); err != nil {
-					fmt.Fprintln(std.Err, "note: the backup is complete, but the cluster has no record of it:", output.OneLine(err.Error()))
-				}
-			}
-			return showSaved(std, c, b, began)
-		})
+		if err != nil {
+			return err
+		}
+		return showSaved(std, c, b, began)
 	}
 }
 
@@ -95,53 +80,4 @@ func showSaved(std cli.Streams, c *client.Client, b backup.Backup, began time.Ti
 			output.Roughly(time.Since(began)), output.Size(v.StoredBytes), output.Size(v.NewBytes))
 		return err
 	}, nil)
-}
-
-// operating connects to the router and fetches the range map. It passes an Operator and the map to the given function.
-func operating(ctx context.Context, c *client.Client, do func(bucket.Operator, *clusterv1.RangeMap) error) error {
-	conn, err := c.Dial()
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	o := bucket.NewOperator(c, conn)
-	m, err := o.Map(ctx)
-	if err != nil {
-		return err
-	}
-	return do(o, m)
-}
-
-func take(ctx context.Context, std cli.Streams, store backup.Store, options backup.Options) (b backup.Backup, err error) {
-	var notes []string
-	unreadable := options.Unreadable
-	options.Unreadable = func(group uint64, why error) {
-		notes = append(notes, fmt.Sprintf("a replica of group %d cannot be read, and was skipped: %v", group, why))
-		if unreadable != nil {
-			unreadable(group, why)
-		}
-	}
-	err = cli.ShowProgress(std, func(progress backup.Progress) error {
-		options.Version, options.Progress = build.Read().Version, progress
-		b, err = store.Take(ctx, options)
-		return err
-	})
-	if errors.Is(err, backup.ErrFull) {
-		return b, fmt.Errorf("no backup was made: %w; free some space at the backup destination, or choose another destination", err)
-	}
-	if err != nil {
-		return b, fmt.Errorf("no backup was made: %w; a retry reuses the tables that were written", interrupted(ctx, err))
-	}
-	for _, note := range notes {
-		fmt.Fprintln(std.Err, "note:", output.OneLine(note))
-	}
-	return b, nil
-}
-
-// interrupted returns client.ErrInterrupted if a signal cancelled ctx, and err otherwise.
-func interrupted(ctx context.Context, err error) error {
-	if errors.Is(ctx.Err(), context.Canceled) {
-		return client.ErrInterrupted
-	}
-	return err
 }

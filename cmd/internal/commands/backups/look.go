@@ -14,6 +14,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/operation"
 	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -149,7 +150,7 @@ func verify(ctx context.Context, l look) error {
 		return err
 	}
 	if err := cli.ShowProgress(l.std, func(progress backup.Progress) error { return b.Verify(ctx, progress) }); err != nil {
-		return interrupted(ctx, err)
+		return operation.Interrupted(ctx, err)
 	}
 	v := viewOf(b)
 	return l.say(v, "%s is intact: %s with %s", v.Name, output.Plural(uint64(len(b.Tables())), "table"), output.Plural(v.Blocks, "block"))
@@ -169,7 +170,7 @@ func remove(ctx context.Context, l look) error {
 		return err
 	}
 	if err := cli.ShowProgress(l.std, func(progress backup.Progress) error { return store.Remove(ctx, e, progress) }); err != nil {
-		return interrupted(ctx, err)
+		return operation.Interrupted(ctx, err)
 	}
 	return l.say(view{ID: e.ID, Name: l.name, Cluster: e.Cluster}, "removed %s", l.name)
 }

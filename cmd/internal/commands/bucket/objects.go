@@ -4,20 +4,13 @@ package bucket
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"slices"
-	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
-	"github.com/skerrydb/skerry/cmd/internal/cli/timearg"
-	"github.com/skerrydb/skerry/cmd/internal/config"
-	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
-	"github.com/skerrydb/skerry/storage/objects"
+	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
+	"github.com/skerrydb/skerry/cmd/internal/recovery"
 )
 
 // verdictsHelp is part of the help of the commands that compare objects with the index.
@@ -108,135 +101,8 @@ the role operate.
 	}
 }
 
-const defaultConcurrency, defaultListed = 32, 20
-
-// notRebuilt returns the verdicts that make a rebuild fail. After the recovery of a group, the verdict "quarantined" is not among
-// them: the recovery deliberately skips a block if adding that block is what stopped the group.
-func (i *clusterIndex) notRebuilt() []rebuild.Verdict {
-	verdicts := []rebuild.Verdict{rebuild.Refused, rebuild.Damaged, rebuild.Resized, rebuild.Overlapping}
-	if i.recoversGroups {
-		return verdicts
-	}
-	return append(verdicts, rebuild.Quarantined)
-}
-
-// Scan holds the flags of a command that scans the objects in the bucket.
-type Scan struct {
-	client      *client.Client
-	store       func() (objects.Options, error)
-	admin       string
-	since       string
-	tenant      string
-	minAge      time.Duration
-	concurrency int
-	rate        float64
-	limit       uint
-}
-
-// ScanFlags declares the flags of a scan.
-func ScanFlags(set *flag.FlagSet) *Scan {
-	s := &Scan{client: client.Flags(set), store: config.ObjectFlags(set)}
-	set.StringVar(&s.admin, "admin-addr", "", "`HOST:PORT` gRPC address of the admin API; needed only if it cannot be reached through -addr")
-	set.StringVar(&s.since, "since", "", "`TIME` skip blocks created before this time, such as -24h or 2026-01-31T00:00:00Z")
-	set.StringVar(&s.tenant, "tenant", "", "`TENANT` scan only this tenant's blocks, and the segments that hold its data")
-	set.DurationVar(&s.minAge, "min-age", time.Minute, "`DURATION` skip objects that are newer than this")
-	set.IntVar(&s.concurrency, "concurrency", defaultConcurrency, "`N` number of concurrent footer reads and block adds, 1 to 1024")
-	set.Float64Var(&s.rate, "rate", 0, "`N` maximum number of footers and datasets to read per second; 0 is no limit")
-	set.UintVar(&s.limit, "limit", defaultListed, "`N` maximum number of objects to list for each verdict; the totals still include all objects")
-	return s
-}
-
-// Since returns the text of -since.
-func (s *Scan) Since() string { return s.since }
-
-// CheckSettings checks the settings of the bucket, without opening it.
-func (s *Scan) CheckSettings() error {
-	_, err := s.store()
-	return err
-}
-
-// OperatorClient returns the client of the admin API.
-func (s *Scan) OperatorClient() *client.Client {
-	operator := *s.client
-	if s.admin != "" {
-		operator.Addr = s.admin
-	}
-	return &operator
-}
-
-// Rebuild adds the blocks that are missing from the index, and writes the report. It scans from the given time, and ignores
-// -since.
-func (s *Scan) Rebuild(ctx context.Context, std cli.Streams, since time.Time) error {
-	return s.start(ctx, std, nil, func(ctx context.Context, bucket objects.Bucket, index *clusterIndex, options rebuild.Options, report *ScanReport) error {
-		options.Since = since
-		var err error
-		if report.Counts, err = rebuild.Run(ctx, bucket, index, options); err != nil {
-			return err
-		}
-		return report.failure(index.notRebuilt()...)
-	})
-}
-
-// start validates the flags, opens the bucket and the connections, calls do, and prints the report.
-func (s *Scan) start(ctx context.Context, std cli.Streams, args []string,
-	do func(ctx context.Context, bucket objects.Bucket, index *clusterIndex, options rebuild.Options, report *ScanReport) error,
-) error {
-	if len(args) > 0 {
-		return flags.Usagef("unexpected argument %q", args[0])
-	}
-	if s.concurrency < 1 || s.concurrency > 1024 {
-		return flags.Usagef("-concurrency is %d: want 1 to 1024", s.concurrency)
-	}
-	if s.rate < 0 {
-		return flags.Usagef("-rate is %v: want 0 or more", s.rate)
-	}
-	now := time.Now()
-	options := rebuild.Options{Tenant: s.tenant, MinAge: s.minAge, Concurrency: s.concurrency, Rate: s.rate, Now: now}
-	if s.since != "" {
-		since, err := timearg.Parse(s.since, now)
-		if err != nil {
-			return flags.Usagef("-since: %w", err)
-		}
-		options.Since = since
-	}
-	store, err := s.store()
-	if err != nil {
-		return err
-	}
-	bucket, err := objects.Open(store, prometheus.NewRegistry())
-	if err != nil {
-		return err
-	}
-	conn, err := s.client.Dial()
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	index := newClusterIndex(s.client, conn, s.tenant)
-	if s.admin != "" {
-		other := s.OperatorClient()
-		admin, err := other.Dial()
-		if err != nil {
-			return err
-		}
-		defer admin.Close()
-		index.operatedBy(other, admin)
-	}
-	report := newScanReport(std, bucket.String(), int(s.limit), now)
-	options.Found, options.Progress = report.found, report.progress
-	if options.Tombstones, report.Warnings, err = index.tombstones(ctx); err != nil {
-		return err
-	}
-	err = do(ctx, bucket, index, options, report)
-	report.clear()
-	if err != nil && ctx.Err() != nil {
-		err = client.ErrInterrupted
-	}
-	return errors.Join(client.Show(std, s.client, report, report.write, nil), err)
-}
-
 func setUpRebuild(set *flag.FlagSet) cli.Action {
-	s := ScanFlags(set)
+	s := recoverycli.ScanFlags(set)
 	dryRun := set.Bool("dry-run", false, "only show what would be added")
 	doubtful := set.Bool("doubtful", false, "also add compacted, unfinished, repeated and overlapping blocks; data may then count twice")
 	dropAbsent := set.Bool("drop-absent", false, "after a restore: remove all blocks whose objects are gone, such as those that expired")
@@ -245,44 +111,14 @@ func setUpRebuild(set *flag.FlagSet) cli.Action {
 		if *dryRun && *resume != "" {
 			return flags.Usagef("-dry-run cannot be combined with -resume: a dry run finishes no shards")
 		}
-		return s.start(ctx, std, args, func(ctx context.Context, bucket objects.Bucket, index *clusterIndex, options rebuild.Options, report *ScanReport) error {
-			options.DryRun, options.Doubtful = *dryRun, *doubtful
-			restored, err := index.afterRestore(ctx, &options, *dropAbsent)
-			if err != nil {
-				return err
-			}
-			var notes *ResumeNotes
-			if *resume != "" {
-				if notes, err = openNotes(*resume, bucket.String(), s.client.Addr, options); err != nil {
-					return err
-				}
-				report.Resumed = len(notes.Shards)
-				options.Since, options.Done, options.Finished = notes.Since, notes.done, notes.finished
-			}
-			if report.Counts, err = rebuild.Run(ctx, bucket, index, options); err != nil {
-				return err
-			}
-			if notes != nil {
-				if err := notes.remove(); err != nil {
-					return err
-				}
-			}
-			if restored != nil && !*dryRun {
-				if report.Counts.Objects == 0 && report.Resumed == 0 && report.Verdicts[rebuild.Absent] == 0 {
-					return errors.New("the bucket has no blocks in the scanned time range; compaction stays paused: " +
-						"check the -storage settings, or run: skerry restore finish")
-				}
-				if err := index.endRestore(ctx, restored, report); err != nil {
-					return err
-				}
-			}
-			return report.failure(index.notRebuilt()...)
+		return s.Run(std, args, func(c *recovery.Client, scan recovery.Scan) (*recovery.ScanReport, error) {
+			return c.Rebuild(ctx, scan, recovery.RebuildOptions{DryRun: *dryRun, Doubtful: *doubtful, DropAbsent: *dropAbsent, ResumeFile: *resume})
 		})
 	}
 }
 
 func setUpCheckObjects(set *flag.FlagSet) cli.Action {
-	s := ScanFlags(set)
+	s := recoverycli.ScanFlags(set)
 	repair := set.Bool("repair", false, "remove doubled blocks from the index: those whose profiles are all in other blocks too")
 	leftovers := set.Bool("delete-leftovers", false, "delete objects that are not in the index, if all their profiles are in indexed blocks")
 	dryRun := set.Bool("dry-run", false, "with -repair or -delete-leftovers: only show what would be removed")
@@ -291,35 +127,8 @@ func setUpCheckObjects(set *flag.FlagSet) cli.Action {
 		if (*repair || *leftovers) && *sure != "remove" && !*dryRun {
 			return flags.Usagef("this cannot be undone: check with -dry-run first, then add -confirm remove")
 		}
-		return s.start(ctx, std, args, func(ctx context.Context, bucket objects.Bucket, index *clusterIndex, options rebuild.Options, report *ScanReport) error {
-			var repeats []rebuild.Repeat
-			options.Doubled = func(repeat rebuild.Repeat) { repeats = append(repeats, repeat) }
-			if *leftovers {
-				if err := index.checkWhole(ctx); err != nil {
-					return err
-				}
-				report.Leftovers = &LeftoverReport{}
-				options.Leftover = report.Leftovers.note
-			}
-			var err error
-			if report.Counts, err = rebuild.Check(ctx, bucket, index, options); err != nil {
-				return err
-			}
-			if index.client.Incomplete() {
-				report.Warnings = append(report.Warnings, client.IncompleteText)
-			}
-			if *leftovers && !*dryRun {
-				if err := report.Leftovers.addTombstones(ctx, index); err != nil {
-					return err
-				}
-			}
-			report.Removable = len(repeats)
-			if *repair && !*dryRun {
-				if err := report.repair(ctx, index, repeats); err != nil {
-					return err
-				}
-			}
-			return report.failure(rebuild.Missing, rebuild.Damaged, rebuild.Resized, rebuild.Absent, rebuild.Doubled, rebuild.Overlapping, rebuild.Quarantined)
+		return s.Run(std, args, func(c *recovery.Client, scan recovery.Scan) (*recovery.ScanReport, error) {
+			return c.CheckObjects(ctx, scan, recovery.CheckOptions{Repair: *repair, DeleteLeftovers: *leftovers, DryRun: *dryRun})
 		})
 	}
 }

@@ -11,16 +11,16 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/operation"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"google.golang.org/grpc"
 )
 
 func statusCommand() cli.Command {
@@ -94,7 +94,7 @@ func writeStatus(w io.Writer, view statusView) error {
 		return err
 	}
 	if view.Incomplete {
-		if _, err := fmt.Fprintf(w, "%s\n\n", client.IncompleteText); err != nil {
+		if _, err := fmt.Fprintf(w, "%s\n\n", operation.IncompleteText); err != nil {
 			return err
 		}
 	}

@@ -9,7 +9,9 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -58,7 +60,7 @@ func (i *initialization) askPlaces(ctx context.Context, name, port string, ips [
 	for _, ip := range ips {
 		all.Go(func() {
 			place := net.JoinHostPort(ip.Unmap().String(), port)
-			hello, err := i.askPlace(ctx, template, place)
+			hello, err := recoverycli.Client(&template, nil, cli.Streams{}).Hello(ctx, place)
 			mu.Lock()
 			defer mu.Unlock()
 			known := func(other *nodev1.HelloResponse) bool {
@@ -74,19 +76,6 @@ func (i *initialization) askPlaces(ctx context.Context, name, port string, ips [
 	}
 	all.Wait()
 	return nodes, silent
-}
-
-func (i *initialization) askPlace(ctx context.Context, template client.Client, place string) (hello *nodev1.HelloResponse, err error) {
-	there, err := dialPeers(template, []string{place})
-	if err != nil {
-		return nil, err
-	}
-	defer there.close()
-	err = i.retryCall(ctx, there.all[0], "Hello", i.client.Timeout, func(ctx context.Context) error {
-		hello, err = there.all[0].node.Hello(ctx, &nodev1.HelloRequest{})
-		return err
-	})
-	return hello, err
 }
 
 // judgeName returns an error with advice if a name resolves to several nodes.

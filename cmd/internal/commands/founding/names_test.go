@@ -12,14 +12,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/routertest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -55,7 +52,9 @@ func TestInitRefusesNamesOfSeveralNodes(t *testing.T) {
 		"dual.test": {places[0], netip.MustParseAddr("::1")}, "twice.test": {places[0], places[0]},
 	}
 	init := func(address string) string {
-		i := &initialization{nodes: address, groups: 1, replicationFactor: 3, waitTimeout: time.Second, now: time.Now, pause: pollPause}
+		i := &initialization{nodes: address, flags: flags.New("init")}
+		i.Groups, i.ReplicationFactor, i.WaitTimeout = 1, 3, time.Second
+		i.takeOver, i.places = recoverycli.TakeOverFlags(i.flags)
 		i.client.Timeout = 300 * time.Millisecond
 		i.look = func(_ context.Context, _, host string) ([]netip.Addr, error) {
 			if names[host] == nil {
@@ -105,75 +104,5 @@ func TestJudgeNameCountsFounders(t *testing.T) {
 		if addresses := strings.Split(list, ","); len(addresses) != want || checkAddresses(addresses) != nil {
 			t.Errorf("of %d nodes %q are to found the cluster", count, addresses)
 		}
-	}
-}
-
-// In every layout, each data group has the requested number of replicas in as many zones as possible, and the nodes are evenly
-// loaded.
-func TestLayoutSpreads(t *testing.T) {
-	for _, test := range []struct {
-		zones       string // one zone for each node
-		factor      int
-		replicas    int
-		zonesOfEach int
-	}{
-		{"abc", 3, 3, 3}, {"aaa", 3, 3, 1}, {"abcde", 3, 3, 3}, {"aabbc", 3, 3, 3}, {"aaabb", 3, 3, 2}, {"abcde", 5, 5, 5}, {"a", 3, 1, 1},
-		{"abc", 1, 1, 1}, {"abc", 5, 3, 3},
-	} {
-		const groups = 20
-		var nodes []*clusterv1.Node
-		for _, zone := range test.zones {
-			nodes = append(nodes, &clusterv1.Node{NodeId: uuid.NewString(), Zone: string(zone)})
-		}
-		zoneOf := map[string]string{}
-		for _, node := range nodes {
-			zoneOf[node.GetNodeId()] = node.GetZone()
-		}
-		m, err := layoutCluster(clusterv1.InitialLayout{ClusterID: uuid.NewString(), Node: nodes[0], Peers: nodes[1:], Groups: groups,
-			StreamGroups: 1, CreatedAt: 1}, test.factor)
-		if err != nil {
-			t.Fatal(err)
-		}
-		load := map[string]int{}
-		for _, group := range m.GetGroups() {
-			if group.GetGroupId() == clusterv1.DirectoryGroup {
-				if len(group.GetReplicas()) != len(nodes) {
-					t.Errorf("%+v: the directory has %d replicas", test, len(group.GetReplicas()))
-				}
-				continue
-			}
-			zones := map[string]bool{}
-			for i, replica := range group.GetReplicas() {
-				zones[zoneOf[replica.GetNodeId()]] = true
-				load[replica.GetNodeId()]++
-				if !proto.Equal(replica, group.GetFounders()[i]) {
-					t.Errorf("%+v: founders differ", test)
-				}
-			}
-			if len(group.GetReplicas()) != test.replicas || len(group.GetFounders()) != test.replicas || len(zones) != test.zonesOfEach {
-				t.Errorf("%+v: group %d has %d replicas in %d zones", test, group.GetGroupId(), len(group.GetReplicas()), len(zones))
-			}
-		}
-		least, most := groups, 0
-		for _, n := range load {
-			least, most = min(least, n), max(most, n)
-		}
-		if zonesEven := len(test.zones) == test.zonesOfEach || test.zonesOfEach == 1; zonesEven && most-least > 1 {
-			t.Errorf("%+v: nodes have %d to %d groups", test, least, most)
-		}
-		if got := m.GetCluster().GetSettings().ReplicationFactorOrDefault(); got != test.factor {
-			t.Errorf("%+v: the factor is %d", test, got)
-		}
-	}
-}
-
-// An interrupt immediately ends the wait for nodes.
-func TestInitIsInterrupted(t *testing.T) {
-	ctx, cancel := context.WithCancel(t.Context())
-	i := &initialization{pause: func(context.Context) error { cancel(); return context.Canceled }}
-	i.client.Timeout = 1 << 40
-	err := i.retryCall(ctx, &peer{address: "a:1"}, "Hello", time.Hour, func(context.Context) error { cancel(); return status.Error(codes.Unavailable, "") })
-	if !errors.Is(err, client.ErrInterrupted) {
-		t.Error(err)
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
-	"github.com/skerrydb/skerry/cmd/internal/commands/founding"
+	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
 )
 
@@ -133,5 +133,5 @@ func retry(ctx context.Context, timeout time.Duration, attempt func() error) err
 // final reports whether an error is permanent, so that a retry cannot help.
 func final(err error) bool {
 	var usage *flags.UsageError
-	return errors.As(err, &usage) || founding.Refused(err)
+	return errors.As(err, &usage) || recovery.Refused(err)
 }

@@ -2,8 +2,8 @@
 package mirrors
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -24,6 +24,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/mirror"
+	"github.com/skerrydb/skerry/cmd/internal/operation"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -203,21 +204,15 @@ func setUpMirror(set *flag.FlagSet) cli.Action {
 			s.options.Compare = *interval
 		}
 		return s.run(std, args, func(m *mirror.Mirror) error {
-			err := m.Follow(ctx)
-			switch {
-			case errors.Is(err, mirror.ErrHandedOver):
-				fmt.Fprintf(std.Out, "%s; %s\n", totals(m), err)
-			case err != nil && ctx.Err() != nil:
-				return client.ErrInterrupted
-			case err != nil:
-				return err
-			default:
-				fmt.Fprintf(std.Out, "%s; the switch of metastores is not finished: start the mirror again, or run: skerry mirror finish\n", totals(m))
+			next, err := m.Follow(ctx)
+			if next == "" {
+				return operation.Interrupted(ctx, err)
 			}
-			if !*compare {
-				return nil
+			fmt.Fprintf(std.Out, "%s; %s\n", totals(m), next)
+			if *compare {
+				return cmp.Or(writeComparison(std.Out, m.Comparison()), err)
 			}
-			return writeComparison(std.Out, m.Comparison())
+			return err
 		})
 	}
 }
@@ -242,9 +237,6 @@ func writeComparison(w io.Writer, c mirror.Comparison) error {
 	for _, example := range c.Examples {
 		fmt.Fprintln(w, output.OneLine(example))
 	}
-	if n := c.Outcomes[mirror.Different]; n > 0 {
-		return fmt.Errorf("the two sides gave different responses to %d of the queries", n)
-	}
 	return nil
 }
 
@@ -254,8 +246,8 @@ func setUpFinish(set *flag.FlagSet) cli.Action {
 		return s.run(std, args, func(m *mirror.Mirror) error {
 			next, err := m.Finish(ctx)
 			switch {
-			case errors.Is(err, mirror.ErrFinished):
-				_, err = fmt.Fprintln(std.Out, "nothing to do:", err)
+			case err == nil && next == "":
+				_, err = fmt.Fprintln(std.Out, "nothing to do: this mirror is finished already")
 			case err != nil && ctx.Err() != nil:
 				return fmt.Errorf("%w; no mirror is running now; to continue, run either: skerry mirror, or: skerry mirror finish", client.ErrInterrupted)
 			case err == nil:

@@ -2,7 +2,6 @@ package retention
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -12,8 +11,9 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/timearg"
-	"github.com/skerrydb/skerry/cmd/internal/commands/bucket"
+	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 )
 
@@ -34,37 +34,28 @@ skerry retention plan
 }
 
 func setUpUndo(set *flag.FlagSet) cli.Action {
-	scan := bucket.ScanFlags(set)
+	scan := recoverycli.ScanFlags(set)
 	set.Lookup("since").Usage = "`TIME` undo removals since this time, such as -2h or 2026-01-31T00:00:00Z"
 	set.Lookup("tenant").Usage = "`TENANT` restore only this tenant's blocks and segments; the deletion of objects is still cancelled for all tenants"
 	dryRun := set.Bool("dry-run", false, "only show how many removed shards could be restored")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		now := time.Now()
-		since, err := timearg.Parse(scan.Since(), now)
+		since, err := timearg.Parse(scan.Since, now)
 		if err != nil || !since.Before(now) {
 			return flags.Usagef("give -since, the time of the earliest removal to undo, such as -since -2h")
 		}
-		if err := scan.CheckSettings(); err != nil {
+		if _, err := scan.Store(); err != nil {
 			return err
 		}
-		undo, oneGroup := adminv1.AdminServiceClient.UndoRetention, &client.GroupFlags{Limit: 1}
-		answer, err := client.AskOperator(ctx, scan.OperatorClient(), oneGroup, args, undo, func([]uint64) *adminv1.UndoRetentionRequest {
-			return &adminv1.UndoRetentionRequest{Since: since.UnixNano(), DryRun: *dryRun}
+		return scan.Show(std, args, func(c *recovery.Client) (*recovery.ScanReport, error) {
+			return c.UndoRetention(ctx, recovery.UndoOptions{Since: since, DryRun: *dryRun, Scan: scan.Open,
+				Cancelled: func(answer *adminv1.UndoRetentionResponse) error { return writeUndone(std.Err, answer, *dryRun) }})
 		})
-		if err != nil {
-			return err
-		}
-		silent, err := writeUndone(std.Err, answer, *dryRun)
-		if err != nil || *dryRun {
-			return errors.Join(err, silent)
-		}
-		return errors.Join(silent, scan.Rebuild(ctx, std, oldestUndone(answer))) // not from -since: blocks are older than their removal
 	}
 }
 
-// writeUndone prints how many removed index shards keep their objects because the deletion was cancelled. The first result is an
-// error that is set if some groups did not respond.
-func writeUndone(w io.Writer, answer *adminv1.UndoRetentionResponse, dry bool) (incomplete, err error) {
+// writeUndone prints how many removed index shards keep their objects because the deletion was cancelled.
+func writeUndone(w io.Writer, answer *adminv1.UndoRetentionResponse, dry bool) error {
 	silent, kept, late := client.NewFailedGroups(), uint64(0), uint64(0)
 	for _, group := range answer.GetGroups() {
 		silent.Record(group.GetGroupId(), group.GetError())
@@ -76,31 +67,13 @@ func writeUndone(w io.Writer, answer *adminv1.UndoRetentionResponse, dry bool) (
 		verb = "could be kept"
 	}
 	if _, err := fmt.Fprintf(w, "objects of %s %s\n", output.Plural(kept, "removed shard"), verb); err != nil {
-		return nil, err
+		return err
 	}
 	if late > 0 {
 		if _, err := fmt.Fprintf(w, "too late to restore %s: the objects will be deleted together with those of earlier removals\n",
 			output.Plural(late, "removed shard")); err != nil {
-			return nil, err
+			return err
 		}
 	}
-	return silent.Err(), silent.Write(w)
-}
-
-// oldestUndone returns the time from which the bucket must be scanned. That time may be unknown, for example when an interrupted
-// undo is repeated. The result is then the zero time, so the whole bucket is scanned.
-func oldestUndone(answer *adminv1.UndoRetentionResponse) time.Time {
-	oldest := uint64(0)
-	for _, group := range answer.GetGroups() {
-		if group.GetError() != "" {
-			return time.Time{}
-		}
-		if at := group.GetOutcome().GetOldest(); at > 0 && (oldest == 0 || at < oldest) {
-			oldest = at
-		}
-	}
-	if oldest == 0 {
-		return time.Time{}
-	}
-	return time.Unix(int64(oldest), 0)
+	return silent.Write(w)
 }

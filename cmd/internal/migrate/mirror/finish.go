@@ -17,9 +17,13 @@ import (
 
 // Finish takes over from a running mirror, and keeps copying until the source's clients have left. Then it verifies the target and
 // makes the target the bucket's owner. It returns a text that tells the operator what to do next. It can be run again after an
-// error.
+// error. The text is empty if the switch was complete already.
 func (m *Mirror) Finish(ctx context.Context) (next string, err error) {
-	if err := m.start(ctx, true); err != nil {
+	err = m.start(ctx, true)
+	if errors.Is(err, errFinished) {
+		return "", nil
+	}
+	if err != nil {
 		return "", err
 	}
 	if !m.toSkerry() {

@@ -72,8 +72,8 @@ func New(source, target *Side, options Options) *Mirror {
 	return m
 }
 
-// ErrHandedOver ends a mirror whose work was taken over by skerry mirror finish.
-var ErrHandedOver = errors.New("this mirror's work was taken over by the command: skerry mirror finish")
+// errHandedOver ends a mirror whose work was taken over by skerry mirror finish.
+var errHandedOver = errors.New("this mirror's work was taken over by the command: skerry mirror finish")
 
 // fatalError is an error that a later pass cannot repair. It ends the mirror.
 type fatalError struct{ error }
@@ -105,12 +105,17 @@ func (m *Mirror) Lag() time.Duration {
 	return time.Since(m.current)
 }
 
-// Follow copies the source and follows it. It returns nil when the context ends after a successful start.
-func (m *Mirror) Follow(ctx context.Context) error {
-	if err := m.start(ctx, false); err != nil {
-		return err
+// Follow copies the source and follows it. It stops cleanly when the context ends after a successful start, or when Finish takes over.
+// It then returns a text for the operator, and an error only if a comparison found a difference.
+func (m *Mirror) Follow(ctx context.Context) (next string, err error) {
+	err = m.start(ctx, false)
+	if errors.Is(err, errHandedOver) {
+		return err.Error(), nil
 	}
-	err := m.following(ctx, func(ctx context.Context) error {
+	if err != nil {
+		return "", err
+	}
+	err = m.following(ctx, func(ctx context.Context) error {
 		for {
 			if err := m.completePass(ctx); err != nil {
 				return err
@@ -120,10 +125,18 @@ func (m *Mirror) Follow(ctx context.Context) error {
 			}
 		}
 	})
-	if ctx.Err() != nil && !isFatal(err) {
-		return nil
+	switch {
+	case errors.Is(err, errHandedOver):
+		next = err.Error()
+	case err == nil, ctx.Err() != nil && !isFatal(err):
+		next = "the switch of metastores is not finished: start the mirror again, or run: skerry mirror finish"
+	default:
+		return "", err
 	}
-	return err
+	if n := m.Comparison().Outcomes[Different]; n > 0 {
+		return next, fmt.Errorf("the two sides gave different responses to %d of the queries", n)
+	}
+	return next, nil
 }
 
 // following calls the work function. Meanwhile, in the background, it copies the newest blocks and renews the mirror's lease. It

@@ -17,8 +17,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// ErrFinished means that the switch to the other metastore is already complete.
-var ErrFinished = errors.New("this mirror is finished already")
+// errFinished means that the switch to the other metastore is already complete.
+var errFinished = errors.New("this mirror is finished already")
 
 // start checks both sides, reserves the bucket or resumes an earlier run, and stops Skerry's compaction.
 func (m *Mirror) start(ctx context.Context, finishing bool) error {
@@ -48,7 +48,7 @@ func (m *Mirror) start(ctx context.Context, finishing bool) error {
 	case inForce:
 		err = m.resume(ctx, record, finishing)
 	case finishing && same && finished:
-		return ErrFinished
+		return errFinished
 	case finishing:
 		return fmt.Errorf("no mirror is active in %s; nothing was changed; to start a mirror, run: skerry mirror", m.options.Bucket)
 	case ownerContent != nil && !owner.Mirror && owner.ClusterID != cluster:

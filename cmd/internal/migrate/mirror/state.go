@@ -143,7 +143,7 @@ func (s *state) checkHeld(ctx context.Context) error {
 		return fatalf("%s no longer names this mirror as the bucket's owner: the file was deleted, or a cluster has taken over the bucket", ownerName)
 	case found.ID == "" || found.Holder == s.record.Holder:
 	case found.Finishing && !s.record.Finishing:
-		return fatalError{ErrHandedOver}
+		return fatalError{errHandedOver}
 	case s.record.Finishing && !found.Finishing:
 		// "skerry mirror finish" has taken over, but the previous mirror wrote the state once more before it noticed. Keep the
 		// segments that it recorded.

@@ -13,7 +13,10 @@
 package signpost
 
 import (
+	"net"
+	"net/netip"
 	"strings"
+	"unicode"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
@@ -91,4 +94,22 @@ func In(refused *status.Status) (Referral, bool) {
 		return Referral{From: parseIdentity(fields["from"]), Addresses: addresses[:min(len(addresses), maxAddresses)], ToNodes: fields["to"] == "nodes"}, true
 	}
 	return Referral{}, false
+}
+
+// WithPort adds a port to an address that is only a host. It returns other addresses unchanged.
+func WithPort(address, port string) string {
+	if ip, err := netip.ParseAddr(address); err == nil {
+		return net.JoinHostPort(ip.String(), port)
+	}
+	if strings.ContainsAny(address, ":/ ") || !strings.ContainsFunc(address, unicode.IsLetter) {
+		return address
+	}
+	return net.JoinHostPort(address, port)
+}
+
+// OnLoopback reports whether an address has a loopback host.
+func OnLoopback(address string) bool {
+	host, _, err := net.SplitHostPort(address)
+	ip := net.ParseIP(host)
+	return err == nil && (host == "localhost" || ip != nil && ip.IsLoopback())
 }

@@ -1,4 +1,4 @@
-package bucket
+package recovery
 
 import (
 	"context"
@@ -10,9 +10,8 @@ import (
 	"github.com/oklog/ulid/v2"
 	"google.golang.org/grpc/codes"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/client"
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/operation"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -22,18 +21,14 @@ import (
 // Forget implements the index interface of rebuild.Restored.
 func (i *clusterIndex) Forget(ctx context.Context, tenant string, shard uint32, ids []string, replaced bool) ([]string, error) {
 	blocks := &raftlogv1.RemoveBlocks{Tenant: tenant, Shard: shard, Blocks: ids, Replaced: replaced}
-	answer, err := ask(ctx, i.operator, i.admin.ForgetBlocks, &adminv1.RemoveBlocksRequest{Blocks: blocks})
+	answer, err := ask(ctx, i.operator.Client, i.operator.Admin.ForgetBlocks, &adminv1.RemoveBlocksRequest{Blocks: blocks})
 	return answer.GetOutcome().GetRemoved(), err
-}
-
-func (i *clusterIndex) restorer() Operator {
-	return Operator{Client: i.operator, Admin: i.admin}
 }
 
 // afterRestore checks whether the cluster has an unfinished restore. If so, it configures the rebuild to catch up with the bucket,
 // and returns the cluster's record of the restore.
 func (i *clusterIndex) afterRestore(ctx context.Context, options *rebuild.Options, dropAbsent bool) (*clusterv1.Restoration, error) {
-	m, err := i.restorer().Map(ctx)
+	m, err := i.operator.Map(ctx)
 	if noOperatorAccess(err) {
 		err = i.checkNoRestore(ctx, err)
 	}
@@ -42,13 +37,13 @@ func (i *clusterIndex) afterRestore(ctx context.Context, options *rebuild.Option
 	case err != nil:
 		return nil, err
 	case r.Loading():
-		return nil, ErrLoading
+		return nil, errLoading
 	case !r.Open() && dropAbsent:
-		return nil, flags.Usagef("-drop-absent is only for a cluster that was just restored")
+		return nil, usagef("-drop-absent is only for a cluster that was just restored")
 	case !r.Open():
 		return nil, nil
 	case options.Tenant != "" || options.Doubtful:
-		return nil, flags.Usagef("the cluster was just restored: run the first rebuild without -tenant and -doubtful")
+		return nil, usagef("the cluster was just restored: run the first rebuild without -tenant and -doubtful")
 	}
 	i.recoversGroups = r.GetClusterId() == m.GetCluster().GetClusterId()
 	// Start the scan before the time of the backup. A block that was compacted after the backup can have an older id, because its id
@@ -60,15 +55,15 @@ func (i *clusterIndex) afterRestore(ctx context.Context, options *rebuild.Option
 	if options.DryRun {
 		return r, nil
 	}
-	if err := i.restorer().TakeOver(ctx, "the index catches up after a restore"); err != nil {
+	if err := i.operator.TakeOver(ctx, "the index catches up after a restore"); err != nil {
 		return nil, err
 	}
-	return r, i.restorer().Compaction(ctx, nodev1.ControlCompactionRequest_ACTION_PAUSE) // a recovery may have failed to pause some groups
+	return r, i.operator.Compaction(ctx, nodev1.ControlCompactionRequest_ACTION_PAUSE) // a recovery may have failed to pause some groups
 }
 
 // noOperatorAccess reports whether a call failed because the admin API is not served or the caller may not use it.
 func noOperatorAccess(err error) bool {
-	var failed *client.Error
+	var failed *operation.Error
 	return errors.As(err, &failed) && slices.Contains([]codes.Code{codes.Unimplemented, codes.PermissionDenied, codes.Unauthenticated}, failed.Status.Code())
 }
 
@@ -79,7 +74,7 @@ func (i *clusterIndex) checkNoRestore(ctx context.Context, noAccess error) error
 	if _, err := i.Lookup(ctx, "", 0, []string{ulid.Zero.String()}); err != nil {
 		return err
 	}
-	if i.client.Incomplete() {
+	if i.conn.incomplete.Load() {
 		return fmt.Errorf("the cluster was restored, and catching up with the bucket needs the admin API; nothing was changed: %w", noAccess)
 	}
 	return nil
@@ -91,6 +86,6 @@ func (i *clusterIndex) endRestore(ctx context.Context, r *clusterv1.Restoration,
 	if err := report.failure(rebuild.Absent, rebuild.Busy); err != nil {
 		return fmt.Errorf("%w; compaction stays paused: make sure that this is the cluster's bucket, and see the report above", err)
 	}
-	report.Restore, err = i.restorer().Finish(ctx, r)
+	report.Restore, err = i.operator.Finish(ctx, r)
 	return err
 }

@@ -1,4 +1,4 @@
-package bucket
+package recovery
 
 import (
 	"context"
@@ -7,10 +7,70 @@ import (
 	"slices"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/operation"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
+
+// CheckOptions select what CheckObjects removes: doubled blocks (Repair), and objects that are no longer needed (DeleteLeftovers).
+type CheckOptions struct{ Repair, DeleteLeftovers, DryRun bool }
+
+// CheckObjects compares the index with the bucket, and fails if problems remain.
+func (c *Client) CheckObjects(ctx context.Context, s Scan, o CheckOptions) (*ScanReport, error) {
+	return c.scan(ctx, s, func(index *clusterIndex, options rebuild.Options, report *ScanReport) error {
+		var repeats []rebuild.Repeat
+		options.Doubled = func(repeat rebuild.Repeat) { repeats = append(repeats, repeat) }
+		if o.DeleteLeftovers {
+			if err := index.checkWhole(ctx); err != nil {
+				return err
+			}
+			report.Leftovers = &LeftoverReport{}
+			options.Leftover = report.Leftovers.note
+		}
+		var err error
+		if report.Counts, err = rebuild.Check(ctx, s.Bucket, index, options); err != nil {
+			return err
+		}
+		if index.conn.incomplete.Load() {
+			report.Warnings = append(report.Warnings, operation.IncompleteText)
+		}
+		if o.DeleteLeftovers && !o.DryRun {
+			if err := report.Leftovers.addTombstones(ctx, index); err != nil {
+				return err
+			}
+		}
+		report.Removable = len(repeats)
+		if o.Repair && !o.DryRun {
+			if err := report.repair(ctx, index, repeats); err != nil {
+				return err
+			}
+		}
+		return report.failure(rebuild.Missing, rebuild.Damaged, rebuild.Resized, rebuild.Absent, rebuild.Doubled, rebuild.Overlapping, rebuild.Quarantined)
+	})
+}
+
+// repair removes doubled blocks from the index, and updates the report. A block is doubled if all its profiles are also in other
+// blocks. If those other blocks have changed since the scan, the doubled block is kept, and the next check examines it again.
+func (r *ScanReport) repair(ctx context.Context, index rebuild.Remover, repeats []rebuild.Repeat) error {
+	for _, repeat := range repeats {
+		removed, err := rebuild.Remove(ctx, index, repeat)
+		if err != nil {
+			return err
+		}
+		if !removed {
+			continue
+		}
+		r.Verdicts[rebuild.Doubled]--
+		r.Verdicts[rebuild.Removed]++
+		for i := range r.Findings {
+			if r.Findings[i].Object == repeat.Object {
+				r.Findings[i].Verdict = rebuild.Removed
+			}
+		}
+	}
+	return nil
+}
 
 // leftoversPerTombstone limits the objects in one tombstone, so that a worker's job does not spend long on deletions.
 const leftoversPerTombstone = 100
@@ -34,7 +94,7 @@ func (r *LeftoverReport) note(leftover rebuild.Leftover) {
 // checkWhole fails if the index has not caught up with the bucket after a restore. An object counts as redundant if an indexed block
 // has the same data. Until the index has caught up, that conclusion is unsafe, because the block may still be removed.
 func (i *clusterIndex) checkWhole(ctx context.Context) error {
-	m, err := i.restorer().Map(ctx)
+	m, err := i.operator.Map(ctx)
 	if err == nil && m.GetCluster().GetRestoration().Open() {
 		return errors.New("the cluster was restored, and has not caught up with the bucket: run skerry rebuild first; nothing was deleted")
 	}
@@ -60,7 +120,8 @@ func (r *LeftoverReport) addTombstones(ctx context.Context, index *clusterIndex)
 			tombstone := &metastorev1.Tombstones{Blocks: &metastorev1.BlockTombstones{
 				Name: "leftovers " + metastorev1.JobName(ids, of.tenant, of.shard, of.level), Tenant: of.tenant, Shard: of.shard, CompactionLevel: of.level, Blocks: ids,
 			}}
-			answer, err := ask(ctx, index.operator, index.admin.ImportTombstones, &adminv1.ImportTombstonesRequest{Tombstones: []*metastorev1.Tombstones{tombstone}})
+			request := &adminv1.ImportTombstonesRequest{Tombstones: []*metastorev1.Tombstones{tombstone}}
+			answer, err := ask(ctx, index.operator.Client, index.operator.Admin.ImportTombstones, request)
 			if err != nil {
 				return fmt.Errorf("not all leftover objects were marked for deletion; repeat the command: %w", err)
 			}

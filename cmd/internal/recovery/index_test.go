@@ -1,8 +1,7 @@
-package bucket
+package recovery
 
 import (
 	"context"
-	"flag"
 	"math"
 	"slices"
 	"testing"
@@ -11,7 +10,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/router"
 )
@@ -45,7 +43,7 @@ func TestBlocksOfAllTimes(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	cluster := &extremeTimes{found: map[int64]int{math.MinInt64: 0, -1: 0, 0: 0, time.Now().UnixMilli(): 0, math.MaxInt64: 0}}
-	index := &clusterIndex{client: client.Flags(flag.NewFlagSet("test", flag.ContinueOnError)), queries: cluster, tenants: cluster, tenant: "acme"}
+	index := &clusterIndex{client: &Client{Timeout: time.Minute}, queries: cluster, tenants: cluster, tenant: "acme"}
 	for _, err := range index.Blocks(ctx) {
 		if err != nil {
 			t.Fatal(err)
@@ -76,7 +74,7 @@ func (k *addsKept) AddBlock(ctx context.Context, _ *metastorev1.AddBlockRequest,
 // bucket, and during a rebuild the bucket may still belong to another running metastore.
 func TestRebuiltBlocksAreNoClients(t *testing.T) {
 	kept := &addsKept{}
-	i := &clusterIndex{client: &client.Client{Timeout: time.Minute}, index: kept}
+	i := &clusterIndex{client: &Client{Timeout: time.Minute}, index: kept}
 	if err := i.Add(t.Context(), &metastorev1.BlockMeta{Id: "a"}); err != nil {
 		t.Fatal(err)
 	}

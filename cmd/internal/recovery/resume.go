@@ -1,4 +1,4 @@
-package bucket
+package recovery
 
 import (
 	"encoding/json"

@@ -1,11 +1,10 @@
-package founding
+package recovery
 
 import (
 	"context"
 
 	"google.golang.org/grpc/status"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/internal/retry"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -20,8 +19,8 @@ type directory struct {
 
 // operate sends a request to the directory's leader, and retries it during leader changes.
 func (d directory) operate(ctx context.Context, request *nodev1.OperateRequest) error {
-	request.Actor = client.Actor()
-	return retry.Transient(ctx, d.waitTimeout, func() (err error) {
+	request.Actor = d.Actor
+	return retry.Transient(ctx, d.WaitTimeout, func() (err error) {
 		for _, founder := range d.founders {
 			err = d.operateAt(ctx, founder, request)
 			if leader := leaderIn(err); leader != "" {
@@ -36,7 +35,7 @@ func (d directory) operate(ctx context.Context, request *nodev1.OperateRequest) 
 }
 
 func (d directory) operateAt(ctx context.Context, node nodev1.NodeServiceClient, request *nodev1.OperateRequest) error {
-	ctx, cancel := context.WithTimeout(ctx, d.client.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, d.Timeout)
 	defer cancel()
 	_, err := node.Operate(ctx, request)
 	return err
@@ -48,7 +47,7 @@ func (d directory) operateAtLeader(ctx context.Context, founder nodev1.NodeServi
 	if known := d.founders[leader]; known != nil {
 		return d.operateAt(ctx, known, request)
 	}
-	limited, cancel := context.WithTimeout(ctx, d.client.Timeout)
+	limited, cancel := context.WithTimeout(ctx, d.Timeout)
 	defer cancel()
 	hello, err := founder.Hello(limited, &nodev1.HelloRequest{})
 	if err != nil {
@@ -58,12 +57,12 @@ func (d directory) operateAtLeader(ctx context.Context, founder nodev1.NodeServi
 		if node.GetNodeId() != leader {
 			continue
 		}
-		other, err := dialPeers(d.client, []string{node.GetApiAddress()})
+		other, err := d.dialPeers([]string{node.GetApiAddress()})
 		if err != nil {
 			return err
 		}
 		defer other.close()
-		return d.operateAt(ctx, nodev1.NamedClient(other.all[0].conn, nodev1.Names{ClusterID: d.clusterID, NodeID: leader}, true), request)
+		return d.operateAt(ctx, nodev1.NamedClient(other[0].conn, nodev1.Names{ClusterID: d.clusterID, NodeID: leader}, true), request)
 	}
 	return d.operateAt(ctx, founder, request)
 }

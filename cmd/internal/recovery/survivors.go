@@ -1,4 +1,4 @@
-package backups
+package recovery
 
 import (
 	"context"
@@ -14,8 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/client"
-	"github.com/skerrydb/skerry/cmd/internal/commands/founding"
+	"github.com/skerrydb/skerry/cmd/internal/operation"
 	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
 	"github.com/skerrydb/skerry/internal/retry"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -26,37 +25,36 @@ import (
 // retireTimeout is how long a node may take to stop and restart with an empty data directory.
 const retireTimeout = 2 * time.Minute
 
-// peer is a node that responded. Its client sends the node id and the cluster id with each call, so that no other node accepts the call.
-type peer struct {
+// survivor is a node that responded. Its client sends the node id and the cluster id with each call, so that no other node accepts the call.
+type survivor struct {
 	nodev1.NodeServiceClient
 	address, cluster string
 	hello            *nodev1.HelloResponse
 }
 
-// greet connects to a node. The connection stays open until ctx ends. The returned peer has the address of the node API, even if
+// greet connects to a node. The connection stays open until ctx ends. The returned survivor has the address of the node API, even if
 // the caller gave another port of the node.
-func (r *recovery) greet(ctx context.Context, address string) (*peer, error) {
-	c := *r.client
-	c.Addr = client.WithPort(strings.TrimSpace(address), signpost.NodePort)
-	conn, err := c.Dial()
+func (r *recovery) greet(ctx context.Context, address string) (*survivor, error) {
+	c := r.at(signpost.WithPort(strings.TrimSpace(address), signpost.NodePort))
+	conn, err := c.Dial(c.Addr)
 	if err != nil {
 		return nil, err
 	}
-	var reached string
-	hello, err := client.Call(ctx, &c, nodev1.NamedClient(conn, nodev1.Names{}, false).Hello, &nodev1.HelloRequest{}, signpost.Reached(&reached))
+	reached := c.Addr
+	hello, err := call(ctx, c, nodev1.NamedClient(conn, nodev1.Names{}, false).Hello, &nodev1.HelloRequest{}, signpost.Reached(&reached))
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
 	names := nodev1.Names{ClusterID: hello.GetClusterId(), NodeID: hello.GetNode().GetNodeId()}
-	return &peer{nodev1.NamedClient(conn, names, false), reached, names.ClusterID, hello}, nil
+	return &survivor{nodev1.NamedClient(conn, names, false), reached, names.ClusterID, hello}, nil
 }
 
 // greetAny is like greet, but also accepts a router's address. It then returns one of the router's nodes that belongs to a
 // cluster.
-func (r *recovery) greetAny(ctx context.Context, address string) (*peer, error) {
+func (r *recovery) greetAny(ctx context.Context, address string) (*survivor, error) {
 	p, err := r.greet(ctx, address)
-	var failed *client.Error
+	var failed *operation.Error
 	if !errors.As(err, &failed) {
 		return p, err
 	}
@@ -64,7 +62,7 @@ func (r *recovery) greetAny(ctx context.Context, address string) (*peer, error) 
 	if !referral.ToNodes {
 		return nil, err
 	}
-	greeted := make(chan *peer, len(referral.Addresses))
+	greeted := make(chan *survivor, len(referral.Addresses))
 	for _, node := range referral.Addresses {
 		go func() {
 			p, _ := r.greet(ctx, node) // errors are expected, since most nodes are lost
@@ -82,8 +80,13 @@ func (r *recovery) greetAny(ctx context.Context, address string) (*peer, error) 
 		address, strings.Join(referral.Addresses, ", "))
 }
 
-// cluster creates a new cluster from the surviving nodes, or resumes an interrupted attempt.
-func (r *recovery) cluster(ctx context.Context, from []string) error {
+// RecoverCluster creates a new cluster from the surviving nodes, or resumes an interrupted attempt. It finds the survivors through the
+// given addresses. The new cluster has the layout of the old one, supersedes it, and becomes the owner of the bucket.
+func (c *Client) RecoverCluster(ctx context.Context, from []string, options RecoverOptions) error {
+	r := &recovery{c, options}
+	if err := r.TakeOver.checkHasBlocks(ctx); err != nil {
+		return err
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	b, begun := r.begun(ctx)
@@ -93,10 +96,10 @@ func (r *recovery) cluster(ctx context.Context, from []string) error {
 			return unlessDryRun(err)
 		}
 	}
-	if err := r.takeOver.CheckBackup(ctx, b); err != nil {
+	if err := r.TakeOver.checkBackup(ctx, b); err != nil {
 		return err
 	}
-	why := strings.TrimSuffix(client.Actor()+": "+r.reason, ": ")
+	why := strings.TrimSuffix(r.Actor+": "+r.Reason, ": ")
 	var addresses []string
 	var retiring errgroup.Group
 	for _, node := range b.GetSurvivors() {
@@ -104,23 +107,26 @@ func (r *recovery) cluster(ctx context.Context, from []string) error {
 		retiring.Go(func() error { return r.retire(ctx, node.GetApiAddress(), b, why) })
 	}
 	if err := retiring.Wait(); err != nil {
-		return fmt.Errorf("%w; the recovery is not complete: repeat this command, or use other nodes: skerry init -restore %s", interrupted(ctx, err), b.Name())
+		return fmt.Errorf("%w; the recovery is not complete: repeat this command, or use other nodes: skerry init -restore %s",
+			operation.Interrupted(ctx, err), b.Name())
 	}
 	// At most MaxReplicas survivors create the new cluster. The others join it later, through their -join addresses.
-	return founding.Restore(ctx, r.std, *r.client, addresses[:min(len(addresses), clusterv1.MaxReplicas)], b, why, r.takeOver)
+	i := c.initialization(InitOptions{Nodes: addresses[:min(len(addresses), clusterv1.MaxReplicas)], TakeOver: r.TakeOver})
+	i.restores(b, why, true)
+	return i.establish(ctx)
 }
 
 // begun returns the backup that an interrupted recovery made. It reports true if a surviving node has already left the old cluster.
 // In that case the recovery must reuse this backup instead of making a new one, because the node that left may have had the most
 // up-to-date replicas.
 func (r *recovery) begun(ctx context.Context) (backup.Backup, bool) {
-	store, err := r.places.Existing(r.to)
-	if err != nil || r.confirm == "" || r.dryRun {
+	store, err := r.Places.Existing(r.To)
+	if err != nil || r.Confirm == "" || r.DryRun {
 		return backup.Backup{}, false
 	}
 	entries, _ := store.List(ctx) // if listing fails, saving will also fail and report the error
 	for _, e := range slices.Backward(entries) {
-		if b, err := store.Open(ctx, e); err == nil && e.Cluster == r.confirm && b.GetKind() == nodev1.Manifest_KIND_REMAINS {
+		if b, err := store.Open(ctx, e); err == nil && e.Cluster == r.Confirm && b.GetKind() == nodev1.Manifest_KIND_REMAINS {
 			return b, slices.ContainsFunc(b.GetSurvivors(), func(node *clusterv1.Node) bool {
 				p, err := r.greet(ctx, node.GetApiAddress())
 				return err == nil && p.cluster != e.Cluster
@@ -162,9 +168,7 @@ func (r *recovery) saveRemains(ctx context.Context, from []string) (backup.Backu
 				p.address, p.hello.GetNode().GetVersion())
 		default:
 			r.say("node %s at %s has survived", node.GetNodeId(), p.address)
-			c := *r.client
-			c.Addr = p.address
-			if err := r.takeOver.CheckAccess(ctx, &c); err != nil {
+			if err := r.TakeOver.checkAccess(ctx, r.at(p.address)); err != nil {
 				return backup.Backup{}, err
 			}
 			options.Survivors = append(options.Survivors, &clusterv1.Node{NodeId: node.GetNodeId(), ApiAddress: p.address})
@@ -178,11 +182,11 @@ func (r *recovery) saveRemains(ctx context.Context, from []string) (backup.Backu
 }
 
 // survivors returns, by id, the nodes at the given addresses and all other nodes of their cluster that respond.
-func (r *recovery) survivors(ctx context.Context, from []string) (map[string]*peer, error) {
-	left, others, cluster := map[string]*peer{}, map[string]bool{}, ""
+func (r *recovery) survivors(ctx context.Context, from []string) (map[string]*survivor, error) {
+	left, others, cluster := map[string]*survivor{}, map[string]bool{}, ""
 	for _, address := range from {
 		p, err := r.greetAny(ctx, address)
-		var failed *client.Error
+		var failed *operation.Error
 		switch {
 		case errors.As(err, &failed):
 			return nil, fmt.Errorf("no node answers at %s (%s): start a surviving node, and give its -node.address", address, failed.Short())
@@ -216,9 +220,9 @@ func (r *recovery) survivors(ctx context.Context, from []string) (map[string]*pe
 }
 
 // lastMap returns the newest map that a survivor has. It fails if the directory group still has a majority.
-func (r *recovery) lastMap(ctx context.Context, left map[string]*peer) (*clusterv1.RangeMap, error) {
-	best := slices.MaxFunc(slices.Collect(maps.Values(left)), func(a, b *peer) int { return int(a.hello.GetMapVersion()) - int(b.hello.GetMapVersion()) })
-	ctx, cancel := context.WithTimeout(ctx, r.client.Timeout)
+func (r *recovery) lastMap(ctx context.Context, left map[string]*survivor) (*clusterv1.RangeMap, error) {
+	best := slices.MaxFunc(slices.Collect(maps.Values(left)), func(a, b *survivor) int { return int(a.hello.GetMapVersion()) - int(b.hello.GetMapVersion()) })
+	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
 	defer cancel()
 	var update *clusterv1.MapUpdate
 	watch, err := best.WatchMap(ctx, &nodev1.WatchMapRequest{})
@@ -266,4 +270,12 @@ func (r *recovery) retire(ctx context.Context, address string, b backup.Backup, 
 		return fmt.Errorf("%s: %s", address, status.Convert(err).Message())
 	}
 	return nil
+}
+
+// directoryStopped reports whether the node's replica of the directory group has stopped permanently.
+func directoryStopped(ctx context.Context, node nodev1.NodeServiceClient) bool {
+	answer, _ := node.GroupStatus(ctx, &nodev1.GroupStatusRequest{}) // on an error, the replica counts as running
+	return slices.ContainsFunc(answer.GetReplicas(), func(r *nodev1.GroupReplica) bool {
+		return r.GetGroupId() == clusterv1.DirectoryGroup && r.GetFailure() != nil && r.GetState() == nodev1.ReplicaState_REPLICA_STATE_FAILED
+	})
 }

@@ -1,18 +1,19 @@
-package bucket
+package recovery
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"iter"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/operation"
 	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -22,34 +23,39 @@ import (
 
 // clusterIndex accesses a cluster's index through Pyroscope's metastore API.
 type clusterIndex struct {
-	client  *client.Client
+	client  *Client
 	index   metastorev1.IndexServiceClient
 	queries metastorev1.MetadataQueryServiceClient
 	tenants metastorev1.TenantServiceClient
 	tenant  string // restricts Blocks to one tenant; empty for all
-	// operator and admin are the clients of the admin API, which may be at another address.
-	operator *client.Client
-	admin    adminv1.AdminServiceClient
+	conn    *watchedConn
+	// operator calls the admin API, which may be at another address.
+	operator operator
 	// recoversGroups is true while the index catches up after skerry recover GROUP.
 	recoversGroups bool
 }
 
-var (
-	_ rebuild.Catalog = (*clusterIndex)(nil)
-	_ rebuild.Remover = (*clusterIndex)(nil)
-)
-
-func newClusterIndex(c *client.Client, conn *grpc.ClientConn, tenant string) *clusterIndex {
-	i := &clusterIndex{
-		client: c, index: metastorev1.NewIndexServiceClient(conn), queries: metastorev1.NewMetadataQueryServiceClient(conn),
-		tenants: metastorev1.NewTenantServiceClient(conn), tenant: tenant,
+func newClusterIndex(c *Client, conn *grpc.ClientConn, tenant string) *clusterIndex {
+	watched := &watchedConn{ClientConn: conn}
+	return &clusterIndex{
+		client: c, conn: watched, index: metastorev1.NewIndexServiceClient(watched), queries: metastorev1.NewMetadataQueryServiceClient(watched),
+		tenants: metastorev1.NewTenantServiceClient(watched), tenant: tenant, operator: operator{c, adminv1.NewAdminServiceClient(watched)},
 	}
-	i.operatedBy(c, conn)
-	return i
 }
 
-func (i *clusterIndex) operatedBy(c *client.Client, conn *grpc.ClientConn) {
-	i.operator, i.admin = c, adminv1.NewAdminServiceClient(conn)
+// watchedConn records whether any response had operation.IncompleteTrailer.
+type watchedConn struct {
+	*grpc.ClientConn
+	incomplete atomic.Bool
+}
+
+func (c *watchedConn) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
+	var trailer metadata.MD
+	err := c.ClientConn.Invoke(ctx, method, request, response, append(options, grpc.Trailer(&trailer))...)
+	if len(trailer[operation.IncompleteTrailer]) > 0 {
+		c.incomplete.Store(true)
+	}
+	return err
 }
 
 // Calls that fail with a transient error are retried with exponential backoff, for a few seconds in total.
@@ -59,11 +65,11 @@ const (
 )
 
 // ask makes a call and retries it after transient errors. All calls of clusterIndex are safe to retry.
-func ask[Request, Response any](ctx context.Context, c *client.Client, method func(context.Context, *Request, ...grpc.CallOption) (*Response, error),
+func ask[Request, Response any](ctx context.Context, c *Client, method func(context.Context, *Request, ...grpc.CallOption) (*Response, error),
 	request *Request) (*Response, error) {
 	for attempt := 1; ; attempt++ {
-		response, err := client.Call(ctx, c, method, request)
-		var failed *client.Error
+		response, err := call(ctx, c, method, request)
+		var failed *operation.Error
 		if err == nil || !errors.As(err, &failed) || attempt == indexAttempts {
 			return response, err
 		}
@@ -72,12 +78,8 @@ func ask[Request, Response any](ctx context.Context, c *client.Client, method fu
 		default:
 			return nil, err
 		}
-		timer := time.NewTimer(indexFirstWait << attempt)
-		select {
-		case <-ctx.Done():
-			timer.Stop()
-			return nil, client.ErrInterrupted
-		case <-timer.C:
+		if pause(ctx, indexFirstWait<<attempt) != nil {
+			return nil, operation.ErrInterrupted
 		}
 	}
 }
@@ -94,7 +96,7 @@ func (i *clusterIndex) Lookup(ctx context.Context, tenant string, shard uint32, 
 func (i *clusterIndex) Add(ctx context.Context, block *metastorev1.BlockMeta) error {
 	ctx = metadata.AppendToOutgoingContext(ctx, router.RestoreHeader, "1")
 	_, err := ask(ctx, i.client, i.index.AddBlock, &metastorev1.AddBlockRequest{Block: block})
-	var failed *client.Error
+	var failed *operation.Error
 	if errors.As(err, &failed) && failed.Status.Code() == codes.InvalidArgument {
 		return &rebuild.RefusedError{Reason: failed.Short()}
 	}
@@ -103,7 +105,7 @@ func (i *clusterIndex) Add(ctx context.Context, block *metastorev1.BlockMeta) er
 
 // Remove implements rebuild.Remover.
 func (i *clusterIndex) Remove(ctx context.Context, shard uint32, block rebuild.Ref) (bool, error) {
-	answer, err := ask(ctx, i.operator, i.admin.RemoveBlocks, &adminv1.RemoveBlocksRequest{
+	answer, err := ask(ctx, i.operator.Client, i.operator.Admin.RemoveBlocks, &adminv1.RemoveBlocksRequest{
 		Blocks: &raftlogv1.RemoveBlocks{Tenant: block.Tenant, Shard: shard, Blocks: []string{block.ID}},
 	})
 	return len(answer.GetOutcome().GetRemoved()) > 0, err
@@ -193,10 +195,10 @@ func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []st
 	warn := func(format string, args ...any) {
 		warnings = append(warnings, "objects that await deletion may be reported as missing: "+fmt.Sprintf(format, args...))
 	}
-	answer, err := ask(ctx, i.operator, i.admin.ListTombstones, &adminv1.ListTombstonesRequest{Limit: tombstonesMax})
+	answer, err := ask(ctx, i.operator.Client, i.operator.Admin.ListTombstones, &adminv1.ListTombstonesRequest{Limit: tombstonesMax})
 	if noOperatorAccess(err) {
-		warn("%s does not list tombstones (%v)", i.operator.Addr, err)
-		var failed *client.Error
+		warn("%s does not list tombstones (%v)", i.operator.Client.Addr, err)
+		var failed *operation.Error
 		errors.As(err, &failed)
 		if _, referred := signpost.In(failed.Status); !referred && failed.Status.Code() == codes.Unimplemented {
 			warnings = append(warnings, "if this cluster runs an older Skerry release and was just restored, "+

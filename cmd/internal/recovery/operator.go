@@ -1,4 +1,4 @@
-package bucket
+package recovery
 
 import (
 	"context"
@@ -8,12 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/client"
-	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/operation"
 	"github.com/skerrydb/skerry/internal/retry"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -22,36 +20,58 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
-// Operator wraps the admin calls that the backup, restore and rebuild commands share.
-type Operator struct {
-	Client *client.Client
+// operator wraps the admin calls that the operations share.
+type operator struct {
+	Client *Client
 	Admin  adminv1.AdminServiceClient
 }
 
-// NewOperator returns an Operator that uses the client's settings and the given connection.
-func NewOperator(c *client.Client, conn grpc.ClientConnInterface) Operator {
-	return Operator{c, adminv1.NewAdminServiceClient(conn)}
+// operating connects to the router and fetches the range map. It passes an operator and the map to the given function.
+func (c *Client) operating(ctx context.Context, do func(operator, *clusterv1.RangeMap) error) error {
+	conn, err := c.Dial(c.Addr)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	o := operator{c, adminv1.NewAdminServiceClient(conn)}
+	m, err := o.Map(ctx)
+	if err != nil {
+		return err
+	}
+	return do(o, m)
+}
+
+// FinishRestore completes a restore without catching up with the bucket. It returns a message for the user.
+func (c *Client) FinishRestore(ctx context.Context) (outcome string, err error) {
+	err = c.operating(ctx, func(o operator, m *clusterv1.RangeMap) error {
+		outcome, err = o.Finish(ctx, m.GetCluster().GetRestoration())
+		if err == nil && m.GetCluster().GetRestoration().Open() {
+			c.Progress.Warn("note: if this cluster takes the place of the old one, make it the owner of the bucket: skerry dlq take-over")
+		}
+		return err
+	})
+	return outcome, err
 }
 
 // Map returns the range map of the directory's leader. If there is no leader, it returns the router's copy.
-func (o Operator) Map(ctx context.Context) (*clusterv1.RangeMap, error) {
-	answer, err := client.Call(ctx, o.Client, o.Admin.ClusterState, &adminv1.ClusterStateRequest{})
+func (o operator) Map(ctx context.Context) (*clusterv1.RangeMap, error) {
+	answer, err := call(ctx, o.Client, o.Admin.ClusterState, &adminv1.ClusterStateRequest{})
 	return answer.GetState().GetMap(), err
 }
 
-// Operate requests a change, with the current user as the actor.
-func (o Operator) Operate(ctx context.Context, request *nodev1.OperateRequest) (*nodev1.OperateResponse, error) {
-	request.Actor = client.Actor()
-	answer, err := client.Call(ctx, o.Client, o.Admin.Operate, &adminv1.OperateRequest{Operation: request})
+// Operate requests a change, with the caller as the actor.
+func (o operator) Operate(ctx context.Context, request *nodev1.OperateRequest) (*nodev1.OperateResponse, error) {
+	request.Actor = o.Client.Actor
+	answer, err := call(ctx, o.Client, o.Admin.Operate, &adminv1.OperateRequest{Operation: request})
 	return answer.GetOutcome(), err
 }
 
 // operateWithRetry is Operate with retries, for long enough to outlast an election. The request must be idempotent.
-func (o Operator) operateWithRetry(ctx context.Context, request *nodev1.OperateRequest) error {
+func (o operator) operateWithRetry(ctx context.Context, request *nodev1.OperateRequest) error {
 	var last error
 	_ = retry.Transient(ctx, 3*o.Client.Timeout, func() error { // the variable "last" keeps the error, with its hints for the user
 		_, last = o.Operate(ctx, request)
-		if failed := (*client.Error)(nil); errors.As(last, &failed) {
+		if failed := (*operation.Error)(nil); errors.As(last, &failed) {
 			return failed.Status.Err()
 		}
 		return last
@@ -60,15 +80,15 @@ func (o Operator) operateWithRetry(ctx context.Context, request *nodev1.OperateR
 }
 
 // TakeOver makes the cluster the owner of the bucket that its nodes are configured with.
-func (o Operator) TakeOver(ctx context.Context, reason string) error {
-	if err := o.operateWithRetry(ctx, TakingOver(reason)); err != nil {
+func (o operator) TakeOver(ctx context.Context, reason string) error {
+	if err := o.operateWithRetry(ctx, takingOver(reason)); err != nil {
 		return fmt.Errorf("take over the bucket: %w", err)
 	}
 	return nil
 }
 
 // Compaction pauses or resumes compaction in all data groups, except for the groups given as the last arguments.
-func (o Operator) Compaction(ctx context.Context, action nodev1.ControlCompactionRequest_Action, but ...uint64) error {
+func (o operator) Compaction(ctx context.Context, action nodev1.ControlCompactionRequest_Action, but ...uint64) error {
 	m, err := o.Map(ctx)
 	var groups []uint64
 	for _, g := range m.GetGroups() {
@@ -80,8 +100,8 @@ func (o Operator) Compaction(ctx context.Context, action nodev1.ControlCompactio
 		return err
 	}
 	err = retry.Transient(ctx, o.Client.Timeout, func() error {
-		answer, err := client.Call(ctx, o.Client, o.Admin.ControlCompaction, &adminv1.ControlCompactionRequest{Action: action, GroupIds: groups})
-		if failed := (*client.Error)(nil); errors.As(err, &failed) && failed.Status.Code() == codes.FailedPrecondition {
+		answer, err := call(ctx, o.Client, o.Admin.ControlCompaction, &adminv1.ControlCompactionRequest{Action: action, GroupIds: groups})
+		if failed := (*operation.Error)(nil); errors.As(err, &failed) && failed.Status.Code() == codes.FailedPrecondition {
 			return status.Error(codes.Unavailable, failed.Status.Message()) // retry, since the router's map may be stale
 		}
 		for _, g := range answer.GetGroups() {
@@ -97,14 +117,14 @@ func (o Operator) Compaction(ctx context.Context, action nodev1.ControlCompactio
 	return nil
 }
 
-// ErrLoading means that a backup is still being loaded into the groups.
-var ErrLoading = errors.New("the backup is not loaded completely: wait for the restore command to finish, or run that command again")
+// errLoading means that a backup is still being loaded into the groups.
+var errLoading = errors.New("the backup is not loaded completely: wait for the restore command to finish, or run that command again")
 
 // Finish marks a restore as complete and resumes compaction. It returns a message for the user.
-func (o Operator) Finish(ctx context.Context, r *clusterv1.Restoration) (string, error) {
+func (o operator) Finish(ctx context.Context, r *clusterv1.Restoration) (string, error) {
 	switch {
 	case r.Loading():
-		return "", ErrLoading
+		return "", errLoading
 	case !r.Open():
 		return "nothing to do: no restore is under way", nil
 	}
@@ -125,8 +145,8 @@ func (o Operator) Finish(ctx context.Context, r *clusterv1.Restoration) (string,
 
 // Finished returns the message for the user about a restore that was already marked as complete. Unlike Finish, it does not resume
 // compaction, because an operator may have paused compaction since then.
-func (o Operator) Finished(ctx context.Context) (string, error) {
-	answer, err := client.Call(ctx, o.Client, o.Admin.CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
+func (o operator) Finished(ctx context.Context) (string, error) {
+	answer, err := call(ctx, o.Client, o.Admin.CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
 	if err != nil {
 		return "", err
 	}
@@ -136,20 +156,20 @@ func (o Operator) Finished(ctx context.Context) (string, error) {
 	return "the restore is complete; compaction is running", nil
 }
 
-// TakingOver returns the request that makes a cluster the owner of its bucket.
-func TakingOver(reason string) *nodev1.OperateRequest {
+// takingOver returns the request that makes a cluster the owner of its bucket.
+func takingOver(reason string) *nodev1.OperateRequest {
 	action := &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}
 	return &nodev1.OperateRequest{RequestId: []byte(rand.Text()[:16]), Reason: reason, Action: action}
 }
 
-// Loaded returns the output line that reports how many blocks were restored from a backup.
-func Loaded(b backup.Backup) string {
+// loadedText returns the output line that reports how many blocks were restored from a backup.
+func loadedText(b backup.Backup) string {
 	blocks, _ := backup.Sum(b.Tables())
-	return fmt.Sprintf("restored %s from backup %s\n", output.Plural(blocks, "block"), b.GetId())
+	return fmt.Sprintf("restored %s from backup %s\n", operation.Plural(blocks, "block"), b.GetId())
 }
 
-// Restored returns the same output line as the function Loaded, followed by instructions for completing the restore.
-func Restored(b backup.Backup) string {
+// restoredText returns the same output line as the function loadedText, followed by instructions for completing the restore.
+func restoredText(b backup.Backup) string {
 	r := b.Restoration(nil, "")
 	since := ""
 	if r.GetSince() > 0 {
@@ -161,5 +181,5 @@ that, and makes this cluster the bucket's owner: do not run it if this cluster i
 Add -addr, and the nodes' -storage settings:
 
   skerry rebuild%s
-`, Loaded(b), since)
+`, loadedText(b), since)
 }

@@ -1,21 +1,19 @@
-package founding
+package recovery
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 
-	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 // greeted is a node that has responded to Hello.
 type greeted struct {
-	// address is the node's address as given on the command line.
+	// address is the node's address as the caller gave it.
 	address string
 	hello   *nodev1.HelloResponse
 }
@@ -174,35 +172,13 @@ func checkNodes(nodes []greeted) error {
 				node.address, record.GetApiAddress())
 		}
 		ids[record.GetNodeId()], rafts[record.GetRaftAddress()], apis[record.GetApiAddress()] = node.address, node.address, node.address
-		if len(nodes) > 1 && !config.OnLoopback(node.address) && (config.OnLoopback(record.GetApiAddress()) || config.OnLoopback(record.GetRaftAddress())) {
+		if len(nodes) > 1 && !signpost.OnLoopback(node.address) && (signpost.OnLoopback(record.GetApiAddress()) || signpost.OnLoopback(record.GetRaftAddress())) {
 			return fmt.Errorf("%s advertises %s and %s, but other machines cannot dial a loopback address: "+
 				"start it with -node.address and -raft.address that the others can dial", node.address, record.GetApiAddress(), record.GetRaftAddress())
 		}
 	}
 	return nil
 }
-
-// errFounders reports an invalid number of initial nodes.
-var errFounders = errors.New("a cluster is created with 1, 3 or 5 nodes; others join it later: skerry node -join")
-
-func checkAddresses(addresses []string) error {
-	if n := len(addresses); n == 0 || n > foundersMax || n%2 == 0 {
-		return fmt.Errorf("%d nodes were given: %w", n, errFounders)
-	}
-	for i, address := range addresses {
-		if host, port, err := net.SplitHostPort(address); err != nil || host == "" || port == "" {
-			return fmt.Errorf("%q: want HOST:PORT, the address at which other nodes reach this node's -node.address", address)
-		}
-		if slices.Contains(addresses[:i], address) {
-			return fmt.Errorf("%s was given twice", address)
-		}
-	}
-	return nil
-}
-
-// foundersMax is the largest number of initial nodes. Each gets a replica of the directory, and more replicas would make the
-// directory slower but not safer.
-const foundersMax = 5
 
 // layoutCluster builds the map of a new cluster. The directory has a replica on every node. Each data group has replicationFactor
 // replicas, if there are enough nodes. Groups are spread evenly over nodes, and a group's replicas over zones.

@@ -1,4 +1,4 @@
-package backups
+package recovery
 
 import (
 	"context"
@@ -10,14 +10,58 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/operation"
+	"github.com/skerrydb/skerry/internal/netfault"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup"
 	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/kv"
 )
+
+// BackUp saves the running cluster in a place, and records the backup in the cluster.
+func (c *Client) BackUp(ctx context.Context, to string) (b backup.Backup, err error) {
+	err = c.operating(ctx, func(o operator, m *clusterv1.RangeMap) error {
+		store, err := c.Places.Create(to)
+		if err != nil {
+			return err
+		}
+		b, err = c.take(ctx, store, backup.Options{Reach: backup.Through(o.Admin), Map: o.Map})
+		if err == nil && m.GetCluster().Supports(clusterv1.FeatureBackups) {
+			if _, err := o.Operate(ctx, b.Recording()); err != nil {
+				c.Progress.Warn("note: the backup is complete, but the cluster has no record of it: " + netfault.OneLine(err.Error()))
+			}
+		}
+		return err
+	})
+	return b, err
+}
+
+func (c *Client) take(ctx context.Context, store backup.Store, options backup.Options) (b backup.Backup, err error) {
+	var notes []string
+	unreadable := options.Unreadable
+	options.Unreadable = func(group uint64, why error) {
+		notes = append(notes, fmt.Sprintf("a replica of group %d cannot be read, and was skipped: %v", group, why))
+		if unreadable != nil {
+			unreadable(group, why)
+		}
+	}
+	err = c.Progress.Copying(func(progress backup.Progress) error {
+		options.Version, options.Progress = c.Version, progress
+		b, err = store.Take(ctx, options)
+		return err
+	})
+	if errors.Is(err, backup.ErrFull) {
+		return b, fmt.Errorf("no backup was made: %w; free some space at the backup destination, or choose another destination", err)
+	}
+	if err != nil {
+		return b, fmt.Errorf("no backup was made: %w; a retry reuses the tables that were written", operation.Interrupted(ctx, err))
+	}
+	for _, note := range notes {
+		c.Progress.Warn("note: " + netfault.OneLine(note))
+	}
+	return b, nil
+}
 
 // stoppedNode serves the RPCs of a backup from the data directory of a stopped node.
 type stoppedNode struct{ node *shardgroup.StoppedNode }
@@ -34,9 +78,9 @@ func (stoppedNode) RestoreGroup(context.Context, *nodev1.RestoreGroupRequest, ..
 	return nil, errors.ErrUnsupported
 }
 
-// saveStopped backs up the store of a stopped node, as skerry recover does for surviving nodes. It reports on standard error what
+// BackUpStopped backs up the store of a stopped node, as skerry recover does for surviving nodes. It warns of what
 // the backup is missing.
-func saveStopped(ctx context.Context, std cli.Streams, dataDir string, create func() (backup.Store, error), force bool) (b backup.Backup, err error) {
+func (c *Client) BackUpStopped(ctx context.Context, dataDir, to string, force bool) (b backup.Backup, err error) {
 	node, err := shardgroup.OpenStopped(dataDir)
 	if errors.Is(err, kv.ErrInUse) {
 		return b, fmt.Errorf("the node of %s is running: stop it first, or leave -data-dir out to save the running cluster", dataDir)
@@ -62,15 +106,15 @@ func saveStopped(ctx context.Context, std cli.Streams, dataDir string, create fu
 			options.Lost = append(options.Lost, g.GetGroupId())
 		}
 	}
-	store, err := create()
+	store, err := c.Places.Create(to)
 	if err != nil {
 		return b, err
 	}
-	if b, err = take(ctx, std, store, options); err != nil {
+	if b, err = c.take(ctx, store, options); err != nil {
 		return b, err
 	}
 	for _, lack := range lacks(b, node.ID(), dataDir, damaged) {
-		fmt.Fprintln(std.Err, "note:", output.OneLine(lack))
+		c.Progress.Warn("note: " + netfault.OneLine(lack))
 	}
 	return b, nil
 }
@@ -118,12 +162,4 @@ func lacks(b backup.Backup, nodeID, dataDir string, damaged map[uint64]bool) (no
 		notes = append(notes, "after a restore, the missing blocks are added again when the index catches up with the bucket")
 	}
 	return notes
-}
-
-// directoryStopped reports whether the node's replica of the directory group has stopped permanently.
-func directoryStopped(ctx context.Context, node nodev1.NodeServiceClient) bool {
-	status, _ := node.GroupStatus(ctx, &nodev1.GroupStatusRequest{}) // on an error, the replica counts as running
-	return slices.ContainsFunc(status.GetReplicas(), func(r *nodev1.GroupReplica) bool {
-		return r.GetGroupId() == clusterv1.DirectoryGroup && r.GetFailure() != nil && r.GetState() == nodev1.ReplicaState_REPLICA_STATE_FAILED
-	})
 }

@@ -1,4 +1,4 @@
-package bucket
+package recovery
 
 import (
 	"cmp"
@@ -39,7 +39,7 @@ func (r ownerRecord) isOf(c *clusterv1.Cluster) bool {
 
 // owner reads the bucket's owner record. It returns an empty record if the object is missing or corrupt.
 func (t *TakeOver) owner(ctx context.Context) (ownerRecord, error) {
-	content, err := t.bucket.Get(ctx, ownerRecordName, maxOwnerRecordBytes)
+	content, err := t.Bucket.Get(ctx, ownerRecordName, maxOwnerRecordBytes)
 	if err != nil && !errors.Is(err, objects.ErrNotFound) && !errors.Is(err, objects.ErrTooLarge) {
 		return ownerRecord{}, fmt.Errorf("the bucket cannot be read: %w; nothing was changed; see: skerry check bucket", err)
 	}
@@ -50,9 +50,9 @@ func (t *TakeOver) owner(ctx context.Context) (ownerRecord, error) {
 	return record, nil
 }
 
-// CheckOwner fails if the bucket belongs to a cluster other than the given running cluster.
-func (t *TakeOver) CheckOwner(ctx context.Context, c *clusterv1.Cluster) error {
-	if !t.Wanted() {
+// checkOwner fails if the bucket belongs to a cluster other than the given running cluster.
+func (t *TakeOver) checkOwner(ctx context.Context, c *clusterv1.Cluster) error {
+	if !t.wanted() {
 		return nil
 	}
 	record, err := t.owner(ctx)
@@ -61,15 +61,15 @@ func (t *TakeOver) CheckOwner(ctx context.Context, c *clusterv1.Cluster) error {
 	}
 	if !record.isOf(c) {
 		return fmt.Errorf("%s belongs to cluster %.64q, and this is cluster %s; nothing was changed: check the -storage settings; "+
-			"if they are right and the other cluster is stopped permanently, first run: skerry dlq take-over", t.bucket, record.ClusterID, c.GetClusterId())
+			"if they are right and the other cluster is stopped permanently, first run: skerry dlq take-over", t.Bucket, record.ClusterID, c.GetClusterId())
 	}
 	t.recognised = true
 	return nil
 }
 
-// CheckBackup fails if the bucket is not the one that the backup's cluster used.
-func (t *TakeOver) CheckBackup(ctx context.Context, b backup.Backup) error {
-	if !t.Wanted() || t.recognised {
+// checkBackup fails if the bucket is not the one that the backup's cluster used.
+func (t *TakeOver) checkBackup(ctx context.Context, b backup.Backup) error {
+	if !t.wanted() || t.recognised {
 		return nil
 	}
 	samples, err := b.OldestWaiting(ctx)
@@ -93,7 +93,7 @@ func (t *TakeOver) CheckBackup(ctx context.Context, b backup.Backup) error {
 // checkIndex checks that this is the right bucket by looking for the objects of some indexed blocks. It is the last resort, because
 // the index can be queried only after the backup is loaded.
 func (t *TakeOver) checkIndex(ctx context.Context, index *clusterIndex) error {
-	if t.recognised || t.dropAbsent {
+	if t.recognised || t.DropAbsent {
 		return nil
 	}
 	type sample struct {
@@ -131,7 +131,7 @@ func (t *TakeOver) checkIndex(ctx context.Context, index *clusterIndex) error {
 }
 
 func (t *TakeOver) checkSamples(ctx context.Context, samples []blockobject.Location, of string) error {
-	known, err := rebuild.Recognises(ctx, t.bucket, samples)
+	known, err := rebuild.Recognises(ctx, t.Bucket, samples)
 	if err != nil {
 		return fmt.Errorf("the bucket cannot be listed: %w; nothing was changed; see: skerry check bucket", err)
 	}
@@ -140,4 +140,28 @@ func (t *TakeOver) checkSamples(ctx context.Context, samples []blockobject.Locat
 	}
 	t.recognised = true
 	return nil
+}
+
+// checkHasBlocks fails if the bucket cannot be listed, or has no blocks.
+func (t *TakeOver) checkHasBlocks(ctx context.Context) error {
+	if !t.wanted() {
+		return nil
+	}
+	for _, prefix := range []string{blockobject.SegmentPrefix, blockobject.BlockPrefix} {
+		found, err := rebuild.HasAny(ctx, t.Bucket, prefix)
+		if err != nil {
+			return fmt.Errorf("the bucket cannot be listed: %w; nothing was changed; see: skerry check bucket", err)
+		}
+		if found {
+			return nil
+		}
+	}
+	return t.wrongBucket("has no blocks")
+}
+
+func (t *TakeOver) wrongBucket(why string) error {
+	if t.DropAbsent {
+		return nil
+	}
+	return fmt.Errorf("%s %s; nothing was changed: check the -storage settings; if they are right and the blocks have expired, add -drop-absent", t.Bucket, why)
 }

@@ -1,0 +1,156 @@
+package recoverycli
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
+)
+
+// progressLineInterval is the interval between progress lines when the output is not a terminal.
+const progressLineInterval = 30 * time.Second
+
+// printer implements recovery.Progress on the streams of a command.
+type printer struct{ std cli.Streams }
+
+func (p printer) Step(text string) error {
+	_, err := io.WriteString(p.std.Out, text)
+	return err
+}
+
+func (p printer) Warn(line string) { fmt.Fprintln(p.std.Err, line) }
+
+func (p printer) Copying(work func(backup.Progress) error) error {
+	return cli.ShowProgress(p.std, work)
+}
+
+func (p printer) CaughtUp(r *recovery.ScanReport) error { return writeReport(p.std.Out, r) }
+
+func (p printer) Scanning(work func(func(rebuild.Counts)) error) error {
+	began := time.Now()
+	shown, interval, format := began, progressLineInterval, "%s\n"
+	if p.std.Terminal {
+		interval, format = output.ProgressInterval, output.ClearLine+"%s"
+		defer fmt.Fprint(p.std.Err, output.ClearLine)
+	}
+	return work(func(counts rebuild.Counts) {
+		if time.Since(shown) < interval {
+			return
+		}
+		shown = time.Now()
+		line := fmt.Sprintf("%d of %d shards, %s, %s read (%s/s), %d added", counts.Shards, counts.ShardsAll, output.Plural(counts.Objects, "object"),
+			output.Plural(counts.Footers, "footer"), rate(counts.Footers, shown.Sub(began)), counts.Verdicts[rebuild.Added])
+		if counts.ShardsAll == 0 {
+			line = "reading the index: " + output.Plural(counts.Entries, "block")
+		}
+		fmt.Fprintf(p.std.Err, format, line)
+	})
+}
+
+func rate(n uint64, elapsed time.Duration) string {
+	return output.Thousands(uint64(float64(n) / max(elapsed.Seconds(), 0.001)))
+}
+
+func (p printer) Survived(cut *backup.Cut) error {
+	rows := output.NewGrid("GROUP", "FURTHEST ON NODE", "LOG ENTRY", "WRITTEN", "AGE", "NOT APPLIED", "BLOCKS")
+	for _, id := range cut.Lost {
+		name, g := fmt.Sprint(id), cut.States[id]
+		if id == clusterv1.DirectoryGroup {
+			name += " (directory)"
+		}
+		if g == nil {
+			rows.Row(name, "none is left", "", "", "", "", "")
+			continue
+		}
+		at := backup.WrittenAt(g)
+		written, age := output.Moment(at), output.Span(time.Since(time.Unix(0, at)))
+		if g.GetLagUnknown() {
+			written, age = written+" or later", "at most "+age
+		}
+		rows.Row(name, output.Short(g.GetNodeId()), g.GetApplied(), written, age, g.GetUnapplied(), g.GetBlocks())
+	}
+	err := rows.Write(p.std.Out)
+	p.say("")
+	p.say("Writes after each group's LOG ENTRY may be missing. If a tenant was deleted after that entry, delete the tenant again. " +
+		"To restore the missing blocks: skerry rebuild")
+	if len(cut.Missing) > 0 {
+		p.say("Nothing is left of %s: all their blocks have to come from the bucket.", output.Plural(uint64(len(cut.Missing)), "range"))
+	}
+	if last := cut.Map.GetCluster().GetBackup(); last.GetId() != "" {
+		p.say("The last backup is %s/%s, %s old.", last.GetPlace(), last.GetId(), output.Span(time.Since(time.Unix(0, last.GetTakenAt()))))
+	}
+	p.say("")
+	return err
+}
+
+func (p printer) say(format string, args ...any) {
+	fmt.Fprintln(p.std.Out, output.OneLine(fmt.Sprintf(format, args...)))
+}
+
+func writeReport(w io.Writer, r *recovery.ScanReport) error {
+	elapsed := time.Duration(r.Seconds * float64(time.Second))
+	fmt.Fprintf(w, "%s: %s of blocks in %d of %d shards, %d other objects; %s read in %s (%s/s)\n", r.Objects, output.Plural(r.Counts.Objects, "object"),
+		r.Shards, r.ShardsAll, r.Strays, output.Plural(r.Footers, "footer"), output.Roughly(elapsed), rate(r.Footers, elapsed))
+	if r.Resumed > 0 {
+		fmt.Fprintf(w, "%s skipped, finished by an earlier run\n", output.Plural(uint64(r.Resumed), "shard"))
+	}
+	for _, warning := range r.Warnings {
+		fmt.Fprintln(w, "warning:", output.OneLine(warning))
+	}
+	counts := output.NewGrid("VERDICT", "OBJECTS")
+	for _, verdict := range []rebuild.Verdict{
+		rebuild.Indexed, rebuild.Added, rebuild.Missing, rebuild.Compacted, rebuild.Unfinished, rebuild.Repeated, rebuild.Overlapping,
+		rebuild.Young, rebuild.Gone, rebuild.Tombstoned, rebuild.Damaged, rebuild.Resized, rebuild.Refused, rebuild.Absent,
+		rebuild.Doubled, rebuild.Removed, rebuild.Replaced, rebuild.Dropped, rebuild.Busy, rebuild.Superfluous, rebuild.Quarantined,
+	} {
+		if n := r.Verdicts[verdict]; n > 0 {
+			counts.Row(string(verdict), n)
+		}
+	}
+	named := output.NewGrid("VERDICT", "OBJECT", "WHY")
+	slices.SortStableFunc(r.Findings, func(a, b rebuild.Finding) int {
+		return cmp.Or(strings.Compare(string(a.Verdict), string(b.Verdict)), strings.Compare(a.Object, b.Object))
+	})
+	for _, finding := range r.Findings {
+		if finding.Verdict != rebuild.Added && finding.Verdict != rebuild.Replaced {
+			named.Row(string(finding.Verdict), finding.Object, finding.Detail)
+		}
+	}
+	err := output.WriteAll(w, output.Titled("verdicts", counts), output.Titled("the first objects of each verdict", named))
+	if left := r.Removable - int(r.Verdicts[rebuild.Removed]); err == nil && left > 0 {
+		_, err = fmt.Fprintf(w, "\n%d of the doubled blocks can be removed: skerry check objects -repair\n", left)
+	}
+	if err == nil && r.Restore != "" {
+		_, err = fmt.Fprintf(w, "\n%s\n", r.Restore)
+	}
+	if err != nil {
+		return err
+	}
+	return writeLeftovers(w, r)
+}
+
+func writeLeftovers(w io.Writer, r *recovery.ScanReport) (err error) {
+	unneeded := r.Verdicts[rebuild.Compacted] + r.Verdicts[rebuild.Unfinished] + r.Verdicts[rebuild.Repeated] + r.Verdicts[rebuild.Replaced]
+	switch l := r.Leftovers; {
+	case l == nil && r.Restore != "" && unneeded > 0:
+		_, err = fmt.Fprintln(w, "objects that are no longer needed stay in the bucket; see: skerry check objects -delete-leftovers -dry-run")
+	case l == nil:
+	case l.Tombstoned > 0:
+		_, err = fmt.Fprintf(w, "\n%s of %s (%s) got tombstones: compaction-workers delete them after the deletion delay; see: skerry tombstones list\n",
+			output.Thousands(l.Tombstoned), output.Plural(l.Objects, "leftover"), output.Size(l.Bytes))
+	case l.Objects > 0:
+		_, err = fmt.Fprintf(w, "\n%s (%s) can be deleted: use -confirm remove in place of -dry-run\n", output.Plural(l.Objects, "leftover"), output.Size(l.Bytes))
+	default:
+		_, err = fmt.Fprintln(w, "\nthere are no leftovers that can be deleted")
+	}
+	return err
+}

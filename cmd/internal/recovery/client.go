@@ -1,0 +1,89 @@
+// Package recovery creates, backs up, restores and recovers clusters, and brings their index in line with the bucket. Each operation is
+// one method of Client, whose error is nil exactly when the command of that name exits with 0. See DESIGN.md.
+package recovery
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/operation"
+	"github.com/skerrydb/skerry/internal/netfault"
+	"github.com/skerrydb/skerry/shardgroup/backup"
+)
+
+// Client runs operations. It keeps no state, so it may run several at once.
+type Client struct {
+	// Dial returns a new connection that uses wirecodec. The operation closes it.
+	Dial func(address string) (*grpc.ClientConn, error)
+	// Addr is the address of a router or node. If AdminAddr is set, scans of the bucket call the admin API there.
+	Addr, AdminAddr string
+	// Timeout limits each call.
+	Timeout time.Duration
+	// Actor names the caller in the cluster's records. Version is the release that backups record.
+	Actor, Version string
+	Places         Places
+	Progress       Progress
+}
+
+// Places opens backup locations, as backup.Places does.
+type Places interface {
+	Create(place string) (backup.Store, error)
+	Existing(place string) (backup.Store, error)
+	Backup(ctx context.Context, name string) (backup.Backup, error)
+}
+
+// Progress receives what an operation does. An error from one of its methods may end the operation.
+type Progress interface {
+	// Step receives whole lines for the operator, and Warn one line without its newline.
+	Step(text string) error
+	Warn(line string)
+	// Copying and Scanning run long work, and give it a callback for its counts.
+	Copying(work func(backup.Progress) error) error
+	Scanning(work func(func(rebuild.Counts)) error) error
+	// Survived receives the data that a recovery would keep, and CaughtUp the report of a take-over.
+	Survived(*backup.Cut) error
+	CaughtUp(*ScanReport) error
+}
+
+// Log is a Progress that passes steps and warnings to a function, and drops the rest.
+type Log func(text string)
+
+func (l Log) Step(text string) error { l(text); return nil }
+func (l Log) Warn(line string)       { l(line) }
+func (Log) Copying(work func(backup.Progress) error) error {
+	return work(func(string, uint64, uint64) {})
+}
+func (Log) Scanning(work func(func(rebuild.Counts)) error) error {
+	return work(func(rebuild.Counts) {})
+}
+func (Log) Survived(*backup.Cut) error { return nil }
+func (Log) CaughtUp(*ScanReport) error { return nil }
+
+// at returns a copy of the client that calls another address.
+func (c *Client) at(address string) *Client {
+	other := *c
+	other.Addr = address
+	return &other
+}
+
+func (c *Client) stepf(format string, args ...any) error {
+	return c.Progress.Step(fmt.Sprintf(format, args...))
+}
+
+// say reports a line that may hold untrusted text. The operation continues even if the line cannot be shown.
+func (c *Client) say(format string, args ...any) {
+	_ = c.stepf("%s\n", netfault.OneLine(fmt.Sprintf(format, args...)))
+}
+
+func call[Request, Response any](ctx context.Context, c *Client, method func(context.Context, *Request, ...grpc.CallOption) (*Response, error),
+	request *Request, options ...grpc.CallOption) (*Response, error) {
+	return operation.Call(ctx, c.Addr, c.Timeout, method, request, options...)
+}
+
+func usagef(format string, args ...any) error {
+	return &operation.UsageError{Err: fmt.Errorf(format, args...)}
+}

@@ -1,0 +1,166 @@
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/test/bufconn"
+
+	"github.com/skerrydb/skerry/cmd/internal/operation"
+	"github.com/skerrydb/skerry/internal/netfault"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/proto/wirecodec"
+	"github.com/skerrydb/skerry/router"
+	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/backup"
+	"github.com/skerrydb/skerry/shardgroup/disk"
+)
+
+// DirOptions configure the restore of the backup From into the data directory Dir.
+type DirOptions struct {
+	From, Dir string
+	// Groups is the number of data groups; 0 means as many as the backup has.
+	Groups   int
+	TakeOver TakeOver
+	// Open starts the temporary node at RaftAddress, as shardgroup.Open does.
+	Open        func(context.Context, shardgroup.Options, *zap.Logger, prometheus.Registerer) (*shardgroup.Node, error)
+	RaftAddress string
+}
+
+// RestoreDir makes the data directory of a single server from a backup.
+func (c *Client) RestoreDir(ctx context.Context, options DirOptions) error {
+	r := &soleRestore{Client: c, DirOptions: options}
+	if err := r.TakeOver.checkHasBlocks(ctx); err != nil {
+		return err
+	}
+	b, err := c.Places.Backup(ctx, r.From)
+	if err = cmp.Or(err, b.Whole()); err != nil {
+		return err
+	}
+	if err := r.TakeOver.checkBackup(ctx, b); err != nil {
+		return err
+	}
+	r.backup = b
+	if err := staged(r.Dir, func(stage string) error { return r.run(ctx, stage) }); err != nil {
+		if r.tookOver {
+			return fmt.Errorf("nothing was restored: %w; the failed attempt may have taken over the bucket: if the old cluster should keep running, "+
+				"run this against the old cluster: skerry dlq take-over",
+				operation.Interrupted(ctx, err))
+		}
+		return fmt.Errorf("nothing was restored: %w", operation.Interrupted(ctx, err))
+	}
+	next := restoredText(b)
+	if r.TakeOver.wanted() {
+		next = ""
+	}
+	err = c.stepf("the data is ready; start the server with: skerry serve -data-dir %s\n%s", netfault.OneLine(r.Dir), next)
+	return errors.Join(err, r.leftOut)
+}
+
+// soleRestore restores a backup into the data directory of a single server.
+type soleRestore struct {
+	*Client
+	DirOptions
+	backup backup.Backup
+
+	// leftOut is an error about the objects that could not be added while the index caught up with the bucket. It makes the command
+	// fail, but the restored data directory is kept.
+	leftOut error
+	// tookOver is set once the take-over has started, after which the bucket's owner record may have changed.
+	tookOver bool
+}
+
+// run starts a temporary node that serves no clients, loads the backup into it, and stops it.
+func (r *soleRestore) run(ctx context.Context, dir string) error {
+	b := r.backup
+	self := &clusterv1.Node{NodeId: uuid.NewString(), RaftAddress: r.RaftAddress, MinFormat: clusterv1.MinFormat, MaxFormat: clusterv1.MaxFormat}
+	had, streams := b.Groups()
+	groups := cmp.Or(r.Groups, had)
+	first, err := shardgroup.NewFounding(shardgroup.FoundingLayout{
+		ClusterID: uuid.NewString(), Nodes: []*clusterv1.Node{self}, Groups: groups, StreamGroups: min(streams, groups), CreatedAt: time.Now().UnixNano(),
+	})
+	if err != nil {
+		return err
+	}
+	if err := b.Prepare(first, r.Actor); err != nil {
+		return err
+	}
+	if r.TakeOver.wanted() && !first.GetCluster().Supersede(b.GetMap().GetCluster()) {
+		r.Progress.Warn("warning: the data format cannot record that the old cluster is superseded: " +
+			"make sure that the old nodes and routers do not run")
+	}
+	node, err := r.Open(ctx, shardgroup.Options{
+		DataDir: dir, RaftAddress: self.GetRaftAddress(), Founding: first, NodeID: self.GetNodeId(),
+		RetentionInterval: -1, Disk: disk.Options{Interval: 200 * time.Millisecond, StallAfter: time.Minute},
+	}, zap.NewNop(), prometheus.NewRegistry())
+	if err != nil {
+		return err
+	}
+	return errors.Join(r.fill(ctx, node, first), node.Close())
+}
+
+func (r *soleRestore) fill(ctx context.Context, node *shardgroup.Node, first *clusterv1.RangeMap) error {
+	founders := map[string]nodev1.NodeServiceClient{node.ID(): router.Direct(node.Service())}
+	err := r.Progress.Copying(func(progress backup.Progress) error { return r.backup.Fill(ctx, founders, first, progress) })
+	if err != nil || !r.TakeOver.wanted() {
+		return err
+	}
+	_ = r.Progress.Step(loadedText(r.backup))
+	r.tookOver = true
+	// The node needs the bucket to write the owner record. Recovery of dead letters stays off (interval 0), because this directory may
+	// still be discarded.
+	if err := node.RecoverDeadLetters(r.TakeOver.Bucket, 0); err != nil {
+		return err
+	}
+	complete, err := r.takeOverInProcess(ctx, node)
+	if !complete {
+		return fmt.Errorf("%w; repeat this command", err)
+	}
+	r.leftOut = err
+	return nil
+}
+
+// takeOverInProcess runs the take-over against a node in this process. It connects to the router in memory, because a TCP port
+// would expose the admin API to all users of the machine.
+func (r *soleRestore) takeOverInProcess(ctx context.Context, node *shardgroup.Node) (complete bool, err error) {
+	pool, err := router.NewPool(router.PoolOptions{})
+	if err != nil {
+		return false, err
+	}
+	defer pool.Close()
+	direct := router.Direct(node.Service())
+	routing, err := router.New(router.Options{}, pool.Nodes(node.ID(), direct), router.StaticSeeds(direct), nil, nil)
+	if err != nil {
+		return false, err
+	}
+	defer routing.Close()
+	options, err := router.NodeServerOptions(nil, nil, nil)
+	if err != nil {
+		return false, err
+	}
+	server, listener := grpc.NewServer(append(options, grpc.WaitForHandlers(true))...), bufconn.Listen(1<<20)
+	routing.RegisterIndex(server)
+	routing.RegisterAdmin(server)
+	go func() { _ = server.Serve(listener) }() // Serve returns only after Stop
+	defer server.Stop()
+	c := r.at("restore")
+	c.Timeout = time.Minute
+	conn, err := grpc.NewClient("passthrough:///"+c.Addr, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }),
+		grpc.WithDefaultCallOptions(grpc.ForceCodecV2(wirecodec.Codec{}), grpc.MaxCallRecvMsgSize(router.MaxMessageBytes)))
+	if err != nil {
+		return false, err
+	}
+	defer conn.Close()
+	return r.TakeOver.run(ctx, c, conn)
+}

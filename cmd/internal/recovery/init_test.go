@@ -1,0 +1,85 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skerrydb/skerry/cmd/internal/operation"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+)
+
+// In every layout, each data group has the requested number of replicas in as many zones as possible, and the nodes are evenly
+// loaded.
+func TestLayoutSpreads(t *testing.T) {
+	for _, test := range []struct {
+		zones       string // one zone for each node
+		factor      int
+		replicas    int
+		zonesOfEach int
+	}{
+		{"abc", 3, 3, 3}, {"aaa", 3, 3, 1}, {"abcde", 3, 3, 3}, {"aabbc", 3, 3, 3}, {"aaabb", 3, 3, 2}, {"abcde", 5, 5, 5}, {"a", 3, 1, 1},
+		{"abc", 1, 1, 1}, {"abc", 5, 3, 3},
+	} {
+		const groups = 20
+		var nodes []*clusterv1.Node
+		for _, zone := range test.zones {
+			nodes = append(nodes, &clusterv1.Node{NodeId: uuid.NewString(), Zone: string(zone)})
+		}
+		zoneOf := map[string]string{}
+		for _, node := range nodes {
+			zoneOf[node.GetNodeId()] = node.GetZone()
+		}
+		m, err := layoutCluster(clusterv1.InitialLayout{ClusterID: uuid.NewString(), Node: nodes[0], Peers: nodes[1:], Groups: groups,
+			StreamGroups: 1, CreatedAt: 1}, test.factor)
+		if err != nil {
+			t.Fatal(err)
+		}
+		load := map[string]int{}
+		for _, group := range m.GetGroups() {
+			if group.GetGroupId() == clusterv1.DirectoryGroup {
+				if len(group.GetReplicas()) != len(nodes) {
+					t.Errorf("%+v: the directory has %d replicas", test, len(group.GetReplicas()))
+				}
+				continue
+			}
+			zones := map[string]bool{}
+			for i, replica := range group.GetReplicas() {
+				zones[zoneOf[replica.GetNodeId()]] = true
+				load[replica.GetNodeId()]++
+				if !proto.Equal(replica, group.GetFounders()[i]) {
+					t.Errorf("%+v: founders differ", test)
+				}
+			}
+			if len(group.GetReplicas()) != test.replicas || len(group.GetFounders()) != test.replicas || len(zones) != test.zonesOfEach {
+				t.Errorf("%+v: group %d has %d replicas in %d zones", test, group.GetGroupId(), len(group.GetReplicas()), len(zones))
+			}
+		}
+		least, most := groups, 0
+		for _, n := range load {
+			least, most = min(least, n), max(most, n)
+		}
+		if zonesEven := len(test.zones) == test.zonesOfEach || test.zonesOfEach == 1; zonesEven && most-least > 1 {
+			t.Errorf("%+v: nodes have %d to %d groups", test, least, most)
+		}
+		if got := m.GetCluster().GetSettings().ReplicationFactorOrDefault(); got != test.factor {
+			t.Errorf("%+v: the factor is %d", test, got)
+		}
+	}
+}
+
+// An interrupt immediately ends the wait for nodes.
+func TestInitIsInterrupted(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	i := &Client{Timeout: 1 << 40}
+	err := i.retryCall(ctx, &peer{address: "a:1"}, "Hello", time.Hour, func(context.Context) error { cancel(); return status.Error(codes.Unavailable, "") })
+	if !errors.Is(err, operation.ErrInterrupted) {
+		t.Error(err)
+	}
+}

@@ -1,0 +1,169 @@
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/operation"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// DefaultConcurrency and DefaultListed are the values of Scan.Concurrency and Scan.Listed in a take-over.
+const DefaultConcurrency, DefaultListed = 32, 20
+
+// Scan selects the objects that are compared with the index. Fields without a comment are those of rebuild.Options.
+type Scan struct {
+	Bucket      objects.Bucket // the cluster's bucket
+	Since       time.Time
+	Tenant      string
+	MinAge      time.Duration
+	Concurrency int
+	Rate        float64
+	Listed      uint // the most findings that the report lists for each verdict
+}
+
+// run calls do with the options and the report of a new scan.
+func (s Scan) run(progress Progress, now time.Time, do func(rebuild.Options, *ScanReport) error) (*ScanReport, error) {
+	report := &ScanReport{Objects: s.Bucket.String(), Findings: []rebuild.Finding{}, limit: int(s.Listed), kept: map[rebuild.Verdict]int{}}
+	err := progress.Scanning(func(counted func(rebuild.Counts)) error {
+		return do(rebuild.Options{Since: s.Since, Tenant: s.Tenant, MinAge: s.MinAge, Concurrency: cmp.Or(s.Concurrency, DefaultConcurrency),
+			Rate: s.Rate, Now: now, Found: report.found, Progress: counted}, report)
+	})
+	report.Seconds = time.Since(now).Seconds()
+	return report, err
+}
+
+// scan connects to the cluster, fetches its tombstones, and calls do. The report is nil if do was not called.
+func (c *Client) scan(ctx context.Context, s Scan, do func(*clusterIndex, rebuild.Options, *ScanReport) error) (*ScanReport, error) {
+	conn, err := c.Dial(c.Addr)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	index := newClusterIndex(c, conn, s.Tenant)
+	if c.AdminAddr != "" {
+		admin, err := c.Dial(c.AdminAddr)
+		if err != nil {
+			return nil, err
+		}
+		defer admin.Close()
+		index.operator = operator{c.at(c.AdminAddr), adminv1.NewAdminServiceClient(admin)}
+	}
+	now := time.Now()
+	tombstones, warnings, err := index.tombstones(ctx)
+	if err != nil {
+		return nil, err
+	}
+	report, err := s.run(c.Progress, now, func(options rebuild.Options, report *ScanReport) error {
+		options.Tombstones, report.Warnings = tombstones, warnings
+		return do(index, options, report)
+	})
+	if err != nil && ctx.Err() != nil {
+		err = operation.ErrInterrupted
+	}
+	return report, err
+}
+
+// ScanReport is the result of a command that compares objects with the index.
+type ScanReport struct {
+	Objects string  `json:"store"`
+	Seconds float64 `json:"seconds"`
+	// Resumed is the number of shards that an earlier run had finished.
+	Resumed int `json:"shards_done_before,omitempty"`
+	rebuild.Counts
+	// Removable is the number of blocks that -repair would remove or has removed, because all their profiles are also in other blocks.
+	Removable int `json:"removable"`
+	// Leftovers is set only with -delete-leftovers.
+	Leftovers *LeftoverReport `json:"leftovers,omitempty"`
+	// Restore is the outcome of the restore that this run completed, if any.
+	Restore string `json:"restore,omitempty"`
+	// Warnings describe what the command could not determine.
+	Warnings []string `json:"warnings"`
+	// Findings lists the first few objects for each verdict, except for the verdict "indexed".
+	Findings []rebuild.Finding `json:"findings"`
+
+	limit int
+	kept  map[rebuild.Verdict]int
+}
+
+func (r *ScanReport) found(finding rebuild.Finding) {
+	if finding.Verdict == rebuild.Indexed || r.kept[finding.Verdict] >= r.limit {
+		return
+	}
+	r.kept[finding.Verdict]++
+	r.Findings = append(r.Findings, finding)
+}
+
+// failure returns an error if any object has one of the given verdicts.
+func (r *ScanReport) failure(verdicts ...rebuild.Verdict) error {
+	var all []string
+	for _, verdict := range verdicts {
+		if n := r.Verdicts[verdict]; n > 0 {
+			all = append(all, fmt.Sprintf("%d %s", n, verdict))
+		}
+	}
+	if len(all) == 0 {
+		return nil
+	}
+	return fmt.Errorf("problems found: %s", strings.Join(all, ", "))
+}
+
+// RebuildOptions configure Rebuild. See rebuild.Options and rebuild.Restored.
+type RebuildOptions struct {
+	DryRun, Doubtful, DropAbsent bool
+	// ResumeFile records the finished shards, if it is set.
+	ResumeFile string
+}
+
+// Rebuild adds the blocks that the index lacks. After a restore it also takes over the bucket, and completes the restore.
+func (c *Client) Rebuild(ctx context.Context, s Scan, o RebuildOptions) (*ScanReport, error) {
+	return c.scan(ctx, s, func(index *clusterIndex, options rebuild.Options, report *ScanReport) error {
+		options.DryRun, options.Doubtful = o.DryRun, o.Doubtful
+		restored, err := index.afterRestore(ctx, &options, o.DropAbsent)
+		if err != nil {
+			return err
+		}
+		var notes *ResumeNotes
+		if o.ResumeFile != "" {
+			if notes, err = openNotes(o.ResumeFile, s.Bucket.String(), c.Addr, options); err != nil {
+				return err
+			}
+			report.Resumed = len(notes.Shards)
+			options.Since, options.Done, options.Finished = notes.Since, notes.done, notes.finished
+		}
+		if report.Counts, err = rebuild.Run(ctx, s.Bucket, index, options); err != nil {
+			return err
+		}
+		if notes != nil {
+			if err := notes.remove(); err != nil {
+				return err
+			}
+		}
+		if restored != nil && !o.DryRun {
+			if report.Counts.Objects == 0 && report.Resumed == 0 && report.Verdicts[rebuild.Absent] == 0 {
+				return errors.New("the bucket has no blocks in the scanned time range; compaction stays paused: " +
+					"check the -storage settings, or run: skerry restore finish")
+			}
+			if err := index.endRestore(ctx, restored, report); err != nil {
+				return err
+			}
+		}
+		return report.failure(index.notRebuilt()...)
+	})
+}
+
+// notRebuilt returns the verdicts that make a rebuild fail. After the recovery of a group, the verdict "quarantined" is not among
+// them: the recovery deliberately skips a block if adding that block is what stopped the group.
+func (i *clusterIndex) notRebuilt() []rebuild.Verdict {
+	verdicts := []rebuild.Verdict{rebuild.Refused, rebuild.Damaged, rebuild.Resized, rebuild.Overlapping}
+	if i.recoversGroups {
+		return verdicts
+	}
+	return append(verdicts, rebuild.Quarantined)
+}

@@ -1,0 +1,154 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/operation"
+	"github.com/skerrydb/skerry/internal/retry"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+const (
+	// A block cannot be removed from the index while it is being transferred between groups. If the catch-up finds such blocks, it runs
+	// up to busyAttempts times, and waits for busyPause between the runs.
+	busyAttempts, busyPause = 5, 2 * time.Second
+	// loadedTimeout is how long the cluster may take to report that the backup is loaded.
+	loadedTimeout = time.Minute
+)
+
+// TakeOver completes a restore after the backup is loaded. Its zero value asks for no take-over, and passes all checks.
+type TakeOver struct {
+	Bucket objects.Bucket
+	// DropAbsent removes all blocks whose objects are gone, and accepts a bucket without any of the index's blocks.
+	DropAbsent bool
+	// recognised is set once a check has confirmed that the bucket is the right one.
+	recognised bool
+}
+
+func (t *TakeOver) wanted() bool { return t.Bucket != nil }
+
+// checkAccess checks that the caller can reach the services that run needs, and has the required roles. It sends empty requests,
+// which change nothing and work even on a node without a cluster.
+func (t *TakeOver) checkAccess(ctx context.Context, c *Client) error {
+	if !t.wanted() {
+		return nil
+	}
+	conn, err := c.Dial(c.Addr)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	index := newClusterIndex(c, conn, "")
+	_, err = ask(ctx, c, index.operator.Admin.ImportTombstones, &adminv1.ImportTombstonesRequest{})
+	if err == nil {
+		err = index.Add(ctx, nil)
+	}
+	var empty *rebuild.RefusedError
+	if err == nil || errors.As(err, &empty) {
+		return nil
+	}
+	return fmt.Errorf("-take-over would not be able to catch up with the bucket, so nothing was changed "+
+		"(the caller needs the roles operate and write, and the nodes must run this release): %w", err)
+}
+
+// catch connects to the client's address and calls run. If the restore stays incomplete, the error explains how to resume it.
+func (t *TakeOver) catch(ctx context.Context, c *Client) error {
+	conn, err := c.Dial(c.Addr)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	complete, err := t.run(ctx, c, conn)
+	if !complete {
+		return fmt.Errorf("%w; the backup is loaded, but the take-over is not complete: repeat this command, it resumes where it stopped", err)
+	}
+	return err
+}
+
+// run takes over the bucket, catches up with it, and resumes compaction. It is safe to repeat. If run returns true together with an
+// error, the restore is complete, and the error only reports individual objects that could not be added.
+func (t *TakeOver) run(ctx context.Context, c *Client, conn *grpc.ClientConn) (complete bool, err error) {
+	index := newClusterIndex(c, conn, "")
+	restoration, err := index.awaitLoaded(ctx)
+	if err != nil {
+		return false, err
+	}
+	if !restoration.Open() {
+		if err := index.operator.TakeOver(ctx, "-take-over was repeated"); err != nil {
+			return false, err
+		}
+		outcome, err := index.operator.Finished(ctx)
+		if err != nil {
+			return false, err
+		}
+		return true, c.stepf("%s\n", outcome)
+	}
+	if err := t.checkIndex(ctx, index); err != nil {
+		return false, err
+	}
+	c.say("taking over %s, and bringing the index up to date with that bucket", t.Bucket)
+	report, err := t.catchUp(ctx, index)
+	for attempt := 1; err == nil && report.Verdicts[rebuild.Busy] > 0 && attempt < busyAttempts; attempt++ {
+		c.say("%s still being transferred between groups: retrying", operation.Plural(report.Verdicts[rebuild.Busy], "block"))
+		if pause(ctx, busyPause) != nil {
+			return false, operation.ErrInterrupted
+		}
+		report, err = t.catchUp(ctx, index)
+	}
+	if ctx.Err() != nil {
+		return false, operation.ErrInterrupted
+	}
+	if err != nil {
+		return false, err
+	}
+	if err := index.endRestore(ctx, restoration, report); err != nil {
+		return false, errors.Join(c.Progress.CaughtUp(report), err)
+	}
+	return true, errors.Join(c.Progress.CaughtUp(report), report.failure(index.notRebuilt()...))
+}
+
+// awaitLoaded waits until the cluster reports the backup as loaded, and returns the cluster's record of the restore. It has to retry,
+// because while the directory has no leader, a router returns its own copy of the range map, which may be stale.
+func (i *clusterIndex) awaitLoaded(ctx context.Context) (restoration *clusterv1.Restoration, err error) {
+	_ = retry.Transient(ctx, loadedTimeout, func() error { // err keeps the last error, with its hints for the user
+		var m *clusterv1.RangeMap
+		m, err = i.operator.Map(ctx)
+		restoration = m.GetCluster().GetRestoration()
+		if restoration.Loading() {
+			err = errLoading
+		}
+		if err == nil || noOperatorAccess(err) {
+			return nil
+		}
+		return status.Error(codes.Unavailable, err.Error())
+	})
+	return restoration, err
+}
+
+// catchUp is one pass of skerry rebuild -since.
+func (t *TakeOver) catchUp(ctx context.Context, index *clusterIndex) (*ScanReport, error) {
+	now := time.Now()
+	// The scan does not really start at the current time: afterRestore moves options.Since back as far as needed.
+	scan := Scan{Bucket: t.Bucket, Since: now, Listed: DefaultListed}
+	return scan.run(index.client.Progress, now, func(options rebuild.Options, report *ScanReport) error {
+		_, err := index.afterRestore(ctx, &options, t.DropAbsent)
+		if err != nil {
+			return err
+		}
+		if options.Tombstones, report.Warnings, err = index.tombstones(ctx); err != nil {
+			return err
+		}
+		report.Counts, err = rebuild.Run(ctx, t.Bucket, index, options)
+		return err
+	})
+}
