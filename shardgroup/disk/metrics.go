@@ -35,25 +35,6 @@ func (m *metrics) collectors() []prometheus.Collector {
 	return []prometheus.Collector{m.probes, m.state, m.level, m.free, m.total, m.sync, m.failures}
 }
 
-// register registers all metrics, or none if one of them fails.
-func (m *metrics) register(registerer prometheus.Registerer) error {
-	for i, collector := range m.collectors() {
-		if err := registerer.Register(collector); err != nil {
-			for _, registered := range m.collectors()[:i] {
-				registerer.Unregister(registered)
-			}
-			return err
-		}
-	}
-	return nil
-}
-
-func (m *metrics) unregister(registerer prometheus.Registerer) {
-	for _, collector := range m.collectors() {
-		registerer.Unregister(collector)
-	}
-}
-
 // show publishes a status.
 func (m *metrics) show(directory string, status Status) {
 	m.state.WithLabelValues(directory).Set(float64(status.State))

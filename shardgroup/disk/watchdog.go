@@ -10,6 +10,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/internal/collectors"
 )
 
 // Watchdog watches the disks of directories. All methods may be called
@@ -64,7 +66,7 @@ func Watch(directories []string, options Options, log *zap.Logger, registerer pr
 		w.synced[directory] = &syncs{}
 		w.metrics.show(directory, w.statuses[directory])
 	}
-	if err := w.metrics.register(registerer); err != nil {
+	if err := collectors.Register(registerer, w.metrics.collectors()...); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -115,7 +117,7 @@ func (w *Watchdog) Close() {
 		case <-timer.C:
 			w.log.Error("a disk hangs: shutting down without waiting for its probe")
 		}
-		w.metrics.unregister(w.registerer)
+		collectors.Unregister(w.registerer, w.metrics.collectors()...)
 	})
 }
 

@@ -27,6 +27,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/internal/collectors"
 	"github.com/skerrydb/skerry/planner/adaptive"
 )
 
@@ -74,13 +75,8 @@ func Open(path string, log *zap.Logger, registerer prometheus.Registerer) (*File
 			Name: "skerry_overrides_tenants_in_doubt", Help: "Tenants whose retention is suspended because of errors in the overrides file.",
 		}),
 	}
-	for i, collector := range f.collectors() {
-		if err := registerer.Register(collector); err != nil {
-			for _, own := range f.collectors()[:i] {
-				registerer.Unregister(own)
-			}
-			return nil, err
-		}
+	if err := collectors.Register(registerer, f.collectors()...); err != nil {
+		return nil, err
 	}
 	f.Reload()
 	return f, nil
@@ -91,11 +87,7 @@ func (f *File) collectors() []prometheus.Collector {
 }
 
 // Close unregisters the metrics.
-func (f *File) Close() {
-	for _, collector := range f.collectors() {
-		f.registerer.Unregister(collector)
-	}
-}
+func (f *File) Close() { collectors.Unregister(f.registerer, f.collectors()...) }
 
 // Run reloads the file on every tick, until the context ends.
 func (f *File) Run(ctx context.Context, ticks <-chan time.Time) {

@@ -76,25 +76,6 @@ func (m *metrics) collectors() []prometheus.Collector {
 	}
 }
 
-// register registers all metrics, or none if one of them fails.
-func (m *metrics) register(registerer prometheus.Registerer) error {
-	for i, collector := range m.collectors() {
-		if err := registerer.Register(collector); err != nil {
-			for _, registered := range m.collectors()[:i] {
-				registerer.Unregister(registered)
-			}
-			return err
-		}
-	}
-	return nil
-}
-
-func (m *metrics) unregister(registerer prometheus.Registerer) {
-	for _, collector := range m.collectors() {
-		registerer.Unregister(collector)
-	}
-}
-
 func (m *metrics) sent(k kind, bytes int) {
 	m.sentFrames.WithLabelValues(k.String()).Inc()
 	m.sentBytes.WithLabelValues(k.String()).Add(float64(bytes))

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/internal/collectors"
 	"github.com/skerrydb/skerry/internal/dns"
 )
 
@@ -80,13 +81,13 @@ func (t *Transport) Start() error {
 	if err != nil {
 		return fmt.Errorf("listen for Raft: %w", err)
 	}
-	if err := t.metrics.register(t.registerer); err != nil {
+	if err := collectors.Register(t.registerer, t.metrics.collectors()...); err != nil {
 		return errors.Join(err, listener.Close())
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.closed || t.listener != nil {
-		t.metrics.unregister(t.registerer)
+		collectors.Unregister(t.registerer, t.metrics.collectors()...)
 		return errors.Join(ErrClosed, listener.Close())
 	}
 	t.listener = listener
@@ -127,7 +128,7 @@ func (t *Transport) Close() error {
 	t.mu.Unlock()
 	t.wg.Wait()
 	if t.listener != nil {
-		t.metrics.unregister(t.registerer)
+		collectors.Unregister(t.registerer, t.metrics.collectors()...)
 	}
 	return err
 }

@@ -21,6 +21,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
+
+	"github.com/skerrydb/skerry/internal/collectors"
 )
 
 // DefaultReloadInterval is how often the access file is re-read by default.
@@ -109,7 +111,7 @@ func New(options Options, log *zap.Logger, registerer prometheus.Registerer) (*G
 	}
 	g.content = content
 	g.policy.Store(first)
-	if err := g.register(); err != nil {
+	if err := collectors.Register(g.registerer, g.denied, g.reloads); err != nil {
 		return nil, err
 	}
 	ctx, stop := context.WithCancel(context.Background())
@@ -124,20 +126,6 @@ func (g *Gate) AdmitsAnonymous() bool {
 	return p != nil && p.anonymous != 0
 }
 
-func (g *Gate) register() error {
-	if g.registerer == nil {
-		return nil
-	}
-	if err := g.registerer.Register(g.denied); err != nil {
-		return err
-	}
-	if err := g.registerer.Register(g.reloads); err != nil {
-		g.registerer.Unregister(g.denied)
-		return err
-	}
-	return nil
-}
-
 // Close stops reloading the file. The Gate keeps working with the last policy.
 func (g *Gate) Close() {
 	if g == nil {
@@ -145,10 +133,7 @@ func (g *Gate) Close() {
 	}
 	g.stop()
 	<-g.stopped
-	if g.registerer != nil {
-		g.registerer.Unregister(g.denied)
-		g.registerer.Unregister(g.reloads)
-	}
+	collectors.Unregister(g.registerer, g.denied, g.reloads)
 }
 
 func (g *Gate) follow(ctx context.Context) {

@@ -20,6 +20,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
+	"github.com/skerrydb/skerry/internal/collectors"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -134,7 +135,7 @@ func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*
 			return nil, fmt.Errorf("open audit log: %w: check that the log's folder exists and is writable by this user", err)
 		}
 	}
-	if err := l.register(); err != nil {
+	if err := collectors.Register(l.registerer, l.records, l.failures); err != nil {
 		return nil, errors.Join(err, l.closeFile())
 	}
 	l.denied, l.drained = make(chan Record, deniedMax), make(chan struct{})
@@ -145,20 +146,6 @@ func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*
 		}
 	}()
 	return l, nil
-}
-
-func (l *Log) register() error {
-	if l.registerer == nil {
-		return nil
-	}
-	if err := l.registerer.Register(l.records); err != nil {
-		return err
-	}
-	if err := l.registerer.Register(l.failures); err != nil {
-		l.registerer.Unregister(l.records)
-		return err
-	}
-	return nil
 }
 
 // Close closes the log. Audited calls are rejected from then on.
@@ -174,10 +161,7 @@ func (l *Log) Close() error {
 		return nil
 	}
 	l.closed = true
-	if l.registerer != nil {
-		l.registerer.Unregister(l.records)
-		l.registerer.Unregister(l.failures)
-	}
+	collectors.Unregister(l.registerer, l.records, l.failures)
 	return l.closeFile()
 }
 

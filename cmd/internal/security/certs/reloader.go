@@ -20,6 +20,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/internal/collectors"
 )
 
 // Reloader watches the certificate files. All methods are safe for concurrent use.
@@ -76,7 +78,7 @@ func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*
 	}
 	r.reloads.WithLabelValues("success")
 	r.reloads.WithLabelValues("failure")
-	if err := r.register(); err != nil {
+	if err := collectors.Register(r.registerer, r.metrics()...); err != nil {
 		return nil, err
 	}
 	r.use(first)
@@ -107,21 +109,6 @@ func (r *Reloader) now() time.Time {
 	return time.Now()
 }
 
-func (r *Reloader) register() error {
-	if r.registerer == nil {
-		return nil
-	}
-	for i, metric := range r.metrics() {
-		if err := r.registerer.Register(metric); err != nil {
-			for _, registered := range r.metrics()[:i] {
-				r.registerer.Unregister(registered)
-			}
-			return err
-		}
-	}
-	return nil
-}
-
 func (r *Reloader) metrics() []prometheus.Collector {
 	return []prometheus.Collector{r.reloads, r.expiry, r.caExpiry, r.handshakes.failures}
 }
@@ -130,11 +117,7 @@ func (r *Reloader) metrics() []prometheus.Collector {
 func (r *Reloader) Close() {
 	r.stop()
 	<-r.stopped
-	if r.registerer != nil {
-		for _, metric := range r.metrics() {
-			r.registerer.Unregister(metric)
-		}
-	}
+	collectors.Unregister(r.registerer, r.metrics()...)
 }
 
 func (r *Reloader) follow(ctx context.Context) {
