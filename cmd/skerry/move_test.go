@@ -55,7 +55,7 @@ func TestMoveRange(t *testing.T) {
 
 func TestMoveIsRefusedEarly(t *testing.T) {
 	r := newFakeRun(t)
-	r.want(t, "ranges move 1 -to 3", exitFailure, "moving ranges needs data format 4 or later, but the cluster uses 1: once all nodes run this release, "+
+	r.want(t, "ranges move 1 -to 3", exitFailure, "moving ranges needs data format 4, but the cluster uses 1: once all nodes run this release, "+
 		"run: skerry upgrade finalize")
 	r.cluster.LetMove()
 	r.want(t, "ranges move 1 -to 77", exitFailure, "there is no group 77: see: skerry groups")
@@ -96,7 +96,7 @@ func TestControlMoves(t *testing.T) {
 
 func TestRemoveGroup(t *testing.T) {
 	r := newFakeRun(t)
-	r.want(t, "groups remove 3", exitFailure, "moving ranges needs data format 4 or later")
+	r.want(t, "groups remove 3", exitFailure, "moving ranges needs data format 4, but the cluster uses 1")
 	r.cluster.LetMove()
 	r.cluster.State.Map.Cluster.NextGroupId = 9
 	r.want(t, "groups remove 1", exitUsage, "group 1 is the directory, which cannot be removed")

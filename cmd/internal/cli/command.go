@@ -16,6 +16,16 @@ import (
 // Action does a command's work. args holds the positional arguments.
 type Action func(ctx context.Context, std Streams, args []string) error
 
+// NoArgs returns the action of a command that takes no positional arguments.
+func NoArgs(do func(context.Context, Streams) error) Action {
+	return func(ctx context.Context, std Streams, args []string) error {
+		if len(args) > 0 {
+			return flags.Usagef("unexpected argument %q", args[0])
+		}
+		return do(ctx, std)
+	}
+}
+
 // Command is an entry of the command table. Exactly one of Setup and Run is set.
 type Command struct {
 	// Name has one or two words.

@@ -15,9 +15,8 @@ import (
 
 // moveRange starts to move a range to another group.
 func (o *operating) moveRange(ctx context.Context, want *nodev1.MoveAction) (*nodev1.OperateResponse, error) {
-	if format := o.picture.Map.GetCluster().FormatOrFirst(); !clusterv1.FeatureMoves.In(format) {
-		return nil, fmt.Errorf("%w: moving ranges needs data format %d, but the cluster uses %d: once all nodes run this release, run skerry upgrade finalize",
-			fault.ErrUnwise, clusterv1.FeatureMoves.Format(), format)
+	if err := clusterv1.NeedsFormat("moving ranges", clusterv1.FeatureMoves.Format(), o.picture.Map.GetCluster().FormatOrFirst()); err != nil {
+		return nil, fmt.Errorf("%w: %w", fault.ErrUnwise, err)
 	}
 	// Check for a repeated request first, because the range may no longer exist once its move has started.
 	if i := slices.IndexFunc(o.operations, func(op *clusterv1.Operation) bool { return bytes.Equal(op.GetRequestId(), o.request.GetRequestId()) }); i >= 0 {

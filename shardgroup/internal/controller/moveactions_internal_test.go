@@ -75,7 +75,7 @@ func TestMoveRangeIsChecked(t *testing.T) {
 		{2, 2, nil, "refused by a check: range 2 is in use by operation 7"},
 		{1, 4, nil, "the group is not ready: group 4 has no leader"},
 		{3, 2, nil, "the group is not ready: group 4 has no leader"},
-		{1, 3, func(o *operating) { o.picture.Map.Cluster.ActiveVersion = clusterv1.ThirdFormat }, "run skerry upgrade finalize"},
+		{1, 3, func(o *operating) { o.picture.Map.Cluster.ActiveVersion = clusterv1.ThirdFormat }, "run: skerry upgrade finalize"},
 		// A repeated request succeeds even though the range no longer exists.
 		{9, 3, func(o *operating) { o.request.DryRun, o.request.RequestId = false, []byte{6} }, "range 9 moves from group 2 to group 3"},
 	} {

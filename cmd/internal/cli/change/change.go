@@ -161,6 +161,17 @@ func (ch *Runner) Run(ctx context.Context, std cli.Streams, plan func(*Asker) (*
 	return ch.finish(std, view, "accepted: the change continues in the background; see: "+w.Watch+made(answer), nil)
 }
 
+// RunOnState is like Run, for a change that is planned from the cluster's state alone.
+func (ch *Runner) RunOnState(ctx context.Context, std cli.Streams, plan func(clusterstate.State) (*Plan, error)) error {
+	return ch.Run(ctx, std, func(ask *Asker) (*Plan, error) {
+		state, err := ask.Cluster()
+		if err != nil {
+			return nil, err
+		}
+		return plan(state)
+	})
+}
+
 // made returns a text that lists the groups created by a change. The user needs their ids to move ranges to the new groups.
 func made(answer *nodev1.OperateResponse) string {
 	text := ""

@@ -80,6 +80,18 @@ func (c *Client) Dial() (*grpc.ClientConn, error) {
 	return conn, nil
 }
 
+// Connected returns the action of a command that takes no positional arguments and works on one connection.
+func (c *Client) Connected(do func(context.Context, cli.Streams, *grpc.ClientConn) error) cli.Action {
+	return cli.NoArgs(func(ctx context.Context, std cli.Streams) error {
+		conn, err := c.Dial()
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		return do(ctx, std, conn)
+	})
+}
+
 // Call makes one call with the client's timeout. Its error includes advice for the user.
 func Call[Request, Response any](ctx context.Context, c *Client, method func(context.Context, *Request, ...grpc.CallOption) (*Response, error),
 	request *Request, options ...grpc.CallOption) (*Response, error) {

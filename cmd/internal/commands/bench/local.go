@@ -51,13 +51,10 @@ func (f *benchLocal) declareProcesses(set *flag.FlagSet, groups string) {
 // action turns the given function into a cli.Action. Before calling the function, the action records the command line's flags for
 // the result file.
 func (f *benchLocal) action(set *flag.FlagSet, run func(context.Context, cli.Streams) error) cli.Action {
-	return func(ctx context.Context, std cli.Streams, args []string) error {
-		if len(args) > 0 {
-			return flags.Usagef("unexpected argument %q", args[0])
-		}
+	return cli.NoArgs(func(ctx context.Context, std cli.Streams) error {
 		set.Visit(func(given *flag.Flag) { f.args = append(f.args, "-"+given.Name+"="+given.Value.String()) })
 		return run(ctx, std)
-	}
+	})
 }
 
 // measure returns a cli.Action that gets the targets from the given function, and measures them.

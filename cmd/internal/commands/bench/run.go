@@ -70,13 +70,10 @@ func (r *benchRun) command(summary, detail string, more func(*flag.FlagSet), mea
 			if more != nil {
 				more(set)
 			}
-			return func(ctx context.Context, std cli.Streams, args []string) error {
-				if len(args) > 0 {
-					return flags.Usagef("unexpected argument %q", args[0])
-				}
+			return cli.NoArgs(func(ctx context.Context, std cli.Streams) error {
 				set.Visit(func(given *flag.Flag) { r.args = append(r.args, "-"+given.Name+"="+given.Value.String()) })
 				return r.run(ctx, std, measure)
-			}
+			})
 		},
 	}
 }

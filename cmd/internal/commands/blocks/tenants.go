@@ -40,15 +40,7 @@ func tenantsCommand() cli.Command {
 func setUpTenants(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set)
 	withStats := set.Bool("stats", false, "show the times of each tenant's oldest and newest profile")
-	return func(ctx context.Context, std cli.Streams, args []string) error {
-		if len(args) > 0 {
-			return flags.Usagef("unexpected argument %q", args[0])
-		}
-		conn, err := c.Dial()
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
+	return c.Connected(func(ctx context.Context, std cli.Streams, conn *grpc.ClientConn) error {
 		defer c.WarnIfIncomplete(std.Err)
 		answer, err := client.Call(ctx, c, metastorev1.NewTenantServiceClient(conn).GetTenants, &metastorev1.GetTenantsRequest{})
 		if err != nil {
@@ -67,7 +59,7 @@ func setUpTenants(set *flag.FlagSet) cli.Action {
 			fmt.Fprintln(std.Err, "no tenant has data")
 		}
 		return writeTenants(std.Out, c.Format.Value, tenants, *withStats)
-	}
+	})
 }
 
 type tenant struct {

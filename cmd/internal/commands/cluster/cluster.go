@@ -6,10 +6,11 @@ import (
 	"flag"
 	"slices"
 
+	"google.golang.org/grpc"
+
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
 // Commands returns the commands that show and change the cluster as a whole.
@@ -43,22 +44,14 @@ func Commands() []cli.Command {
 // setUpCluster sets up a command that takes no arguments and prints part of the cluster's state.
 func setUpCluster(set *flag.FlagSet, write func(std cli.Streams, c *client.Client, state clusterstate.State) error) cli.Action {
 	c := client.Flags(set)
-	return func(ctx context.Context, std cli.Streams, args []string) error {
-		if len(args) > 0 {
-			return flags.Usagef("unexpected argument %q", args[0])
-		}
-		conn, err := c.Dial()
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
+	return c.Connected(func(ctx context.Context, std cli.Streams, conn *grpc.ClientConn) error {
 		defer c.WarnIfIncomplete(std.Err)
 		state, err := clusterstate.Ask(ctx, c, conn)
 		if err != nil {
 			return err
 		}
 		return write(std, c, state)
-	}
+	})
 }
 
 // nodeHelp is appended to the help of commands that take a NODE argument.

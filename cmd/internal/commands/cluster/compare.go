@@ -7,11 +7,12 @@ import (
 	"fmt"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/change"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -44,15 +45,7 @@ type comparisonView struct {
 func setUpCheckReplicas(set *flag.FlagSet) cli.Action {
 	ch := change.WaitFlags(set, time.Hour)
 	last := set.Bool("last", false, "only show the last comparisons")
-	return func(ctx context.Context, std cli.Streams, args []string) error {
-		if len(args) > 0 {
-			return flags.Usagef("unexpected argument %q", args[0])
-		}
-		conn, err := ch.Client.Dial()
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
+	return ch.Client.Connected(func(ctx context.Context, std cli.Streams, conn *grpc.ClientConn) error {
 		state, err := clusterstate.Ask(ctx, ch.Client, conn)
 		if err == nil && !*last {
 			state, err = compare(ch, &change.Asker{Context: ctx, Client: ch.Client, Conn: conn}, std, state)
@@ -61,7 +54,7 @@ func setUpCheckReplicas(set *flag.FlagSet) cli.Action {
 			return err
 		}
 		return writeComparisons(std, ch.Client, state.GetMap().GetGroups())
-	}
+	})
 }
 
 // compare requests a new comparison in every group, waits for all of them, and returns the resulting state.

@@ -69,11 +69,7 @@ func setUpControl(set *flag.FlagSet, plan func(*clusterv1.Operation) (*change.Pl
 		if err != nil {
 			return err
 		}
-		return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
-			state, err := ask.Cluster()
-			if err != nil {
-				return nil, err
-			}
+		return ch.RunOnState(ctx, std, func(state clusterstate.State) (*change.Plan, error) {
 			o := state.Operation(id)
 			if o == nil {
 				return nil, fmt.Errorf("there is no operation %d: see: skerry operations", id)

@@ -161,10 +161,7 @@ func setUpGroupsCreate(set *flag.FlagSet) cli.Action {
 	count := set.Uint("count", 1, "`N` number of groups to create")
 	fill := set.Bool("fill", false, "move ranges to the new groups to even out the load")
 	goal := goalFlags(set)
-	return func(ctx context.Context, std cli.Streams, args []string) error {
-		if len(args) > 0 {
-			return flags.Usagef("unexpected argument %q", args[0])
-		}
+	return cli.NoArgs(func(ctx context.Context, std cli.Streams) error {
 		if *count < 1 || *count > 1000 {
 			return flags.Usagef("-count is %d: want 1 to 1000", *count)
 		}
@@ -183,7 +180,7 @@ func setUpGroupsCreate(set *flag.FlagSet) cli.Action {
 				Watch: "skerry groups",
 			}, nil
 		})
-	}
+	})
 }
 
 func groupsNotActive(state clusterstate.State, answer *nodev1.OperateResponse) (string, error) {

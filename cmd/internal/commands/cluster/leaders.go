@@ -108,11 +108,7 @@ func setUpLeadersTransfer(set *flag.FlagSet) cli.Action {
 		if err != nil {
 			return err
 		}
-		return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
-			state, err := ask.Cluster()
-			if err != nil {
-				return nil, err
-			}
+		return ch.RunOnState(ctx, std, func(state clusterstate.State) (*change.Plan, error) {
 			if state.Group(group) == nil {
 				return nil, fmt.Errorf("there is no group %d: see: skerry groups", group)
 			}

@@ -44,11 +44,7 @@ func setUpRangesMove(set *flag.FlagSet) cli.Action {
 		if target == clusterv1.DirectoryGroup {
 			return flags.Usagef("-to is %d: that group is the directory, which takes no ranges; see: skerry groups", target)
 		}
-		return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
-			state, err := ask.Cluster()
-			if err != nil {
-				return nil, err
-			}
+		return ch.RunOnState(ctx, std, func(state clusterstate.State) (*change.Plan, error) {
 			return planMove(state, id, target)
 		})
 	}
@@ -93,9 +89,5 @@ func planMove(state clusterstate.State, id, to uint64) (*change.Plan, error) {
 
 // rangesMove returns an error unless the cluster's data format supports moving ranges.
 func rangesMove(state clusterstate.State) error {
-	if active := state.GetMap().GetCluster().FormatOrFirst(); !clusterv1.FeatureMoves.In(active) {
-		return fmt.Errorf("moving ranges needs data format %d or later, but the cluster uses %d: once all nodes run this release, run: skerry upgrade finalize",
-			clusterv1.FeatureMoves.Format(), active)
-	}
-	return nil
+	return clusterv1.NeedsFormat("moving ranges", clusterv1.FeatureMoves.Format(), state.GetMap().GetCluster().FormatOrFirst())
 }

@@ -117,11 +117,7 @@ func (n nodeChange) setUp(set *flag.FlagSet) cli.Action {
 		if len(args) != 1 || args[0] == "" {
 			return flags.Usagef("give one node; see: skerry nodes")
 		}
-		return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
-			state, err := ask.Cluster()
-			if err != nil {
-				return nil, err
-			}
+		return ch.RunOnState(ctx, std, func(state clusterstate.State) (*change.Plan, error) {
 			node, err := state.Find(args[0])
 			if *ifPresent && errors.Is(err, clusterstate.ErrNoNode) {
 				return &change.Plan{Nothing: err.Error()}, nil

@@ -75,10 +75,7 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 		return nil
 	})
 	limitFlags(set, action)
-	return func(ctx context.Context, std cli.Streams, args []string) error {
-		if len(args) > 0 {
-			return flags.Usagef("unexpected argument %q", args[0])
-		}
+	return cli.NoArgs(func(ctx context.Context, std cli.Streams) error {
 		if action.GetPlanId() != "" && goal.GetStreamGroups() > 0 {
 			return flags.Usagef("-streams.groups cannot be combined with -plan, because a plan is carried out as it was shown: " +
 				"give -streams.groups to skerry rebalance plan")
@@ -120,7 +117,7 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 			}
 			return w, err
 		})
-	}
+	})
 }
 
 // onlySpread adjusts the change.Plan when the rebalance would move no ranges. With -wait, the command still waits until replicas and
@@ -208,10 +205,7 @@ func steerCommand(name, summary string, action nodev1.RebalanceAction_Action, le
 			if action == nodev1.RebalanceAction_ACTION_RESUME {
 				limitFlags(set, wanted)
 			}
-			return func(ctx context.Context, std cli.Streams, args []string) error {
-				if len(args) > 0 {
-					return flags.Usagef("unexpected argument %q", args[0])
-				}
+			return cli.NoArgs(func(ctx context.Context, std cli.Streams) error {
 				return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
 					last, err := rebalancing(ask)
 					w := rebalanceChange(wanted)
@@ -221,7 +215,7 @@ func steerCommand(name, summary string, action nodev1.RebalanceAction_Action, le
 					}
 					return w, err
 				})
-			}
+			})
 		},
 	}
 }

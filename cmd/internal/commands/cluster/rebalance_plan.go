@@ -7,10 +7,11 @@ import (
 	"io"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/change"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/cmd/internal/config/clustersettings"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -34,15 +35,7 @@ divided by the mean of all groups, so 1 is perfectly even.
 `,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			c, goal := client.Flags(set), goalFlags(set)
-			return func(ctx context.Context, std cli.Streams, args []string) error {
-				if len(args) > 0 {
-					return flags.Usagef("unexpected argument %q", args[0])
-				}
-				conn, err := c.Dial()
-				if err != nil {
-					return err
-				}
-				defer conn.Close()
+			return c.Connected(func(ctx context.Context, std cli.Streams, conn *grpc.ClientConn) error {
 				plan, err := askPlan(&change.Asker{Context: ctx, Client: c, Conn: conn}, std, goal)
 				if err != nil {
 					return err
@@ -60,7 +53,7 @@ divided by the mean of all groups, so 1 is perfectly even.
 					_, err := fmt.Fprintln(w, last)
 					return err
 				}, nil)
-			}
+			})
 		},
 	}
 }

@@ -39,11 +39,7 @@ func setUpGroupsRemove(set *flag.FlagSet) cli.Action {
 		if id == clusterv1.DirectoryGroup {
 			return flags.Usagef("group %d is the directory, which cannot be removed; see: skerry groups", id)
 		}
-		return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
-			state, err := ask.Cluster()
-			if err != nil {
-				return nil, err
-			}
+		return ch.RunOnState(ctx, std, func(state clusterstate.State) (*change.Plan, error) {
 			return planRemoval(state, id, *keep)
 		})
 	}

@@ -65,11 +65,7 @@ func setUpSettingsSet(set *flag.FlagSet) cli.Action {
 		if err := clustersettings.Change(&clusterv1.Settings{}, args); err != nil {
 			return err
 		}
-		return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
-			state, err := ask.Cluster()
-			if err != nil {
-				return nil, err
-			}
+		return ch.RunOnState(ctx, std, func(state clusterstate.State) (*change.Plan, error) {
 			before := state.GetMap().GetCluster().GetSettings()
 			if before == nil {
 				before = &clusterv1.Settings{}

@@ -14,7 +14,6 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/cmd/internal/operation"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -37,15 +36,7 @@ values.
 
 func setUpStatus(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set)
-	return func(ctx context.Context, std cli.Streams, args []string) error {
-		if len(args) > 0 {
-			return flags.Usagef("unexpected argument %q", args[0])
-		}
-		conn, err := c.Dial()
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
+	return c.Connected(func(ctx context.Context, std cli.Streams, conn *grpc.ClientConn) error {
 		seen := make(chan livenessView, 1)
 		go func() { seen <- seeCluster(ctx, c, conn) }()
 		answer, err := client.Call(ctx, c, adminv1.NewAdminServiceClient(conn).Status, &adminv1.StatusRequest{})
@@ -58,7 +49,7 @@ func setUpStatus(set *flag.FlagSet) cli.Action {
 			return output.WriteJSON(std.Out, view)
 		}
 		return writeStatus(std.Out, view)
-	}
+	})
 }
 
 // livenessTimeout limits the wait for the directory. It is short, because people run status when the cluster is broken.

@@ -13,7 +13,6 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/change"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -129,15 +128,8 @@ func upgradeFinalizeCommand() cli.Command {
 
 func setUpUpgradeFinalize(set *flag.FlagSet) cli.Action {
 	ch := change.Flags(set)
-	return func(ctx context.Context, std cli.Streams, args []string) error {
-		if len(args) > 0 {
-			return flags.Usagef("unexpected argument %q", args[0])
-		}
-		return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
-			state, err := ask.Cluster()
-			if err != nil {
-				return nil, err
-			}
+	return cli.NoArgs(func(ctx context.Context, std cli.Streams) error {
+		return ch.RunOnState(ctx, std, func(state clusterstate.State) (*change.Plan, error) {
 			view := newUpgradeView(state)
 			advances := view.CommonFormat > view.ActiveFormat
 			if err := heldBack(state); err != nil && !(advances && ch.Force) {
@@ -150,5 +142,5 @@ func setUpUpgradeFinalize(set *flag.FlagSet) cli.Action {
 				request.Action = &nodev1.OperateRequest_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: view.CommonFormat}}
 			}}, nil
 		})
-	}
+	})
 }

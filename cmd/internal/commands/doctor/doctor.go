@@ -11,10 +11,11 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli/survey"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
@@ -39,22 +40,14 @@ usage.
 func setUpDoctor(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set)
 	strict := set.Bool("strict", false, "fail on warnings, too")
-	return func(ctx context.Context, std cli.Streams, args []string) error {
-		if len(args) > 0 {
-			return flags.Usagef("unexpected argument %q", args[0])
-		}
-		conn, err := c.Dial()
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
+	return c.Connected(func(ctx context.Context, std cli.Streams, conn *grpc.ClientConn) error {
 		found, err := survey.Take(ctx, c, conn, 2*time.Second)
 		if err != nil {
 			return err
 		}
 		view := newDoctorView(found)
 		return client.Show(std, c, view, func(w io.Writer) error { return writeDiagnosis(w, view) }, view.verdict(*strict))
-	}
+	})
 }
 
 // doctorView is the output of skerry doctor. The order of its fields is part of the JSON output format.

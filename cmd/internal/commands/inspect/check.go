@@ -11,7 +11,6 @@ import (
 	"slices"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/shardgroup"
 	"github.com/skerrydb/skerry/statemachine"
@@ -20,10 +19,7 @@ import (
 
 func setUpInspectCheck(set *flag.FlagSet) cli.Action {
 	s := storeFlags(set)
-	return func(ctx context.Context, std cli.Streams, args []string) error {
-		if len(args) > 0 {
-			return flags.Usagef("unexpected argument %q", args[0])
-		}
+	return cli.NoArgs(func(ctx context.Context, std cli.Streams) error {
 		return s.open(std, func(engine *kv.Engine) error {
 			c := &checker{out: std.Out, applied: map[uint64]uint64{}}
 			c.store(ctx, engine)
@@ -37,7 +33,7 @@ func setUpInspectCheck(set *flag.FlagSet) cli.Action {
 			return fmt.Errorf("%s; in a cluster, start a node with an empty data directory, then run: skerry replace NODE; "+
 				"for a single server, save what can be read: skerry backup -data-dir %s -to PLACE", output.Plural(c.faults, "fault"), s.dataDir)
 		})
-	}
+	})
 }
 
 // checker prints the errors that it finds. It continues after each one, so that one damaged group does not hide the state of the

@@ -100,14 +100,11 @@ func bucketAt(tx *kv.Tx, path [][]byte) (*kv.Bucket, error) {
 
 func setUpInspectTree(set *flag.FlagSet) cli.Action {
 	s := storeFlags(set)
-	return func(ctx context.Context, std cli.Streams, args []string) error {
-		if len(args) > 0 {
-			return flags.Usagef("unexpected argument %q", args[0])
-		}
+	return cli.NoArgs(func(ctx context.Context, std cli.Streams) error {
 		return s.open(std, func(engine *kv.Engine) error {
 			return eachGroup(engine, func(group uint64, tx *kv.Tx) error { return writeTree(std.Out, group, tx) })
 		})
-	}
+	})
 }
 
 func eachGroup(engine *kv.Engine, fn func(uint64, *kv.Tx) error) error {

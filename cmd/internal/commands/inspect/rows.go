@@ -81,10 +81,7 @@ func setUpInspectScan(set *flag.FlagSet) cli.Action {
 	bucketPath := set.String("bucket", "", "`PATH` of the bucket, as inspect tree shows it")
 	from := set.String("from", "", "`KEY` first key to show")
 	limit := set.Int("limit", 100, "`N` rows at most; 0 for all")
-	return func(_ context.Context, std cli.Streams, args []string) error {
-		if len(args) > 0 {
-			return flags.Usagef("unexpected argument %q", args[0])
-		}
+	return cli.NoArgs(func(_ context.Context, std cli.Streams) error {
 		path, err := parsePath(*bucketPath)
 		if err != nil {
 			return err
@@ -94,7 +91,7 @@ func setUpInspectScan(set *flag.FlagSet) cli.Action {
 			return err
 		}
 		return s.view(std, func(tx *kv.Tx) error { return scanBucket(std.Out, tx, path, start, *limit) })
-	}
+	})
 }
 
 func scanBucket(w io.Writer, tx *kv.Tx, path [][]byte, start []byte, limit int) error {
@@ -165,10 +162,7 @@ func setUpInspectHash(set *flag.FlagSet) cli.Action {
 	s := storeFlags(set)
 	format := flags.NewChoice(client.FormatTable, client.FormatJSON)
 	set.Var(format, "o", "`FORMAT` output: table, json")
-	return func(_ context.Context, std cli.Streams, args []string) error {
-		if len(args) > 0 {
-			return flags.Usagef("unexpected argument %q", args[0])
-		}
+	return cli.NoArgs(func(_ context.Context, std cli.Streams) error {
 		digests := []digestView{}
 		if err := s.open(std, func(engine *kv.Engine) error {
 			return eachGroup(engine, func(group uint64, tx *kv.Tx) error {
@@ -190,5 +184,5 @@ func setUpInspectHash(set *flag.FlagSet) cli.Action {
 			rows.Row(d.Group, d.Applied, d.State[:16], d.Data[:16])
 		}
 		return rows.Write(std.Out)
-	}
+	})
 }
