@@ -16,26 +16,23 @@ import (
 // directories.
 const FirstRelease = "9f6c8a22c3e85abd78c375e45ff4b189c9a0f486"
 
-// SecondFormat is the reference commit for data format 2.
-const SecondFormat = "37a34fdb60adec2b6f87616cf22e354d5dd15c2a"
-
-// ThirdFormat is the reference commit for data format 3.
-const ThirdFormat = "30279173d834741811903ac40f5c8281c9adf688"
-
-// FourthFormat is the reference commit for data format 4.
-const FourthFormat = "65df3a4af14e25870b4153db83752b309d586e38"
-
-// FifthFormat is the reference commit for data format 5.
-const FifthFormat = "574400e9bc8a60d97bda201c6097ffe3a4931653"
-
-// SixthFormat is the last commit of data format 6.
-const SixthFormat = "6d5dc30b26312581f6443a9bfa1ebd6bd5e0a1f2"
+// These are the reference commits for data formats 2 to 6, which no release has as its newest format.
+const (
+	SecondFormat = "37a34fdb60adec2b6f87616cf22e354d5dd15c2a"
+	ThirdFormat  = "30279173d834741811903ac40f5c8281c9adf688"
+	FourthFormat = "65df3a4af14e25870b4153db83752b309d586e38"
+	FifthFormat  = "574400e9bc8a60d97bda201c6097ffe3a4931653"
+	SixthFormat  = "6d5dc30b26312581f6443a9bfa1ebd6bd5e0a1f2"
+)
 
 // FixedGroups is the last commit before the number of groups began to adapt to the number of nodes. It uses data format 7.
 const FixedGroups = "5bc69330e65ddcad49584c9814bbc9575ae664df"
 
+// ThirdRelease is the commit of the third release. It uses data format 9.
+const ThirdRelease = "e5b222e159f3cf7497478d07c4b215cc8f55f932"
+
 // releases lists the old commits that tests run alongside the current build.
-var releases = []string{FirstRelease, SecondFormat, ThirdFormat, FourthFormat, FifthFormat, SixthFormat, FixedGroups}
+var releases = []string{FirstRelease, SecondFormat, ThirdFormat, FourthFormat, FifthFormat, SixthFormat, FixedGroups, ThirdRelease}
 
 // runsToday reports whether a process is running the current build, and not an old release.
 func runsToday(p *Process) bool {

@@ -163,8 +163,8 @@ func TestRollingUpgrade(t *testing.T) {
 
 var allReleases = flag.Bool("releases.all", false, "upgrade from each data format: a release takes a minute or two to build")
 
-// This test covers data formats 2 to 6, and needs -releases.all. The first release and format 7 have their own tests, which always
-// run.
+// This test covers data formats 2 to 6, and needs -releases.all. The releases (formats 1, 7 and 9) have their own tests, which
+// always run.
 func TestUpgradeOfOtherFormats(t *testing.T) {
 	if !*allReleases {
 		t.Skip("takes -releases.all")
@@ -177,6 +177,8 @@ func TestUpgradeOfOtherFormats(t *testing.T) {
 }
 
 func TestUpgradeOfSeventhFormat(t *testing.T) { upgraded(t, FixedGroups, clusterv1.SeventhFormat) }
+
+func TestUpgradeOfNinthFormat(t *testing.T) { upgraded(t, ThirdRelease, clusterv1.NinthFormat) }
 
 // journals counts the nodes whose Raft log has a journal.
 func journals(t *testing.T, c *Cluster) (count int) {
@@ -218,7 +220,10 @@ func upgraded(t *testing.T, release string, format uint32) {
 		wantNoMove(t, today, c.RouterAddress)
 	}
 	skerry := operator(t, today, c.RouterAddress)
-	early := []string{"settings set job-segments=40"}
+	var early []string
+	if format < clusterv1.NinthFormat {
+		early = append(early, "settings set job-segments=40")
+	}
 	if format < clusterv1.SixthFormat {
 		early = append(early, "settings set backup-every=2h", "check replicas", "recover 2")
 	}
@@ -239,9 +244,17 @@ func upgraded(t *testing.T, release string, format uint32) {
 	}
 	soon(t, "all logs to have a journal", func() bool { return journals(t, c) == len(c.Nodes) })
 	jobs(20)
+	if format == clusterv1.MaxFormat { // no format was activated, so a node can still go back to the old release
+		again(t, c, c.Nodes[0], old)
+		jobs(5)
+	}
 	skerry("check replicas", 0, "agree")
 	clients.judge(t)
-	wantRefused(t, c.Nodes[0], old)
+	if format == clusterv1.MaxFormat {
+		must(t, c.Nodes[0].Stop())
+	} else {
+		wantRefused(t, c.Nodes[0], old)
+	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	c.Nodes[0].Process.Path = today
