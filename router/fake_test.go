@@ -80,11 +80,12 @@ func newFakeCluster(t testing.TB, groups, streams, nodes int) *fakeCluster {
 func mapOf(t testing.TB, groups, streams, nodes int) *clusterv1.Map {
 	t.Helper()
 	source, err := clusterv1.NewRangeMap(clusterv1.InitialLayout{
-		ClusterID: "test", Node: &clusterv1.Node{NodeId: "n1"}, Groups: groups, StreamGroups: streams,
+		ClusterID: "test", Node: &clusterv1.Node{NodeId: "n1", MaxFormat: clusterv1.MaxFormat}, Groups: groups, StreamGroups: streams,
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+	source.Cluster.TakenOverAt = 1
 	for i := 2; i <= nodes; i++ {
 		id := fmt.Sprintf("n%d", i)
 		source.Nodes = append(source.Nodes, &clusterv1.Node{NodeId: id})

@@ -35,7 +35,7 @@ func TestApproveRetention(t *testing.T) {
 		if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "skerry upgrade finalize") || len(c.calls("ApproveRetention")) > 0 {
 			t.Errorf("in a cluster of the first format: %v", err)
 		}
-		c.activate(t, clusterv1.SecondFormat)
+		c.activate(t, clusterv1.MaxFormat)
 		answer, err := s.ApproveRetention(t.Context(), request)
 		if err != nil || len(answer.GetGroups()) != 4 || answer.GetGroups()[0].GetOutcome().GetApproved()[0].GetPeriod() != 5 {
 			t.Fatalf("%v, %v", answer, err)
@@ -70,7 +70,7 @@ func TestUndoRetention(t *testing.T) {
 		if status.Code(err) != codes.FailedPrecondition || len(c.calls("UndoRetention")) > 0 {
 			t.Errorf("in a cluster of the first format: %v", err)
 		}
-		c.activate(t, clusterv1.SecondFormat)
+		c.activate(t, clusterv1.MaxFormat)
 		answer, err := s.UndoRetention(t.Context(), &adminv1.UndoRetentionRequest{Since: 7, GroupIds: []uint64{2, 3}})
 		if err != nil || len(answer.GetGroups()) != 2 || answer.GetGroups()[1].GetOutcome().GetIndexShards() != 7 {
 			t.Errorf("%v, %v", answer, err)

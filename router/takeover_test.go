@@ -59,7 +59,7 @@ func TestRetriesWaitForTheBucket(t *testing.T) {
 			change(source.Cluster)
 			cluster.truth = newMap(t, source)
 		}
-		change(func(c *clusterv1.Cluster) { c.ActiveVersion = clusterv1.SecondFormat })
+		change(func(c *clusterv1.Cluster) { c.TakenOverAt = 0 })
 		s := cluster.start(t, Options{}).admin
 		request := &adminv1.RetryDLQRequest{Retry: &nodev1.RetryDLQRequest{Keys: []string{"k"}}}
 		_, err := s.RetryDLQ(t.Context(), request)

@@ -43,7 +43,7 @@ type transferSim struct {
 	config  schedule.Config
 	// upgradeAfter is the number of completed jobs after which the cluster uses data format 3.
 	upgradeAfter int
-	// bundleAfter is the number of completed jobs after which the cluster uses data format 9.
+	// bundleAfter is the number of completed jobs after which the cluster uses the newest data format.
 	bundleAfter int
 	// ablation names a rule of the protocol to disable on purpose. It is empty in normal runs.
 	ablation string
@@ -436,13 +436,7 @@ func (s *transferSim) work() {
 	s.decided(decision)
 	payload, err := decision.MarshalVT()
 	must(err)
-	kind := raftlogv1.Kind_KIND_DECIDE_PACKED_COMPACTION
-	if s.stats.jobs < s.upgradeAfter {
-		kind = raftlogv1.Kind_KIND_DECIDE_COMPACTION
-	}
-	if s.stats.jobs >= s.bundleAfter {
-		kind = raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION
-	}
+	kind := statemachine.KindIn(s.format(), raftlogv1.Kind_KIND_DECIDE_COMPACTION)
 	s.expect(s.propose(g, &raftlogv1.Command{Kind: kind, Payload: payload}))
 	s.stats.jobs += len(decision.GetComplete())
 	if len(decision.GetComplete()) > 0 {
@@ -534,14 +528,22 @@ func (s *transferSim) owner(command *raftlogv1.Command) *simGroup {
 	return s.groups[s.current().Lookup(command.GetRange().GetKeyspace(), command.GetRange().GetLo()).GetGroupId()]
 }
 
+// format returns the data format of the next command. The cluster is upgraded as jobs complete.
+func (s *transferSim) format() uint32 {
+	switch {
+	case s.stats.jobs >= s.bundleAfter:
+		return clusterv1.MaxFormat
+	case s.stats.jobs >= s.upgradeAfter:
+		return clusterv1.ThirdFormat
+	}
+	return clusterv1.FirstFormat
+}
+
 // hand delivers a batch to its target group, and interprets the response as a node does.
 func (s *transferSim) hand(batch *delivery.Batch) ([]*raftlogv1.AcceptOutcome, error) {
 	payload, err := (&raftlogv1.AcceptTransfers{Transfers: batch.Transfers}).MarshalVT()
 	must(err)
-	kind := raftlogv1.Kind_KIND_ACCEPT_TRANSFERS
-	if s.stats.jobs >= s.bundleAfter {
-		kind = raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS
-	}
+	kind := statemachine.KindIn(s.format(), raftlogv1.Kind_KIND_ACCEPT_TRANSFERS)
 	result := s.propose(s.groups[batch.Group], &raftlogv1.Command{Kind: kind, Range: batch.Range, Payload: payload})
 	if result.GetStatus() == raftlogv1.Result_STATUS_ROUTE {
 		refusal := &statemachine.RouteRefusal{Detail: result.GetRoute()}

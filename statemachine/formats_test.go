@@ -30,7 +30,7 @@ var ways = [...]struct {
 	formats []uint32
 	short   bool // eachWay also runs it with -short
 }{
-	{"packed", packing, true},
+	{"packed", packing, false},
 	{"indexed", indexing, true},
 	{"in turn", inTurn, false},
 	{"upgrading", upgrading, false},

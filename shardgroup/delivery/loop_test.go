@@ -400,7 +400,7 @@ func TestPausesGrow(t *testing.T) {
 func TestRoutesChange(t *testing.T) {
 	b := newBench(t, nil)
 	whole := &clusterv1.RangeMap{
-		Cluster: &clusterv1.Cluster{ClusterId: "c", MapVersion: 1, ActiveVersion: 1},
+		Cluster: &clusterv1.Cluster{ClusterId: "c", MapVersion: 1, ActiveVersion: clusterv1.MaxFormat},
 		Nodes:   []*clusterv1.Node{{NodeId: "n"}},
 		Groups:  []*clusterv1.Group{{GroupId: 2, Replicas: []*clusterv1.Replica{{ReplicaId: 1, NodeId: "n", Role: clusterv1.ReplicaRole_REPLICA_ROLE_VOTER}}}},
 		Ranges: []*clusterv1.Range{

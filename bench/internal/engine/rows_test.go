@@ -191,10 +191,8 @@ func newJobs(t *testing.T, format uint32) *jobs {
 		t.Fatal(err)
 	}
 	j := &jobs{T: t, store: &countingStore{Store: rows, counts: rowCounts{}}}
-	j.decides, j.accepts = raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION, raftlogv1.Kind_KIND_ACCEPT_TRANSFERS
-	if clusterv1.FeatureUnindexedBlocks.In(format) {
-		j.decides, j.accepts = raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION, raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS
-	}
+	j.decides = statemachine.KindIn(format, raftlogv1.Kind_KIND_DECIDE_COMPACTION)
+	j.accepts = statemachine.KindIn(format, raftlogv1.Kind_KIND_ACCEPT_TRANSFERS)
 	over, err := kv.EngineOver(j.store, dir, kv.EngineOptions{Durability: kv.NoWAL})
 	if err != nil {
 		t.Fatal(err)
@@ -337,7 +335,7 @@ func TestRowsOfJobs(t *testing.T) {
 			if testing.Verbose() {
 				t.Logf("format 8: %s", costOfBlocks(t, clusterv1.EighthFormat, limit.tenants))
 			}
-			got, most := costOfBlocks(t, clusterv1.NinthFormat, limit.tenants), limit.most
+			got, most := costOfBlocks(t, clusterv1.MaxFormat, limit.tenants), limit.most
 			t.Logf("format 9: %s", got)
 			if got.read > most.read || got.written > most.written || got.deleted > most.deleted || got.entries > most.entries ||
 				got.allocations > most.allocations {

@@ -146,7 +146,7 @@ func TestManyTenantsWithOneBlock(t *testing.T) {
 			t.Fatal(err)
 		}
 		done += len(d.Complete)
-		g.apply(g.command(raftlogv1.Kind_KIND_DECIDE_COMPACTION, CompactionDecision(1, d)))
+		g.apply(g.command(statemachine.KindIn(clusterv1.MaxFormat, raftlogv1.Kind_KIND_DECIDE_COMPACTION), CompactionDecision(1, d)))
 		ask.Updates = nil
 		for i, job := range jobs {
 			if len(job.GetSourceBlocks()) != 1 {

@@ -15,10 +15,11 @@ func TestGroupsStayForTheirStrays(t *testing.T) {
 		report  *nodev1.GroupReplica
 		removed bool
 	}{
-		"none":             {clusterv1.SixthFormat, &nodev1.GroupReplica{}, true},
-		"some":             {clusterv1.SixthFormat, &nodev1.GroupReplica{Strays: true}, false},
-		"report of a move": {clusterv1.SixthFormat, &nodev1.GroupReplica{Moves: []*raftlogv1.Move{{}}}, false},
-		"report of ranges": {clusterv1.SixthFormat, &nodev1.GroupReplica{Ranges: []*clusterv1.Range{{}}}, false},
+		"none":             {clusterv1.MaxFormat, &nodev1.GroupReplica{}, true},
+		"some":             {clusterv1.MaxFormat, &nodev1.GroupReplica{Strays: true}, false},
+		"report of a move": {clusterv1.MaxFormat, &nodev1.GroupReplica{Moves: []*raftlogv1.Move{{}}}, false},
+		"report of ranges": {clusterv1.MaxFormat, &nodev1.GroupReplica{Ranges: []*clusterv1.Range{{}}}, false},
+		"some in format 6": {clusterv1.SixthFormat, &nodev1.GroupReplica{Strays: true}, false},
 		"older format":     {clusterv1.FifthFormat, &nodev1.GroupReplica{Strays: true}, true},
 	} {
 		test.report.GroupId, test.report.ReplicaId, test.report.LeaderReplicaId = 2, 1, 1

@@ -33,7 +33,7 @@ func movesOperated() *operating {
 	for _, group := range []uint64{1, 2, 3, 5} {
 		report.Replicas = append(report.Replicas, &nodev1.GroupReplica{GroupId: group, ReplicaId: 1, LeaderReplicaId: 1})
 	}
-	m := &clusterv1.RangeMap{Cluster: &clusterv1.Cluster{ActiveVersion: clusterv1.FourthFormat}}
+	m := &clusterv1.RangeMap{Cluster: &clusterv1.Cluster{ActiveVersion: clusterv1.MaxFormat}}
 	for group := range uint64(5) {
 		m.Groups = append(m.Groups, &clusterv1.Group{GroupId: group + 1})
 	}

@@ -108,7 +108,7 @@ func (quietNode) ClockCompared()                            {}
 func (n quietNode) Fail(err error)                          { n.t.Error(err) }
 
 func mapOf(clusterID string, version uint64, peers map[string]*fakePeer) *clusterv1.RangeMap {
-	m := &clusterv1.RangeMap{Cluster: &clusterv1.Cluster{ClusterId: clusterID, MapVersion: version, ActiveVersion: 1}}
+	m := &clusterv1.RangeMap{Cluster: &clusterv1.Cluster{ClusterId: clusterID, MapVersion: version, ActiveVersion: clusterv1.MaxFormat}}
 	groups := []*clusterv1.Group{{GroupId: clusterv1.DirectoryGroup}, {GroupId: 2}}
 	for id := range peers {
 		m.Nodes = append(m.Nodes, &clusterv1.Node{NodeId: id, RaftAddress: "r-" + id, ApiAddress: id, State: clusterv1.NodeState_NODE_STATE_UP})

@@ -93,6 +93,11 @@ func (p *pair) group(engine *kv.Engine, id uint64, owned *clusterv1.Range) *grou
 	if result := g.apply(raftlogv1.Kind_KIND_INIT_GROUP, nil, init); result.GetStatus() != raftlogv1.Result_STATUS_OK {
 		p.t.Fatal(result)
 	}
+	// A group switches to the newest data format at its first compaction decision.
+	decide := statemachine.KindIn(clusterv1.MaxFormat, raftlogv1.Kind_KIND_DECIDE_COMPACTION)
+	if result := g.apply(decide, nil, &raftlogv1.CompactionDecision{}); result.GetStatus() != raftlogv1.Result_STATUS_OK {
+		p.t.Fatal(result)
+	}
 	return g
 }
 

@@ -44,7 +44,7 @@ func newBucket(t *testing.T) *flakyBucket {
 
 // serving returns a cluster to which clients have added blocks.
 func serving() *clusterv1.Cluster {
-	return &clusterv1.Cluster{ClusterId: uuid.NewString(), ActiveVersion: clusterv1.EighthFormat, TakenOverAt: 1}
+	return &clusterv1.Cluster{ClusterId: uuid.NewString(), ActiveVersion: clusterv1.MaxFormat, TakenOverAt: 1}
 }
 
 func checked(t *testing.T, bucket objects.Bucket, c *clusterv1.Cluster) *Guard {
