@@ -3,16 +3,27 @@ package recovery
 import (
 	"context"
 	"errors"
+	"net"
+	"slices"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/uuid"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
+	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/cmd/internal/cli/routertest"
 	"github.com/skerrydb/skerry/cmd/internal/operation"
+	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/proto/wirecodec"
 )
 
 // In every layout, each data group has the requested number of replicas in as many zones as possible, and the nodes are evenly
@@ -82,4 +93,28 @@ func TestInitIsInterrupted(t *testing.T) {
 	if !errors.Is(err, operation.ErrInterrupted) {
 		t.Error(err)
 	}
+}
+
+// An operation reaches nodes only through the caller's dialer, so it runs in simulated time.
+func TestInitInMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := &routertest.WaitingNode{Slow: time.Minute, Says: &nodev1.HelloResponse{
+			Node: &clusterv1.Node{NodeId: uuid.NewString(), ApiAddress: "a:1", RaftAddress: "a:2"},
+		}}
+		server, listener := grpc.NewServer(grpc.ForceServerCodecV2(wirecodec.Codec{})), bufconn.Listen(1<<20)
+		nodev1.RegisterNodeServiceServer(server, node)
+		go server.Serve(listener) //nolint:errcheck // ends with the server
+		defer server.Stop()
+		var steps string
+		c := &Client{Timeout: time.Second, Progress: Log(func(text string) { steps += text })}
+		c.Dial = func(address string) (*grpc.ClientConn, error) {
+			return signpost.Dial(address, grpc.WithTransportCredentials(insecure.NewCredentials()),
+				grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }),
+				grpc.WithDefaultCallOptions(grpc.ForceCodecV2(wirecodec.Codec{})))
+		}
+		join, err := c.Init(t.Context(), InitOptions{Nodes: []string{"a:1"}, NoWait: true})
+		if err != nil || !slices.Equal(join, []string{"a:1"}) || node.Founds != 1 || !strings.Contains(steps, "a:1 has joined") {
+			t.Errorf("Init returned %v, %v after %d calls of Found:\n%s", join, err, node.Founds, steps)
+		}
+	})
 }

@@ -142,7 +142,7 @@ func (r *recovery) groups(ctx context.Context, o operator, m *clusterv1.RangeMap
 	begun := m.GetCluster().GetRestoration()
 	if r.TakeOver.wanted() && !r.DryRun && r.Confirm == m.GetCluster().GetClusterId() && r.replaced(ctx, m, lost) {
 		r.say("%s: recovered already", nodev1.GroupNames(lost))
-		return r.TakeOver.catch(ctx, r.Client)
+		return r.TakeOver.dialAndRun(ctx, r.Client)
 	}
 	givesUp := r.Force && slices.ContainsFunc(lost, func(id uint64) bool { return slices.Contains(begun.GetGroupIds(), id) })
 	if begun.Loading() && !givesUp && !r.DryRun {
@@ -227,7 +227,7 @@ func (r *recovery) fill(ctx context.Context, o operator, b backup.Backup) error 
 	r.say("new: %s", nodev1.GroupNames(restored.GetGroupIds()))
 	if r.TakeOver.wanted() {
 		_ = r.Progress.Step(loadedText(b))
-		return r.TakeOver.catch(ctx, r.Client)
+		return r.TakeOver.dialAndRun(ctx, r.Client)
 	}
 	return r.Progress.Step(restoredText(b))
 }

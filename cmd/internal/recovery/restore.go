@@ -85,7 +85,7 @@ func (i *initialization) fill(ctx context.Context, peers peers, nodes []greeted,
 	}
 	if i.TakeOver.wanted() {
 		_ = i.Progress.Step(loadedText(*i.backup))
-		return i.TakeOver.catch(ctx, i.at(nodes[0].address))
+		return i.TakeOver.dialAndRun(ctx, i.at(nodes[0].address))
 	}
 	if i.supersedes {
 		if err := d.operate(ctx, takingOver(i.reason)); err != nil {

@@ -61,8 +61,8 @@ func (t *TakeOver) checkAccess(ctx context.Context, c *Client) error {
 		"(the caller needs the roles operate and write, and the nodes must run this release): %w", err)
 }
 
-// catch connects to the client's address and calls run. If the restore stays incomplete, the error explains how to resume it.
-func (t *TakeOver) catch(ctx context.Context, c *Client) error {
+// dialAndRun connects to the client's address and calls run. If the restore stays incomplete, the error explains how to resume it.
+func (t *TakeOver) dialAndRun(ctx context.Context, c *Client) error {
 	conn, err := c.Dial(c.Addr)
 	if err != nil {
 		return err
