@@ -94,7 +94,7 @@ var borders = []border{
 		reason: "it runs without state, also in a process without groups: groups are reached by their API only",
 	},
 	{
-		folder: "bench", ours: []string{"bench", "proto", "internal/subprocess"},
+		folder: "bench", ours: []string{"bench", "proto", "internal/history", "internal/subprocess"},
 		reason: "an outside client checks answers only if it shares nothing with those who give them",
 	},
 	{

@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/bench/internal/clustertest"
-	"github.com/skerrydb/skerry/bench/internal/clustertest/history"
 	"github.com/skerrydb/skerry/bench/internal/clustertest/nemesis"
 	"github.com/skerrydb/skerry/bench/internal/clustertest/workload"
+	"github.com/skerrydb/skerry/internal/history"
 )
 
 var (

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/skerrydb/skerry/bench/internal/clustertest/history"
+	"github.com/skerrydb/skerry/internal/history"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 

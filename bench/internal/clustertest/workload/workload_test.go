@@ -12,7 +12,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/skerrydb/skerry/bench/internal/clustertest/history"
+	"github.com/skerrydb/skerry/internal/history"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
