@@ -153,10 +153,10 @@ func (b Backup) publish(ctx context.Context) error {
 	return err
 }
 
-var decompressor = sync.OnceValue(func() *zstd.Decoder {
-	decoder, _ := zstd.NewReader(nil, zstd.WithDecoderMaxMemory(objectMax)) // the options are valid
+var decompressors = sync.Pool{New: func() any {
+	decoder, _ := zstd.NewReader(nil, zstd.WithDecoderMaxMemory(objectMax), zstd.WithDecoderConcurrency(1)) // the options are valid
 	return decoder
-})
+}}
 
 // read returns a table's encoded content, after decompressing it and verifying its checksum.
 func (b Backup) read(ctx context.Context, t *nodev1.Table) ([]byte, error) {
@@ -168,7 +168,9 @@ func (b Backup) read(ctx context.Context, t *nodev1.Table) ([]byte, error) {
 	case err != nil:
 		return nil, err
 	}
-	encoded, err := decompressor().DecodeAll(content, nil)
+	decoder := decompressors.Get().(*zstd.Decoder)
+	defer decompressors.Put(decoder)
+	encoded, err := decoder.DecodeAll(content, nil)
 	if err != nil || fmt.Sprintf("%x", sha256.Sum256(encoded)) != t.GetName() {
 		return nil, fmt.Errorf("%w: %s is truncated or modified", errDamaged, name)
 	}

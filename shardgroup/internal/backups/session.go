@@ -135,7 +135,7 @@ func (s *Scans) Read(ctx context.Context, request *nodev1.ReadTableRequest) (*no
 		}
 		response.Table = t.table
 		if request.GetContent() {
-			response.Content = compressor().EncodeAll(t.encoded, nil)
+			response.Content = compress(t.encoded)
 		}
 		return nil
 	})

@@ -21,10 +21,16 @@ import (
 // produces the same tables in every backup.
 const tableBytes = 1 << 20
 
-var compressor = sync.OnceValue(func() *zstd.Encoder {
+var compressors = sync.Pool{New: func() any {
 	encoder, _ := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1)) // the options are valid
 	return encoder
-})
+}}
+
+func compress(table []byte) []byte {
+	encoder := compressors.Get().(*zstd.Encoder)
+	defer compressors.Put(encoder)
+	return encoder.EncodeAll(table, nil)
+}
 
 // tables splits the items of a pinned state into tables.
 type tables struct {

@@ -1,0 +1,100 @@
+package simnet
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/lni/dragonboat/v4/config"
+	"github.com/lni/dragonboat/v4/raftio"
+	"github.com/lni/dragonboat/v4/raftpb"
+)
+
+var errSnapshot = errors.New("a chunk of the snapshot was lost or refused")
+
+// Raft returns the transport for the Raft messages of a node on this host.
+func (h *Host) Raft() config.TransportFactory { return factory{h} }
+
+type factory struct{ host *Host }
+
+func (factory) Validate(string) bool { return true }
+
+func (f factory) Create(c config.NodeHostConfig, messages raftio.MessageHandler, chunks raftio.ChunkHandler) raftio.ITransport {
+	return &endpoint{host: f.host, address: c.RaftAddress, messages: messages, chunks: chunks}
+}
+
+// endpoint is the Raft transport of one node.
+type endpoint struct {
+	host     *Host
+	address  string
+	messages raftio.MessageHandler
+	chunks   raftio.ChunkHandler
+}
+
+func (e *endpoint) Name() string { return "simnet" }
+
+func (e *endpoint) Start() error {
+	n := e.host.network
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.endpoints[e.address] = e
+	return nil
+}
+
+func (e *endpoint) Close() error {
+	n := e.host.network
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.endpoints[e.address] == e {
+		delete(n.endpoints, e.address)
+	}
+	return nil
+}
+
+func (e *endpoint) GetConnection(_ context.Context, to string) (raftio.IConnection, error) {
+	return link{e.host, to}, nil
+}
+
+func (e *endpoint) GetSnapshotConnection(_ context.Context, to string) (raftio.ISnapshotConnection, error) {
+	return link{e.host, to}, nil
+}
+
+// link carries messages and snapshots to one address. It encodes and decodes them, so that nodes share no memory.
+type link struct {
+	from *Host
+	to   string
+}
+
+func (link) Close() {}
+
+// reach waits for the network's latency, and returns the receiver. The receiver is nil if nothing arrives.
+func (l link) reach() *endpoint {
+	time.Sleep(Latency)
+	n := l.from.network
+	n.mu.Lock()
+	peer := n.endpoints[l.to]
+	n.mu.Unlock()
+	if peer == nil || peer.host.life.Err() != nil || l.from.life.Err() != nil || n.blocked(l.from, peer.host) != nil {
+		return nil
+	}
+	return peer
+}
+
+// SendMessageBatch loses messages silently, as a connection does until it times out.
+func (l link) SendMessageBatch(batch raftpb.MessageBatch) error {
+	if peer := l.reach(); peer != nil {
+		var received raftpb.MessageBatch
+		raftpb.MustUnmarshal(&received, raftpb.MustMarshal(&batch))
+		peer.messages(received)
+	}
+	return nil
+}
+
+func (l link) SendChunk(chunk raftpb.Chunk) error {
+	var received raftpb.Chunk
+	raftpb.MustUnmarshal(&received, raftpb.MustMarshal(&chunk))
+	if peer := l.reach(); peer == nil || !peer.chunks(received) {
+		return errSnapshot
+	}
+	return nil
+}
