@@ -51,10 +51,7 @@ func importTombstones(u *update, command *raftlogv1.Command) (*raftlogv1.Result,
 		}
 		outcomes.Outcomes = append(outcomes.Outcomes, outcome)
 	}
-	payload, err := outcomes.MarshalVT()
-	result := results.OK()
-	result.Payload = payload
-	return result, err
+	return succeeded(outcomes)
 }
 
 // checkTombstone checks that a tombstone is in the command's span, and names either blocks or a partition.

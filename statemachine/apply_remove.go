@@ -72,10 +72,7 @@ func removeBlocks(u *update, command *raftlogv1.Command) (*raftlogv1.Result, err
 			return nil, err
 		}
 	}
-	payload, err := outcome.MarshalVT()
-	result := results.OK()
-	result.Payload = payload
-	return result, err
+	return succeeded(outcome)
 }
 
 // endJobsWith cancels the jobs that have one of the blocks as a source. The ids must be sorted.

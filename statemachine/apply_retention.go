@@ -29,7 +29,8 @@ type dataShard struct {
 	shard  uint32
 }
 
-func retained(outcome *raftlogv1.RetentionOutcome) (*raftlogv1.Result, error) {
+// succeeded returns the result of a command that was applied, with its outcome as the payload.
+func succeeded(outcome interface{ MarshalVT() ([]byte, error) }) (*raftlogv1.Result, error) {
 	payload, err := outcome.MarshalVT()
 	result := results.OK()
 	result.Payload = payload
@@ -173,7 +174,7 @@ func sweepRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, e
 			return nil, err
 		}
 	}
-	return retained(outcome)
+	return succeeded(outcome)
 }
 
 // approveRetention records an operator's approval for retention to remove more data than it otherwise would. The approval ends

@@ -20,5 +20,5 @@ func decideRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, 
 	if err != nil {
 		return nil, err
 	}
-	return retained(outcome)
+	return succeeded(outcome)
 }
