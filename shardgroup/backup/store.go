@@ -19,6 +19,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/skerrydb/skerry/internal/once"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -187,7 +188,7 @@ func (b Backup) each(ctx context.Context, tables []*nodev1.Table, take func(*nod
 	var ahead []func() (*raftlogv1.SavedTable, error)
 	for i, t := range tables {
 		for _, next := range tables[i+len(ahead) : min(i+tablesAtOnce, len(tables))] {
-			read := sync.OnceValues(func() (*raftlogv1.SavedTable, error) {
+			read := once.Values(func() (*raftlogv1.SavedTable, error) {
 				encoded, err := b.read(ctx, next)
 				content := &raftlogv1.SavedTable{}
 				return content, cmp.Or(err, content.UnmarshalVT(encoded))

@@ -10,6 +10,7 @@ import (
 	"github.com/oklog/ulid/v2"
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/internal/once"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -46,7 +47,7 @@ func newSweep(l *lane, workers int, bytes int64) *sweep {
 		result: Result{Started: l.recovery.options.Now()},
 	}
 	s.ctx, s.stop = context.WithCancelCause(l.ctx)
-	s.quarantine = sync.OnceValues(s.listQuarantine)
+	s.quarantine = once.Values(s.listQuarantine)
 	return s
 }
 

@@ -114,7 +114,7 @@ var borders = []border{
 		reason: "it knows both metastores only by their APIs, and the bucket that they share",
 	},
 	{
-		folder: "cmd/internal/migrate/rebuild", ours: []string{"cmd/internal/migrate/rebuild", "storage/objects", "proto"},
+		folder: "cmd/internal/migrate/rebuild", ours: []string{"cmd/internal/migrate/rebuild", "internal/once", "storage/objects", "proto"},
 		reason: "what the bucket holds is judged without the index that may have lost it",
 	},
 }

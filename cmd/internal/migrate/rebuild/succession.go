@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
+	"github.com/skerrydb/skerry/internal/once"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -127,7 +128,7 @@ func (s *succession) rivals(ctx context.Context, open []*object) (found []*objec
 func (s *succession) sharers(ctx context.Context, c cover, o *object) (found []*object, err error) {
 	var mu sync.Mutex
 	err = each(ctx, min(s.options.Concurrency, comparedMax), profileDatasets(o.block), func(ctx context.Context, dataset *metastorev1.Dataset) error {
-		own := sync.OnceValues(func() ([]profileids.ID, error) { return s.profiles(ctx, o, dataset) })
+		own := once.Values(func() ([]profileids.ID, error) { return s.profiles(ctx, o, dataset) })
 		for _, other := range (&comparison{cover: c}).beside(o, dataset) {
 			pair := [2]*metastorev1.Dataset{dataset, other.dataset}
 			shares, known := s.shared.Load(pair)
@@ -184,7 +185,7 @@ func (s *succession) trace(ctx context.Context, c cover, o *object) error {
 // If the profile ids cannot be read, holders goes by time ranges alone, and returns proven == false. In that case it leaves out a
 // higher-level block that was in the backup's index together with the dataset's own block.
 func (s *succession) holders(ctx context.Context, c cover, o *object, dataset *metastorev1.Dataset) (found []*object, proven bool, err error) {
-	own := sync.OnceValues(func() ([]profileids.ID, error) { return s.profiles(ctx, o, dataset) })
+	own := once.Values(func() ([]profileids.ID, error) { return s.profiles(ctx, o, dataset) })
 	proven = true
 	for over := range c.over(o, dataset) {
 		common, of, err := s.common(ctx, own, over)
@@ -228,7 +229,7 @@ func (s *succession) remembered(ctx context.Context, of span) ([]profileids.ID, 
 		if s.ids == nil || len(s.ids) >= comparedMax {
 			s.ids = map[*metastorev1.Dataset]func() ([]profileids.ID, error){}
 		}
-		read = sync.OnceValues(func() ([]profileids.ID, error) { return s.profiles(ctx, of.of, of.dataset) })
+		read = once.Values(func() ([]profileids.ID, error) { return s.profiles(ctx, of.of, of.dataset) })
 		s.ids[of.dataset] = read
 	}
 	s.idsMu.Unlock()
