@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"sync"
 	"time"
@@ -187,6 +188,15 @@ func (c *conn) Read(p []byte) (int, error) {
 		return 0, net.ErrClosed
 	}
 	return n, err
+}
+
+// Write drops bytes if the connection is closed, and leaves it to Read to report that. gRPC repeats calls without a pause while its
+// writer has failed and its reader has not, and that would stop the clock.
+func (c *conn) Write(p []byte) (int, error) {
+	if n, err := c.Conn.Write(p); !errors.Is(err, io.ErrClosedPipe) {
+		return n, err
+	}
+	return len(p), nil
 }
 
 func (c *conn) Close() error {
