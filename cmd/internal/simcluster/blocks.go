@@ -1,0 +1,102 @@
+package simcluster
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/oklog/ulid/v2"
+
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids/profileidstest"
+	"github.com/skerrydb/skerry/proto/blockobject"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+)
+
+const (
+	// profileLength is the time that a profile covers. It is longer than a segment, so neighbouring blocks overlap in time.
+	profileLength = 10 * time.Second
+	// batchLabel has one value for every batchSize data of a tenant, so that a query of labels shows which data it has seen.
+	batchLabel, batchSize = "batch", 32
+)
+
+// content holds the data of a block, by the names of its datasets.
+type content map[string][]*datum
+
+func (c content) add(d *datum) {
+	name := d.tenant.name + "/" + d.service
+	c[name] = append(c[name], d)
+}
+
+// of returns the data of one of a block's datasets.
+func (c content) of(block *metastorev1.BlockMeta, dataset *metastorev1.Dataset) []*datum {
+	return c[block.StringTable[dataset.Tenant]+"/"+block.StringTable[dataset.Name]]
+}
+
+func (d *datum) batch() string { return strconv.Itoa(int(d.Serial) / batchSize) }
+
+func (d *datum) profileID() (id profileids.ID) {
+	binary.BigEndian.PutUint32(id[:], d.Lane+1)
+	binary.BigEndian.PutUint32(id[4:], d.Serial)
+	return id
+}
+
+// encodeBlock returns a block's metadata and its object, which has a Parquet file of profile ids for each dataset, and a footer.
+func encodeBlock(id ulid.ULID, tenant string, shard, level uint32, data content) (*metastorev1.BlockMeta, []byte, error) {
+	block := &metastorev1.BlockMeta{FormatVersion: 1, Id: id.String(), Shard: shard, CompactionLevel: level, MinTime: math.MaxInt64, StringTable: []string{""}}
+	intern := func(text string) int32 {
+		if !slices.Contains(block.StringTable, text) {
+			block.StringTable = append(block.StringTable, text)
+		}
+		return int32(slices.Index(block.StringTable, text))
+	}
+	block.Tenant = intern(tenant)
+	var object []byte
+	for _, name := range slices.Sorted(maps.Keys(data)) {
+		owner, service, _ := strings.Cut(name, "/")
+		dataset := &metastorev1.Dataset{Tenant: intern(owner), Name: intern(service), MinTime: math.MaxInt64}
+		var ids []profileids.ID
+		batches := map[string]bool{}
+		for _, d := range data[name] {
+			ids = append(ids, d.profileID())
+			dataset.MinTime = min(dataset.MinTime, d.made.Add(-profileLength).UnixMilli())
+			dataset.MaxTime = max(dataset.MaxTime, d.made.UnixMilli())
+			if !batches[d.batch()] {
+				batches[d.batch()] = true
+				dataset.Labels = append(dataset.Labels, 2, intern("service_name"), dataset.Name, intern(batchLabel), intern(d.batch()))
+			}
+		}
+		start := uint64(len(object))
+		object = append(object, profileidstest.Section(ids...)...)
+		end := uint64(len(object))
+		dataset.TableOfContents, dataset.Size = []uint64{start, end, end}, end-start
+		block.MinTime, block.MaxTime = min(block.MinTime, dataset.MinTime), max(block.MaxTime, dataset.MaxTime)
+		block.Datasets = append(block.Datasets, dataset)
+	}
+	block.MetadataOffset = uint64(len(object))
+	footer, err := blockobject.Encode(block)
+	object = append(object, footer...)
+	block.Size = uint64(len(object))
+	return block, object, err
+}
+
+// resultID derives the id of a job's nth result from the sources alone, as Pyroscope does. So a repeated job writes the same objects.
+func resultID(sources []string, nth int) ulid.ULID {
+	id, sum := ulid.MustParse(sources[0]), sha256.Sum256(fmt.Append(nil, sources, nth))
+	copy(id[6:], sum[:])
+	return id
+}
+
+func objectName(tenant string, shard, level uint32, id string) string {
+	return blockobject.Of(tenant, shard, level, ulid.MustParse(id)).Name()
+}
+
+func objectOf(block *metastorev1.BlockMeta) string {
+	return objectName(block.TenantName(), block.Shard, block.CompactionLevel, block.Id)
+}

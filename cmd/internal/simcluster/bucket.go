@@ -1,0 +1,196 @@
+package simcluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+const (
+	bucketLatency = 5 * time.Millisecond
+	// listingLag is how far behind a lagging listing is.
+	listingLag = 5 * time.Second
+)
+
+var errBucket = errors.New("injected failure of the bucket")
+
+// bucketFault says how a bucket misbehaves. The zero value is a healthy bucket.
+type bucketFault struct {
+	// failed is the share of calls that fail without an effect, and lost is the share that fail after their effect.
+	failed, lost float64
+	lagging      bool
+}
+
+// bucket is an objects.Bucket in memory.
+type bucket struct {
+	name  string
+	fault atomic.Pointer[bucketFault]
+
+	mu sync.Mutex
+	// files is sorted by name. It keeps deleted objects for a while, because lagging listings still show them.
+	files []*file
+}
+
+type file struct {
+	name                       string
+	content                    []byte
+	created, modified, deleted time.Time
+}
+
+func newBucket(name string) *bucket {
+	b := &bucket{name: name}
+	b.fault.Store(&bucketFault{})
+	return b
+}
+
+// call runs one request under the lock, with the bucket's latency and faults.
+func (b *bucket) call(ctx context.Context, request func() error) error {
+	if !sleep(ctx, bucketLatency) {
+		return ctx.Err()
+	}
+	fault := b.fault.Load()
+	if rand.Float64() < fault.failed {
+		return errBucket
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if err := request(); rand.Float64() >= fault.lost {
+		return err
+	}
+	return errBucket
+}
+
+func (b *bucket) search(name string) (int, bool) {
+	return slices.BinarySearchFunc(b.files, name, func(f *file, name string) int { return strings.Compare(f.name, name) })
+}
+
+// existing runs a request for an object that must exist.
+func (b *bucket) existing(ctx context.Context, name string, request func(*file)) error {
+	return b.call(ctx, func() error {
+		i, found := b.search(name)
+		if !found || !b.files[i].deleted.IsZero() {
+			return fmt.Errorf("%s: %w", name, objects.ErrNotFound)
+		}
+		request(b.files[i])
+		return nil
+	})
+}
+
+// has reports whether an object exists. It is the model's view, so no fault applies.
+func (b *bucket) has(name string) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	i, found := b.search(name)
+	return found && b.files[i].deleted.IsZero()
+}
+
+func (b *bucket) Get(ctx context.Context, name string, limit int64) ([]byte, error) {
+	content, size, err := b.GetRange(ctx, name, 0, limit)
+	if size > limit {
+		return nil, objects.ErrTooLarge
+	}
+	return content, err
+}
+
+func (b *bucket) GetRange(ctx context.Context, name string, offset, length int64) ([]byte, int64, error) {
+	var content []byte
+	if err := b.existing(ctx, name, func(f *file) { content = f.content }); err != nil {
+		return nil, 0, err
+	}
+	size := int64(len(content))
+	if offset < 0 {
+		offset = max(0, size+offset)
+	}
+	content = content[min(offset, size):]
+	return slices.Clone(content[:min(length, int64(len(content)))]), size, nil
+}
+
+func (b *bucket) Put(ctx context.Context, name string, content []byte) error {
+	return b.call(ctx, func() error { return b.put(name, content, true) })
+}
+
+func (b *bucket) PutIfAbsent(ctx context.Context, name string, content []byte) error {
+	return b.call(ctx, func() error { return b.put(name, content, false) })
+}
+
+func (b *bucket) put(name string, content []byte, replace bool) error {
+	written := &file{name: name, content: slices.Clone(content), created: time.Now(), modified: time.Now()}
+	switch i, found := b.search(name); {
+	case !found:
+		b.files = slices.Insert(b.files, i, written)
+	case !b.files[i].deleted.IsZero():
+		b.files[i] = written
+	case replace:
+		b.files[i].content, b.files[i].modified = written.content, written.modified
+	default:
+		return objects.ErrExists
+	}
+	return nil
+}
+
+func (b *bucket) Delete(ctx context.Context, name string) error {
+	return b.existing(ctx, name, func(f *file) {
+		f.deleted = time.Now()
+		b.files = slices.DeleteFunc(b.files, func(f *file) bool { return !f.deleted.IsZero() && time.Since(f.deleted) > listingLag })
+	})
+}
+
+func (b *bucket) List(ctx context.Context, options objects.ListOptions) iter.Seq2[objects.Entry, error] {
+	return func(yield func(objects.Entry, error) bool) {
+		var entries []objects.Entry
+		err := b.call(ctx, func() error {
+			entries = b.list(options)
+			return nil
+		})
+		if err != nil {
+			yield(objects.Entry{}, err)
+			return
+		}
+		for _, entry := range entries {
+			if !yield(entry, nil) {
+				return
+			}
+		}
+	}
+}
+
+func (b *bucket) list(options objects.ListOptions) (entries []objects.Entry) {
+	asOf := time.Now()
+	if b.fault.Load().lagging {
+		asOf = asOf.Add(-listingLag)
+	}
+	first, _ := b.search(options.Prefix)
+	for _, f := range b.files[first:] {
+		rest, below := strings.CutPrefix(f.name, options.Prefix)
+		if !below {
+			break
+		}
+		entry := objects.Entry{Name: f.name, Size: int64(len(f.content)), Modified: f.modified}
+		if folder, _, nested := strings.Cut(rest, "/"); nested && options.Delimited {
+			entry = objects.Entry{Name: options.Prefix + folder + "/", Prefix: true}
+		}
+		exists := !f.created.After(asOf) && (f.deleted.IsZero() || f.deleted.After(asOf))
+		if exists && entry.Name > options.After && (len(entries) == 0 || entries[len(entries)-1].Name != entry.Name) {
+			entries = append(entries, entry)
+		}
+	}
+	return entries
+}
+
+func (b *bucket) Attributes(ctx context.Context, name string) (attributes objects.Attributes, err error) {
+	err = b.existing(ctx, name, func(f *file) { attributes = objects.Attributes{Size: int64(len(f.content)), Modified: f.modified} })
+	return attributes, err
+}
+
+func (b *bucket) Check(ctx context.Context) error { return b.call(ctx, func() error { return nil }) }
+
+func (b *bucket) String() string { return b.name }

@@ -1,0 +1,55 @@
+package simcluster
+
+import (
+	"slices"
+	"time"
+)
+
+// This file has all exceptions to the model's rules. The manual states each of them, on the page that its comment names.
+
+// incomplete reports whether a query overlapped a restore or recovery. Results are incomplete until the index has caught up with the
+// bucket (recovery.md).
+func (m *model) incomplete(call time.Time) bool { return m.restores.since(call) }
+
+// mayBeDeleted reports whether a datum was sent before a deletion of its tenant had succeeded. Only data that arrives after the
+// deletion is sure to be kept (compaction.md).
+func (d *datum) mayBeDeleted() bool {
+	return slices.ContainsFunc(d.tenant.deletions, func(x *deletion) bool { return x.done.IsZero() || !d.made.After(x.done) })
+}
+
+// mayReturn reports whether expired data may be back. An undo brings it back (compaction.md), and so do an older backup and a rebuild
+// that finds objects without tombstones (recovery.md).
+func (m *model) mayReturn(d *datum) bool {
+	return m.readds.since(d.expired) || m.restores.since(d.expired)
+}
+
+// forgetBetween records that the cluster has lost what operators did between two times, because it was restored from an older state.
+// It returns the tenants that must be deleted again (recovery.md).
+func (m *model) forgetBetween(saved, lost time.Time) (again []*tenant) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.paused.Before(saved) && !m.paused.After(lost) {
+		m.paused = time.Time{}
+	}
+	for _, t := range m.tenants {
+		for _, x := range t.deletions {
+			if !x.done.IsZero() && !x.done.Before(saved) && !x.done.After(lost) {
+				x.forgotten, again = true, append(again, t)
+			}
+		}
+	}
+	return slices.Compact(again)
+}
+
+// undoable reports whether an undo of the removals since the given time must bring a datum back. Backups do not hold the removals
+// that can still be undone (recovery.md).
+func (m *model) undoable(d *datum, since time.Time) bool {
+	return d.due.After(since) && !m.restores.since(d.due)
+}
+
+// mayBeLeftOver reports whether an object may stay in the bucket without being listed. That holds if the cluster has not known it since
+// the last restore, and so also for the results of failed jobs (recovery.md).
+func (m *model) mayBeLeftOver(o *object) bool { return m.restores.since(o.owed) }
+
+// abandon records that a worker has failed to delete an object, although it reports success (compaction.md).
+func (o *object) abandon() { o.owed = time.Time{} }

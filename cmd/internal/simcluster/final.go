@@ -1,0 +1,115 @@
+package simcluster
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// unmet is a rule that does not hold yet.
+type unmet struct {
+	rule    Rule
+	detail  string
+	objects []*object
+}
+
+func (u *unmet) Error() string { return u.detail }
+
+// finalCheck waits, without writers and faults, until the cluster has done all that it still owes.
+func (s *simulation) finalCheck() {
+	rules, c := s.scale.compaction.Compaction, s.live.Load()
+	s.model.log("the final check starts")
+	var owed []*object
+	s.model.locked(func() {
+		for _, o := range s.model.objects {
+			owed = append(owed, o)
+		}
+	})
+	// Compaction goes on, so an object may get its tombstone at any time. Once it has been seen listed, it is accounted for.
+	err := await(s.life, operationTimeout+3*(rules.TombstoneDelay+rules.TombstoneRide), func() (err error) {
+		if err := errors.Join(c.settled(s.life), s.idle()); err != nil {
+			return err
+		}
+		if owed, err = s.unaccounted(owed); err == nil && len(owed) > 0 {
+			return &unmet{RuleObjectGone, fmt.Sprintf("%s and %d more are neither listed nor deleted", owed[0].name, len(owed)-1), owed[:1]}
+		}
+		return errors.Join(err, s.model.lettersAdded())
+	})
+	if errors.Is(err, errStuck) {
+		left := &unmet{rule: RuleServes, detail: err.Error()}
+		errors.As(err, &left)
+		s.model.locked(func() { s.model.violate(left.rule, left.detail, nil, left.objects...) })
+	}
+}
+
+// idle returns an error while an operation runs, a group is paused, or skerry doctor finds something broken.
+func (s *simulation) idle() error {
+	c := s.live.Load()
+	state, err := c.state(s.life)
+	for _, op := range state.GetOperations() {
+		if !op.Ended() {
+			return fmt.Errorf("operation %v has not ended", op)
+		}
+	}
+	for _, finding := range state.GetFindings() {
+		if finding.GetSeverity() == nodev1.Finding_SEVERITY_CRITICAL {
+			return fmt.Errorf("skerry doctor finds %v", finding)
+		}
+	}
+	status, statusErr := ask(s.life, c.admin.CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
+	for _, g := range status.GetGroups() {
+		if g.GetStatus().GetPaused() {
+			return &unmet{rule: RuleCommand, detail: fmt.Sprintf("group %d is paused, although compaction was resumed", g.GetGroupId())}
+		}
+	}
+	return errors.Join(err, statusErr)
+}
+
+// unaccounted returns the objects that are in the bucket without a reason. Expired objects have one: they are kept for a day.
+func (s *simulation) unaccounted(candidates []*object) (left []*object, err error) {
+	accounted := map[string]bool{}
+	for _, t := range s.model.tenants {
+		blocks, err := s.queryBlocks(s.life, t)
+		if err != nil {
+			return candidates, err
+		}
+		for _, block := range blocks {
+			accounted[objectOf(block)] = true
+		}
+	}
+	response, err := ask(s.life, s.live.Load().admin.ListTombstones, &adminv1.ListTombstonesRequest{Limit: 1000})
+	for _, g := range response.GetGroups() {
+		for _, held := range g.GetList().GetTombstones() {
+			if held.GetSince()+g.GetList().GetLag() > time.Now().UnixNano() {
+				for _, name := range s.model.bucket.covered(held.GetTombstone()) {
+					accounted[name] = true
+				}
+			}
+		}
+	}
+	s.model.locked(func() {
+		for _, o := range candidates {
+			if !accounted[o.name] && !s.model.mayBeLeftOver(o) && s.model.bucket.has(o.name) {
+				left = append(left, o)
+			}
+		}
+	})
+	return left, err
+}
+
+// lettersAdded returns an error if no query has ever found a datum that has a dead letter.
+func (m *model) lettersAdded() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, t := range m.tenants {
+		for _, d := range t.data {
+			if d.lettered && d.stored.IsZero() && d.due.IsZero() && !d.mayBeDeleted() {
+				return &unmet{RuleKept, fmt.Sprintf("the dead letter of %s was never added", d), d.objects}
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,289 @@
+package simcluster
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/skerrydb/skerry/internal/history"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+)
+
+// Rule names an invariant that the model checks.
+type Rule string
+
+// These are the rules. exceptions.go lists the cases in which one does not apply.
+const (
+	RuleKept         Rule = "acknowledged data is visible"
+	RuleOnce         Rule = "data is visible once"
+	RuleRemoved      Rule = "removed data stays away"
+	RuleObjectKept   Rule = "a listed block has its object"
+	RuleObjectGone   Rule = "no object is left that should be gone"
+	RuleAgree        Rule = "label and tenant queries agree"
+	RuleLinearizable Rule = "reads are linearizable"
+	RulePause        Rule = "a pause holds"
+	RuleOneOwner     Rule = "at most one cluster deletes objects"
+	RuleSuperseded   Rule = "superseded and lost nodes stop"
+	RuleCommand      Rule = "a command does its job"
+	RuleServes       Rule = "the cluster serves after faults end"
+)
+
+// Operators never remove data of the first steadyTenants tenants, so the history checker can judge their queries too.
+const tenantCount, steadyTenants = 5, 2
+
+// datum is one profile.
+type datum struct {
+	history.Datum
+	tenant  *tenant
+	service string
+	// made is the time in the id of the datum's segment. oldest is the earliest time in the id of any block that has the datum.
+	made, oldest time.Time
+	// stored is the time from which queries must find the datum. It is zero while the outcome of the add is unknown.
+	stored time.Time
+	// lettered is set if the writer has left a dead letter, so that the datum must appear at some time.
+	lettered bool
+	// due is when retention was first allowed to remove the datum, and expired is when a query showed that it had done so.
+	due, expired time.Time
+	// imported is set if an operator has added a second copy.
+	imported bool
+	objects  []*object
+}
+
+type tenant struct {
+	name      string
+	lane      uint32
+	data      []*datum
+	deletions []*deletion
+	// period is the retention period in the nodes' settings, and approved is the period that an operator has approved. 0 means none.
+	period, approved time.Duration
+	// silentUntil is when the tenant's senders start again.
+	silentUntil time.Time
+}
+
+// deletion is one deletion of a tenant, from the first attempt to the one that succeeded.
+type deletion struct {
+	started, done time.Time
+	forgotten     bool
+}
+
+// object is what the model knows of a block's object.
+type object struct {
+	name string
+	data content
+	// owed is the last time at which the cluster showed that it knows the object. It must then list the block, or have it deleted.
+	owed   time.Time
+	events []event
+}
+
+// model knows what a cluster and its bucket must hold. Clients and operators tell it what they do and see.
+type model struct {
+	*journal
+	bucket *bucket
+	grace  time.Duration
+	steady history.Data
+
+	mu      sync.Mutex
+	tenants []*tenant
+	objects map[string]*object
+	// restores spans the time from a loss to the end of the catch-up. readds spans the commands that add blocks from the bucket.
+	restores, readds activity
+	// paused is when a pause was acknowledged. It is zero once an operator has started to end the pause.
+	paused time.Time
+}
+
+// activity tracks work of one kind.
+type activity struct {
+	running int
+	ended   time.Time
+}
+
+// since reports whether such work has run at any time since the given one.
+func (a activity) since(t time.Time) bool { return a.running > 0 || !a.ended.Before(t) }
+
+func newModel(j *journal, b *bucket, grace time.Duration) *model {
+	m := &model{journal: j, bucket: b, grace: grace, objects: map[string]*object{}}
+	for lane := range uint32(tenantCount) {
+		m.tenants = append(m.tenants, &tenant{name: fmt.Sprint("tenant-", lane), lane: lane})
+	}
+	return m
+}
+
+func (m *model) locked(change func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	change()
+}
+
+// begin records that work starts, and returns the function that records its end.
+func (m *model) begin(a *activity) (end func()) {
+	m.locked(func() { a.running++ })
+	return func() { m.locked(func() { a.running, a.ended = a.running-1, time.Now() }) }
+}
+
+// writing records that a client is about to write an object.
+func (m *model) writing(name string, idTime time.Time, data content, why string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	o := m.objects[name]
+	if o == nil {
+		o = &object{name: name}
+		m.objects[name] = o
+	}
+	o.data = data
+	o.events = append(o.events, m.log("%s is written: %s", name, why))
+	for _, dataset := range data {
+		for _, d := range dataset {
+			if !slices.Contains(d.objects, o) {
+				d.objects = append(d.objects, o)
+			}
+			if idTime.Before(d.oldest) {
+				d.oldest = idTime
+			}
+		}
+	}
+}
+
+// touch records an event in the life of an object, and applies a change to the object if one is given.
+func (m *model) touch(name, what string, change func(*object)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if o := m.objects[name]; o != nil {
+		o.events = append(o.events, m.log("%s %s", name, what))
+		if change != nil {
+			change(o)
+		}
+	}
+}
+
+func (o *object) owe() { o.owed = time.Now() }
+
+// expectation says whether a query must find a datum.
+type expectation int
+
+const (
+	either expectation = iota
+	present
+	absent
+)
+
+// expect returns what a query that started at the given time, and has just ended, must show of a datum. The caller holds m.mu.
+func (m *model) expect(d *datum, call time.Time) expectation {
+	m.noteDue(d)
+	deleted := func(x *deletion) bool {
+		return d.made.Before(x.started) && !x.done.IsZero() && x.done.Before(call) && !x.forgotten
+	}
+	switch {
+	case slices.ContainsFunc(d.tenant.deletions, deleted):
+		return absent
+	case d.mayBeDeleted():
+		return either
+	case !d.expired.IsZero() && d.expired.Before(call) && !m.mayReturn(d):
+		return absent
+	case d.due.IsZero() && !d.stored.IsZero() && d.stored.Before(call):
+		return present
+	}
+	return either
+}
+
+// noteDue records whether retention may remove a datum now.
+func (m *model) noteDue(d *datum) {
+	if period := d.tenant.approved; period != 0 && d.due.IsZero() && m.pastPeriod(d.oldest, d.made, period) {
+		d.due = time.Now()
+	}
+}
+
+// pastPeriod reports whether both a block's partition and its data have ended more than a retention period ago.
+func (m *model) pastPeriod(idTime, dataEnd time.Time, period time.Duration) bool {
+	return time.Since(idTime.Truncate(partition).Add(partition+m.grace)) >= period && time.Since(dataEnd) >= period
+}
+
+// judgeBlocks checks the response to a query for all of a tenant's data.
+func (m *model) judgeBlocks(t *tenant, call time.Time, blocks []*metastorev1.BlockMeta) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.incomplete(call) {
+		return
+	}
+	in := make([]*object, len(t.data))
+	for _, block := range blocks {
+		o := m.objects[objectOf(block)]
+		if !m.bucket.has(o.name) {
+			m.violate(RuleObjectKept, o.name+" is listed, but is not in the bucket", t, o)
+		}
+		o.owe()
+		for _, dataset := range block.Datasets {
+			for _, d := range o.data.of(block, dataset) {
+				if first := in[d.Serial]; first != nil && !d.imported {
+					m.violate(RuleOnce, fmt.Sprintf("%s is in %s and in %s", d, first.name, o.name), t, d.objects...)
+				}
+				in[d.Serial] = o
+			}
+		}
+	}
+	for _, d := range t.data {
+		m.judgeDatum(d, call, in[d.Serial])
+	}
+	m.recordQuery(t, call, in)
+}
+
+// judgeDatum checks that a query was right to find a datum in the given object, or to miss it if the object is nil.
+func (m *model) judgeDatum(d *datum, call time.Time, in *object) {
+	switch want := m.expect(d, call); {
+	case in != nil && want == absent:
+		m.violate(RuleRemoved, fmt.Sprintf("%s is back, in %s", d, in.name), d.tenant, d.objects...)
+	case in == nil && want == present:
+		m.violate(RuleKept, fmt.Sprintf("%s is missing", d), d.tenant, d.objects...)
+	case in != nil && (d.stored.IsZero() || !d.expired.IsZero()):
+		d.stored, d.expired = time.Now(), time.Time{}
+	case in == nil && !d.due.IsZero() && d.expired.IsZero() && !d.stored.IsZero() && d.stored.Before(call):
+		d.expired = time.Now()
+	}
+}
+
+// recordQuery gives the history checker a response's newest data. Older data would make a long history too large.
+func (m *model) recordQuery(t *tenant, call time.Time, in []*object) {
+	if t.lane >= steadyTenants || len(in) == 0 {
+		return
+	}
+	query := history.Query{Lane: t.lane, Call: m.offset(call), Return: m.offset(time.Now()), First: uint32(max(0, len(in)-100)), Last: uint32(len(in) - 1)}
+	for serial := query.First; serial <= query.Last; serial++ {
+		if in[serial] != nil {
+			query.Found = append(query.Found, serial)
+		}
+	}
+	m.steady.Query(query)
+}
+
+// judgeSummary checks a response that only summarises a tenant's data. key maps a datum to the value that stands for it.
+func (m *model) judgeSummary(what string, t *tenant, call time.Time, shown map[string]bool, key func(*datum) string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.incomplete(call) {
+		return
+	}
+	possible := map[string]bool{}
+	for _, d := range t.data {
+		want := m.expect(d, call)
+		if want == present && !shown[key(d)] {
+			m.violate(RuleAgree, fmt.Sprintf("%s omits %s", what, d), t, d.objects...)
+		}
+		possible[key(d)] = possible[key(d)] || want != absent
+	}
+	for value, is := range shown {
+		if is && !possible[value] {
+			m.violate(RuleAgree, fmt.Sprintf("%s shows %q of %s, but all such data was removed", what, value, t.name), t)
+		}
+	}
+}
+
+// judgeJob checks that a poll that started at the given time was allowed to get a job.
+func (m *model) judgeJob(job *metastorev1.CompactionJob, call time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.paused.IsZero() && m.paused.Before(call) {
+		m.violate(RulePause, "a worker got the job "+job.Name, nil)
+	}
+}
+
+func (d *datum) String() string { return fmt.Sprintf("datum %d of %s", d.Serial, d.tenant.name) }

@@ -1,0 +1,210 @@
+package simcluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/shardgroup/backup"
+	"github.com/skerrydb/skerry/statemachine"
+)
+
+const (
+	// operationTimeout is how long an operator repeats a command that must succeed. Faults are much shorter.
+	operationTimeout = 15 * time.Minute
+	operatorsMax     = 3
+)
+
+// subject is something that only one operator changes at a time.
+type subject int
+
+const (
+	nothing subject = iota
+	// machines are changed in turn, because two losses at once could destroy every copy.
+	machines
+	// The pause and the retention periods are changed in turn, because otherwise nobody could say what they should be.
+	thePause
+	periods
+)
+
+// kind is an operation of the manual. Its function returns errStuck if a command did not do its job. Other errors are refusals.
+type kind struct {
+	name    string
+	changes subject
+	run     func(*operation, context.Context) error
+	// replacesIndex is set for restores and recoveries.
+	replacesIndex bool
+}
+
+var kinds = []kind{
+	{name: "move", run: (*operation).move},
+	{name: "groups", run: (*operation).changeGroups},
+	{name: "rebalance", run: (*operation).rebalance},
+	{name: "finalize", run: (*operation).finalize},
+	{name: "join", run: (*operation).join, changes: machines},
+	{name: "leave", run: (*operation).leave, changes: machines},
+	{name: "pause", run: (*operation).pause, changes: thePause},
+	{name: "retention", run: (*operation).expire, changes: periods},
+	{name: "undo", run: (*operation).undo, changes: periods},
+	{name: "delete-tenant", run: (*operation).deleteTenant},
+	{name: "dead-letters", run: (*operation).deadLetters},
+	{name: "rebuild", run: (*operation).rebuild},
+	{name: "repair", run: (*operation).repair},
+	{name: "leftovers", run: (*operation).deleteLeftovers},
+	{name: "backup", run: (*operation).backUp},
+	{name: "restore-copy", run: (*operation).restoreCopy},
+	{name: "restore", run: (*operation).restoreAndRebuild, changes: machines, replacesIndex: true},
+	{name: "take-over", run: (*operation).restoreAndTakeOver, changes: machines, replacesIndex: true},
+	{name: "recover-group", run: (*operation).recoverGroups, changes: machines, replacesIndex: true},
+	{name: "recover-cluster", run: (*operation).recoverCluster, changes: machines, replacesIndex: true},
+	{name: "old-nodes", run: (*operation).returnOldNodes, changes: machines},
+}
+
+// Operations returns the names of all operations.
+func Operations() (names []string) {
+	for _, k := range kinds {
+		names = append(names, k.name)
+	}
+	return names
+}
+
+// operators is what the operators remember. The model's lock guards backups and pausing, and the turn at the machines guards
+// former.
+type operators struct {
+	started []*operation
+	backups []backup.Backup
+	// pausing is when an operator began to want compaction paused, or zero if none does.
+	pausing time.Time
+	former  *remains
+}
+
+// operation is one run of a kind of operation.
+type operation struct {
+	*simulation
+	kind
+	number  int
+	random  *rand.Rand
+	tenant  *tenant
+	touched tenantSet
+
+	began, ended time.Time
+	succeeded    bool
+}
+
+// followSteps starts the plan's operations until the context ends, and then waits for them.
+func (s *simulation) followSteps(ctx context.Context) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	free, previous := make(chan struct{}, operatorsMax), func() {}
+	last := map[subject]func(){}
+	for number, step := range s.plan.Steps {
+		k := kinds[slices.Index(Operations(), step.Operation)]
+		if k.replacesIndex && s.keepsIndex() {
+			continue
+		}
+		if !step.Overlaps {
+			previous()
+		}
+		if awaitTurn := last[k.changes]; awaitTurn != nil && k.changes != nothing {
+			awaitTurn()
+		}
+		free <- struct{}{}
+		if !sleep(ctx, step.Pause) {
+			return
+		}
+		o := &operation{
+			simulation: s, kind: k, number: number, random: rand.New(rand.NewPCG(step.Choices, 0)),
+			tenant: s.model.tenants[step.Tenant], touched: allTenants, began: time.Now(),
+		}
+		s.started = append(s.started, o)
+		done := make(chan struct{})
+		previous = func() { <-done }
+		last[k.changes] = previous
+		running.Go(func() {
+			defer close(done)
+			o.carryOut()
+			<-free
+		})
+	}
+}
+
+// keepsIndex is true for a little more than a day in the middle of a longer run. A restore drops the tombstones of retention, so
+// without such a day none of them would ever become due.
+func (s *simulation) keepsIndex() bool {
+	margin := (s.plan.Length - statemachine.RetentionKept - 2*time.Hour) / 2
+	elapsed := time.Since(s.model.start)
+	return margin > 0 && elapsed > margin && elapsed < s.plan.Length-margin
+}
+
+func (o *operation) carryOut() {
+	o.say("starts")
+	err := o.kind.run(o, o.life)
+	o.ended, o.succeeded = time.Now(), err == nil
+	switch {
+	case errors.Is(err, errStuck):
+		o.model.violate(RuleCommand, fmt.Sprintf("%s: %v", o.name, err), nil)
+	case err != nil:
+		o.say("fails: %.300s", err)
+	default:
+		o.say("has succeeded")
+	}
+}
+
+func (o *operation) say(format string, args ...any) {
+	o.model.logFor(o.touched, "#%d %s %s", o.number, o.name, fmt.Sprintf(format, args...))
+}
+
+// repeat runs a command against the live cluster until it succeeds, as the manual tells operators to do.
+func (o *operation) repeat(ctx context.Context, command func(*cluster) error) error {
+	logged := ""
+	return await(ctx, operationTimeout, func() error {
+		err := command(o.live.Load())
+		if err != nil && err.Error() != logged {
+			logged = err.Error()
+			o.model.log("#%d repeats after: %v", o.number, err)
+		}
+		return err
+	})
+}
+
+// commands returns the commands of package recovery for a cluster.
+func (o *operation) commands(c *cluster) *recovery.Client {
+	log := recovery.Log(func(text string) { o.model.log("#%d prints: %s", o.number, text) })
+	return &recovery.Client{Dial: o.dial, Addr: c.router.address, Timeout: commandTimeout, Actor: o.name, Places: o.places, Progress: progress{log, o}}
+}
+
+// progress writes all that a command reports to the history.
+type progress struct {
+	recovery.Log
+	operation *operation
+}
+
+func (p progress) CaughtUp(report *recovery.ScanReport) error {
+	p.operation.record(report)
+	return nil
+}
+
+// record adds a scan's findings to the history of their objects. The report may be nil.
+func (o *operation) record(report *recovery.ScanReport) {
+	if report == nil {
+		return
+	}
+	for _, f := range report.Findings {
+		o.model.touch(f.Object, fmt.Sprintf("is %q for #%d %.150s", f.Verdict, o.number, f.Detail), nil)
+	}
+}
+
+// groupErrors returns the errors that a response lists for single groups.
+func groupErrors[Group interface{ GetError() string }](groups []Group) (err error) {
+	for _, g := range groups {
+		if g.GetError() != "" {
+			err = errors.Join(err, errors.New(g.GetError()))
+		}
+	}
+	return err
+}

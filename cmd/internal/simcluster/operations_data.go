@@ -1,0 +1,233 @@
+package simcluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/oklog/ulid/v2"
+
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/planner/retention"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+)
+
+// This file has the operations that pause compaction, remove data, or bring it back.
+
+// minAge is the default -min-age of scans.
+const minAge = time.Minute
+
+func (o *operation) linger(ctx context.Context, longest time.Duration) {
+	sleep(ctx, time.Duration(o.random.Int64N(int64(longest))))
+}
+
+func (c *cluster) controlCompaction(ctx context.Context, action nodev1.ControlCompactionRequest_Action) error {
+	response, err := ask(ctx, c.admin.ControlCompaction, &adminv1.ControlCompactionRequest{Action: action})
+	return errors.Join(err, groupErrors(response.GetGroups()))
+}
+
+func (o *operation) pause(ctx context.Context) error {
+	o.model.locked(func() { o.pausing = time.Now() })
+	err := o.repeat(ctx, func(c *cluster) error { return c.controlCompaction(ctx, nodev1.ControlCompactionRequest_ACTION_PAUSE) })
+	if err != nil {
+		return err
+	}
+	o.model.locked(func() { o.model.paused = time.Now() })
+	o.say("holds")
+	o.linger(ctx, 90*time.Second)
+	o.model.locked(func() { o.pausing, o.model.paused = time.Time{}, time.Time{} })
+	return o.resume(ctx)
+}
+
+// resume resumes compaction, unless another operator wants it paused.
+func (o *operation) resume(ctx context.Context) error {
+	return o.repeat(ctx, func(c *cluster) error {
+		wanted := false
+		if o.model.locked(func() { wanted = !o.pausing.IsZero() }); wanted {
+			return nil
+		}
+		defer o.model.locked(func() { o.model.paused = time.Time{} }) // This may have ended a pause that began at the same time.
+		return c.controlCompaction(ctx, nodev1.ControlCompactionRequest_ACTION_RESUME)
+	})
+}
+
+// periods returns the retention periods of the nodes' settings.
+func (m *model) periods() (retention.Periods, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	periods := retention.Periods{Overrides: map[string]time.Duration{}}
+	for _, t := range m.tenants {
+		periods.Overrides[t.name] = t.period
+	}
+	return periods, nil
+}
+
+// expire gives a tenant a retention period that needs an approval, approves it, and waits until the expired blocks are gone.
+func (o *operation) expire(ctx context.Context) error {
+	t, period := o.tenant, 20*time.Second+time.Duration(o.number)*time.Millisecond // Earlier approvals do not cover a new period.
+	o.touched = 1 << t.lane
+	o.model.locked(func() { t.period = period })
+	o.linger(ctx, 20*time.Second)
+	o.model.locked(func() { t.approved = 20 * time.Second })
+	o.say("approves %s for %s", period, t.name)
+	return await(ctx, operationTimeout+8*o.scale.sweep, func() error {
+		approval := &raftlogv1.RetentionApproval{Tenant: t.name, Period: int64(period), Until: time.Now().Add(-period).Truncate(10 * time.Second).UnixNano()}
+		response, err := ask(ctx, o.live.Load().admin.ApproveRetention, &adminv1.ApproveRetentionRequest{Approval: approval})
+		err = errors.Join(err, groupErrors(response.GetGroups()))
+		blocks, queryErr := o.queryBlocks(ctx, t)
+		for _, block := range blocks {
+			if block.CompactionLevel > 0 && o.model.pastPeriod(ulid.MustParse(block.Id).Timestamp(), time.UnixMilli(block.MaxTime), period) {
+				return errors.Join(err, fmt.Errorf("%s has expired, and is still listed", objectOf(block)))
+			}
+		}
+		return queryErr
+	})
+}
+
+// undo corrects all retention periods, and brings back what retention has removed in the last half hour.
+func (o *operation) undo(ctx context.Context) error {
+	m := o.model
+	eachDatum := func(change func(*datum)) {
+		for _, t := range m.tenants {
+			for _, d := range t.data {
+				change(d)
+			}
+		}
+	}
+	m.locked(func() {
+		eachDatum(m.noteDue)
+		for _, t := range m.tenants {
+			t.period, t.approved = 0, 0
+		}
+	})
+	sleep(ctx, commandTimeout) // A sweep with the old periods may still be under way.
+	defer m.begin(&m.readds)()
+	since := time.Now().Add(-30 * time.Minute)
+	err := o.repeat(ctx, func(c *cluster) error {
+		report, err := o.commands(c).UndoRetention(ctx, recovery.UndoOptions{Since: since, Scan: func() (recovery.Scan, error) { return o.scan(), nil }})
+		o.record(report)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	m.locked(func() {
+		eachDatum(func(d *datum) {
+			if m.undoable(d, since.Add(2*o.scale.query)) && !d.stored.IsZero() {
+				d.due, d.expired, d.stored = time.Time{}, time.Time{}, time.Now()
+			}
+		})
+	})
+	return nil
+}
+
+func (o *operation) deleteTenant(ctx context.Context) error {
+	o.touched = 1 << o.tenant.lane
+	if o.random.IntN(4) == 0 {
+		o.model.locked(func() { o.tenant.silentUntil = time.Now().Add(time.Minute) })
+	}
+	return o.delete(ctx, o.tenant)
+}
+
+func (o *operation) delete(ctx context.Context, t *tenant) error {
+	x := &deletion{started: time.Now().Truncate(time.Millisecond)}
+	o.model.locked(func() { t.deletions = append(t.deletions, x) })
+	return o.repeat(ctx, func(c *cluster) error {
+		_, err := ask(ctx, c.tenants.DeleteTenant, &metastorev1.DeleteTenantRequest{TenantId: t.name})
+		if err == nil {
+			o.model.locked(func() { x.done = time.Now() })
+			o.say("has deleted %s", t.name)
+		}
+		return err
+	})
+}
+
+// deadLetters keeps the writers from the cluster for a while, and then runs skerry dlq retry.
+func (o *operation) deadLetters(ctx context.Context) error {
+	o.lettersOnly.Add(1)
+	o.linger(ctx, 8*o.scale.segment)
+	o.lettersOnly.Add(-1)
+	return o.repeat(ctx, func(c *cluster) error {
+		_, err := ask(ctx, c.admin.RetryDLQ, &adminv1.RetryDLQRequest{Retry: &nodev1.RetryDLQRequest{All: true}})
+		return err
+	})
+}
+
+func (o *operation) scan() recovery.Scan {
+	return recovery.Scan{Bucket: o.objects, MinAge: minAge, Concurrency: recovery.DefaultConcurrency, Listed: math.MaxInt32}
+}
+
+func (o *operation) rebuild(ctx context.Context) error {
+	defer o.model.begin(&o.model.readds)()
+	return o.repeat(ctx, func(c *cluster) error {
+		report, err := o.commands(c).Rebuild(ctx, o.scan(), recovery.RebuildOptions{})
+		o.record(report)
+		return err
+	})
+}
+
+// check runs skerry check objects until it has compared everything. The command also fails for findings that it only reports, such as
+// the object of a segment whose writer gave up.
+func (o *operation) check(ctx context.Context, options recovery.CheckOptions) (report *recovery.ScanReport, findings, err error) {
+	err = o.repeat(ctx, func(c *cluster) error {
+		report, findings = o.commands(c).CheckObjects(ctx, o.scan(), options)
+		if o.record(report); report == nil {
+			return findings
+		}
+		return nil
+	})
+	return report, findings, err
+}
+
+// repair adds a second copy of a fully compacted block if there is one, as a careless import would, and runs check objects -repair.
+func (o *operation) repair(ctx context.Context) error {
+	t, level := o.model.tenants[0], uint32(len(o.scale.compaction.Compaction.Levels))
+	blocks, _ := o.queryBlocks(ctx, t) // Without a response there is nothing to copy.
+	blocks = slices.DeleteFunc(blocks, func(b *metastorev1.BlockMeta) bool { return b.CompactionLevel < level })
+	var twins []string
+	if len(blocks) > 0 && o.random.IntN(2) == 0 {
+		original, data := pick(o.random, blocks), content{}
+		for _, d := range o.model.dataOf(original) {
+			o.model.locked(func() { d.imported = true })
+			data.add(d)
+		}
+		twin, err := o.upload(ctx, resultID([]string{original.Id}, o.number), t.name, original.Shard, level, data, "a copy of "+original.Id)
+		if err == nil && o.add(ctx, twin) == nil {
+			twins = []string{original.Id, twin.Id}
+			sleep(ctx, minAge)
+		}
+	}
+	_, findings, err := o.check(ctx, recovery.CheckOptions{Repair: true})
+	if err != nil || findings != nil {
+		return err
+	}
+	blocks, _ = o.queryBlocks(ctx, t)
+	blocks = slices.DeleteFunc(blocks, func(b *metastorev1.BlockMeta) bool { return !slices.Contains(twins, b.Id) })
+	o.model.locked(func() {
+		if len(blocks) > 1 && !o.model.incomplete(o.began) {
+			err = fmt.Errorf("%w: both of %v are still listed", errStuck, twins)
+		}
+	})
+	return err
+}
+
+// deleteLeftovers runs check objects -delete-leftovers. If that succeeds, the objects that it names must be gone in the end.
+func (o *operation) deleteLeftovers(ctx context.Context) error {
+	report, findings, err := o.check(ctx, recovery.CheckOptions{DeleteLeftovers: true})
+	if err != nil || findings != nil {
+		return err
+	}
+	for _, f := range report.Findings {
+		if f.Verdict == rebuild.Superfluous {
+			o.model.touch(f.Object, "must be deleted", func(leftover *object) { leftover.owed = o.began })
+		}
+	}
+	return nil
+}

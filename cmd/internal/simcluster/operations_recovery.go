@@ -1,0 +1,343 @@
+package simcluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// This file has backups, and the operations that follow the loss of a majority or of all nodes.
+
+// reactionTime is the least time between a loss and the operator's first command.
+const reactionTime = 10 * time.Second
+
+// places keeps backups below prefixes of one bucket.
+type places struct{ bucket objects.Bucket }
+
+func (p places) Create(place string) (backup.Store, error) {
+	below, err := objects.WithPrefix(p.bucket, place)
+	return backup.Store{Bucket: below, Place: place}, err
+}
+
+func (p places) Existing(place string) (backup.Store, error) { return p.Create(place) }
+
+func (p places) Backup(ctx context.Context, name string) (backup.Backup, error) {
+	place, id := backup.SplitName(name)
+	store, err := p.Create(place)
+	if err != nil {
+		return backup.Backup{}, err
+	}
+	entry, err := store.Find(ctx, id)
+	if err != nil {
+		return backup.Backup{}, err
+	}
+	return store.Open(ctx, entry)
+}
+
+func (o *operation) backUp(ctx context.Context) error {
+	return o.repeat(ctx, func(c *cluster) error {
+		b, err := o.commands(c).BackUp(ctx, "backups")
+		if err == nil {
+			o.say("has saved %s", b.Name())
+			o.model.locked(func() { o.backups = append(o.backups, b) })
+		}
+		return err
+	})
+}
+
+// recentBackup returns one of the last two backups, which may be of an earlier cluster.
+func (o *operation) recentBackup(ctx context.Context) (b backup.Backup, err error) {
+	var all []backup.Backup
+	if o.model.locked(func() { all = o.backups }); len(all) == 0 || o.random.IntN(3) == 0 {
+		if err := o.backUp(ctx); err != nil {
+			return b, err
+		}
+		o.linger(ctx, 30*time.Second)
+		o.model.locked(func() { all = o.backups })
+	}
+	return pick(o.random, all[max(0, len(all)-2):]), nil
+}
+
+// catchUp repeats a command that ends a restore. It adds -drop-absent once the command has advised that, since the bucket is right.
+func (o *operation) catchUp(ctx context.Context, command func(*recovery.Client, recovery.TakeOver) error) error {
+	takeOver := recovery.TakeOver{Bucket: o.objects}
+	return o.repeat(ctx, func(c *cluster) error {
+		err := command(o.commands(c), takeOver)
+		takeOver.DropAbsent = takeOver.DropAbsent || err != nil && strings.Contains(err.Error(), "absent")
+		return err
+	})
+}
+
+// disaster crashes machines of the live cluster, runs a remedy, and then takes the steps that the manual lists for afterwards.
+func (o *operation) disaster(ctx context.Context, lost *remains, remedy func() error) error {
+	end := o.model.begin(&o.model.restores)
+	o.say("loses %v", addressesOf(lost.nodes))
+	o.live.Load().lose(lost.nodes...)
+	sleep(ctx, reactionTime)
+	lostAt := time.Now()
+	var pause time.Time
+	o.model.locked(func() { pause, o.model.paused = o.model.paused, time.Time{} }) // Only the remedy shows whether the pause was saved.
+	if err := remedy(); err != nil {
+		return err
+	}
+	var restored *clusterv1.Restoration
+	err := o.repeat(ctx, func(c *cluster) error {
+		state, err := c.state(ctx)
+		if restored = state.GetMap().GetCluster().GetRestoration(); err == nil && restored.Open() {
+			return errors.New("the command has succeeded, but the restore is not complete")
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	o.model.locked(func() {
+		if !o.pausing.IsZero() && o.pausing.Before(pause) {
+			o.model.paused = pause
+		}
+	})
+	saved := time.Unix(0, restored.GetTakenAt())
+	again := o.model.forgetBetween(saved, lostAt)
+	end()
+	o.say("is complete, from the state of %s", saved.UTC().Format(time.TimeOnly))
+	if restored.GetPaused() {
+		err = o.resume(ctx)
+	}
+	err = errors.Join(err, o.keep(lost), o.grow(ctx, nodesMin))
+	for _, t := range again {
+		o.linger(ctx, 2*o.scale.query)
+		err = errors.Join(err, o.delete(ctx, t))
+	}
+	return err
+}
+
+// restore loses all nodes, and lets a function restore a backup into new ones.
+func (o *operation) restore(ctx context.Context, supersedes bool, fill func(recovery.InitOptions) error) error {
+	b, err := o.recentBackup(ctx)
+	if err != nil {
+		return err
+	}
+	old := o.live.Load()
+	return o.disaster(ctx, &remains{nodes: old.members(), whole: true, mustStop: supersedes}, func() error {
+		old.lose(old.router)
+		c, err := o.newCluster(nodesMin)
+		if err != nil {
+			return err
+		}
+		c.start()
+		o.live.Store(c)
+		o.say("restores %s", b.Name())
+		return errors.Join(old.conn.Close(), fill(recovery.InitOptions{Nodes: c.addresses(), Restore: b.Name(), Groups: 2 + o.random.IntN(2)}))
+	})
+}
+
+func (o *operation) restoreAndTakeOver(ctx context.Context) error {
+	return o.restore(ctx, true, func(options recovery.InitOptions) error {
+		return o.catchUp(ctx, func(commands *recovery.Client, takeOver recovery.TakeOver) error {
+			options.TakeOver = takeOver
+			_, err := commands.Init(ctx, options)
+			return err
+		})
+	})
+}
+
+func (o *operation) load(ctx context.Context, c *cluster, options recovery.InitOptions) error {
+	return o.repeat(ctx, func(*cluster) error {
+		_, err := o.commands(c).Init(ctx, options)
+		return err
+	})
+}
+
+func (o *operation) restoreAndRebuild(ctx context.Context) error {
+	return o.restore(ctx, false, func(options recovery.InitOptions) error {
+		if err := o.load(ctx, o.live.Load(), options); err != nil {
+			return err
+		}
+		o.linger(ctx, 20*time.Second)
+		return o.catchUp(ctx, func(commands *recovery.Client, takeOver recovery.TakeOver) error {
+			state, err := o.live.Load().state(ctx)
+			if err != nil {
+				return err
+			}
+			restored, scan := state.GetMap().GetCluster().GetRestoration(), o.scan()
+			scan.Since = time.Unix(0, restored.GetTakenAt())
+			report, err := commands.Rebuild(ctx, scan, recovery.RebuildOptions{DropAbsent: takeOver.DropAbsent && restored.Open()})
+			o.record(report)
+			return err
+		})
+	})
+}
+
+// restoreCopy restores a backup beside the live cluster, and checks that the copy deletes no objects even if its compaction runs.
+func (o *operation) restoreCopy(ctx context.Context) error {
+	b, err := o.recentBackup(ctx)
+	if err != nil {
+		return err
+	}
+	c, err := o.newCluster(1)
+	if err != nil {
+		return err
+	}
+	c.start()
+	if err = o.load(ctx, c, recovery.InitOptions{Nodes: c.addresses(), Restore: b.Name()}); err == nil {
+		_, err = o.commands(c).FinishRestore(ctx)
+		o.probe(ctx, c)
+	}
+	return errors.Join(err, c.scrap(append(c.members(), c.router)...), c.conn.Close())
+}
+
+// probe polls a cluster that does not own the bucket, and checks that it hands out no deletions. The jobs are left undone.
+func (o *operation) probe(ctx context.Context, c *cluster) {
+	for range 4 {
+		sleep(ctx, pollInterval)
+		response, _ := ask(ctx, c.compaction.PollCompactionJobs, &metastorev1.PollCompactionJobsRequest{JobCapacity: workerSlots}) // It need not serve.
+		for _, j := range response.GetCompactionJobs() {
+			if len(j.Tombstones) > 0 {
+				o.model.violate(RuleOneOwner, fmt.Sprintf("the cluster of %v hands out %v", c.addresses(), j.Tombstones), nil)
+			}
+		}
+	}
+}
+
+// majority returns the map of a settled cluster, and a majority of the voters of the group that a function chooses.
+func (o *operation) majority(ctx context.Context, group func(*clusterv1.Map) uint64) (m *clusterv1.Map, voters []*machine, err error) {
+	err = o.repeat(ctx, func(c *cluster) error {
+		state, err := c.state(ctx)
+		if err = errors.Join(err, c.settled(ctx)); err != nil {
+			return err
+		}
+		if len(state.GetPlan()) > 0 {
+			return fmt.Errorf("the plan is %q", state.GetPlan())
+		}
+		if m, err = clusterv1.NewMap(state.GetMap()); err == nil {
+			voters = shuffled(o.random, c.votersOf(m.Group(group(m))))
+			voters = voters[:len(voters)/2+1]
+		}
+		return err
+	})
+	return m, voters, err
+}
+
+func (c *cluster) votersOf(g *clusterv1.Group) []*machine {
+	return slices.DeleteFunc(c.members(), func(m *machine) bool {
+		return !slices.ContainsFunc(g.Voters(), func(r *clusterv1.Replica) bool { return r.GetNodeId() == m.node.Load().ID() })
+	})
+}
+
+func (o *operation) recoverOptions(m *clusterv1.Map, takeOver recovery.TakeOver) recovery.RecoverOptions {
+	return recovery.RecoverOptions{To: fmt.Sprint("recovered-", o.number), Confirm: m.Proto().GetCluster().GetClusterId(), TakeOver: takeOver}
+}
+
+// recoverGroups loses two replicas of a group with data. It takes five nodes for the directory to survive that.
+func (o *operation) recoverGroups(ctx context.Context) error {
+	if err := o.grow(ctx, 5); err != nil {
+		return err
+	}
+	m, victims, err := o.majority(ctx, func(m *clusterv1.Map) uint64 { return m.Lookup(o.point()).GetGroupId() })
+	if err != nil {
+		return err
+	}
+	var lost []uint64
+	return o.disaster(ctx, &remains{nodes: victims, mustStop: true}, func() error {
+		return o.catchUp(ctx, func(commands *recovery.Client, takeOver recovery.TakeOver) error {
+			state, err := o.live.Load().state(ctx)
+			if err != nil {
+				return err
+			}
+			if now := o.live.Load().withoutMajority(state); len(now) > 0 {
+				lost = now
+			}
+			return commands.RecoverGroups(ctx, lost, o.recoverOptions(m, takeOver))
+		})
+	})
+}
+
+func (c *cluster) withoutMajority(state *nodev1.ClusterStateResponse) (groups []uint64) {
+	for _, g := range state.GetMap().GetGroups() {
+		if 2*len(c.votersOf(g)) <= len(g.Voters()) {
+			groups = append(groups, g.GetGroupId())
+		}
+	}
+	return groups
+}
+
+func (o *operation) recoverCluster(ctx context.Context) error {
+	m, victims, err := o.majority(ctx, func(*clusterv1.Map) uint64 { return clusterv1.DirectoryGroup })
+	if err != nil {
+		return err
+	}
+	c := o.live.Load()
+	return o.disaster(ctx, &remains{nodes: victims, whole: true, mustStop: true}, func() error {
+		err := o.catchUp(ctx, func(commands *recovery.Client, takeOver recovery.TakeOver) error {
+			return commands.RecoverCluster(ctx, c.addresses(), o.recoverOptions(m, takeOver))
+		})
+		c.router.stop(nil)
+		c.router.start()
+		return err
+	})
+}
+
+// remains are nodes that have left the live cluster, but still have their disks.
+type remains struct {
+	nodes []*machine
+	// whole is set if the nodes have the majority of an earlier cluster.
+	whole bool
+	// mustStop is set unless the live cluster comes from a restore that does not supersede.
+	mustStop bool
+}
+
+// keep remembers the last nodes that have left, and scraps those that left before.
+func (o *operation) keep(left *remains) (err error) {
+	if o.former != nil {
+		err = o.live.Load().scrap(o.former.nodes...)
+	}
+	o.former = left
+	return err
+}
+
+// returnOldNodes starts the nodes that left last. An earlier cluster first runs cut off from the live one, and must leave the bucket
+// alone. When the nodes then meet the live cluster, they must stop.
+func (o *operation) returnOldNodes(ctx context.Context) error {
+	if o.former == nil {
+		if err := o.leave(ctx); err != nil {
+			return err
+		}
+	}
+	left := o.former
+	old, err := o.newCluster(0)
+	if err != nil {
+		return err
+	}
+	old.nodes.Store(&left.nodes)
+	all := append(old.members(), old.router)
+	for _, m := range left.nodes {
+		m.join = func() []string { return append(old.addresses(), o.live.Load().addresses()...) }
+	}
+	o.say("starts %v", old.addresses())
+	_, heal := o.partition(all, true)
+	if old.start(); left.whole {
+		o.probe(ctx, old)
+	}
+	heal()
+	err = await(ctx, 3*time.Minute, func() error {
+		if left.mustStop && slices.ContainsFunc(left.nodes, (*machine).runs) {
+			return fmt.Errorf("some of %v still run beside the live cluster", old.addresses())
+		}
+		return nil
+	})
+	if errors.Is(err, errStuck) {
+		o.model.violate(RuleSuperseded, err.Error(), nil)
+	}
+	old.lose(all...)
+	return errors.Join(err, old.conn.Close())
+}

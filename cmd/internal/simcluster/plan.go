@@ -1,0 +1,135 @@
+package simcluster
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/skerrydb/skerry/planner/retention"
+	"github.com/skerrydb/skerry/planner/schedule"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+)
+
+const partition = retention.PartitionDuration
+
+// Options select a plan.
+type Options struct {
+	Seed uint64
+	// Length is the cluster time during which operations and faults start.
+	Length time.Duration
+	// RealDelays keeps the product's default delays of compaction and deletion. Otherwise they are minutes.
+	RealDelays bool
+	// Only names the operations to use. If it is empty, the seed chooses them.
+	Only []string
+}
+
+// Plan is everything that a seed fixes. The timing of clients and nodes differs between runs.
+type Plan struct {
+	Options
+	// Start is a few minutes before the end of a partition, so that retention soon has something to remove.
+	Start  time.Time
+	Format uint32
+	Groups int
+	// Steps has more operations than fit into the run.
+	Steps  []Step
+	Faults []Fault
+}
+
+// Step is one operation.
+type Step struct {
+	Operation string
+	// The step starts Pause after the previous one has ended or, if Overlaps is set, has started.
+	Pause    time.Duration
+	Overlaps bool
+	// Tenant is the tenant that the operation prefers, and Choices seeds its other choices.
+	Tenant  int
+	Choices uint64
+}
+
+// Fault is one fault. Choices seeds the choice of its machines.
+type Fault struct {
+	Kind       string
+	At, Length time.Duration
+	Choices    uint64
+}
+
+// scale holds the timing of a run.
+type scale struct {
+	rtt, heartbeat, sweep time.Duration
+	// These are the mean pauses of a writer, of a reader, between operations, and between faults.
+	segment, query, operation, fault time.Duration
+	compaction                       schedule.Config
+	retention                        retention.Config
+}
+
+func (o Options) scale() scale {
+	s := scale{
+		rtt: 200 * time.Millisecond, heartbeat: 2 * time.Second, sweep: 15 * time.Minute,
+		segment: 20 * time.Second, query: 30 * time.Second, operation: 3 * time.Minute, fault: 5 * time.Minute,
+		compaction: schedule.Defaults(), retention: retention.Defaults(),
+	}
+	s.retention.Grace = 10 * time.Second
+	if o.RealDelays {
+		return s
+	}
+	s.sweep, s.segment, s.query, s.operation, s.fault = 10*time.Second, 4*time.Second, 6*time.Second, 12*time.Second, 80*time.Second
+	rules := &s.compaction.Compaction
+	rules.TombstoneDelay, rules.TombstoneRide = 2*time.Minute, 20*time.Second
+	rules.Levels[0].AgeMax, rules.Levels[1].AgeMax, rules.Levels[2].AgeMax = 15*time.Second, time.Minute, 3*time.Minute
+	return s
+}
+
+// NewPlan returns the plan of a seed.
+func NewPlan(o Options) (Plan, error) {
+	for _, name := range o.Only {
+		if !slices.Contains(Operations(), name) {
+			return Plan{}, fmt.Errorf("there is no operation %q: choose from %v", name, Operations())
+		}
+	}
+	random, s := rand.New(rand.NewPCG(o.Seed, 0)), o.scale()
+	around := func(mean time.Duration) time.Duration { return time.Duration(random.Int64N(int64(2 * mean))) }
+	p := Plan{Options: o, Groups: 2 + random.IntN(2), Format: clusterv1.MaxFormat}
+	p.Start = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC).Add(-time.Minute - around(2*time.Minute))
+	if random.IntN(2) == 0 {
+		// Formats before this one lack guarantees that the model checks.
+		oldest := clusterv1.FeatureReplacedBlocks.Format()
+		p.Format = oldest + random.Uint32N(clusterv1.MaxFormat-oldest)
+	}
+	tenant := steadyTenants
+	for _, name := range o.operations(random, int(4*o.Length/s.operation)) {
+		if random.IntN(8) == 0 {
+			tenant = steadyTenants + random.IntN(tenantCount-steadyTenants)
+		}
+		step := Step{Operation: name, Pause: around(s.operation), Tenant: tenant, Choices: random.Uint64()}
+		if random.IntN(3) == 0 {
+			step.Overlaps, step.Pause = true, around(pick(random, []time.Duration{50 * time.Millisecond, time.Second, 10 * time.Second}))
+		}
+		p.Steps = append(p.Steps, step)
+	}
+	for at := 30 * time.Second; at < o.Length; at += around(s.fault) {
+		p.Faults = append(p.Faults, Fault{Kind: pick(random, faultKinds).name, At: at, Length: around(15 * time.Second), Choices: random.Uint64()})
+	}
+	return p, nil
+}
+
+// pairsPerSeed is about the number of pairs of operations that a run of half an hour gets through.
+const pairsPerSeed = 20
+
+// operations returns a sequence of n operations. Consecutive even seeds walk through the list of all ordered pairs. An odd seed draws
+// from only a few operations, which makes longer chains of them likely.
+func (o Options) operations(random *rand.Rand, n int) (names []string) {
+	all, few := Operations(), o.Only
+	if len(few) == 0 && o.Seed%2 == 1 {
+		few = shuffled(random, Operations())[:3+random.IntN(4)]
+	}
+	pairs := rand.New(rand.NewPCG(0, 0)).Perm(len(all) * len(all))
+	for i := o.Seed / 2 * pairsPerSeed; len(names) < n; i++ {
+		if pair := pairs[i%uint64(len(pairs))]; len(few) == 0 {
+			names = append(names, all[pair/len(all)], all[pair%len(all)])
+		} else {
+			names = append(names, pick(random, few))
+		}
+	}
+	return names
+}

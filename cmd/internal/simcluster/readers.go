@@ -1,0 +1,110 @@
+package simcluster
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+)
+
+const (
+	queryTimeout = 10 * time.Second
+	// Once faults have been over for recoveryTime, calls of one kind must not fail failuresMax times in a row.
+	recoveryTime, failuresMax = 30 * time.Second, 3
+)
+
+// call makes a client's call to the live cluster, and checks that such calls do not keep failing without a fault.
+func (s *simulation) call(ctx context.Context, kind string, timeout time.Duration, send func(context.Context, *cluster) error) error {
+	limited, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	calm := time.Now().Add(-recoveryTime)
+	err := send(limited, s.live.Load())
+	s.model.locked(func() {
+		s.failures[kind]++
+		if err == nil || ctx.Err() != nil || s.faults.since(calm) || s.model.restores.since(calm) {
+			s.failures[kind] = 0
+		}
+		if s.failures[kind] == failuresMax {
+			s.model.violate(RuleServes, fmt.Sprintf("%s keep failing: %v", kind, err), nil)
+		}
+	})
+	return err
+}
+
+// read is a query-frontend that queries one tenant. simulation.call judges the errors.
+func (s *simulation) read(ctx context.Context, t *tenant) {
+	summaries := []func(context.Context, *cluster, *tenant) error{s.queryLabels, s.queryTenant, s.queryTenants}
+	for sleep(ctx, rand.N(2*s.scale.query)) {
+		_, _ = s.queryBlocks(ctx, t)
+		if i := rand.N(3 * len(summaries)); i < len(summaries) {
+			_ = s.call(ctx, fmt.Sprint("summaries of kind ", i), queryTimeout, func(ctx context.Context, c *cluster) error { return summaries[i](ctx, c, t) })
+		}
+	}
+}
+
+// everything returns a query for all of a tenant's data.
+func (s *simulation) everything(t *tenant) *metastorev1.QueryMetadataRequest {
+	return &metastorev1.QueryMetadataRequest{
+		TenantId: []string{t.name}, Query: "{}", StartTime: s.model.start.Add(-time.Hour).UnixMilli(), EndTime: time.Now().Add(time.Hour).UnixMilli(),
+	}
+}
+
+func (s *simulation) queryBlocks(ctx context.Context, t *tenant) (blocks []*metastorev1.BlockMeta, err error) {
+	err = s.call(ctx, "queries of "+t.name, queryTimeout, func(ctx context.Context, c *cluster) error {
+		call := time.Now()
+		response, err := c.query.QueryMetadata(ctx, s.everything(t))
+		if blocks = response.GetBlocks(); err == nil {
+			s.model.judgeBlocks(t, call, blocks)
+			s.queries.Add(1)
+		}
+		return err
+	})
+	return blocks, err
+}
+
+func (s *simulation) queryLabels(ctx context.Context, c *cluster, t *tenant) error {
+	call, all := time.Now(), s.everything(t)
+	response, err := c.query.QueryMetadataLabels(ctx, &metastorev1.QueryMetadataLabelsRequest{
+		TenantId: all.TenantId, Query: all.Query, StartTime: all.StartTime, EndTime: all.EndTime, Labels: []string{batchLabel},
+	})
+	if err != nil {
+		return err
+	}
+	shown := map[string]bool{}
+	for _, set := range response.GetLabels() {
+		for _, label := range set.GetLabels() {
+			shown[label.GetValue()] = true
+		}
+	}
+	s.model.judgeSummary("QueryMetadataLabels", t, call, shown, (*datum).batch)
+	return nil
+}
+
+func (s *simulation) queryTenant(ctx context.Context, c *cluster, t *tenant) error {
+	call := time.Now()
+	response, err := c.tenants.GetTenant(ctx, &metastorev1.GetTenantRequest{TenantId: t.name})
+	if err != nil {
+		return err
+	}
+	stats := response.GetStats()
+	s.model.judgeSummary("GetTenant", t, call, map[string]bool{"data": stats.GetDataIngested()}, func(d *datum) string {
+		if at := d.made.UnixMilli(); at < stats.GetOldestProfileTime() || at > stats.GetNewestProfileTime() {
+			return "data outside of the time range"
+		}
+		return "data"
+	})
+	return nil
+}
+
+func (s *simulation) queryTenants(ctx context.Context, c *cluster, t *tenant) error {
+	call := time.Now()
+	response, err := c.tenants.GetTenants(ctx, &metastorev1.GetTenantsRequest{})
+	if err == nil {
+		shown := map[string]bool{"data": slices.Contains(response.GetTenantIds(), t.name)}
+		s.model.judgeSummary("GetTenants", t, call, shown, func(*datum) string { return "data" })
+	}
+	return err
+}

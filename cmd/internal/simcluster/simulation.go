@@ -1,0 +1,158 @@
+// Package simcluster runs a whole cluster in simulated time: real nodes and routers, clients that behave like Pyroscope's, operators
+// who run every operation of the manual, and faults. A model knows what must be in the index and in the bucket. See DESIGN.md.
+package simcluster
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+
+	"github.com/skerrydb/skerry/internal/simnet"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// simulation is one run.
+type simulation struct {
+	plan  Plan
+	scale scale
+	dir   string
+	log   *zap.Logger
+	model *model
+	// life ends at the first violation, or after the final check.
+	life      context.Context
+	processes sync.WaitGroup
+
+	network  *simnet.Network
+	clients  *simnet.Host
+	machines atomic.Int64
+	// objects is the model's bucket with the retries of a real client, and places is the same for backupBucket.
+	objects      objects.Bucket
+	backupBucket *bucket
+	places       places
+	// live is the cluster that clients use.
+	live atomic.Pointer[cluster]
+	// While lettersOnly is above 0, writers cannot reach the cluster.
+	lettersOnly atomic.Int32
+
+	operators
+	// The model's lock guards faults, and failures, which counts the calls of each kind that have failed in a row.
+	faults   activity
+	failures map[string]int
+
+	queries, compacted, deleted, partitions, injected atomic.Int64
+}
+
+// Run carries out a plan. It must be called in a testing/synctest bubble. It leaves the plan, the history and the servers' log in the
+// given folder. If a rule is broken, the error is a *Violation.
+func Run(ctx context.Context, plan Plan, dir string) (_ Coverage, err error) {
+	time.Sleep(time.Until(plan.Start))
+	var files [3]*os.File
+	for i, name := range []string{"plan.json", "history.log", "servers.log"} {
+		if files[i], err = os.Create(filepath.Join(dir, name)); err != nil {
+			return Coverage{}, err
+		}
+		defer func() { err = errors.Join(err, files[i].Close()) }()
+	}
+	life, end := context.WithCancel(ctx)
+	defer end()
+	s := &simulation{
+		plan: plan, scale: plan.scale(), dir: dir, life: life, network: simnet.New(), backupBucket: newBucket("backups"), failures: map[string]int{},
+		log: zap.New(zapcore.NewCore(zapcore.NewConsoleEncoder(zap.NewDevelopmentEncoderConfig()), files[2], zap.InfoLevel)),
+	}
+	s.clients = s.network.Host(clientsHost)
+	s.model = newModel(&journal{start: time.Now(), stop: end, history: files[1]}, newBucket("profiles"), s.scale.retention.Grace)
+	if err = errors.Join(json.NewEncoder(files[0]).Encode(plan), s.open()); err == nil {
+		s.run()
+	}
+	end()
+	s.processes.Wait()
+	s.clients.Close()
+	covered := s.coverage()
+	time.Sleep(time.Hour) // The bubble may end only after the last timer of its goroutines.
+	for _, broken := range s.model.steady.Check().First {
+		s.model.violate(RuleLinearizable, broken.String(), nil)
+	}
+	if s.model.violation != nil {
+		err = errors.Join(err, s.model.violation)
+	}
+	return covered, errors.Join(err, os.RemoveAll(filepath.Join(dir, "data")))
+}
+
+func (s *simulation) open() (err error) {
+	if s.objects, err = objects.Retrying(s.model.bucket, objects.RetryOptions{}, prometheus.NewRegistry()); err != nil {
+		return err
+	}
+	if s.places.bucket, err = objects.Retrying(s.backupBucket, objects.RetryOptions{}, prometheus.NewRegistry()); err != nil {
+		return err
+	}
+	c, err := s.newCluster(nodesMin)
+	if err != nil {
+		return err
+	}
+	s.live.Store(c)
+	s.faults.ended = time.Now() // The first elections take as long as those after a fault.
+	return c.bootstrap(s.plan)
+}
+
+func (s *simulation) run() {
+	writing, stopWriting := context.WithCancel(s.life)
+	var writers, faults sync.WaitGroup
+	for shard := range uint32(shards) {
+		writers.Go(func() { s.write(writing, shard+1) })
+	}
+	for _, t := range s.model.tenants {
+		s.processes.Go(func() { s.read(s.life, t) })
+	}
+	for _, readsFooters := range []bool{false, true} {
+		w := &worker{simulation: s, readsFooters: readsFooters, jobs: map[string]*job{}}
+		s.processes.Go(func() { w.run(s.life) })
+	}
+	eventful, cancel := context.WithTimeout(s.life, s.plan.Length)
+	defer cancel()
+	faults.Go(func() { s.injectFaults(eventful, s.plan.Faults) })
+	sleep(eventful, recoveryTime)
+	s.followSteps(eventful)
+	faults.Wait()
+	sleep(s.life, 2*recoveryTime)
+	stopWriting()
+	writers.Wait()
+	s.finalCheck()
+}
+
+// sleep waits, and reports whether the context is still live.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return ctx.Err() == nil
+}
+
+// errStuck marks something that had to succeed, and did not in time.
+var errStuck = errors.New("no success")
+
+// await repeats an attempt until it succeeds, with pauses that grow to a sixtieth of the timeout.
+func await(ctx context.Context, timeout time.Duration, attempt func() error) error {
+	deadline := time.Now().Add(timeout)
+	for pause := time.Second; ; pause = min(pause*5/4, timeout/60) {
+		err := attempt()
+		switch {
+		case err == nil:
+			return nil
+		case !sleep(ctx, pause):
+			return ctx.Err()
+		case time.Now().After(deadline):
+			return fmt.Errorf("%w within %s: %w", errStuck, timeout, err)
+		}
+	}
+}

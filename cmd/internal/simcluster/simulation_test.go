@@ -1,0 +1,72 @@
+package simcluster
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skerrydb/skerry/internal/simnet"
+	"github.com/skerrydb/skerry/internal/slowtest"
+)
+
+var (
+	length     = flag.Duration("sim", 15*time.Minute, "cluster time in which each run starts operations and faults")
+	seeds      = flag.String("sim.seeds", "3", "seeds and ranges of seeds, such as 7,20-29")
+	realDelays = flag.Bool("sim.real", false, "keep the product's delays of compaction and deletion")
+	only       = flag.String("sim.only", "", "operations to use, such as move,pause; by default the seed chooses")
+	keep       = flag.Bool("sim.keep", false, "also keep the files of runs that pass")
+)
+
+func split(list string) []string {
+	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
+}
+
+func TestSimulation(t *testing.T) {
+	slowtest.Skip(t)
+	var total Coverage
+	for _, span := range split(*seeds) {
+		ends := strings.Split(span, "-")
+		first, firstErr := strconv.ParseUint(ends[0], 10, 64)
+		last, lastErr := strconv.ParseUint(ends[len(ends)-1], 10, 64)
+		if firstErr != nil || lastErr != nil || first > last {
+			t.Fatalf("-sim.seeds: %q is neither a seed nor a range such as 20-29", span)
+		}
+		for seed := first; seed <= last; seed++ {
+			t.Run(fmt.Sprint(seed), func(t *testing.T) {
+				total.Add(simulate(t, Options{Seed: seed, Length: *length, RealDelays: *realDelays, Only: split(*only)}))
+			})
+		}
+	}
+	t.Logf("the runs that passed covered %s\n%s", total, total.Table())
+}
+
+// simulate returns the coverage of one run, and ends the test if the run fails.
+func simulate(t *testing.T, options Options) (covered Coverage) {
+	plan, err := NewPlan(options)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir, err := os.MkdirTemp("", fmt.Sprintf("simcluster-%d-", options.Seed))
+	if err != nil {
+		t.Fatal(err)
+	}
+	simnet.Test(t, func(t *testing.T) {
+		if covered, err = Run(t.Context(), plan, dir); err != nil {
+			t.Fatalf("%vThe plan, the history and the servers' log are in %s.", err, dir)
+		}
+	})
+	t.Log(covered)
+	if covered.Queries == 0 || covered.Jobs == 0 || len(covered.Operations) == 0 {
+		t.Fatalf("the run did too little to show anything: see %s", dir)
+	}
+	if *keep {
+		t.Logf("The files are in %s.", dir)
+	} else if err := os.RemoveAll(dir); err != nil {
+		t.Error(err)
+	}
+	return covered
+}

@@ -1,0 +1,253 @@
+package simcluster
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"math/rand/v2"
+	"path"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/oklog/ulid/v2"
+
+	"github.com/skerrydb/skerry/proto/blockobject"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+const (
+	// These are the defaults of Pyroscope's compaction-worker.
+	pollInterval, workerTimeout, cleanupTimeout = 5 * time.Second, 5 * time.Second, 15 * time.Second
+	workerSlots                                 = 6
+)
+
+var errCrash = errors.New("the job has crashed")
+
+// worker behaves like a compaction-worker of Pyroscope.
+type worker struct {
+	*simulation
+	// readsFooters makes the worker take the sources' metadata from the bucket, where no dataset is hidden.
+	readsFooters bool
+	jobs         map[string]*job
+	running      sync.WaitGroup
+}
+
+type job struct {
+	*metastorev1.CompactionJob
+	token uint64
+	// assigned is the start of the poll that brought the job.
+	assigned time.Time
+	cancel   context.CancelFunc
+	// done is closed when the job has ended. result is then nil if it has failed.
+	done   chan struct{}
+	result *metastorev1.CompactedBlocks
+}
+
+func (w *worker) run(ctx context.Context) {
+	defer w.running.Wait()
+	for pause := rand.N(pollInterval); sleep(ctx, pause); pause = pollInterval {
+		request, call := w.reports(), time.Now()
+		_ = w.call(ctx, "polls", workerTimeout, func(limited context.Context, c *cluster) error { // After an error the worker reports again.
+			response, err := c.compaction.PollCompactionJobs(limited, request)
+			if err == nil {
+				w.reported(request)
+				w.follow(ctx, response, call)
+			}
+			return err
+		})
+	}
+}
+
+// reports returns the next poll. A job that has failed is dropped without a report.
+func (w *worker) reports() *metastorev1.PollCompactionJobsRequest {
+	request, free := &metastorev1.PollCompactionJobsRequest{}, workerSlots
+	for name, j := range w.jobs {
+		update := &metastorev1.CompactionJobStatusUpdate{Name: name, Token: j.token, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_IN_PROGRESS}
+		select {
+		case <-j.done:
+			if j.result == nil {
+				delete(w.jobs, name)
+				continue
+			}
+			update.Status, update.CompactedBlocks = metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS, j.result
+		default:
+			free--
+		}
+		request.StatusUpdates = append(request.StatusUpdates, update)
+	}
+	request.JobCapacity = uint32(max(free, 0))
+	return request
+}
+
+// reported forgets the jobs whose success a poll has delivered. If a job's lease was surely valid, the cluster now knows its results.
+func (w *worker) reported(request *metastorev1.PollCompactionJobsRequest) {
+	for _, update := range request.StatusUpdates {
+		if update.CompactedBlocks == nil {
+			continue
+		}
+		assigned := w.jobs[update.Name].assigned
+		delete(w.jobs, update.Name)
+		for _, block := range update.CompactedBlocks.NewBlocks {
+			w.model.touch(objectOf(block), "is reported", func(o *object) {
+				if time.Since(assigned) < w.scale.compaction.Lease && o.owed.Before(assigned) {
+					o.owed = assigned
+				}
+			})
+		}
+	}
+}
+
+// follow starts the jobs of a response, and cancels those that it does not assign.
+func (w *worker) follow(ctx context.Context, response *metastorev1.PollCompactionJobsResponse, call time.Time) {
+	for _, assigned := range response.CompactionJobs {
+		w.model.judgeJob(assigned, call)
+		if w.jobs[assigned.Name] == nil {
+			w.jobs[assigned.Name] = w.start(ctx, assigned, call)
+		}
+	}
+	for name, j := range w.jobs {
+		i := slices.IndexFunc(response.Assignments, func(a *metastorev1.CompactionJobAssignment) bool { return a.Name == name })
+		if i < 0 {
+			j.cancel()
+			delete(w.jobs, name)
+			continue
+		}
+		j.token = response.Assignments[i].Token
+	}
+}
+
+func (w *worker) start(ctx context.Context, assigned *metastorev1.CompactionJob, call time.Time) *job {
+	for _, tombstone := range assigned.Tombstones {
+		w.running.Go(func() { w.clean(ctx, tombstone) }) // The job does not wait for its deletions.
+	}
+	own, cancel := context.WithCancel(ctx)
+	j := &job{CompactionJob: assigned, assigned: call, cancel: cancel, done: make(chan struct{})}
+	w.running.Go(func() {
+		defer close(j.done)
+		defer cancel()
+		var err error
+		j.result, err = w.compact(own, assigned)
+		if errors.Is(err, objects.ErrNotFound) {
+			j.result = &metastorev1.CompactedBlocks{SourceBlocks: &metastorev1.BlockList{}}
+		}
+		if err != nil && len(j.SourceBlocks) > 0 {
+			w.model.log("job %s fails: %v", j.Name, err)
+		}
+	})
+	return j
+}
+
+// compact merges a job's sources into one block for each tenant. It returns ErrNotFound if it has no sources, or an object is missing.
+func (w *worker) compact(ctx context.Context, j *metastorev1.CompactionJob) (*metastorev1.CompactedBlocks, error) {
+	sources, err := w.sources(ctx, j)
+	if err != nil {
+		return nil, err
+	}
+	if len(sources) == 0 {
+		return nil, objects.ErrNotFound
+	}
+	result := &metastorev1.CompactedBlocks{SourceBlocks: &metastorev1.BlockList{Tenant: j.Tenant, Shard: j.Shard}}
+	byTenant, seen := map[string]content{}, map[*datum]bool{}
+	for _, source := range sources {
+		if _, err := w.objects.Attributes(ctx, objectOf(source)); err != nil {
+			return nil, err
+		}
+		result.SourceBlocks.Blocks = append(result.SourceBlocks.Blocks, source.Id)
+		for _, d := range w.model.dataOf(source) {
+			if byTenant[d.tenant.name] == nil {
+				byTenant[d.tenant.name] = content{}
+			}
+			if !seen[d] { // Compaction drops identical profiles.
+				byTenant[d.tenant.name].add(d)
+			}
+			seen[d] = true
+		}
+	}
+	longest := []time.Duration{time.Second, 4 * time.Second, 4 * time.Second, 25 * time.Second}[rand.N(4)]
+	for nth, tenant := range slices.Sorted(maps.Keys(byTenant)) {
+		if !sleep(ctx, rand.N(longest)/time.Duration(len(byTenant))) || rand.N(100) == 0 {
+			return nil, errCrash
+		}
+		block, err := w.upload(ctx, resultID(result.SourceBlocks.Blocks, nth), tenant, j.Shard, j.CompactionLevel+1, byTenant[tenant], "job "+j.Name)
+		if err != nil {
+			return nil, err
+		}
+		result.NewBlocks = append(result.NewBlocks, block)
+	}
+	w.compacted.Add(1)
+	return result, nil
+}
+
+// dataOf returns the data of the datasets that a block's metadata lists.
+func (m *model) dataOf(block *metastorev1.BlockMeta) (data []*datum) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, dataset := range block.Datasets {
+		data = append(data, m.objects[objectOf(block)].data.of(block, dataset)...)
+	}
+	return data
+}
+
+func (w *worker) sources(ctx context.Context, j *metastorev1.CompactionJob) (sources []*metastorev1.BlockMeta, err error) {
+	ctx, cancel := context.WithTimeout(ctx, workerTimeout)
+	defer cancel()
+	if !w.readsFooters {
+		list := &metastorev1.BlockList{Tenant: j.Tenant, Shard: j.Shard, Blocks: j.SourceBlocks}
+		response, err := w.live.Load().index.GetBlockMetadata(ctx, &metastorev1.GetBlockMetadataRequest{Blocks: list})
+		return response.GetBlocks(), err
+	}
+	for _, id := range j.SourceBlocks {
+		source, err := blockobject.Read(ctx, w.objects, objectName(j.Tenant, j.Shard, j.CompactionLevel, id))
+		if err != nil {
+			return nil, err
+		}
+		sources = append(sources, source)
+	}
+	return sources, nil
+}
+
+// clean deletes the objects of a tombstone.
+func (w *worker) clean(ctx context.Context, tombstone *metastorev1.Tombstones) {
+	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
+	defer cancel()
+	sleep(ctx, rand.N(cleanupTimeout/2))
+	by := " by the tombstone " + tombstone.GetBlocks().GetName() + tombstone.GetShard().GetName()
+	for _, name := range w.model.bucket.covered(tombstone) {
+		switch err := w.objects.Delete(ctx, name); {
+		case err == nil:
+			w.deleted.Add(1)
+			w.model.touch(name, "is deleted"+by, (*object).abandon) // A late job may write it again, unknown to the cluster.
+		case !errors.Is(err, objects.ErrNotFound):
+			w.model.touch(name, "may not be deleted"+by, (*object).abandon)
+		}
+	}
+	if tombstone.GetShard() != nil {
+		w.partitions.Add(1)
+	}
+}
+
+// covered returns the names of a tombstone's objects. A partition's tombstone covers all older objects of its folder too.
+func (b *bucket) covered(tombstone *metastorev1.Tombstones) (names []string) {
+	blocks, shard := tombstone.GetBlocks(), tombstone.GetShard()
+	for _, id := range blocks.GetBlocks() {
+		names = append(names, objectName(blocks.Tenant, blocks.Shard, blocks.CompactionLevel, id))
+	}
+	if shard == nil {
+		return names
+	}
+	level := uint32(1)
+	if shard.Tenant == "" {
+		level = 0
+	}
+	folder := path.Dir(path.Dir(blockobject.Of(shard.Tenant, shard.Shard, level, ulid.Zero).Name())) + "/"
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, entry := range b.list(objects.ListOptions{Prefix: folder}) {
+		if at, ok := blockobject.Parse(entry.Name); ok && at.ID.Timestamp().UnixNano() < shard.Timestamp+shard.Duration {
+			names = append(names, entry.Name)
+		}
+	}
+	return names
+}

@@ -1,0 +1,104 @@
+package simcluster
+
+import (
+	"context"
+	crypto "crypto/rand"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/oklog/ulid/v2"
+
+	"github.com/skerrydb/skerry/internal/history"
+	"github.com/skerrydb/skerry/proto/blockobject"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+)
+
+const (
+	shards, services = 2, 2
+	// addTimeout is how long a segment-writer waits before it leaves a dead letter.
+	addTimeout = 2 * time.Second
+)
+
+// write is the segment-writer of one shard. After its context has ended, it still finishes the segments that it has started.
+func (s *simulation) write(ctx context.Context, shard uint32) {
+	var flushing sync.WaitGroup
+	defer flushing.Wait()
+	for sleep(ctx, rand.N(2*s.scale.segment)) {
+		id := ulid.MustNew(ulid.Now(), crypto.Reader)
+		if data := s.model.ingest(id.Timestamp()); len(data) > 0 {
+			flushing.Go(func() { s.flush(s.life, id, shard, data) })
+		}
+	}
+}
+
+// ingest returns new data of some of the tenants.
+func (m *model) ingest(made time.Time) (data []*datum) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, t := range m.tenants {
+		if made.After(t.silentUntil) && rand.N(2) == 0 {
+			d := &datum{tenant: t, service: fmt.Sprint("service-", rand.N(services)), made: made, oldest: made}
+			d.Lane, d.Serial = t.lane, uint32(len(t.data))
+			t.data, data = append(t.data, d), append(data, d)
+		}
+	}
+	return data
+}
+
+// upload writes a block's object, and returns the block's metadata.
+func (s *simulation) upload(ctx context.Context, id ulid.ULID, tenant string, shard, level uint32, data content, why string) (*metastorev1.BlockMeta, error) {
+	block, object, err := encodeBlock(id, tenant, shard, level, data)
+	if err != nil {
+		return nil, err
+	}
+	s.model.writing(objectOf(block), id.Timestamp(), data, why)
+	return block, s.objects.Put(ctx, objectOf(block), object)
+}
+
+// flush writes a segment and adds it. If the add fails, it leaves a dead letter.
+func (s *simulation) flush(ctx context.Context, id ulid.ULID, shard uint32, data []*datum) {
+	datasets := content{}
+	for _, d := range data {
+		datasets.add(d)
+	}
+	attempt := history.Add{Point: shard, Call: s.model.offset(time.Now()), Return: history.Unknown}
+	defer func() {
+		for _, d := range data {
+			attempt.Datum = d.Datum
+			s.model.steady.Add(attempt)
+		}
+	}()
+	block, err := s.upload(ctx, id, "", shard, 0, datasets, fmt.Sprint(data))
+	if err != nil {
+		return
+	}
+	if s.lettersOnly.Load() == 0 && s.add(ctx, block) == nil {
+		attempt.Return = s.model.offset(time.Now())
+		s.model.touch(objectOf(block), "is acknowledged", func(o *object) {
+			o.owe()
+			for _, d := range data {
+				d.stored = time.Now()
+			}
+		})
+		if rand.N(30) > 0 { // The other adds go on as if their response was lost.
+			return
+		}
+	}
+	letter, err := block.MarshalVT()
+	if err == nil && s.objects.Put(ctx, blockobject.DeadLetterOf("", shard, 0, id).Name(), letter) == nil {
+		s.model.touch(objectOf(block), "has a dead letter", func(*object) {
+			for _, d := range data {
+				d.lettered = true
+			}
+		})
+	}
+}
+
+func (s *simulation) add(ctx context.Context, block *metastorev1.BlockMeta) error {
+	return s.call(ctx, fmt.Sprint("adds to shard ", block.Shard), addTimeout, func(ctx context.Context, c *cluster) error {
+		_, err := c.index.AddBlock(ctx, &metastorev1.AddBlockRequest{Block: block})
+		return err
+	})
+}
