@@ -112,7 +112,7 @@ func (h *Host) Dial(ctx context.Context, address string) (net.Conn, error) {
 	h.network.mu.Lock()
 	l := h.network.listeners[address]
 	h.network.mu.Unlock()
-	if l == nil || h.life.Err() != nil {
+	if l == nil || l.life.Err() != nil || h.life.Err() != nil {
 		return nil, fmt.Errorf("dial %s: %w", address, errRefused)
 	}
 	if err := errors.Join(h.network.pass(ctx, h, l.host), h.network.pass(ctx, l.host, h)); err != nil {

@@ -89,6 +89,7 @@ type operation struct {
 	kind
 	number  int
 	random  *rand.Rand
+	focus   Focus
 	tenant  *tenant
 	touched tenantSet
 
@@ -119,7 +120,7 @@ func (s *simulation) followSteps(ctx context.Context) {
 		}
 		o := &operation{
 			simulation: s, kind: k, number: number, random: rand.New(rand.NewPCG(step.Choices, 0)),
-			tenant: s.model.tenants[step.Tenant], touched: allTenants, began: time.Now(),
+			focus: step.Focus, tenant: s.model.tenants[step.Focus.Tenant], touched: allTenants, began: time.Now(),
 		}
 		s.started = append(s.started, o)
 		done := make(chan struct{})

@@ -65,7 +65,10 @@ func dataGroups(m *clusterv1.Map) []*clusterv1.Group { return m.Proto().GetGroup
 
 // point returns the point of a stream, or of a shard of the operation's tenant.
 func (o *operation) point() (clusterv1.Keyspace, uint64) {
-	return clusterv1.BlockPoint(pick(o.random, []string{"", o.tenant.name}), 1+o.random.Uint32N(shards))
+	if o.focus.Stream {
+		return clusterv1.BlockPoint("", o.focus.Shard)
+	}
+	return clusterv1.BlockPoint(o.tenant.name, o.focus.Shard)
 }
 
 // move gives a range with data to another group. Sometimes it first splits or merges the range.

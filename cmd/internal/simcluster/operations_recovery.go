@@ -18,8 +18,9 @@ import (
 
 // This file has backups, and the operations that follow the loss of a majority or of all nodes.
 
-// reactionTime is the least time between a loss and the operator's first command.
-const reactionTime = 10 * time.Second
+// reactionTime is the least time between a loss and the operator's first command. By then workers have finished the deletions of the
+// lost cluster, and listings show all that it has acknowledged.
+const reactionTime = max(cleanupTimeout, listingLag)
 
 // places keeps backups below prefixes of one bucket.
 type places struct{ bucket objects.Bucket }

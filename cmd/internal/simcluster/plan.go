@@ -42,9 +42,17 @@ type Step struct {
 	// The step starts Pause after the previous one has ended or, if Overlaps is set, has started.
 	Pause    time.Duration
 	Overlaps bool
-	// Tenant is the tenant that the operation prefers, and Choices seeds its other choices.
-	Tenant  int
+	Focus    Focus
+	// Choices seeds the operation's other choices.
 	Choices uint64
+}
+
+// Focus is the data that an operation works on. It changes rarely, so that operations in a row meet on the same data.
+type Focus struct {
+	Tenant int
+	Shard  uint32
+	// Stream selects the range of the shard's segments instead of that of the tenant's blocks.
+	Stream bool
 }
 
 // Fault is one fault. Choices seeds the choice of its machines.
@@ -96,12 +104,12 @@ func NewPlan(o Options) (Plan, error) {
 		oldest := clusterv1.FeatureReplacedBlocks.Format()
 		p.Format = oldest + random.Uint32N(clusterv1.MaxFormat-oldest)
 	}
-	tenant := steadyTenants
-	for _, name := range o.operations(random, int(4*o.Length/s.operation)) {
-		if random.IntN(8) == 0 {
-			tenant = steadyTenants + random.IntN(tenantCount-steadyTenants)
+	var focus Focus
+	for i, name := range o.operations(random, int(4*o.Length/s.operation)) {
+		if random.IntN(8) == 0 || i == 0 {
+			focus = Focus{Tenant: steadyTenants + random.IntN(tenantCount-steadyTenants), Shard: 1 + random.Uint32N(shards), Stream: random.IntN(2) == 0}
 		}
-		step := Step{Operation: name, Pause: around(s.operation), Tenant: tenant, Choices: random.Uint64()}
+		step := Step{Operation: name, Pause: around(s.operation), Focus: focus, Choices: random.Uint64()}
 		if random.IntN(3) == 0 {
 			step.Overlaps, step.Pause = true, around(pick(random, []time.Duration{50 * time.Millisecond, time.Second, 10 * time.Second}))
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -12,8 +13,8 @@ import (
 
 const (
 	queryTimeout = 10 * time.Second
-	// Once faults have been over for recoveryTime, calls of one kind must not fail failuresMax times in a row.
-	recoveryTime, failuresMax = 30 * time.Second, 3
+	// Once faults have been over for recoveryTime, fewer than failuresMax calls may fail until the next fault.
+	recoveryTime, failuresMax = 15 * time.Second, 3
 )
 
 // call makes a client's call to the live cluster, and checks that such calls do not keep failing without a fault.
@@ -23,12 +24,14 @@ func (s *simulation) call(ctx context.Context, kind string, timeout time.Duratio
 	calm := time.Now().Add(-recoveryTime)
 	err := send(limited, s.live.Load())
 	s.model.locked(func() {
-		s.failures[kind]++
-		if err == nil || ctx.Err() != nil || s.faults.since(calm) || s.model.restores.since(calm) {
-			s.failures[kind] = 0
+		switch {
+		case s.faults.since(calm) || s.model.restores.since(calm):
+			s.failures = nil
+		case err != nil && ctx.Err() == nil:
+			s.failures = append(s.failures, s.model.log("%s fail: %v", kind, err).text)
 		}
-		if s.failures[kind] == failuresMax {
-			s.model.violate(RuleServes, fmt.Sprintf("%s keep failing: %v", kind, err), nil)
+		if len(s.failures) == failuresMax {
+			s.model.violate(RuleServes, strings.Join(s.failures, "; "), nil)
 		}
 	})
 	return err

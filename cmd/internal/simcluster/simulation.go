@@ -45,9 +45,9 @@ type simulation struct {
 	lettersOnly atomic.Int32
 
 	operators
-	// The model's lock guards faults, and failures, which counts the calls of each kind that have failed in a row.
+	// The model's lock guards faults, and failures, which lists the calls that have failed without a fault.
 	faults   activity
-	failures map[string]int
+	failures []string
 
 	queries, compacted, deleted, partitions, injected atomic.Int64
 }
@@ -66,7 +66,7 @@ func Run(ctx context.Context, plan Plan, dir string) (_ Coverage, err error) {
 	life, end := context.WithCancel(ctx)
 	defer end()
 	s := &simulation{
-		plan: plan, scale: plan.scale(), dir: dir, life: life, network: simnet.New(), backupBucket: newBucket("backups"), failures: map[string]int{},
+		plan: plan, scale: plan.scale(), dir: dir, life: life, network: simnet.New(), backupBucket: newBucket("backups"),
 		log: zap.New(zapcore.NewCore(zapcore.NewConsoleEncoder(zap.NewDevelopmentEncoderConfig()), files[2], zap.InfoLevel)),
 	}
 	s.clients = s.network.Host(clientsHost)
@@ -123,7 +123,7 @@ func (s *simulation) run() {
 	sleep(eventful, recoveryTime)
 	s.followSteps(eventful)
 	faults.Wait()
-	sleep(s.life, 2*recoveryTime)
+	sleep(s.life, recoveryTime+5*s.scale.query)
 	stopWriting()
 	writers.Wait()
 	s.finalCheck()
