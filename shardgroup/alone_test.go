@@ -11,6 +11,7 @@ import (
 	"github.com/skerrydb/skerry/internal/slowtest"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 	"github.com/skerrydb/skerry/shardgroup/transport"
 )
 
@@ -55,13 +56,8 @@ func TestAliveFromTheStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { closeNode(t, node) })
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
+	wait.For(t, "the first heartbeat", func() bool {
 		state, err := node.Service().ClusterState(t.Context(), &nodev1.ClusterStateRequest{})
-		if err == nil && len(state.GetNodes()) == 1 && state.GetNodes()[0].GetAlive() {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%v, %v", state, err)
-		}
-	}
+		return err == nil && len(state.GetNodes()) == 1 && state.GetNodes()[0].GetAlive()
+	})
 }

@@ -6,16 +6,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/skerrydb/skerry/planner/retention"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
 func approve(t *testing.T, node *shardgroup.Node, dry bool, approval *raftlogv1.RetentionApproval) ([]*nodev1.RetentionQuestion, error) {
@@ -53,14 +52,14 @@ func TestShorterPeriodsAsk(t *testing.T) {
 	for range 10 {
 		clock.advance(24 * time.Hour)
 		from := node.Sweeps()
-		await(t, "sweeps", func() bool { return node.Sweeps() >= from+2 })
+		wait.For(t, "sweeps", func() bool { return node.Sweeps() >= from+2 })
 	}
 	if questions := planRetention(t, node, 0).GetQuestions(); len(questions) != 0 {
 		t.Fatalf("asked for nothing: %v", questions)
 	}
 	<-periods
 	periods <- retention.Periods{Default: 31 * 24 * time.Hour, Overrides: map[string]time.Duration{"anna": 48 * time.Hour, "bert": 48 * time.Hour}}
-	await(t, "the question", func() bool { return node.AwaitingApproval() == 2 })
+	wait.For(t, "the question", func() bool { return node.AwaitingApproval() == 2 })
 	if left := blocksLeft(t, node); left != "anna bert carl" {
 		t.Fatalf("left: %s", left)
 	}
@@ -96,13 +95,13 @@ func TestShorterPeriodsAsk(t *testing.T) {
 			t.Fatalf("approved %v, %v", approved, err)
 		}
 	}
-	await(t, "the removal", func() bool { return blocksLeft(t, node) == "anna carl" })
-	await(t, "one question less", func() bool { return node.AwaitingApproval() == 1 })
+	wait.For(t, "the removal", func() bool { return blocksLeft(t, node) == "anna carl" })
+	wait.For(t, "one question less", func() bool { return node.AwaitingApproval() == 1 })
 
 	// Restoring the old period cancels the request for approval.
 	<-periods
 	periods <- retention.Periods{Default: 31 * 24 * time.Hour}
-	await(t, "the end of the question", func() bool { return node.AwaitingApproval() == 0 })
+	wait.For(t, "the end of the question", func() bool { return node.AwaitingApproval() == 0 })
 	if left := blocksLeft(t, node); left != "anna carl" {
 		t.Errorf("left: %s", left)
 	}
@@ -119,7 +118,7 @@ func TestShorterPeriodsAsk(t *testing.T) {
 func awaitPasses(t *testing.T, node *shardgroup.Node) {
 	t.Helper()
 	from := node.Sweeps()
-	await(t, "sweeps", func() bool { return node.Sweeps() >= from+2 })
+	wait.For(t, "sweeps", func() bool { return node.Sweeps() >= from+2 })
 }
 
 // wantQuestion checks that a tenant's block survives several passes, and that retention asks for approval with the given reason.
@@ -142,7 +141,7 @@ func TestExpiredArrivalsAsk(t *testing.T) {
 		add(t, node, m, testBlock(serial, tenant, 1, 3))
 		wantQuestion(t, node, tenant, "imported, rebuilt or added")
 		approveAsked(t, node)
-		await(t, "the removal", func() bool { return blocksLeft(t, node) == "" })
+		wait.For(t, "the removal", func() bool { return blocksLeft(t, node) == "" })
 	}
 	if periods := planRetention(t, node, 0).GetPeriods(); periods.GetDefaultPeriod() != int64(31*24*time.Hour) || periods.GetGrace() != int64(6*time.Hour) {
 		t.Errorf("periods %v", periods)
@@ -162,10 +161,10 @@ func TestShortPeriodsAskOnce(t *testing.T) {
 	clock.advance(13 * time.Hour)
 	wantQuestion(t, node, "anna", "shorter than a partition")
 	approveAsked(t, node)
-	await(t, "the removal", func() bool { return len(tombstones(t, node)) == 1 })
+	wait.For(t, "the removal", func() bool { return len(tombstones(t, node)) == 1 })
 	awaitPasses(t, node)
 	clock.advance(6 * time.Hour)
-	await(t, "the next removal", func() bool { return len(tombstones(t, node)) == 2 })
+	wait.For(t, "the next removal", func() bool { return len(tombstones(t, node)) == 2 })
 }
 
 // Retention asks for approval after the wall clock jumps, even by less than a day. (A gap of more than a day always needs approval.)
@@ -182,16 +181,16 @@ func TestJumpOfTheClockAsks(t *testing.T) {
 	off.Store(int64(20 * time.Hour))
 	wantQuestion(t, node, "anna bert", "jumped ahead by 20h")
 	off.Store(0)
-	await(t, "the end of the question", func() bool { return node.AwaitingApproval() == 0 })
+	wait.For(t, "the end of the question", func() bool { return node.AwaitingApproval() == 0 })
 
 	// After this second jump the operator approves, and data then expires according to the new time.
 	off.Store(int64(20 * time.Hour))
 	wantQuestion(t, node, "anna bert", "jumped ahead by 20h")
 	approveAsked(t, node)
-	await(t, "the removal", func() bool { return blocksLeft(t, node) == "bert" })
+	wait.For(t, "the removal", func() bool { return blocksLeft(t, node) == "bert" })
 	awaitPasses(t, node)
 	clock.advance(6 * time.Hour)
-	await(t, "the next removal", func() bool { return blocksLeft(t, node) == "" })
+	wait.For(t, "the next removal", func() bool { return blocksLeft(t, node) == "" })
 }
 
 // Deletions that need approval are shown and can be approved, even if a sweep would have to read far more rows than its limit allows to
@@ -214,68 +213,60 @@ func TestApprovalsReachAll(t *testing.T) {
 	}
 	add(t, node, m, testBlock(1, "bert", 1, 3))
 	from := node.Sweeps()
-	await(t, "a pass", func() bool { return node.Sweeps() >= from+10 })
+	wait.For(t, "a pass", func() bool { return node.Sweeps() >= from+10 })
 	clock.advance(100 * 24 * time.Hour)
 	shorter.Store(true)
-	await(t, "the question", func() bool { return node.AwaitingApproval() == 1 })
+	wait.For(t, "the question", func() bool { return node.AwaitingApproval() == 1 })
 	if questions := planRetention(t, node, 0).GetQuestions(); len(questions) != 1 || questions[0].GetBlocks() != 1 {
 		t.Fatalf("asked: %v", questions)
 	}
 	approveAsked(t, node)
-	await(t, "the removal", func() bool { return !strings.Contains(blocksLeft(t, node), "bert") })
+	wait.For(t, "the removal", func() bool { return !strings.Contains(blocksLeft(t, node), "bert") })
 }
 
 // In data format 1, retention deletes without approval, because older releases do not know approval records. Once the upgrade is
 // finalized, approval is required.
 func TestAskingWaitsForTheFormat(t *testing.T) {
-	f := newCrew(t)
-	clock, period := newClock(blockTime.Add(time.Second)), atomic.Int64{}
-	node, err := f.open("a", func(o *shardgroup.Options) {
-		o.Now, o.RetentionInterval = clock.now, time.Millisecond
-		o.Periods = func() (retention.Periods, error) {
-			return retention.Periods{Default: time.Duration(period.Load())}, nil
+	simulated(t, func(t *testing.T, cl *cluster) {
+		clock, period := newClock(blockTime.Add(time.Second)), atomic.Int64{}
+		node, err := cl.open("a", func(o *shardgroup.Options) {
+			o.Now, o.RetentionInterval = clock.now, time.Millisecond
+			o.Periods = func() (retention.Periods, error) {
+				return retention.Periods{Default: time.Duration(period.Load())}, nil
+			}
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		cl.foundWith(cl.inFirstFormat(node, 1))
+		kept := func() {
+			t.Helper()
+			add(t, node, rangeMapSoon(t, node), testBlock(0, "anna", 1, 3))
+			from := node.Sweeps()
+			wait.For(t, "sweeps", func() bool { return node.Sweeps() >= from+2 })
+		}
+		kept()
+		clock.advance(40 * 24 * time.Hour)
+		period.Store(int64(24 * time.Hour))
+		wait.For(t, "the removal", func() bool { return blocksLeft(t, node) == "" })
+		if _, err := approve(t, node, false, &raftlogv1.RetentionApproval{Period: 1, Until: 1}); status.Code(err) != codes.Unavailable {
+			t.Errorf("an approval in a cluster of format 1: %v", err)
+		}
+
+		wait.For(t, "the node to be registered with its build", func() bool {
+			return cl.state().GetMap().GetNodes()[0].GetMaxFormat() == clusterv1.MaxFormat
+		})
+		period.Store(0)
+		cl.do(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: clusterv1.SecondFormat}}})
+		wait.For(t, "approvals to be known", func() bool {
+			_, err := approve(t, node, false, &raftlogv1.RetentionApproval{Period: 1, Until: 1})
+			return err == nil
+		})
+		kept()
+		period.Store(int64(24 * time.Hour))
+		wait.For(t, "the question", func() bool { return node.AwaitingApproval() == 1 })
+		if left := blocksLeft(t, node); left != "anna" {
+			t.Errorf("left: %s", left)
 		}
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	record := proto.CloneOf(f.hello(node).GetNode())
-	record.MaxFormat = clusterv1.FirstFormat
-	m, err := shardgroup.NewFounding(shardgroup.FoundingLayout{ClusterID: uuid.NewString(), Groups: 1, Nodes: []*clusterv1.Node{record}})
-	if err == nil {
-		err = foundNode(t, node, m)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	f.ready(node)
-	kept := func() {
-		t.Helper()
-		add(t, node, rangeMapSoon(t, node), testBlock(0, "anna", 1, 3))
-		from := node.Sweeps()
-		await(t, "sweeps", func() bool { return node.Sweeps() >= from+2 })
-	}
-	kept()
-	clock.advance(40 * 24 * time.Hour)
-	period.Store(int64(24 * time.Hour))
-	await(t, "the removal", func() bool { return blocksLeft(t, node) == "" })
-	if _, err := approve(t, node, false, &raftlogv1.RetentionApproval{Period: 1, Until: 1}); status.Code(err) != codes.Unavailable {
-		t.Errorf("an approval in a cluster of format 1: %v", err)
-	}
-
-	await(t, "the node to be registered with its build", func() bool {
-		return f.state().GetMap().GetNodes()[0].GetMaxFormat() == clusterv1.MaxFormat
-	})
-	period.Store(0)
-	f.do(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: clusterv1.SecondFormat}}})
-	await(t, "approvals to be known", func() bool {
-		_, err := approve(t, node, false, &raftlogv1.RetentionApproval{Period: 1, Until: 1})
-		return err == nil
-	})
-	kept()
-	period.Store(int64(24 * time.Hour))
-	await(t, "the question", func() bool { return node.AwaitingApproval() == 1 })
-	if left := blocksLeft(t, node); left != "anna" {
-		t.Errorf("left: %s", left)
-	}
 }

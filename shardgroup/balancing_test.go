@@ -3,22 +3,21 @@ package shardgroup_test
 import (
 	"context"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
-	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
-func (s *site) set(settings *clusterv1.Settings) {
-	s.Helper()
-	s.operate(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_ChangeSettings{ChangeSettings: &raftlogv1.ChangeSettings{Settings: settings}}})
-}
-
 // streamGroups returns the number of groups that hold streams, or 0 while a rebalance runs.
-func (s *site) streamGroups() int {
-	state, groups := s.state(), map[uint64]bool{}
+func (cl *cluster) streamGroups() int {
+	state, groups := cl.state(), map[uint64]bool{}
 	for _, r := range state.GetMap().GetRanges() {
 		if r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM && !state.GetRebalance().GetRebalance().Open() {
 			groups[r.GetGroupId()] = true
@@ -30,72 +29,90 @@ func (s *site) streamGroups() int {
 // The cluster first recommends a rebalance, and then spreads its streams automatically while clients add, query and compact.
 // Each query must find all data exactly once. A new leader of the directory continues the rebalance.
 func TestStreamsSpreadByThemselves(t *testing.T) {
-	t.Parallel() // the test spends most of its time waiting
-	s := newMoveSite(t, 3, 3)
-	end, before := s.busy(), s.streamGroups()
-	settings := &clusterv1.Settings{RebalanceAfter: int64(2 * time.Second), GroupAdds: 1}
-	s.set(settings)
-	await(t, "advice", func() bool { return s.state().GetRebalance().GetAdvisedMoves() > 0 })
-	if begun := s.state().GetRebalance().GetRebalance(); begun != nil {
-		t.Fatalf("nobody has asked for %v", begun)
-	}
-	settings.Rebalance = clusterv1.RebalanceMode_REBALANCE_MODE_AUTO
-	s.set(settings)
-	await(t, "a rebalance", func() bool { return s.state().GetRebalance().GetRebalance() != nil })
-	s.moveLeader(clusterv1.DirectoryGroup)
-	await(t, "more groups with streams", func() bool { return s.streamGroups() > before })
-	s.set(&clusterv1.Settings{})
-	await(t, "the end of all operations", func() bool {
-		state := s.state()
-		for _, op := range state.GetOperations() {
-			if !op.Ended() {
-				return false
-			}
+	simulated(t, func(t *testing.T, cl *cluster) {
+		cl.foundByOptions(3, 3, movesQuickly)
+		end, before := cl.clients().busy(), cl.streamGroups()
+		settings := &clusterv1.Settings{RebalanceAfter: int64(2 * time.Second), GroupAdds: 1}
+		cl.settings(settings)
+		wait.For(t, "advice", func() bool { return cl.state().GetRebalance().GetAdvisedMoves() > 0 })
+		if begun := cl.state().GetRebalance().GetRebalance(); begun != nil {
+			t.Fatalf("nobody has asked for %v", begun)
 		}
-		return !state.GetRebalance().GetRebalance().Open()
+		settings.Rebalance = clusterv1.RebalanceMode_REBALANCE_MODE_AUTO
+		cl.settings(settings)
+		wait.For(t, "a rebalance", func() bool { return cl.state().GetRebalance().GetRebalance() != nil })
+		cl.moveLeader(clusterv1.DirectoryGroup)
+		wait.For(t, "more groups with streams", func() bool { return cl.streamGroups() > before })
+		cl.settings(&clusterv1.Settings{})
+		wait.For(t, "the end of all operations", func() bool {
+			state := cl.state()
+			for _, op := range state.GetOperations() {
+				if !op.Ended() {
+					return false
+				}
+			}
+			return !state.GetRebalance().GetRebalance().Open()
+		})
+		end()
 	})
-	end()
+}
+
+// slowReads is a sampler of spans that makes reads of the store last a millisecond while it is on. Else they take no simulated time.
+type slowReads struct{ on atomic.Bool }
+
+func (*slowReads) Description() string { return "slow reads" }
+
+func (s *slowReads) ShouldSample(span sdktrace.SamplingParameters) sdktrace.SamplingResult {
+	if s.on.Load() && span.Name == "state machine read" {
+		time.Sleep(time.Millisecond)
+	}
+	return sdktrace.SamplingResult{Decision: sdktrace.Drop}
 }
 
 // Each block is counted once, however many replicas have it. When a range moves, its measured load moves with it.
 func TestLoadFollowsRanges(t *testing.T) {
-	t.Parallel()
-	s := newMoveSite(t, 3, 2)
-	for serial := range 30 {
-		s.add(serial)
-	}
-	await(t, "a query", func() bool { return s.check(t.Context(), siteTenants[0]) })
-	for _, to := range []uint64{3, 2} {
-		for _, r := range s.ranges().Proto().GetRanges() {
-			if r.GetGroupId() != to {
-				s.ended(s.move(r, to), clusterv1.Operation_STATE_DONE)
+	simulated(t, func(t *testing.T, cl *cluster) {
+		slow := &slowReads{}
+		cl.foundByOptions(3, 2, movesQuickly, func(o *shardgroup.Options) { o.Tracing = sdktrace.NewTracerProvider(sdktrace.WithSampler(slow)) })
+		clients := cl.clients()
+		for serial := range 30 {
+			clients.add(serial)
+		}
+		slow.on.Store(true)
+		wait.For(t, "a query", func() bool { return clients.check(t.Context(), clientTenants[0]) })
+		slow.on.Store(false)
+		for _, to := range []uint64{3, 2} {
+			for _, r := range cl.ranges().Proto().GetRanges() {
+				if r.GetGroupId() != to {
+					cl.ended(cl.move(r, to), clusterv1.Operation_STATE_DONE)
+				}
+			}
+			var groups []*nodev1.GroupLoad
+			wait.For(t, "a plan that counts all blocks", func() bool {
+				groups = ask(cl, func(ctx context.Context, node nodev1.NodeServiceClient) (*nodev1.PlanRebalanceResponse, error) {
+					return node.PlanRebalance(ctx, &nodev1.PlanRebalanceRequest{})
+				}).GetPlan().GetGroups()
+				return groups != nil && groups[to-2].GetBefore().GetBlocks() == 30
+			})
+			if has, other := groups[to-2].GetBefore(), groups[3-to].GetBefore(); has.GetAdds() == 0 ||
+				has.GetQuerySeconds() == 0 || other.Processors() > 0 || other.GetBytes() > 0 {
+				t.Errorf("all ranges are in group %d: %v", to, groups)
 			}
 		}
-		var groups []*nodev1.GroupLoad
-		await(t, "a plan that counts all blocks", func() bool {
-			groups = ask(s, func(ctx context.Context, node nodev1.NodeServiceClient) (*nodev1.PlanRebalanceResponse, error) {
-				return node.PlanRebalance(ctx, &nodev1.PlanRebalanceRequest{})
-			}).GetPlan().GetGroups()
-			return groups != nil && groups[to-2].GetBefore().GetBlocks() == 30
-		})
-		if has, other := groups[to-2].GetBefore(), groups[3-to].GetBefore(); has.GetAdds() == 0 ||
-			has.GetQuerySeconds() == 0 || other.Processors() > 0 || other.GetBytes() > 0 {
-			t.Errorf("all ranges are in group %d: %v", to, groups)
-		}
-	}
+	})
 }
 
 // A request to create and fill a group is refused if there are too few nodes for its replicas.
 func TestNoFillWithoutNodes(t *testing.T) {
-	t.Parallel()
-	f := newCrew(t)
-	f.found("a", "b", "c")
-	f.awaitVoters(3)
-	f.setState(f.node("c").ID(), clusterv1.NodeState_NODE_STATE_DRAINING)
-	groups := len(f.state().GetMap().GetGroups())
-	_, err := f.operate(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_CreateGroups{CreateGroups: &nodev1.CreateGroupsAction{Count: 1,
-		Fill: &clusterv1.RebalanceGoal{}}}})
-	if err == nil || !strings.Contains(err.Error(), "1 of the 3 voters") || len(f.state().GetMap().GetGroups()) != groups {
-		t.Errorf("got %v", err)
-	}
+	simulated(t, func(t *testing.T, cl *cluster) {
+		cl.found("a", "b", "c")
+		cl.awaitVoters(3)
+		cl.setState(cl.node("c").ID(), clusterv1.NodeState_NODE_STATE_DRAINING)
+		groups := len(cl.state().GetMap().GetGroups())
+		_, err := cl.operate(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_CreateGroups{CreateGroups: &nodev1.CreateGroupsAction{Count: 1,
+			Fill: &clusterv1.RebalanceGoal{}}}})
+		if err == nil || !strings.Contains(err.Error(), "1 of the 3 voters") || len(cl.state().GetMap().GetGroups()) != groups {
+			t.Errorf("got %v", err)
+		}
+	})
 }

@@ -10,6 +10,7 @@ import (
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
 // gathered returns the value of each series (for histograms, the sample count), keyed by metric name and label values.
@@ -43,7 +44,7 @@ func TestCompactionMetrics(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the leader's claim", func() bool { return node.LeaderEpoch(dataGroup) > 0 })
+	wait.For(t, "the leader's claim", func() bool { return node.LeaderEpoch(dataGroup) > 0 })
 	m := rangeMap(t, node)
 	for serial := range 22 {
 		add(t, node, m, testBlock(serial, "", 1, 0, "anna"))
@@ -95,7 +96,7 @@ func TestCompactionMetrics(t *testing.T) {
 	want(map[string]float64{"skerry_compaction_paused 2": 1})
 	node.RecordRound(t.Context())
 	want(map[string]float64{"pyroscope_metastore_boltdb_persist_snapshot_duration_seconds": 1})
-	await(t, "the store's size", func() bool {
+	wait.For(t, "the store's size", func() bool {
 		return gathered(t, registry)["pyroscope_metastore_boltdb_persist_snapshot_size_bytes"] > 0
 	})
 	closeNode(t, node)

@@ -16,6 +16,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -86,7 +87,7 @@ func TestDeletedTenantsObjectsAreChecked(t *testing.T) {
 	report := func(reports uint32) {
 		t.Helper()
 		clock.advance(time.Hour)
-		await(t, "the worker's reports", func() bool {
+		wait.For(t, "the worker's reports", func() bool {
 			for _, assignment := range poll(t, node, 4).GetPoll().GetAssignments() {
 				poll(t, node, 0, success(assignment, &metastorev1.CompactedBlocks{SourceBlocks: &metastorev1.BlockList{}}))
 			}
@@ -109,12 +110,12 @@ func TestDeletedTenantsObjectsAreChecked(t *testing.T) {
 
 	remove(names[0])
 	report(1)
-	await(t, "a tombstone without the object that is gone", func() bool {
+	wait.For(t, "a tombstone without the object that is gone", func() bool {
 		return slices.ContainsFunc(tombstones(t, node), func(info *nodev1.TombstoneInfo) bool {
 			return slices.Equal(info.GetTombstone().GetBlocks().GetBlocks(), []string{second.GetId()})
 		})
 	})
-	await(t, "the finding", func() bool { return strings.Contains(finding(), "/anna/") })
+	wait.For(t, "the finding", func() bool { return strings.Contains(finding(), "/anna/") })
 	if held := tombstones(t, node); len(held) != 2 {
 		t.Fatalf("want the two tombstones of the deleted tenant: %v", held)
 	}
@@ -123,9 +124,9 @@ func TestDeletedTenantsObjectsAreChecked(t *testing.T) {
 	remove(names[2])
 	bucket.failing.Store(true)
 	report(2)
-	await(t, "the finding about the bucket", func() bool { return strings.Contains(finding(), "the bucket is down") && len(tombstones(t, node)) == 1 })
+	wait.For(t, "the finding about the bucket", func() bool { return strings.Contains(finding(), "the bucket is down") && len(tombstones(t, node)) == 1 })
 
 	bucket.failing.Store(false)
 	report(3)
-	await(t, "the end of the tombstones", func() bool { return len(tombstones(t, node)) == 0 && finding() == "" })
+	wait.For(t, "the end of the tombstones", func() bool { return len(tombstones(t, node)) == 0 && finding() == "" })
 }

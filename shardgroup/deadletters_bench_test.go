@@ -13,6 +13,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -47,7 +48,7 @@ func BenchmarkDeadLetters(b *testing.B) {
 	if err := node.RecoverDeadLetters(folder, time.Second); err != nil {
 		b.Fatal(err)
 	}
-	await(b, "recovery", func() bool {
+	wait.For(b, "recovery", func() bool {
 		families, err := registry.Gather()
 		if err != nil {
 			b.Fatal(err)

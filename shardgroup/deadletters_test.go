@@ -17,7 +17,9 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -85,76 +87,68 @@ func timesFound(t testing.TB, node *shardgroup.Node, m *clusterv1.Map, tenant st
 
 // Each dead letter is recovered exactly once, although leaders change and nodes stop during the recovery.
 func TestDeadLettersAreRecovered(t *testing.T) {
-	t.Parallel() // the test spends most of its time waiting
-	clock := newClock(blockTime.Add(time.Minute))
-	c := foundWith(t, 3, 3, 10*time.Millisecond, func(o *shardgroup.Options) { o.Now, o.StreamGroups = clock.now, 2 })
-	bucket := openBucket(t)
-	recoverOn := func(i int) {
-		if err := c.node(i).RecoverDeadLetters(bucket, 20*time.Millisecond); err != nil {
-			t.Error(err)
+	simulated(t, func(t *testing.T, cl *cluster) {
+		clock := newClock(blockTime.Add(time.Minute))
+		cl.foundByOptions(3, 3, peerless, func(o *shardgroup.Options) { o.Now, o.StreamGroups = clock.now, 2 })
+		bucket := openBucket(t)
+		// Peerless nodes send no heartbeats, so the first add would not take over the bucket.
+		cl.do(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}})
+		m := rangeMapSoon(t, cl.node("a"))
+		const count = 300
+		var left []*metastorev1.BlockMeta
+		for serial := range count {
+			block := testBlock(serial, "", uint32(1+serial%8), 0, "anna")
+			if serial%10 == 0 { // a tenant's block, which may belong to another group
+				block = testBlock(serial, "anna", uint32(1+serial%8), 1)
+			}
+			left = append(left, block)
+			if serial%4 == 0 { // the add succeeded, but the writer got no response
+				retried(t, func() (*nodev1.AddBlockResponse, error) {
+					return cl.node("a").Service().AddBlock(t.Context(), addRequest(t, m, block))
+				})
+			}
 		}
-	}
-	c.takeOver(t)
-	m := rangeMapSoon(t, c.node(0))
-	const count = 300
-	var left []*metastorev1.BlockMeta
-	for serial := range count {
-		block := testBlock(serial, "", uint32(1+serial%8), 0, "anna")
-		if serial%10 == 0 { // a tenant's block, which may belong to another group
-			block = testBlock(serial, "anna", uint32(1+serial%8), 1)
+		bad := leave(t, bucket, &metastorev1.BlockMeta{Id: left[1].GetId(), Shard: 3, Tenant: 99})
+		phantom := testBlock(1, "", 3, 0, "anna")
+		old := ulid.MustParse(phantom.GetId())
+		if err := old.SetTime(ulid.Timestamp(blockTime.Add(-time.Hour))); err != nil {
+			t.Fatal(err)
 		}
-		left = append(left, block)
-		if serial%4 == 0 { // the add succeeded, but the writer got no response
-			retried(t, func() (*nodev1.AddBlockResponse, error) {
-				return c.node(0).Service().AddBlock(t.Context(), addRequest(t, m, block))
-			})
-		}
-	}
-	bad := leave(t, bucket, &metastorev1.BlockMeta{Id: left[1].GetId(), Shard: 3, Tenant: 99})
-	phantom := testBlock(1, "", 3, 0, "anna")
-	old := ulid.MustParse(phantom.GetId())
-	if err := old.SetTime(ulid.Timestamp(blockTime.Add(-time.Hour))); err != nil {
-		t.Fatal(err)
-	}
-	phantom.Id = old.String()
-	leave(t, bucket, phantom)
+		phantom.Id = old.String()
+		leave(t, bucket, phantom)
 
-	for i := range c.nodes {
-		recoverOn(i)
-	}
-	var writing sync.WaitGroup
-	writing.Go(func() {
+		cl.recoverLetters(bucket, trio...)
+		var writing sync.WaitGroup
+		writing.Go(func() {
+			for _, block := range left {
+				leave(t, bucket, block)
+				pace(t.Context(), 3*time.Millisecond) // This spreads the letters over the restarts.
+			}
+		})
+		for _, stopped := range trio {
+			cl.stop(stopped)
+			cl.start(stopped, nil)
+			cl.recoverLetters(bucket, stopped)
+		}
+		writing.Wait()
+		wait.For(t, "the queue to be empty", func() bool { return len(letters(t, bucket, "dlq/")) == 0 })
+
+		wantBlocks(t, cl.node("a"), m, left)
+		times := timesFound(t, cl.node("b"), m, "anna")
 		for _, block := range left {
-			leave(t, bucket, block)
+			if times[block.GetId()] != 1 {
+				t.Errorf("%s is found %d times", block.GetId(), times[block.GetId()])
+			}
+		}
+		if times[phantom.GetId()] != 0 {
+			t.Error("a block without an object has come back")
+		}
+		want := []string{"dlq-rejected/" + strings.TrimPrefix(bad, "dlq/"), "dlq-rejected/" + strings.TrimPrefix(letterName(phantom), "dlq/")}
+		slices.Sort(want)
+		if got := letters(t, bucket, "dlq-rejected/"); !slices.Equal(got, want) {
+			t.Errorf("moved aside: %q, want %q", got, want)
 		}
 	})
-	for round := range 3 {
-		stopped := round % 3
-		c.stop(t, stopped)
-		c.start(t, stopped)
-		if c.node(stopped) == nil {
-			t.FailNow()
-		}
-		recoverOn(stopped)
-	}
-	writing.Wait()
-	await(t, "the queue to be empty", func() bool { return len(letters(t, bucket, "dlq/")) == 0 })
-
-	wantBlocks(t, c.node(0), m, left)
-	times := timesFound(t, c.node(1), m, "anna")
-	for _, block := range left {
-		if times[block.GetId()] != 1 {
-			t.Errorf("%s is found %d times", block.GetId(), times[block.GetId()])
-		}
-	}
-	if times[phantom.GetId()] != 0 {
-		t.Error("a block without an object has come back")
-	}
-	want := []string{"dlq-rejected/" + strings.TrimPrefix(bad, "dlq/"), "dlq-rejected/" + strings.TrimPrefix(letterName(phantom), "dlq/")}
-	slices.Sort(want)
-	if got := letters(t, bucket, "dlq-rejected/"); !slices.Equal(got, want) {
-		t.Errorf("moved aside: %q, want %q", got, want)
-	}
 }
 
 func TestOperatorsSeeDeadLetters(t *testing.T) {

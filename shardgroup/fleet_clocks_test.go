@@ -44,8 +44,8 @@ func (c *fleetClocks) disturb(ctx context.Context, random *rand.Rand) {
 	}
 }
 
-// fleetTimes records when leases and tombstone delays started in real time, to check that wrong clocks do not shorten them. Each
-// start time is taken before the poll is sent, so on a slow machine a lease or delay can only look longer than it was.
+// fleetTimes records when leases and tombstone delays started in true time, to check that wrong clocks do not shorten them. Each
+// start time is taken before the poll is sent, so a lease or delay can only look longer than it was.
 type fleetTimes struct {
 	// leases has the time of each job's last lease renewal. It covers only jobs whose worker has not reported a result yet.
 	leases map[string]time.Time
@@ -67,12 +67,12 @@ func (f *fleet) reports(sent time.Time, updates []*metastorev1.CompactionJobStat
 	}
 }
 
-// roughly returns the minimum real time that must pass while log time advances by a short duration. The minimum is less than that
-// duration, because the log times of different leaders differ by up to a heartbeat's round trip, which is long on a busy machine. This
+// roughly returns the minimum true time that must pass while log time advances by a short duration. The minimum is less than that
+// duration, because the log times of different leaders differ by up to a heartbeat's round trip. This
 // tolerance cannot hide the injected clock jumps, which are hours long.
 func roughly(d time.Duration) time.Duration { return d / 2 }
 
-// answered checks a poll response against real time. The caller must hold the lock.
+// answered checks a poll response against true time. The caller must hold the lock.
 func (f *fleet) answered(sent time.Time, answer *metastorev1.PollCompactionJobsResponse) {
 	now, config := time.Now(), quick()
 	for _, job := range answer.GetCompactionJobs() {

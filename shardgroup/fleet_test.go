@@ -15,13 +15,13 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/planner/compaction"
 	"github.com/skerrydb/skerry/planner/schedule"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 	"github.com/skerrydb/skerry/statemachine"
 )
 
@@ -36,8 +36,8 @@ var fleetTenants = []string{"anna", "bert", "carl"}
 // their results, on three nodes with changing leaders.
 type fleet struct {
 	*testing.T
-	c *Cluster
-	m *clusterv1.Map
+	cl *cluster
+	m  *clusterv1.Map
 
 	mu     sync.Mutex
 	added  map[string]bool // the source blocks whose AddBlock was acknowledged
@@ -65,51 +65,51 @@ func quick() schedule.Config {
 // A fleet of workers compacts everything, despite failures of workers and leaders. Each source block is replaced once, queries always
 // find its data exactly once, no job token is issued twice, and all replicas end in the same state.
 func TestFleet(t *testing.T) {
-	slowtest.Skip(t)
-	t.Parallel() // the test spends most of its time waiting
-	seed := *fleetSeed
-	if seed == 0 {
-		seed = rand.Uint64()
-	}
-	t.Logf("seed %d", seed)
-	clocks := &fleetClocks{}
-	c := foundWith(t, 3, 1, 10*time.Millisecond, func(o *shardgroup.Options) {
-		o.Compaction, o.ClockOff, o.HeartbeatInterval = quick(), clocks.next(), 100*time.Millisecond
+	simulated(t, func(t *testing.T, cl *cluster) {
+		seed := *fleetSeed
+		if seed == 0 {
+			seed = rand.Uint64()
+		}
+		t.Logf("seed %d", seed)
+		clocks := &fleetClocks{}
+		cl.foundByOptions(3, 1, peerless, func(o *shardgroup.Options) {
+			o.Compaction, o.ClockOff, o.HeartbeatInterval = quick(), clocks.next(), 100*time.Millisecond
+		})
+		f := &fleet{
+			T: t, cl: cl, m: rangeMapSoon(t, cl.node("a")), added: map[string]bool{}, tokens: map[uint64]string{},
+			real: fleetTimes{leases: map[string]time.Time{}, completed: map[string]time.Time{}},
+		}
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		var others, writers sync.WaitGroup
+		for id := range 4 {
+			others.Go(func() { f.work(ctx, rand.New(rand.NewPCG(seed, uint64(id)))) })
+		}
+		others.Go(func() { f.read(ctx, rand.New(rand.NewPCG(seed, 100))) })
+		for id := range 2 {
+			writers.Go(func() { f.write(ctx, id, rand.New(rand.NewPCG(seed, 200+uint64(id)))) })
+		}
+		disturbing, calm := context.WithCancel(ctx)
+		var transfers int
+		others.Go(func() { transfers = f.transfer(disturbing) })
+		others.Go(func() { clocks.disturb(disturbing, rand.New(rand.NewPCG(seed, 300))) })
+		writers.Wait()
+		pace(ctx, 2*time.Second) // keep injecting faults for a while without new blocks
+		calm()
+		f.calm.Store(true)
+		wait.For(t, "the end of compaction", func() bool {
+			got := compactionStatus(t, cl.node("a"))
+			return len(got.GetLevels()) == 0 && got.GetTombstones() == 0 && waitingTransfers(t, cl.node("a"), dataGroup) == 0
+		})
+		stop()
+		others.Wait()
+		f.finish()
+		t.Logf("%d transfers of leadership, %+v, %d tokens", transfers, f.stats, len(f.tokens))
+		// The number of faults in a short run depends on goroutine scheduling, so require only a few.
+		if s := f.stats; transfers == 0 || s.crashed+s.late+s.repeated+s.bad+s.lost < 5 || s.reads < 5 {
+			t.Error("too little happened to tell anything")
+		}
 	})
-	f := &fleet{
-		T: t, c: c, m: rangeMapSoon(t, c.node(0)), added: map[string]bool{}, tokens: map[uint64]string{},
-		real: fleetTimes{leases: map[string]time.Time{}, completed: map[string]time.Time{}},
-	}
-	ctx, stop := context.WithCancel(t.Context())
-	defer stop()
-	var others, writers sync.WaitGroup
-	for id := range 4 {
-		others.Go(func() { f.work(ctx, rand.New(rand.NewPCG(seed, uint64(id)))) })
-	}
-	others.Go(func() { f.read(ctx, rand.New(rand.NewPCG(seed, 100))) })
-	for id := range 2 {
-		writers.Go(func() { f.write(ctx, id, rand.New(rand.NewPCG(seed, 200+uint64(id)))) })
-	}
-	disturbing, calm := context.WithCancel(ctx)
-	var transfers int
-	others.Go(func() { transfers = f.transfer(disturbing) })
-	others.Go(func() { clocks.disturb(disturbing, rand.New(rand.NewPCG(seed, 300))) })
-	writers.Wait()
-	pace(ctx, 2*time.Second) // keep injecting faults for a while without new blocks
-	calm()
-	f.calm.Store(true)
-	await(t, "the end of compaction", func() bool {
-		got := compactionStatus(t, c.node(0))
-		return len(got.GetLevels()) == 0 && got.GetTombstones() == 0 && waitingTransfers(t, c.node(0), dataGroup) == 0
-	})
-	stop()
-	others.Wait()
-	f.finish()
-	t.Logf("%d transfers of leadership, %+v, %d tokens", transfers, f.stats, len(f.tokens))
-	// The number of faults in a short run depends on goroutine scheduling, so require only a few.
-	if s := f.stats; transfers == 0 || s.crashed+s.late+s.repeated+s.bad+s.lost < 5 || s.reads < 5 {
-		t.Error("too little happened to tell anything")
-	}
 }
 
 // write adds segments, and blocks of tenants.
@@ -123,12 +123,13 @@ func (f *fleet) write(ctx context.Context, id int, random *rand.Rand) {
 		}
 		for ctx.Err() == nil {
 			call, cancel := context.WithTimeout(ctx, 2*time.Second)
-			_, err := f.c.node(random.IntN(3)).Service().AddBlock(call, addRequest(f, f.m, proto.CloneOf(block)))
+			_, err := f.cl.node(trio[random.IntN(3)]).Service().AddBlock(call, addRequest(f, f.m, proto.CloneOf(block)))
 			cancel()
 			if err == nil {
 				break
 			}
 			f.transient("add", err)
+			pace(ctx, time.Millisecond)
 		}
 		f.mu.Lock()
 		for _, dataset := range block.GetDatasets() {
@@ -158,9 +159,10 @@ func (f *fleet) read(ctx context.Context, random *rand.Rand) {
 			expected = append(expected, source)
 		}
 		f.mu.Unlock()
-		counts, err := sourcesFound(ctx, f.c.node(random.IntN(3)), f.m, fleetTenants...)
+		counts, err := sourcesFound(ctx, f.cl.node(trio[random.IntN(3)]), f.m, fleetTenants...)
 		if err != nil {
 			f.transient("query", err)
+			pace(ctx, time.Millisecond)
 			continue
 		}
 		f.check(expected, counts)
@@ -187,11 +189,11 @@ func (f *fleet) check(expected []string, counts map[string]int) {
 // transfer moves leadership until the context ends.
 func (f *fleet) transfer(ctx context.Context) (transfers int) {
 	for ctx.Err() == nil {
-		leader, follower := f.c.leader(f, dataGroup)
+		leader, follower := f.cl.leader(dataGroup)
 		if transfers%2 == 1 {
-			follower = (leader + 2) % 3
+			follower = nextInTrio(follower)
 		}
-		if f.c.node(leader).TransferLeadership(dataGroup, rangeMapReplica(f.T, f.c, dataGroup, follower)) == nil {
+		if f.cl.handOver(dataGroup, leader, follower) == nil {
 			transfers++
 		}
 		pace(ctx, 300*time.Millisecond)
@@ -282,7 +284,7 @@ func (f *fleet) count(what *int) {
 // done returns the report for a finished job, or nil if the job cannot be finished now.
 func (f *fleet) done(ctx context.Context, random *rand.Rand, job *held, trouble int) *metastorev1.CompactionJobStatusUpdate {
 	if job.result == nil {
-		sources, err := sourcesOf(ctx, f, f.c.node(random.IntN(3)), f.m, job.CompactionJob)
+		sources, err := sourcesOf(ctx, f, f.cl.node(trio[random.IntN(3)]), f.m, job.CompactionJob)
 		if err != nil {
 			f.transient("sources", err)
 			return inProgress(job.assignment)
@@ -307,7 +309,7 @@ func (f *fleet) poll(
 	f.reports(sent, updates)
 	for turn := range 3 {
 		call, cancel := context.WithTimeout(ctx, 2*time.Second)
-		answer, err := f.c.node((first+turn)%3).Service().PollCompaction(call, pollRequest(capacity, updates...))
+		answer, err := f.cl.node(trio[(first+turn)%3]).Service().PollCompaction(call, pollRequest(capacity, updates...))
 		cancel()
 		if err != nil {
 			f.transient("poll", err)
@@ -334,10 +336,12 @@ func (f *fleet) poll(
 
 // finish checks the final state.
 func (f *fleet) finish() {
-	for node := range 3 {
-		counts := retried(f, func() (map[string]int, error) { return sourcesFound(f.Context(), f.c.node(node), f.m, fleetTenants...) })
+	for _, node := range trio {
+		counts := retried(f, func() (map[string]int, error) {
+			return sourcesFound(f.Context(), f.cl.node(node), f.m, fleetTenants...)
+		})
 		if len(counts) != len(f.added) {
-			f.Errorf("node %d finds %d sources, %d were added", node, len(counts), len(f.added))
+			f.Errorf("node %s finds %d sources, %d were added", node, len(counts), len(f.added))
 		}
 		for source := range f.added {
 			if counts[source] != 1 {
@@ -349,7 +353,7 @@ func (f *fleet) finish() {
 	query := everything(f.m)
 	query.Tenants = fleetTenants
 	answer := retried(f, func() (*nodev1.QueryBlocksResponse, error) {
-		return f.c.node(0).Service().QueryBlocks(f.Context(), query)
+		return f.cl.node("a").Service().QueryBlocks(f.Context(), query)
 	})
 	for serial := range *fleetBlocks {
 		id := testBlock(serial, "", 1, 0, "anna").GetId()
@@ -357,14 +361,14 @@ func (f *fleet) finish() {
 			f.Errorf("block %s was not replaced", id)
 		}
 	}
-	await(f, "replicas of the same state", func() bool {
+	wait.For(f, "replicas of the same state", func() bool {
 		var states []string
-		for node := range 3 {
-			at, err := f.c.node(node).Read(f.Context(), dataGroup, statemachine.ReadStatus{})
+		for _, node := range trio {
+			at, err := f.cl.node(node).Read(f.Context(), dataGroup, statemachine.ReadStatus{})
 			if err != nil {
 				return false
 			}
-			hash, err := f.c.node(node).Read(f.Context(), dataGroup, statemachine.ReadHash{})
+			hash, err := f.cl.node(node).Read(f.Context(), dataGroup, statemachine.ReadHash{})
 			if err != nil {
 				return false
 			}

@@ -6,13 +6,11 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/google/uuid"
-	"google.golang.org/protobuf/proto"
-
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
 func directoryFormat(t *testing.T, dir string) int {
@@ -31,81 +29,70 @@ func directoryFormat(t *testing.T, dir string) int {
 // The previous release can reopen a data directory until the cluster's data format is raised, and refuses it afterwards. New
 // clusters start with the newest format.
 func TestDirectoriesFollowTheFormat(t *testing.T) {
-	f := newCrew(t)
-	dir := filepath.Join(f.dir, "a")
-	f.change = func(o *shardgroup.Options) { o.Compaction = quick() }
-	node, err := f.open("a", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := directoryFormat(t, dir); got != 13 {
-		t.Errorf("a node that waits for a cluster of any release has a directory of format %d, want 13", got)
-	}
-	record := proto.CloneOf(f.hello(node).GetNode())
-	record.MaxFormat = clusterv1.FirstFormat
-	m, err := shardgroup.NewFounding(shardgroup.FoundingLayout{ClusterID: uuid.NewString(), Groups: 1, Nodes: []*clusterv1.Node{record}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := foundNode(t, node, m); err != nil {
-		t.Fatal(err)
-	}
-	f.ready(node)
-	blocks := f.add(node, 0, 3)
-	if got := directoryFormat(t, dir); got != 13 {
-		t.Errorf("in a cluster of format 1 the directory has format %d, want 13", got)
-	}
-	const indexed, packed, remembering = "decide_compaction", "decide_packed_compaction", "decide_remembering_compaction"
-	const bundling = "decide_bundling_compaction"
-	// The function decides makes the node assign compaction jobs, and checks that the node proposes the given kind of Raft command to do so.
-	decides := func(kind string) {
-		t.Helper()
-		before := node.Proposed(kind)
-		blocks = append(blocks, f.add(node, len(blocks), len(blocks)+3)...)
-		await(t, "a decision about compaction", func() bool {
-			_, err := node.Service().PollCompaction(t.Context(), pollRequest(1))
-			return err == nil && node.Proposed(kind) > before
+	simulated(t, func(t *testing.T, cl *cluster) {
+		dir := filepath.Join(cl.dir, "a")
+		cl.change = func(o *shardgroup.Options) { o.Compaction = quick() }
+		node, err := cl.open("a", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := directoryFormat(t, dir); got != 13 {
+			t.Errorf("a node that waits for a cluster of any release has a directory of format %d, want 13", got)
+		}
+		cl.foundWith(cl.inFirstFormat(node, 1))
+		blocks := cl.add(node, 0, 3)
+		if got := directoryFormat(t, dir); got != 13 {
+			t.Errorf("in a cluster of format 1 the directory has format %d, want 13", got)
+		}
+		const indexed, packed, remembering = "decide_compaction", "decide_packed_compaction", "decide_remembering_compaction"
+		const bundling = "decide_bundling_compaction"
+		// The function decides makes the node assign compaction jobs, and checks that the node proposes the given kind of Raft command to do so.
+		decides := func(kind string) {
+			t.Helper()
+			before := node.Proposed(kind)
+			blocks = append(blocks, cl.add(node, len(blocks), len(blocks)+3)...)
+			wait.For(t, "a decision about compaction", func() bool {
+				_, err := node.Service().PollCompaction(t.Context(), pollRequest(1))
+				return err == nil && node.Proposed(kind) > before
+			})
+		}
+		decides(indexed)
+		wait.For(t, "the node to be registered with its build", func() bool {
+			return cl.state().GetMap().GetNodes()[0].GetMaxFormat() == clusterv1.MaxFormat
 		})
-	}
-	decides(indexed)
-	await(t, "the node to be registered with its build", func() bool {
-		return f.state().GetMap().GetNodes()[0].GetMaxFormat() == clusterv1.MaxFormat
-	})
-	for format := uint32(clusterv1.SecondFormat); format <= clusterv1.MaxFormat; format++ {
-		f.do(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: format}}})
-		if got, want := directoryFormat(t, dir), []int{2: 16, 3: 19, 4: 22, 5: 25, 6: 28, 31, 34, 37}[format]; got != want {
-			t.Errorf("in a cluster of format %d the directory has format %d, want %d", format, got, want)
-		}
-		if format < clusterv1.ThirdFormat {
-			decides(indexed)
-			if node.Proposed(packed) > 0 {
-				t.Errorf("format %d is active, and %s was proposed", format, packed)
+		for format := uint32(clusterv1.SecondFormat); format <= clusterv1.MaxFormat; format++ {
+			cl.do(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: format}}})
+			if got, want := directoryFormat(t, dir), []int{2: 16, 3: 19, 4: 22, 5: 25, 6: 28, 31, 34, 37}[format]; got != want {
+				t.Errorf("in a cluster of format %d the directory has format %d, want %d", format, got, want)
+			}
+			if format < clusterv1.ThirdFormat {
+				decides(indexed)
+				if node.Proposed(packed) > 0 {
+					t.Errorf("format %d is active, and %s was proposed", format, packed)
+				}
+			}
+			if format == clusterv1.SeventhFormat {
+				decides(packed)
+				if node.Proposed(remembering)+node.Proposed("add_tenant_block") > 0 {
+					t.Errorf("format %d is active, and a command of format 8 was proposed", format)
+				}
+			}
+			if format == clusterv1.EighthFormat {
+				decides(remembering)
+				if node.Proposed(bundling)+node.Proposed("accept_unindexed_transfers") > 0 {
+					t.Errorf("format %d is active, and a command of format 9 was proposed", format)
+				}
 			}
 		}
-		if format == clusterv1.SeventhFormat {
-			decides(packed)
-			if node.Proposed(remembering)+node.Proposed("add_tenant_block") > 0 {
-				t.Errorf("format %d is active, and a command of format 8 was proposed", format)
-			}
-		}
-		if format == clusterv1.EighthFormat {
-			decides(remembering)
-			if node.Proposed(bundling)+node.Proposed("accept_unindexed_transfers") > 0 {
-				t.Errorf("format %d is active, and a command of format 9 was proposed", format)
-			}
-		}
-	}
-	decides(bundling)
-	f.stop("a")
-	if node, err = f.open("a", nil); err != nil {
-		t.Fatal(err)
-	}
-	f.ready(node)
-	wantBlocks(t, node, rangeMapSoon(t, node), blocks)
+		decides(bundling)
+		cl.stop("a")
+		node = cl.start("a", nil)
+		wantBlocks(t, node, rangeMapSoon(t, node), blocks)
 
-	fresh := newCrew(t)
-	fresh.found("b")
-	if got := directoryFormat(t, filepath.Join(fresh.dir, "b")); got < 17 {
-		t.Errorf("a new cluster began with a directory of format %d", got)
-	}
+		fresh := newCluster(t)
+		fresh.found("b")
+		if got := directoryFormat(t, filepath.Join(fresh.dir, "b")); got < 17 {
+			t.Errorf("a new cluster began with a directory of format %d", got)
+		}
+	})
 }

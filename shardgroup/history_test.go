@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/skerrydb/skerry/internal/slowtest"
+	"github.com/skerrydb/skerry/internal/simnet"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -63,13 +63,14 @@ var blockModel = porcupine.Model{
 
 // history collects the calls of all clients.
 type history struct {
-	start time.Time
+	ticks atomic.Int64
 	begun atomic.Uint64 // serial number of the newest block whose add has started
 	mu    sync.Mutex
 	ops   []porcupine.Operation
 }
 
-func (h *history) now() int64 { return int64(time.Since(h.start)) }
+// now returns a logical time, which also orders the calls that begin or end at the same instant of simulated time.
+func (h *history) now() int64 { return h.ticks.Add(1) }
 
 func (h *history) record(op porcupine.Operation) {
 	h.mu.Lock()
@@ -113,91 +114,62 @@ const unknown = -1
 // linearizability checker Porcupine treats each block as a register. The test fails if reads skip the ReadIndex round, or join a round
 // that is already running.
 func TestReadsAreLinearizable(t *testing.T) {
-	slowtest.Skip(t)
-	t.Parallel() // the test spends most of its time waiting
-	c := found(t, 3, 1, 10*time.Millisecond)
-	m := rangeMapSoon(t, c.node(0))
-	h := &history{start: time.Now()}
-	transfers, restarts, enough := 0, 0, false
-	// A busy machine may need several rounds to record enough calls.
-	for round := 0; round < 10 && !enough; round++ {
+	simulated(t, func(t *testing.T, cl *cluster) {
+		cl.foundByOptions(3, 1, peerless)
+		m := rangeMapSoon(t, cl.node("a"))
+		h := &history{}
 		ctx, cancel := context.WithTimeout(t.Context(), *historyTime)
+		defer cancel()
 		var clients sync.WaitGroup
 		for id := range 3 {
-			clients.Go(func() { (&historyClient{t: t, c: c, m: m, h: h, id: id}).write(ctx) })
+			clients.Go(func() { (&historyClient{t: t, cl: cl, m: m, h: h, id: id}).write(ctx) })
 		}
 		for id := 3; id < 12; id++ {
-			clients.Go(func() { (&historyClient{t: t, c: c, m: m, h: h, id: id}).read(ctx) })
+			clients.Go(func() { (&historyClient{t: t, cl: cl, m: m, h: h, id: id}).read(ctx) })
 		}
-		moreTransfers, moreRestarts := disturb(ctx, t, c)
+		transfers, restarts := disturb(ctx, cl)
 		clients.Wait()
-		cancel()
-		transfers, restarts = transfers+moreTransfers, restarts+moreRestarts
 		adds, present, absent := h.count()
-		t.Logf("%d adds, %d reads that found their block, %d that did not; %d transfers of leadership, %d restarts", adds, present, absent, transfers, restarts)
-		enough = adds >= 20 && present >= 100 && absent >= 10 && transfers > 0 && restarts > 0
-	}
-	h.check(t)
-	if !enough {
-		t.Error("the history is too thin to tell anything")
-	}
+		t.Logf("%d adds, %d reads that found their block, %d that did not; %d transfers of leadership, %d restarts",
+			adds, present, absent, transfers, restarts)
+		h.check(t)
+		if adds < 20 || present < 100 || absent < 10 || transfers == 0 || restarts == 0 {
+			t.Error("the history is too thin to tell anything")
+		}
+	})
 }
 
 // disturb moves leadership and restarts nodes until the context ends.
-func disturb(ctx context.Context, t *testing.T, c *Cluster) (transfers, restarts int) {
+func disturb(ctx context.Context, cl *cluster) (transfers, restarts int) {
 	const group = clusterv1.DirectoryGroup + 1
 	for turn := 0; ctx.Err() == nil; turn++ {
-		leader, follower := c.leader(t, group)
+		leader, follower := cl.leader(group)
 		if turn%4 != 3 {
-			target := rangeMapReplica(t, c, group, follower)
-			if c.node(leader).TransferLeadership(group, target) == nil {
+			if cl.handOver(group, leader, follower) == nil {
 				transfers++
 			}
 			pace(ctx, 150*time.Millisecond)
 			continue
 		}
-		victim := []int{leader, follower}[restarts%2]
-		c.stop(t, victim)
+		victim := []string{leader, follower}[restarts%2]
+		cl.stop(victim)
 		pace(ctx, 100*time.Millisecond)
-		c.start(t, victim)
-		if c.node(victim) == nil {
-			return transfers, restarts
-		}
+		cl.start(victim, nil)
 		restarts++
 	}
 	return transfers, restarts
 }
 
-// pace sleeps, to let the clients work between two faults. Correctness does not depend on the duration.
-func pace(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-}
-
-func rangeMapReplica(t *testing.T, c *Cluster, group uint64, node int) uint64 {
-	t.Helper()
-	response, err := c.node(node).Service().GroupStatus(t.Context(), &nodev1.GroupStatusRequest{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, replica := range response.GetReplicas() {
-		if replica.GetGroupId() == group {
-			return replica.GetReplicaId()
-		}
-	}
-	t.Fatalf("node %d has no replica of group %d", node, group)
-	return 0
-}
-
 // historyBlocks is the number of newest blocks that readers look for. It is small, so that reads race with the adds.
 const historyBlocks = 8
+
+// historyPause bounds a client's random pause between two calls, which lets calls begin at any point of a round trip.
+const historyPause = 10 * simnet.Latency
 
 // historyClient adds or reads blocks, each time at another node.
 type historyClient struct {
 	t  *testing.T
-	c  *Cluster
+	cl *cluster
 	m  *clusterv1.Map
 	h  *history
 	id int
@@ -205,7 +177,8 @@ type historyClient struct {
 
 func (hc *historyClient) write(ctx context.Context) {
 	for ctx.Err() == nil {
-		node := hc.c.node(rand.IntN(3))
+		pace(ctx, rand.N(historyPause))
+		node := hc.cl.node(trio[rand.IntN(3)])
 		if node == nil {
 			continue
 		}
@@ -226,9 +199,10 @@ func (hc *historyClient) write(ctx context.Context) {
 
 func (hc *historyClient) read(ctx context.Context) {
 	for ctx.Err() == nil {
+		pace(ctx, rand.N(historyPause))
 		newest := hc.h.begun.Load()
 		serial := newest - min(newest, rand.Uint64N(historyBlocks))
-		node := hc.c.node(rand.IntN(3))
+		node := hc.cl.node(trio[rand.IntN(3)])
 		if node == nil {
 			continue
 		}

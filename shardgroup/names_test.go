@@ -1,7 +1,6 @@
 package shardgroup_test
 
 import (
-	"net"
 	"strings"
 	"testing"
 	"time"
@@ -9,132 +8,113 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
-// serveNode serves a node's API on loopback, and returns a connection to it.
-func serveNode(t *testing.T, node *shardgroup.Node, options ...grpc.ServerOption) *grpc.ClientConn {
-	t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+// serveNode serves a node's API over gRPC, and returns a connection to it.
+func (cl *cluster) serveNode(node *shardgroup.Node, options ...grpc.ServerOption) *grpc.ClientConn {
 	server := grpc.NewServer(options...)
 	nodev1.RegisterNodeServiceServer(server, node.Service())
-	go func() { _ = server.Serve(listener) }()
-	t.Cleanup(server.Stop)
-	channel, err := grpc.NewClient(listener.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = channel.Close() })
-	return channel
+	return cl.connect(server)
 }
 
 // A node serves only calls that are addressed to it. Routers of Skerry's first release do not name a target node. Their calls are
 // served until the data format is raised, and the format cannot be raised while such calls arrive.
 func TestCallsSayWhomTheyMean(t *testing.T) {
-	f := newCrew(t)
-	node, err := f.open("a", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	record := proto.CloneOf(f.hello(node).GetNode())
-	record.MaxFormat = clusterv1.FirstFormat
-	m, err := shardgroup.NewFounding(shardgroup.FoundingLayout{ClusterID: uuid.NewString(), Groups: 1, Nodes: []*clusterv1.Node{record}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	channel := serveNode(t, node, node.ServerOptions()...)
-	names := nodev1.Names{ClusterID: m.GetCluster().GetClusterId(), NodeID: node.ID()}
-	ask := func(client nodev1.NodeServiceClient) error {
-		_, err := client.GroupMembership(t.Context(), &nodev1.GroupMembershipRequest{GroupId: clusterv1.DirectoryGroup})
-		return err
-	}
-	if err := ask(nodev1.NamedClient(channel, names, true)); status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), "which has no cluster yet") {
-		t.Errorf("a node that waits answers as a member: %v", err)
-	}
-	if err := foundNode(t, node, m); err != nil {
-		t.Fatal(err)
-	}
-	f.ready(node)
-	if err := ask(nodev1.NamedClient(channel, names, true)); err != nil {
-		t.Errorf("who is meant refuses: %v", err)
-	}
-	for _, other := range []nodev1.Names{{ClusterID: uuid.NewString(), NodeID: node.ID()}, {ClusterID: names.ClusterID, NodeID: uuid.NewString()}} {
-		if err := ask(nodev1.NamedClient(channel, other, true)); status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), node.ID()) {
-			t.Errorf("a call for %+v: %v", other, err)
+	simulated(t, func(t *testing.T, cl *cluster) {
+		node, err := cl.open("a", nil)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
+		m := cl.inFirstFormat(node, 1)
+		channel := cl.serveNode(node, node.ServerOptions()...)
+		names := nodev1.Names{ClusterID: m.GetCluster().GetClusterId(), NodeID: node.ID()}
+		ask := func(client nodev1.NodeServiceClient) error {
+			_, err := client.GroupMembership(t.Context(), &nodev1.GroupMembershipRequest{GroupId: clusterv1.DirectoryGroup})
+			return err
+		}
+		if err := ask(nodev1.NamedClient(channel, names, true)); status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), "which has no cluster yet") {
+			t.Errorf("a node that waits answers as a member: %v", err)
+		}
+		cl.foundWith(m)
+		if err := ask(nodev1.NamedClient(channel, names, true)); err != nil {
+			t.Errorf("who is meant refuses: %v", err)
+		}
+		for _, other := range []nodev1.Names{{ClusterID: uuid.NewString(), NodeID: node.ID()}, {ClusterID: names.ClusterID, NodeID: uuid.NewString()}} {
+			if err := ask(nodev1.NamedClient(channel, other, true)); status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), node.ID()) {
+				t.Errorf("a call for %+v: %v", other, err)
+			}
+		}
 
-	// A router of the current release also names no target node until it has loaded the map. It must not be mistaken for a router of the
-	// first release.
-	if _, err := nodev1.NamedClient(channel, nodev1.Names{}, false).Hello(t.Context(), &nodev1.HelloRequest{}); err != nil {
-		t.Error(err)
-	}
-	greeted := time.Now()
-	await(t, "a report of after the greeting", func() bool {
-		asked := time.Now()
-		live := f.state().GetNodes()[0]
-		if callers := live.GetReport().GetNamelessCallers(); len(callers) > 0 {
-			t.Errorf("counted as old: %q", callers)
+		// A router of the current release also names no target node until it has loaded the map. It must not be mistaken for a router of the
+		// first release.
+		if _, err := nodev1.NamedClient(channel, nodev1.Names{}, false).Hello(t.Context(), &nodev1.HelloRequest{}); err != nil {
+			t.Error(err)
 		}
-		return live.GetReport() != nil && time.Duration(live.GetSilentFor()) < asked.Sub(greeted)
+		greeted := time.Now()
+		wait.For(t, "a report of after the greeting", func() bool {
+			asked := time.Now()
+			live := cl.state().GetNodes()[0]
+			if callers := live.GetReport().GetNamelessCallers(); len(callers) > 0 {
+				t.Errorf("counted as old: %q", callers)
+			}
+			return live.GetReport() != nil && time.Duration(live.GetSilentFor()) < asked.Sub(greeted)
+		})
+		// An idle router of the first release sends only Hello.
+		nameless := nodev1.NewNodeServiceClient(channel)
+		if _, err := nameless.Hello(t.Context(), &nodev1.HelloRequest{}); err != nil {
+			t.Errorf("a router of the first release is refused in format 1: %v", err)
+		}
+		wait.For(t, "the report of the old router", func() bool {
+			state := cl.state()
+			return state.GetMap().GetNodes()[0].GetMaxFormat() == clusterv1.MaxFormat && len(state.GetNodes()[0].GetReport().GetNamelessCallers()) > 0
+		})
+		finalize := &nodev1.OperateRequest{Action: &nodev1.OperateRequest_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: clusterv1.SecondFormat}}}
+		if _, err := cl.operate(finalize); status.Code(err) != codes.FailedPrecondition ||
+			!strings.Contains(err.Error(), "from client: upgrade or stop them first") {
+			t.Errorf("the format is raised although an old router calls: %v", err)
+		}
+		finalize.Force = true
+		cl.do(finalize)
+		wait.For(t, "the format", func() bool { return status.Code(ask(nameless)) == codes.Unavailable })
+		wait.For(t, "the report of a router that is refused", func() bool { return len(cl.state().GetNodes()[0].GetReport().GetNamelessCallers()) > 0 })
+		if err := ask(nodev1.NamedClient(channel, names, true)); err != nil {
+			t.Errorf("who is meant refuses: %v", err)
+		}
+		// A caller that knows no node yet must still be able to fetch the map.
+		if _, err := nameless.RangeMap(t.Context(), &nodev1.RangeMapRequest{}); err != nil {
+			t.Errorf("the first question of a router: %v", err)
+		}
+		if _, err := nameless.Hello(t.Context(), &nodev1.HelloRequest{}); err != nil {
+			t.Errorf("a greeting: %v", err)
+		}
 	})
-	// An idle router of the first release sends only Hello.
-	nameless := nodev1.NewNodeServiceClient(channel)
-	if _, err := nameless.Hello(t.Context(), &nodev1.HelloRequest{}); err != nil {
-		t.Errorf("a router of the first release is refused in format 1: %v", err)
-	}
-	await(t, "the report of the old router", func() bool {
-		state := f.state()
-		return state.GetMap().GetNodes()[0].GetMaxFormat() == clusterv1.MaxFormat && len(state.GetNodes()[0].GetReport().GetNamelessCallers()) > 0
-	})
-	finalize := &nodev1.OperateRequest{Action: &nodev1.OperateRequest_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: clusterv1.SecondFormat}}}
-	if _, err := f.operate(finalize); status.Code(err) != codes.FailedPrecondition ||
-		!strings.Contains(err.Error(), "from 127.0.0.1: upgrade or stop them first") {
-		t.Errorf("the format is raised although an old router calls: %v", err)
-	}
-	finalize.Force = true
-	f.do(finalize)
-	await(t, "the format", func() bool { return status.Code(ask(nameless)) == codes.Unavailable })
-	await(t, "the report of a router that is refused", func() bool { return len(f.state().GetNodes()[0].GetReport().GetNamelessCallers()) > 0 })
-	if err := ask(nodev1.NamedClient(channel, names, true)); err != nil {
-		t.Errorf("who is meant refuses: %v", err)
-	}
-	// A caller that knows no node yet must still be able to fetch the map.
-	if _, err := nameless.RangeMap(t.Context(), &nodev1.RangeMapRequest{}); err != nil {
-		t.Errorf("the first question of a router: %v", err)
-	}
-	if _, err := nameless.Hello(t.Context(), &nodev1.HelloRequest{}); err != nil {
-		t.Errorf("a greeting: %v", err)
-	}
 }
 
 // Programs that embed a node and were written for Skerry's first release do not use Node.ServerOptions. Callers must still be able to
 // verify the identity of such a node, even in a cluster with the newest data format.
 func TestNodesAreServedWithoutOptions(t *testing.T) {
-	f := newCrew(t)
-	f.found("a")
-	node := f.node("a")
-	f.ready(node)
-	channel, names := serveNode(t, node), nodev1.Names{ClusterID: node.ClusterID(), NodeID: node.ID()}
-	ask := func(names nodev1.Names) error {
-		_, err := nodev1.NamedClient(channel, names, true).GroupMembership(t.Context(), &nodev1.GroupMembershipRequest{GroupId: clusterv1.DirectoryGroup})
-		return err
-	}
-	if err := ask(names); err != nil {
-		t.Errorf("who is meant: %v", err)
-	}
-	names.NodeID = uuid.NewString()
-	if err := ask(names); status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), node.ID()) {
-		t.Errorf("another node: %v", err)
-	}
+	simulated(t, func(t *testing.T, cl *cluster) {
+		cl.found("a")
+		node := cl.node("a")
+		cl.ready(node)
+		channel, names := cl.serveNode(node), nodev1.Names{ClusterID: node.ClusterID(), NodeID: node.ID()}
+		ask := func(names nodev1.Names) error {
+			_, err := nodev1.NamedClient(channel, names, true).GroupMembership(t.Context(), &nodev1.GroupMembershipRequest{GroupId: clusterv1.DirectoryGroup})
+			return err
+		}
+		if err := ask(names); err != nil {
+			t.Errorf("who is meant: %v", err)
+		}
+		names.NodeID = uuid.NewString()
+		if err := ask(names); status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), node.ID()) {
+			t.Errorf("another node: %v", err)
+		}
+	})
 }

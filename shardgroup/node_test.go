@@ -28,6 +28,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/storage/kv"
 )
@@ -235,30 +236,14 @@ func wantCoalescing(t *testing.T, registry *prometheus.Registry, commands int) {
 // leaderEpochs waits until each group's leader has claimed an epoch.
 func leaderEpochs(t *testing.T, node *shardgroup.Node) map[uint64]uint64 {
 	t.Helper()
-	deadline, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		response, err := node.Service().GroupStatus(t.Context(), &nodev1.GroupStatusRequest{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		epochs := map[uint64]uint64{}
-		claimed := true
-		for _, replica := range response.GetReplicas() {
-			epochs[replica.GetGroupId()] = node.LeaderEpoch(replica.GetGroupId())
-			claimed = claimed && epochs[replica.GetGroupId()] > 0
-		}
-		if claimed {
-			return epochs
-		}
-		select {
-		case <-tick.C:
-		case <-deadline.Done():
-			t.Fatalf("leader epochs %v", epochs)
-		}
+	epochs := map[uint64]uint64{}
+	for _, group := range node.Groups() {
+		wait.For(t, "the leader's claim", func() bool {
+			epochs[group] = node.LeaderEpoch(group)
+			return epochs[group] > 0
+		})
 	}
+	return epochs
 }
 
 func TestNodeAnswersBadRequests(t *testing.T) {

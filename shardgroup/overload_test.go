@@ -2,8 +2,6 @@ package shardgroup_test
 
 import (
 	"context"
-	"fmt"
-	"net"
 	"strings"
 	"sync"
 	"testing"
@@ -11,16 +9,14 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap/zaptest"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
-	"github.com/skerrydb/skerry/router"
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
 func openWith(t *testing.T, change func(*shardgroup.Options)) *shardgroup.Node {
@@ -63,7 +59,7 @@ func TestOverloadIsRefusedAtOnce(t *testing.T) {
 			}
 		})
 	}
-	await(t, "two reads", func() bool { return node.ReadsInProgress() == 2 })
+	wait.For(t, "two reads", func() bool { return node.ReadsInProgress() == 2 })
 	_, err := node.Service().QueryBlocks(t.Context(), everything(m))
 	if status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), "try again later") {
 		t.Errorf("got %v", err)
@@ -93,61 +89,17 @@ func TestSlowQueriesAreRefused(t *testing.T) {
 	}
 }
 
-func serve(t *testing.T, server *grpc.Server) string {
-	t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	go server.Serve(listener) //nolint:errcheck // ends with the server
-	return listener.Addr().String()
+func queryAll(ctx context.Context, client metastorev1.MetadataQueryServiceClient) error {
+	_, err := client.QueryMetadata(ctx, &metastorev1.QueryMetadataRequest{TenantId: []string{historyTenant}, EndTime: 1 << 62, Query: "{}"})
+	return err
 }
 
-// routed serves the nodes of a cluster behind a router and returns its client.
-func routed(t *testing.T, nodes map[string]*shardgroup.Node) metastorev1.MetadataQueryServiceClient {
-	t.Helper()
-	var seeds []nodev1.NodeServiceClient
-	clients := directNodes{}
-	for id, node := range nodes {
-		clients[id] = router.Direct(node.Service())
-		seeds = append(seeds, clients[id])
-	}
-	r, err := router.New(router.Options{}, clients, router.StaticSeeds(seeds...), zaptest.NewLogger(t), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	options, err := router.ServerOptions(router.Options{}, nil, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	server := grpc.NewServer(options...)
-	r.RegisterPublic(server)
-	address := serve(t, server)
-	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		conn.Close()
-		server.Stop()
-		r.Close()
-	})
-	return metastorev1.NewMetadataQueryServiceClient(conn)
-}
-
-type directNodes map[string]nodev1.NodeServiceClient
-
-func (d directNodes) NodeClient(node *clusterv1.Node) (nodev1.NodeServiceClient, error) {
-	if client, ok := d[node.GetNodeId()]; ok {
-		return client, nil
-	}
-	return nil, fmt.Errorf("no node %s", node.GetNodeId())
-}
-
-// When a client disconnects, its queries stop on every replica, whether they are waiting for a ReadIndex round, waiting for a
-// slot, or reading the store.
+// When a client disconnects, its queries stop, whether they are waiting for a slot or reading the store. The test runs in real time,
+// because a read of the store takes no simulated time.
 func TestCancellationEndsTheWork(t *testing.T) {
-	node := openWith(t, func(o *shardgroup.Options) { o.MaxReads = 1 })
+	cl := newCluster(t)
+	cl.foundByOptions(1, 1, func(o *shardgroup.Options) { o.MaxReads = 1 })
+	node := cl.node("a")
 	m := rangeMap(t, node)
 	var writers sync.WaitGroup
 	for w := range uint64(16) {
@@ -160,12 +112,8 @@ func TestCancellationEndsTheWork(t *testing.T) {
 		})
 	}
 	writers.Wait()
-	client := routed(t, map[string]*shardgroup.Node{node.ID(): node})
-	query := func(ctx context.Context) error {
-		_, err := client.QueryMetadata(ctx, &metastorev1.QueryMetadataRequest{TenantId: []string{historyTenant}, EndTime: 1 << 62, Query: "{}"})
-		return err
-	}
-	if err := query(t.Context()); err != nil {
+	client := cl.clients().queries
+	if err := queryAll(t.Context(), client); err != nil {
 		t.Fatal(err)
 	}
 	const clients = 64
@@ -176,51 +124,54 @@ func TestCancellationEndsTheWork(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, clients)
 		for range clients {
-			go func() { ended <- query(ctx) }()
+			go func() {
+				var err error
+				for err == nil { // The clients keep asking, so that the test cannot miss the moment to cancel.
+					err = queryAll(ctx, client)
+				}
+				ended <- err
+			}()
 		}
-		await(t, name, begun)
+		wait.For(t, name, begun)
 		cancel()
-		cancelled := 0
 		for range clients {
-			switch err := <-ended; status.Code(err) {
-			case codes.Canceled:
-				cancelled++
-			case codes.OK:
-			default:
+			if err := <-ended; status.Code(err) != codes.Canceled {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
-		if cancelled == 0 {
-			t.Errorf("%s: no query was cancelled", name)
-		}
-		await(t, "the end of the work", func() bool { return node.ReadsInProgress() == 0 })
+		wait.For(t, "the end of the work", func() bool { return node.ReadsInProgress() == 0 })
 	}
-	// Now cancel queries on replicas that are waiting for their leader.
-	c := found(t, 3, 1, 50*time.Millisecond)
-	nodes := map[string]*shardgroup.Node{}
-	for _, node := range c.nodes {
-		nodes[node.ID()] = node
-		_, stop := node.HoldRounds(dataGroup)
-		defer stop()
-	}
-	client = routed(t, nodes)
-	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan error, clients)
-	for range clients {
-		go func() { ended <- query(ctx) }()
-	}
-	inProgress := func() (n int) {
+}
+
+// When a client disconnects, its queries also stop on replicas that are waiting for a ReadIndex round.
+func TestCancellationEndsWaitingReads(t *testing.T) {
+	simulated(t, func(t *testing.T, cl *cluster) {
+		cl.foundByOptions(3, 1, peerless)
+		const clients = 64
+		nodes := cl.running()
 		for _, node := range nodes {
-			n += node.ReadsInProgress()
+			_, stop := node.HoldRounds(dataGroup)
+			defer stop()
 		}
-		return n
-	}
-	await(t, "reads on the replicas", func() bool { return inProgress() == clients })
-	cancel()
-	for range clients {
-		if err := <-ended; status.Code(err) != codes.Canceled {
-			t.Errorf("held replicas: %v", err)
+		client := cl.clients().queries
+		ctx, cancel := context.WithCancel(t.Context())
+		ended := make(chan error, clients)
+		for range clients {
+			go func() { ended <- queryAll(ctx, client) }()
 		}
-	}
-	await(t, "the end of the work", func() bool { return inProgress() == 0 })
+		inProgress := func() (n int) {
+			for _, node := range nodes {
+				n += node.ReadsInProgress()
+			}
+			return n
+		}
+		wait.For(t, "reads on the replicas", func() bool { return inProgress() == clients })
+		cancel()
+		for range clients {
+			if err := <-ended; status.Code(err) != codes.Canceled {
+				t.Errorf("held replicas: %v", err)
+			}
+		}
+		wait.For(t, "the end of the work", func() bool { return inProgress() == 0 })
+	})
 }

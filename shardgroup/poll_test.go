@@ -16,6 +16,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
 // openAt opens a node with one data group and a stopped clock, set to 1 s after the creation time of the test blocks.
@@ -28,7 +29,7 @@ func openAt(t *testing.T, change func(*shardgroup.Options)) (*shardgroup.Node, *
 			change(o)
 		}
 	})
-	await(t, "the leader's claim", func() bool { return node.LeaderEpoch(dataGroup) > 0 })
+	wait.For(t, "the leader's claim", func() bool { return node.LeaderEpoch(dataGroup) > 0 })
 	return node, rangeMap(t, node), clock
 }
 
@@ -391,7 +392,7 @@ func TestPollsWaitForTheirTurn(t *testing.T) {
 			}
 		})
 	}
-	await(t, "the waiting polls", func() bool { return node.WaitingPolls(dataGroup) == 512 })
+	wait.For(t, "the waiting polls", func() bool { return node.WaitingPolls(dataGroup) == 512 })
 	if _, err := node.Service().PollCompaction(t.Context(), pollRequest(1)); status.Code(err) != codes.ResourceExhausted {
 		t.Errorf("got %v", err)
 	}
@@ -403,13 +404,6 @@ func TestPollsWaitForTheirTurn(t *testing.T) {
 
 // A leader's decision on a poll is void once another leader has claimed the group. That holds even if the decision was to change nothing.
 func TestLeaderChangesDuringPoll(t *testing.T) {
-	c := found(t, 3, 1, 10*time.Millisecond)
-	m := rangeMapSoon(t, c.node(0))
-	for serial := range 20 {
-		retried(t, func() (*nodev1.AddBlockResponse, error) {
-			return c.node(0).Service().AddBlock(t.Context(), addRequest(t, m, testBlock(serial, "", 1, 0, "anna")))
-		})
-	}
 	noChange := pollRequest(0,
 		&metastorev1.CompactionJobStatusUpdate{Name: "unknown", Token: 7, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS})
 	noChange.ReportsOnly = true // otherwise the freed slot would be filled with a new job
@@ -418,30 +412,27 @@ func TestLeaderChangesDuringPoll(t *testing.T) {
 		request *nodev1.PollCompactionRequest
 	}{{"a decision", pollRequest(1)}, {"no change", noChange}} {
 		t.Run(test.name, func(t *testing.T) {
-			leader, follower := c.leader(t, dataGroup)
-			compactionStatus(t, c.node(leader)) // this read makes the leader apply the blocks that were added at another node
-			if _, err := c.node(follower).Service().PollCompaction(t.Context(), test.request); !notReady(err) {
-				t.Errorf("the follower says %v", err)
-			}
-			var once sync.Once
-			c.node(leader).OnDecision(dataGroup, func() {
-				once.Do(func() {
-					// A leadership transfer to a lagging replica is dropped silently, and a transfer in progress makes others fail. So repeat the
-					// request until it succeeds.
-					await(t, "the other leader", func() bool {
-						_ = c.node(leader).TransferLeadership(dataGroup, rangeMapReplica(t, c, dataGroup, follower))
-						return c.node(follower).LeaderEpoch(dataGroup) > 0
-					})
-				})
+			simulated(t, func(t *testing.T, cl *cluster) {
+				cl.foundByOptions(3, 1, peerless)
+				m := rangeMapSoon(t, cl.node("a"))
+				for serial := range 20 {
+					add(t, cl.node("a"), m, testBlock(serial, "", 1, 0, "anna"))
+				}
+				leader, follower := cl.leader(dataGroup)
+				compactionStatus(t, cl.node(leader)) // this read makes the leader apply the blocks that were added at another node
+				if _, err := cl.node(follower).Service().PollCompaction(t.Context(), test.request); !notReady(err) {
+					t.Errorf("the follower says %v", err)
+				}
+				cl.node(leader).OnDecision(dataGroup, sync.OnceFunc(func() { cl.moveLeader(dataGroup) }))
+				_, err := cl.node(leader).Service().PollCompaction(t.Context(), test.request)
+				cl.node(leader).OnDecision(dataGroup, func() {})
+				if status.Code(err) != codes.Unavailable {
+					t.Errorf("the former leader says %v", err)
+				}
+				if got := compactionStatus(t, cl.node(follower)); len(got.GetJobs()) != 0 || len(got.GetKeys()) != 1 {
+					t.Errorf("it changed something: %v", got)
+				}
 			})
-			_, err := c.node(leader).Service().PollCompaction(t.Context(), test.request)
-			c.node(leader).OnDecision(dataGroup, func() {})
-			if status.Code(err) != codes.Unavailable {
-				t.Errorf("the former leader says %v", err)
-			}
-			if got := compactionStatus(t, c.node(follower)); len(got.GetJobs()) != 0 || len(got.GetKeys()) != 1 {
-				t.Errorf("it changed something: %v", got)
-			}
 		})
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
 var pollsQueued = flag.Int("polls.queued", 20_000, "blocks queued before BenchmarkPolls begins")
@@ -28,7 +29,7 @@ func BenchmarkPolls(b *testing.B) {
 		b.Fatal(err)
 	}
 	defer node.Close()
-	await(b, "the leader's claim", func() bool { return node.LeaderEpoch(dataGroup) > 0 })
+	wait.For(b, "the leader's claim", func() bool { return node.LeaderEpoch(dataGroup) > 0 })
 	m := rangeMap(b, node)
 	next := 0
 	queue := func(blocks int) {

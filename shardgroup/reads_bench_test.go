@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/shardgroup"
 	"github.com/skerrydb/skerry/statemachine"
@@ -17,11 +18,13 @@ import (
 // rounds.
 func BenchmarkReads(b *testing.B) {
 	const group = clusterv1.DirectoryGroup + 1
-	c := found(b, 3, 1, 50*time.Millisecond)
-	leader, follower := c.leader(b, group)
+	slowtest.Skip(b)
+	cl := newCluster(b)
+	cl.foundByOptions(3, 1, overLoopback(b))
+	leader, follower := cl.leader(group)
 	for _, at := range []struct {
 		name string
-		node int
+		node string
 	}{{"leader", leader}, {"follower", follower}} {
 		for _, how := range []struct {
 			name string
@@ -31,13 +34,13 @@ func BenchmarkReads(b *testing.B) {
 				b.Run(fmt.Sprintf("%s/%s/readers=%d", at.name, how.name, readers), func(b *testing.B) {
 					ctx, cancel := context.WithTimeout(b.Context(), 10*time.Minute)
 					defer cancel()
-					rounds := counterOf(b, c.metrics[at.node], "skerry_group_read_rounds_total", "2")
+					rounds := counterOf(b, cl.metrics[at.node], "skerry_group_read_rounds_total", "2")
 					var next atomic.Int64
 					var all sync.WaitGroup
 					for range readers {
 						all.Go(func() {
 							for next.Add(1) <= int64(b.N) {
-								if _, err := how.read(c.node(at.node), ctx, group, statemachine.ReadStatus{}); err != nil {
+								if _, err := how.read(cl.node(at.node), ctx, group, statemachine.ReadStatus{}); err != nil {
 									b.Error(err)
 									return
 								}
@@ -47,7 +50,7 @@ func BenchmarkReads(b *testing.B) {
 					all.Wait()
 					b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "reads/s")
 					if how.name == "shared" {
-						rounds = counterOf(b, c.metrics[at.node], "skerry_group_read_rounds_total", "2") - rounds
+						rounds = counterOf(b, cl.metrics[at.node], "skerry_group_read_rounds_total", "2") - rounds
 						b.ReportMetric(rounds/float64(b.N), "rounds/read")
 					}
 				})

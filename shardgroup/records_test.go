@@ -13,6 +13,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
 // recorded is a node that writes snapshot records, which let Raft drop old log entries, after only a few applied entries.
@@ -84,7 +85,7 @@ func TestRecordsAreMadeInRounds(t *testing.T) {
 		at, _, _ = r.node.Log(r.group)
 		records = append(records, at)
 	}
-	await(t, "old entries to go", func() bool {
+	wait.For(t, "old entries to go", func() bool {
 		_, first, _ := r.node.Log(r.group)
 		return first > records[rounds-7]
 	})
@@ -134,7 +135,7 @@ func TestRestartsLeaveNoLogBehind(t *testing.T) {
 		closeNode(t, r.node)
 		r.open()
 	}
-	await(t, "a record", func() bool {
+	wait.For(t, "a record", func() bool {
 		record, _, last := r.node.Log(r.group)
 		return record > 0 && last-record < every/(4<<10)
 	})
@@ -148,54 +149,54 @@ func TestRestartsLeaveNoLogBehind(t *testing.T) {
 // All nodes stop one after another. After the restart, the node that stopped first catches up from the log and needs no
 // snapshot.
 func TestOrderlyStopNeedsNoSnapshots(t *testing.T) {
-	f := newCrew(t)
-	f.change = func(o *shardgroup.Options) { o.RecordEvery(2 << 20) } // so large that only the explicit rounds below happen
-	m := f.found("a", "b", "c")
-	blocks := f.add(f.node("a"), 0, 20)
-	ends := map[uint64]uint64{}
-	for _, group := range m.GetGroups() {
-		_, _, ends[group.GetGroupId()] = f.node("a").Log(group.GetGroupId())
-	}
-	f.stop("a")
-	for range 3 {
-		blocks = append(blocks, f.add(f.node("b"), len(blocks), len(blocks)+10)...)
-		f.node("b").RecordRound(t.Context())
-		f.node("c").RecordRound(t.Context())
-	}
-	f.stop("b")
-	f.stop("c")
-	f.change = nil // no rounds from here on
-	for _, name := range []string{"a", "b", "c"} {
-		if _, err := f.open(name, nil); err != nil {
-			t.Fatal(err)
+	simulated(t, func(t *testing.T, cl *cluster) {
+		cl.change = func(o *shardgroup.Options) { o.RecordEvery(2 << 20) } // so large that only the explicit rounds below happen
+		m := cl.found("a", "b", "c")
+		blocks := cl.add(cl.node("a"), 0, 20)
+		ends := map[uint64]uint64{}
+		for _, group := range m.GetGroups() {
+			_, _, ends[group.GetGroupId()] = cl.node("a").Log(group.GetGroupId())
 		}
-	}
-	for _, name := range []string{"a", "b", "c"} {
-		f.ready(f.node(name))
-	}
-	wantBlocks(t, f.node("a"), rangeMap(t, f.node("a")), blocks)
-	for group, end := range ends {
-		if record, _, _ := f.node("a").Log(group); record > end+1 { // the node's shutdown may have added one entry
-			t.Errorf("group %d: the node that stopped at entry %d was sent a snapshot of entry %d", group, end, record)
+		cl.stop("a")
+		for range 3 {
+			blocks = append(blocks, cl.add(cl.node("b"), len(blocks), len(blocks)+10)...)
+			cl.node("b").RecordRound(t.Context())
+			cl.node("c").RecordRound(t.Context())
 		}
-	}
+		cl.stop("b")
+		cl.stop("c")
+		cl.change = nil // no rounds from here on
+		for _, name := range []string{"a", "b", "c"} {
+			cl.mustOpen(name, nil)
+		}
+		for _, name := range []string{"a", "b", "c"} {
+			cl.ready(cl.node(name))
+		}
+		wantBlocks(t, cl.node("a"), rangeMap(t, cl.node("a")), blocks)
+		for group, end := range ends {
+			if record, _, _ := cl.node("a").Log(group); record > end+1 { // the node's shutdown may have added one entry
+				t.Errorf("group %d: the node that stopped at entry %d was sent a snapshot of entry %d", group, end, record)
+			}
+		}
+	})
 }
 
 // A member that is unavailable for a long time does not block snapshot records forever.
 func TestRecordsDoNotWaitForEver(t *testing.T) {
-	f := newCrew(t)
-	f.change = func(o *shardgroup.Options) { o.RecordEvery(64 << 10) }
-	f.found("a", "b", "c")
-	f.stop("a")
-	b := f.node("b")
-	group := b.Groups()[1]
-	serial := 0
-	before, _, _ := b.Log(group)
-	for record := before; record == before; record, _, _ = b.Log(group) {
-		f.add(b, serial, serial+1)
-		if serial > 2000 {
-			t.Fatal("no record")
+	simulated(t, func(t *testing.T, cl *cluster) {
+		cl.change = func(o *shardgroup.Options) { o.RecordEvery(64 << 10) }
+		cl.found("a", "b", "c")
+		cl.stop("a")
+		b := cl.node("b")
+		group := b.Groups()[1]
+		serial := 0
+		before, _, _ := b.Log(group)
+		for record := before; record == before; record, _, _ = b.Log(group) {
+			cl.add(b, serial, serial+1)
+			if serial > 2000 {
+				t.Fatal("no record")
+			}
+			serial++
 		}
-		serial++
-	}
+	})
 }

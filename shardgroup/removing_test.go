@@ -4,7 +4,6 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/google/uuid"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -13,6 +12,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
 // A removed block disappears from queries, and its object is scheduled for deletion. An invalid removal is refused before it is
@@ -66,36 +66,28 @@ func TestRemoveBlocks(t *testing.T) {
 // In data format 1 the removal command is not proposed, because the cluster may have nodes of the first release, which would
 // stop on it.
 func TestRemovalsWaitForTheFormat(t *testing.T) {
-	f := newCrew(t)
-	node, err := f.open("a", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	record := proto.CloneOf(f.hello(node).GetNode())
-	record.MaxFormat = clusterv1.FirstFormat
-	m, err := shardgroup.NewFounding(shardgroup.FoundingLayout{ClusterID: uuid.NewString(), Groups: 1, Nodes: []*clusterv1.Node{record}})
-	if err == nil {
-		err = foundNode(t, node, m)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	f.ready(node)
-	block := f.add(node, 0, 1)[0]
-	owner := addRequest(t, rangeMapSoon(t, node), block)
-	remove := func() (*nodev1.RemoveBlocksResponse, error) {
-		return node.Service().RemoveBlocks(t.Context(), &nodev1.RemoveBlocksRequest{
-			GroupId: owner.GroupId, Range: owner.Range, Blocks: &raftlogv1.RemoveBlocks{Tenant: block.TenantName(), Shard: block.Shard, Blocks: []string{block.Id}},
+	simulated(t, func(t *testing.T, cl *cluster) {
+		node, err := cl.open("a", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		cl.foundWith(cl.inFirstFormat(node, 1))
+		block := cl.add(node, 0, 1)[0]
+		owner := addRequest(t, rangeMapSoon(t, node), block)
+		remove := func() (*nodev1.RemoveBlocksResponse, error) {
+			return node.Service().RemoveBlocks(t.Context(), &nodev1.RemoveBlocksRequest{
+				GroupId: owner.GroupId, Range: owner.Range, Blocks: &raftlogv1.RemoveBlocks{Tenant: block.TenantName(), Shard: block.Shard, Blocks: []string{block.Id}},
+			})
+		}
+		if _, err := remove(); status.Code(err) != codes.Unavailable {
+			t.Errorf("in a cluster of format 1: %v", err)
+		}
+		wait.For(t, "the node to be registered with its build", func() bool {
+			return cl.state().GetMap().GetNodes()[0].GetMaxFormat() == clusterv1.MaxFormat
 		})
-	}
-	if _, err := remove(); status.Code(err) != codes.Unavailable {
-		t.Errorf("in a cluster of format 1: %v", err)
-	}
-	await(t, "the node to be registered with its build", func() bool {
-		return f.state().GetMap().GetNodes()[0].GetMaxFormat() == clusterv1.MaxFormat
+		cl.do(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: clusterv1.SecondFormat}}})
+		if answer := retried(t, remove); len(answer.GetOutcome().GetRemoved()) != 1 {
+			t.Errorf("after the upgrade: %v", answer)
+		}
 	})
-	f.do(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: clusterv1.SecondFormat}}})
-	if answer := retried(t, remove); len(answer.GetOutcome().GetRemoved()) != 1 {
-		t.Errorf("after the upgrade: %v", answer)
-	}
 }

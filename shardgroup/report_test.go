@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap/zaptest"
 
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
 // A node caches the status of a replica for its reports, but only until the replica changes its state or stops.
@@ -20,7 +21,7 @@ func TestReportsAreOfNow(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = node.Close() }) // Close may fail, because the test stops a replica directly in Raft
-	await(t, "the leader's claim", func() bool { return node.LeaderEpoch(dataGroup) > 0 })
+	wait.For(t, "the leader's claim", func() bool { return node.LeaderEpoch(dataGroup) > 0 })
 	before := node.Describe(dataGroup)
 	if before.GetError() != "" || before.GetBlocks() != 0 || before.GetLeaderReplicaId() != before.GetReplicaId() {
 		t.Fatalf("at first: %v", before)
@@ -32,5 +33,5 @@ func TestReportsAreOfNow(t *testing.T) {
 	if err := node.StopByRaft(dataGroup); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the report of an error", func() bool { return node.Describe(dataGroup).GetError() != "" })
+	wait.For(t, "the report of an error", func() bool { return node.Describe(dataGroup).GetError() != "" })
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/skerrydb/skerry/planner/retention"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
 func writeFile(t *testing.T, path, content string) {
@@ -54,7 +55,7 @@ func TestRetentionFollowsOverrides(t *testing.T) {
 	sweeps := func(more float64) {
 		t.Helper()
 		from := node.Sweeps()
-		await(t, "sweeps", func() bool { return node.Sweeps() >= from+more })
+		wait.For(t, "sweeps", func() bool { return node.Sweeps() >= from+more })
 	}
 	sweeps(2)
 	if left := blocksLeft(t, node); left != "anna bert carl" {
@@ -84,7 +85,7 @@ func TestRetentionFollowsOverrides(t *testing.T) {
 		t.Helper()
 		node.ReloadOverrides()
 		from := swept()
-		await(t, "sweeps", func() bool { return swept() >= from+2 })
+		wait.For(t, "sweeps", func() bool { return swept() >= from+2 })
 		if left := blocksLeft(t, node); left != "anna bert" {
 			t.Fatalf("after %q: left: %s", after, left)
 		}
@@ -123,7 +124,7 @@ func TestNothingExpiresWithoutPeriods(t *testing.T) {
 	add(t, node, m, testBlock(0, "anna", 1, 3))
 	clock.advance(365 * 24 * time.Hour)
 	from := node.FailedSweeps()
-	await(t, "sweeps that fail", func() bool { return node.FailedSweeps() > from+1 })
+	wait.For(t, "sweeps that fail", func() bool { return node.FailedSweeps() > from+1 })
 	if left := blocksLeft(t, node); left != "anna" {
 		t.Errorf("left: %s", left)
 	}
@@ -134,7 +135,7 @@ func TestNothingExpiresWithoutPeriods(t *testing.T) {
 	writeFile(t, path, "overrides: {}\n")
 	node.ReloadOverrides()
 	approveAsked(t, node)
-	await(t, "the removal", func() bool { return blocksLeft(t, node) == "" })
+	wait.For(t, "the removal", func() bool { return blocksLeft(t, node) == "" })
 }
 
 // The cluster state reports errors in a node's overrides file. An error text with invalid UTF-8, which protobuf strings cannot hold,
@@ -155,12 +156,12 @@ func TestFaultsOfOverridesAreReported(t *testing.T) {
 		}
 		return ""
 	}
-	await(t, "the fault", func() bool { return strings.Contains(finding("overrides-wrong"), `line 3: tenant "anna"`) })
+	wait.For(t, "the fault", func() bool { return strings.Contains(finding("overrides-wrong"), `line 3: tenant "anna"`) })
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
 	node.ReloadOverrides()
-	await(t, "word of the missing file", func() bool { return strings.Contains(finding("overrides-unusable"), "no such file") })
+	wait.For(t, "word of the missing file", func() bool { return strings.Contains(finding("overrides-unusable"), "no such file") })
 }
 
 // If one sweep may read only a few rows, each sweep continues where the previous one ended.
@@ -186,7 +187,7 @@ func TestSweepsGoOn(t *testing.T) {
 	add(t, node, m, testBlock(1, "bert", 1, 3))
 	clock.advance(100 * 24 * time.Hour)
 	close(known)
-	await(t, "the removal", func() bool {
+	wait.For(t, "the removal", func() bool {
 		approveAsked(t, node) // approval may be needed if the clock advanced during a sweep
 		return !strings.Contains(blocksLeft(t, node), "bert")
 	})

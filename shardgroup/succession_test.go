@@ -19,61 +19,62 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/owner"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
 // The nodes of a replaced cluster must stop. Node "a" is running when the new cluster appears, node "b" starts afterwards, and node "d"
 // has no cluster yet.
 func TestSupersededNodesStop(t *testing.T) {
-	t.Parallel()
-	f := newCrew(t)
-	old := f.found("a", "b")
-	f.stop("b")
+	simulated(t, func(t *testing.T, cl *cluster) {
+		old := cl.found("a", "b")
+		cl.stop("b")
 
-	// The new node must not join the old cluster before the new one is created.
-	f.hide("a", true)
-	f.hide("c", true)
-	successor, err := f.open("c", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	first, err := shardgroup.NewFounding(shardgroup.FoundingLayout{
-		ClusterID: uuid.NewString(), Groups: 1, CreatedAt: time.Now().UnixNano(), Nodes: []*clusterv1.Node{f.hello(successor).GetNode()},
+		// The new node must not join the old cluster before the new one is created.
+		cl.hide("a", true)
+		cl.hide("c", true)
+		successor, err := cl.open("c", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		first, err := shardgroup.NewFounding(shardgroup.FoundingLayout{
+			ClusterID: uuid.NewString(), Groups: 1, CreatedAt: time.Now().UnixNano(), Nodes: []*clusterv1.Node{cl.hello(successor).GetNode()},
+		})
+		if err != nil || !first.GetCluster().Supersede(old.GetCluster()) {
+			t.Fatalf("no successor: %v", err)
+		}
+		// The old cluster has no majority and cannot admit nodes, but node "a" still responds at one of the -join addresses.
+		cl.hide("a", false)
+		if err := foundNode(t, successor, first); err != nil {
+			t.Fatal(err)
+		}
+		cl.ready(successor)
+		cl.hide("c", false)
+
+		select {
+		case err := <-cl.node("a").Failed():
+			if !errors.Is(err, fault.ErrSuperseded) || !strings.Contains(err.Error(), successor.ClusterID()) {
+				t.Fatalf("the running node ends with: %v", err)
+			}
+		case <-time.After(2 * time.Minute):
+			t.Fatal("the running node goes on")
+		}
+		// Node "a" still answers, so the -join addresses lead to both clusters.
+		if joined := cl.start("d", nil); joined.ClusterID() != successor.ClusterID() {
+			t.Errorf("a new node has joined cluster %s", joined.ClusterID())
+		}
+		cl.stop("a")
+		if _, err := cl.open("b", nil); !errors.Is(err, fault.ErrSuperseded) {
+			t.Errorf("a node that returns: %v", err)
+		}
+		cl.stop("c")
+		cl.stop("d")
+		for _, name := range []string{"a", "b"} {
+			if _, err := cl.open(name, nil); !errors.Is(err, fault.ErrSuperseded) {
+				t.Errorf("node %s, while the successor is out of reach: %v", name, err)
+			}
+		}
 	})
-	if err != nil || !first.GetCluster().Supersede(old.GetCluster()) {
-		t.Fatalf("no successor: %v", err)
-	}
-	// The old cluster has no majority and cannot admit nodes, but node "a" still responds at one of the -join addresses.
-	f.hide("a", false)
-	if err := foundNode(t, successor, first); err != nil {
-		t.Fatal(err)
-	}
-	f.ready(successor)
-	f.hide("c", false)
-
-	select {
-	case err := <-f.node("a").Failed():
-		if !errors.Is(err, fault.ErrSuperseded) || !strings.Contains(err.Error(), successor.ClusterID()) {
-			t.Fatalf("the running node ends with: %v", err)
-		}
-	case <-time.After(2 * time.Minute):
-		t.Fatal("the running node goes on")
-	}
-	// Node "a" still answers, so the -join addresses lead to both clusters.
-	if joined := f.start("d", nil); joined.ClusterID() != successor.ClusterID() {
-		t.Errorf("a new node has joined cluster %s", joined.ClusterID())
-	}
-	f.stop("a")
-	if _, err := f.open("b", nil); !errors.Is(err, fault.ErrSuperseded) {
-		t.Errorf("a node that returns: %v", err)
-	}
-	f.stop("c")
-	f.stop("d")
-	for _, name := range []string{"a", "b"} {
-		if _, err := f.open(name, nil); !errors.Is(err, fault.ErrSuperseded) {
-			t.Errorf("node %s, while the successor is out of reach: %v", name, err)
-		}
-	}
 }
 
 // recordReads counts how often the owner record is read.
@@ -99,7 +100,7 @@ func TestOnlyTheOwnerUsesTheBucket(t *testing.T) {
 		t.Fatal(err)
 	}
 	add(t, node, m, testBlock(1, "", 1, 0, "anna"))
-	await(t, "the claim of the bucket", func() bool {
+	wait.For(t, "the claim of the bucket", func() bool {
 		record, _ := bucket.Get(t.Context(), owner.RecordName, 1<<20) // empty while there is none
 		return strings.Contains(string(record), node.ClusterID())
 	})
@@ -128,7 +129,7 @@ func TestOnlyTheOwnerUsesTheBucket(t *testing.T) {
 	if err := bucket.Put(t.Context(), owner.RecordName, []byte(`{"cluster_id":"`+other+`"}`)); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "doctor to name the owner", func() bool {
+	wait.For(t, "doctor to name the owner", func() bool {
 		state, _ := service.ClusterState(t.Context(), &nodev1.ClusterStateRequest{}) // no findings while there is no leader
 		return slices.ContainsFunc(state.GetFindings(), func(f *nodev1.Finding) bool {
 			return f.GetCode() == "bucket-not-owned" && strings.Contains(f.GetCause(), other)
@@ -138,7 +139,7 @@ func TestOnlyTheOwnerUsesTheBucket(t *testing.T) {
 	// sweep may have started before the owner changed.
 	awaitSweeps := func() {
 		reads := bucket.count.Load()
-		await(t, "some sweeps", func() bool { return bucket.count.Load() > reads+10 })
+		wait.For(t, "some sweeps", func() bool { return bucket.count.Load() > reads+10 })
 	}
 	awaitSweeps()
 	leave(t, bucket, freshSegment(1))
@@ -162,5 +163,5 @@ func TestOnlyTheOwnerUsesTheBucket(t *testing.T) {
 	if !deletes() {
 		t.Error("the owner hands out no deletion")
 	}
-	await(t, "the owner to take the dead letter", func() bool { return len(letters(t, bucket, "dlq/")) == 0 })
+	wait.For(t, "the owner to take the dead letter", func() bool { return len(letters(t, bucket, "dlq/")) == 0 })
 }

@@ -4,39 +4,27 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
-	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
 // letterPause is the time between sweeps for dead letters.
 const letterPause = 20 * time.Millisecond
 
-func (f *crew) recoverLetters(bucket objects.Bucket, names ...string) {
-	f.t.Helper()
+func (cl *cluster) recoverLetters(bucket objects.Bucket, names ...string) {
+	cl.t.Helper()
 	for _, name := range names {
-		if err := f.node(name).RecoverDeadLetters(bucket, letterPause); err != nil {
-			f.t.Fatal(err)
+		if err := cl.node(name).RecoverDeadLetters(bucket, letterPause); err != nil {
+			cl.t.Fatal(err)
 		}
 	}
-}
-
-// takeOver makes the cluster take over its bucket explicitly, because the nodes of this test cluster exchange no heartbeats.
-func (c *Cluster) takeOver(t testing.TB) {
-	t.Helper()
-	request := &nodev1.OperateRequest{RequestId: make([]byte, 16), Action: &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}}
-	retried(t, func() (*nodev1.OperateResponse, error) {
-		leader, _ := c.leader(t, clusterv1.DirectoryGroup)
-		return c.node(leader).Service().Operate(t.Context(), request)
-	})
 }
 
 // freshSegment returns a segment created at the current time, in the form in which queries return it.
@@ -58,10 +46,10 @@ func leaveLetters(t *testing.T, bucket objects.Bucket) (left []*metastorev1.Bloc
 
 // reported waits until the directory's leader has reports from all groups. If the parameter blocks is true, the reports must show at
 // least one block, and otherwise none.
-func (f *crew) reported(blocks bool) {
-	f.t.Helper()
-	await(f.t, "reports", func() bool {
-		state, held, led := f.state(), uint64(0), map[uint64]bool{}
+func (cl *cluster) reported(blocks bool) {
+	cl.t.Helper()
+	wait.For(cl.t, "reports", func() bool {
+		state, held, led := cl.state(), uint64(0), map[uint64]bool{}
 		for _, node := range state.GetNodes() {
 			for _, replica := range node.GetReport().GetReplicas() {
 				if replica.GetLeaderReplicaId() == replica.GetReplicaId() {
@@ -70,93 +58,87 @@ func (f *crew) reported(blocks bool) {
 				}
 			}
 		}
-		return state != nil && len(led) == len(state.GetMap().GetGroups()) && held > 0 == blocks
+		return len(led) == len(state.GetMap().GetGroups()) && held > 0 == blocks
 	})
 }
 
 // A new cluster shares the bucket of a running metastore. Dead letters belong to that metastore, even after imports, until a
 // client adds a block to the new cluster. From then on they permanently belong to the new cluster, on all nodes.
 func TestBucketIsTakenOverByTheFirstAdd(t *testing.T) {
-	t.Parallel() // the test spends most of its time waiting
-	f := newCrew(t)
-	names := []string{"a", "b", "c"}
-	f.found(names...)
-	bucket := openBucket(t)
-	f.recoverLetters(bucket, names...)
-	left := leaveLetters(t, bucket)
+	simulated(t, func(t *testing.T, cl *cluster) {
+		names := []string{"a", "b", "c"}
+		cl.found(names...)
+		bucket := openBucket(t)
+		cl.recoverLetters(bucket, names...)
+		left := leaveLetters(t, bucket)
 
-	m := rangeMapSoon(t, f.node("a"))
-	old := freshSegment(1)
-	imported := addRequest(t, m, old)
-	imported.FromClient = false
-	retried(t, func() (*nodev1.AddBlockResponse, error) { return f.node("a").Service().AddBlock(t.Context(), imported) })
-	refused := addRequest(t, m, freshSegment(1))
-	refused.Block = []byte("no block")
-	if _, err := f.node("a").Service().AddBlock(t.Context(), refused); status.Code(err) != codes.InvalidArgument {
-		t.Errorf("no block was added: %v", err)
-	}
-	f.reported(true)
-	for _, name := range names {
-		answer, err := f.node(name).Service().GetDLQStatus(t.Context(), &nodev1.GetDLQStatusRequest{})
-		if err != nil || !answer.GetLeftAlone() || answer.GetOldestLeft() == 0 {
-			t.Errorf("node %s does not say that it leaves them alone: %v, %v", name, answer, err)
-		}
-	}
-	if n := len(letters(t, bucket, "dlq/")); n != len(left) {
-		t.Fatalf("%d dead letters of another metastore are left, want %d", n, len(left))
-	}
-
-	first := freshSegment(2)
-	retried(t, func() (*nodev1.AddBlockResponse, error) {
-		return f.node("b").Service().AddBlock(t.Context(), addRequest(t, m, first))
-	})
-	await(t, "the queue to be empty", func() bool { return len(letters(t, bucket, "dlq/")) == 0 })
-	wantBlocks(t, f.node("c"), m, append(left, old, first))
-
-	takenOverAt := func() int64 {
-		var state *nodev1.ClusterStateResponse
-		await(t, "the cluster's state", func() bool {
-			state = f.state() // nil while the directory's leader does not respond
-			return state != nil
+		m := rangeMapSoon(t, cl.node("a"))
+		old := freshSegment(1)
+		imported := addRequest(t, m, old)
+		imported.FromClient = false
+		retried(t, func() (*nodev1.AddBlockResponse, error) {
+			return cl.node("a").Service().AddBlock(t.Context(), imported)
 		})
-		return state.GetMap().GetCluster().GetTakenOverAt()
-	}
-	at := takenOverAt()
-	for _, name := range names {
-		f.stop(name)
-	}
-	for _, name := range names {
-		if _, err := f.open(name, nil); err != nil {
-			t.Fatal(err)
+		refused := addRequest(t, m, freshSegment(1))
+		refused.Block = []byte("no block")
+		if _, err := cl.node("a").Service().AddBlock(t.Context(), refused); status.Code(err) != codes.InvalidArgument {
+			t.Errorf("no block was added: %v", err)
 		}
-	}
-	for _, name := range names {
-		f.ready(f.node(name))
-	}
-	f.recoverLetters(bucket, names...)
-	more := leaveLetters(t, bucket)
-	await(t, "the queue to be empty again", func() bool { return len(letters(t, bucket, "dlq/")) == 0 })
-	wantBlocks(t, f.node("a"), rangeMapSoon(t, f.node("a")), more)
-	if got := takenOverAt(); at == 0 || got != at {
-		t.Errorf("taken over at %d, after a restart %d", at, got)
-	}
+		cl.reported(true)
+		for _, name := range names {
+			answer, err := cl.node(name).Service().GetDLQStatus(t.Context(), &nodev1.GetDLQStatusRequest{})
+			if err != nil || !answer.GetLeftAlone() || answer.GetOldestLeft() == 0 {
+				t.Errorf("node %s does not say that it leaves them alone: %v, %v", name, answer, err)
+			}
+		}
+		if n := len(letters(t, bucket, "dlq/")); n != len(left) {
+			t.Fatalf("%d dead letters of another metastore are left, want %d", n, len(left))
+		}
+
+		first := freshSegment(2)
+		retried(t, func() (*nodev1.AddBlockResponse, error) {
+			return cl.node("b").Service().AddBlock(t.Context(), addRequest(t, m, first))
+		})
+		wait.For(t, "the queue to be empty", func() bool { return len(letters(t, bucket, "dlq/")) == 0 })
+		wantBlocks(t, cl.node("c"), m, append(left, old, first))
+
+		takenOverAt := func() int64 { return cl.state().GetMap().GetCluster().GetTakenOverAt() }
+		at := takenOverAt()
+		for _, name := range names {
+			cl.stop(name)
+		}
+		for _, name := range names {
+			cl.mustOpen(name, nil)
+		}
+		for _, name := range names {
+			cl.ready(cl.node(name))
+		}
+		cl.recoverLetters(bucket, names...)
+		more := leaveLetters(t, bucket)
+		wait.For(t, "the queue to be empty again", func() bool { return len(letters(t, bucket, "dlq/")) == 0 })
+		wantBlocks(t, cl.node("a"), rangeMapSoon(t, cl.node("a")), more)
+		if got := takenOverAt(); at == 0 || got != at {
+			t.Errorf("taken over at %d, after a restart %d", at, got)
+		}
+	})
 }
 
 // An operator can take over the bucket without waiting for a client's first add.
 func TestBucketIsTakenOverByAnOperator(t *testing.T) {
-	f := newCrew(t)
-	f.found("a")
-	bucket := openBucket(t)
-	f.recoverLetters(bucket, "a")
-	left := leaveLetters(t, bucket)
-	for _, changed := range []bool{true, false} {
-		answer, err := f.operate(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}})
-		if err != nil || answer.GetChanged() != changed {
-			t.Errorf("got %v, %v, want changed %t", answer, err, changed)
+	simulated(t, func(t *testing.T, cl *cluster) {
+		cl.found("a")
+		bucket := openBucket(t)
+		cl.recoverLetters(bucket, "a")
+		left := leaveLetters(t, bucket)
+		for _, changed := range []bool{true, false} {
+			answer, err := cl.operate(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}})
+			if err != nil || answer.GetChanged() != changed {
+				t.Errorf("got %v, %v, want changed %t", answer, err, changed)
+			}
 		}
-	}
-	await(t, "the queue to be empty", func() bool { return len(letters(t, bucket, "dlq/")) == 0 })
-	wantBlocks(t, f.node("a"), rangeMapSoon(t, f.node("a")), left)
+		wait.For(t, "the queue to be empty", func() bool { return len(letters(t, bucket, "dlq/")) == 0 })
+		wantBlocks(t, cl.node("a"), rangeMapSoon(t, cl.node("a")), left)
+	})
 }
 
 // A cluster in data format 1 recovers all dead letters that it finds. If it holds blocks when it is upgraded to format 2, it counts as
@@ -164,39 +146,31 @@ func TestBucketIsTakenOverByAnOperator(t *testing.T) {
 func TestUpgradedClustersHaveTakenOver(t *testing.T) {
 	for name, blocks := range map[string]bool{"with blocks": true, "empty": false} {
 		t.Run(name, func(t *testing.T) {
-			f := newCrew(t)
-			node, err := f.open("a", nil)
-			if err != nil {
-				t.Fatal(err)
-			}
-			record := proto.CloneOf(f.hello(node).GetNode())
-			record.MaxFormat = clusterv1.FirstFormat
-			m, err := shardgroup.NewFounding(shardgroup.FoundingLayout{ClusterID: uuid.NewString(), Groups: 2, Nodes: []*clusterv1.Node{record}})
-			if err == nil {
-				err = foundNode(t, node, m)
-			}
-			if err != nil {
-				t.Fatal(err)
-			}
-			f.ready(node)
-			bucket := openBucket(t)
-			f.recoverLetters(bucket, "a")
-			if blocks {
-				leaveLetters(t, bucket)
-				await(t, "the queue to be empty", func() bool { return len(letters(t, bucket, "dlq/")) == 0 })
-			}
-			f.reported(blocks)
-			takeOver := &nodev1.OperateRequest{Action: &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}}
-			if _, err := f.operate(takeOver); status.Code(err) != codes.FailedPrecondition {
-				t.Errorf("a cluster of format 1 recorded it: %v", err)
-			}
-			await(t, "the node to be registered with its build", func() bool {
-				return f.state().GetMap().GetNodes()[0].GetMaxFormat() == clusterv1.MaxFormat
+			simulated(t, func(t *testing.T, cl *cluster) {
+				node, err := cl.open("a", nil)
+				if err != nil {
+					t.Fatal(err)
+				}
+				cl.foundWith(cl.inFirstFormat(node, 2))
+				bucket := openBucket(t)
+				cl.recoverLetters(bucket, "a")
+				if blocks {
+					leaveLetters(t, bucket)
+					wait.For(t, "the queue to be empty", func() bool { return len(letters(t, bucket, "dlq/")) == 0 })
+				}
+				cl.reported(blocks)
+				takeOver := &nodev1.OperateRequest{Action: &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}}
+				if _, err := cl.operate(takeOver); status.Code(err) != codes.FailedPrecondition {
+					t.Errorf("a cluster of format 1 recorded it: %v", err)
+				}
+				wait.For(t, "the node to be registered with its build", func() bool {
+					return cl.state().GetMap().GetNodes()[0].GetMaxFormat() == clusterv1.MaxFormat
+				})
+				cl.do(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: clusterv1.SecondFormat}}})
+				if got := cl.state().GetMap().GetCluster().TakenOver(); got != blocks {
+					t.Errorf("taken over: %t, want %t", got, blocks)
+				}
 			})
-			f.do(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: clusterv1.SecondFormat}}})
-			if got := f.state().GetMap().GetCluster().TakenOver(); got != blocks {
-				t.Errorf("taken over: %t, want %t", got, blocks)
-			}
 		})
 	}
 }

@@ -18,6 +18,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
 func transferStatus(t testing.TB, node *shardgroup.Node, group uint64) *nodev1.TransferStatusResponse {
@@ -120,7 +121,7 @@ func TestTransfersWaitForSickGroups(t *testing.T) {
 	}
 	clock.advance(90 * time.Second)
 	release()
-	await(t, "deliveries", func() bool { return waitingTransfers(t, node, dataGroup) == 0 })
+	wait.For(t, "deliveries", func() bool { return waitingTransfers(t, node, dataGroup) == 0 })
 	if count, sum := histogramOf(t, registry, "skerry_transfers_age_seconds"); count != 2 || sum != 180 {
 		t.Errorf("%d transfers were accepted, %v old together", count, sum)
 	}
@@ -159,9 +160,9 @@ func TestManyTransfersGoInParts(t *testing.T) {
 		t.Fatal(err)
 	}
 	poll(t, node, 0, success(answer.GetAssignments()[0], merge(answer.GetCompactionJobs()[0], sources)))
-	await(t, "deliveries", func() bool { return waitingTransfers(t, node, dataGroup) == 0 })
+	wait.For(t, "deliveries", func() bool { return waitingTransfers(t, node, dataGroup) == 0 })
 	// Expect three commands, or two if the first was so slow that the remaining acks were sent together.
-	await(t, "several commands with acks", func() bool { return acks.Load() >= 2 })
+	wait.For(t, "several commands with acks", func() bool { return acks.Load() >= 2 })
 	found, err := sourcesFound(t.Context(), node, m, tenants...)
 	if err != nil || len(found) != len(tenants) {
 		t.Fatalf("%d of %d datasets are found: %v", len(found), len(tenants), err)
@@ -175,21 +176,23 @@ func TestManyTransfersGoInParts(t *testing.T) {
 
 // Only the leader knows why transfers wait, so a follower redirects the caller to it.
 func TestLeaderKnowsWhyTransfersWait(t *testing.T) {
-	c := found(t, 3, 1, 10*time.Millisecond)
-	leader, follower := c.leader(t, dataGroup)
-	request := &nodev1.TransferStatusRequest{GroupId: dataGroup, FromLeader: true}
-	retried(t, func() (*nodev1.TransferStatusResponse, error) {
-		return c.node(leader).Service().TransferStatus(t.Context(), request)
+	simulated(t, func(t *testing.T, cl *cluster) {
+		cl.foundByOptions(3, 1, peerless)
+		leader, follower := cl.leader(dataGroup)
+		request := &nodev1.TransferStatusRequest{GroupId: dataGroup, FromLeader: true}
+		retried(t, func() (*nodev1.TransferStatusResponse, error) {
+			return cl.node(leader).Service().TransferStatus(t.Context(), request)
+		})
+		_, err := cl.node(follower).Service().TransferStatus(t.Context(), request)
+		told := status.Convert(err).Details()
+		if len(told) != 1 || told[0].(*clusterv1.RouteError).GetLeaderNodeId() != cl.node(leader).ID() {
+			t.Errorf("a follower answered %v, %v", err, told)
+		}
+		request.FromLeader = false
+		if _, err := cl.node(follower).Service().TransferStatus(t.Context(), request); err != nil {
+			t.Error(err)
+		}
 	})
-	_, err := c.node(follower).Service().TransferStatus(t.Context(), request)
-	told := status.Convert(err).Details()
-	if len(told) != 1 || told[0].(*clusterv1.RouteError).GetLeaderNodeId() != c.node(leader).ID() {
-		t.Errorf("a follower answered %v, %v", err, told)
-	}
-	request.FromLeader = false
-	if _, err := c.node(follower).Service().TransferStatus(t.Context(), request); err != nil {
-		t.Error(err)
-	}
 }
 
 func histogramOf(t testing.TB, registry *prometheus.Registry, name string) (count uint64, sum float64) {

@@ -15,7 +15,7 @@ import (
 )
 
 var (
-	transferSeeds = flag.Uint64("transfers.seeds", 0, "seeds of TestTransfersSimulated; 0 for 200, or as many as 20 s allow")
+	transferSeeds = flag.Uint64("transfers.seeds", 200, "seeds of TestTransfersSimulated")
 	transferFirst = flag.Uint64("transfers.seed", 1, "the first of these seeds")
 	transferSteps = flag.Int("transfers.steps", 150, "steps of each")
 )
@@ -62,13 +62,9 @@ func simulate(t testing.TB, store *simStore, seed uint64, ablation string) (stat
 // issued transfer is accepted and finished.
 func TestTransfersSimulated(t *testing.T) {
 	slowtest.Skip(t)
-	t.Parallel()
 	var mu sync.Mutex
 	var total simStats
-	next, last, limited := *transferFirst, *transferFirst+*transferSeeds, *transferSeeds == 0
-	if limited {
-		last += 200
-	}
+	next, last := *transferFirst, *transferFirst+*transferSeeds
 	var workers sync.WaitGroup
 	started, done := time.Now(), 0
 	for range 2 {
@@ -79,7 +75,7 @@ func TestTransfersSimulated(t *testing.T) {
 				seed := next
 				next++
 				mu.Unlock()
-				if seed >= last || t.Failed() || limited && time.Since(started) > 20*time.Second {
+				if seed >= last || t.Failed() {
 					return
 				}
 				stats, steps, err := simulate(t, store, seed, "")

@@ -14,6 +14,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
 // Blocks that are not compacted further stay unindexed. Retention must still delete them.
@@ -31,7 +32,7 @@ func TestUnindexedBlocksExpire(t *testing.T) {
 	sweeps := func() {
 		t.Helper()
 		from := node.Sweeps()
-		await(t, "sweeps", func() bool { return node.Sweeps() >= from+2 })
+		wait.For(t, "sweeps", func() bool { return node.Sweeps() >= from+2 })
 	}
 	sweeps()
 	if blocksLeft(t, node) != "anna" || node.Proposed("accept_unindexed_transfers") != 1 || node.Proposed("index_blocks") != 0 {
@@ -70,7 +71,7 @@ func TestJobSize(t *testing.T) {
 			node, m, _ := openAt(t, nil)
 			id := uuid.New()
 			change := &nodev1.OperateRequest_ChangeSettings{ChangeSettings: &raftlogv1.ChangeSettings{Settings: test.settings}}
-			await(t, "the settings to be changed or refused", func() bool {
+			wait.For(t, "the settings to be changed or refused", func() bool {
 				_, err := node.Service().Operate(t.Context(), &nodev1.OperateRequest{RequestId: id[:], Action: change})
 				if test.refusal != "" {
 					return err != nil && strings.Contains(err.Error(), test.refusal)
@@ -80,7 +81,7 @@ func TestJobSize(t *testing.T) {
 			if test.refusal != "" {
 				return
 			}
-			await(t, "the node to know the settings", func() bool { return node.Settings().GetJobSegments() == test.settings.GetJobSegments() })
+			wait.For(t, "the node to know the settings", func() bool { return node.Settings().GetJobSegments() == test.settings.GetJobSegments() })
 			for serial := range 70 {
 				segment := testBlock(serial, "", 1, 0, "anna")
 				segment.Size = 100 << 10

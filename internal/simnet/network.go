@@ -199,6 +199,11 @@ func (c *conn) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
+// RemoteAddr returns the name of the other host, with a port as in TCP.
+func (c *conn) RemoteAddr() net.Addr {
+	return &net.UnixAddr{Net: "simnet", Name: net.JoinHostPort(c.peer.name, "0")}
+}
+
 func (c *conn) Close() error {
 	c.end()
 	return nil

@@ -19,6 +19,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/shardgroup/disk"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -424,15 +425,10 @@ func TestWatchRefuses(t *testing.T) {
 // until waits for a status on a real disk.
 func until(t *testing.T, w *disk.Watchdog, directory string, met func(disk.Status) bool) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
+	wait.For(t, "a status of "+directory, func() bool {
 		status, _ := w.Status(directory)
-		if met(status) {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("waited in vain; now %+v", status)
-		}
-	}
+		return met(status)
+	})
 }
 
 func TestRealDirectories(t *testing.T) {

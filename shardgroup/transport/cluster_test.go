@@ -23,6 +23,7 @@ import (
 
 	"github.com/skerrydb/skerry/bench/local/addresstest"
 	"github.com/skerrydb/skerry/internal/slowtest"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
 // commandLog is a state machine that keeps all commands. It implements dragonboat's on-disk interface, so that snapshots are
@@ -134,7 +135,7 @@ func (m *member) start(t *testing.T, members map[uint64]string, join bool) {
 	if m.change != nil {
 		m.change(&settings)
 	}
-	eventually(t, "the replica to start", func() bool {
+	wait.For(t, "the replica to start", func() bool {
 		err := m.StartOnDiskReplica(members, join, func(uint64, uint64) statemachine.IOnDiskStateMachine { return m.state }, settings)
 		if err != nil && !errors.Is(err, dragonboat.ErrShardAlreadyExist) { // retry while dragonboat is still unloading a stopped replica
 			t.Fatal(err)
@@ -179,7 +180,7 @@ func prepareMembers(t *testing.T, n int, optionsOf func(id uint64) Options, give
 // propose adds a command, and retries through elections.
 func (m *member) propose(t *testing.T, command []byte) {
 	t.Helper()
-	eventually(t, "a proposal to be applied", func() bool {
+	wait.For(t, "a proposal to be applied", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := m.SyncPropose(ctx, m.GetNoOPSession(group), command)
@@ -222,7 +223,7 @@ func TestCluster(t *testing.T) {
 				members[i%3].propose(t, noise[i:i+100<<10])
 			}
 			for _, m := range members {
-				eventually(t, "all commands at each replica", func() bool { return m.count(t) >= 60 })
+				wait.For(t, "all commands at each replica", func() bool { return m.count(t) >= 60 })
 				for _, metric := range []string{"sent_frames_total", "received_frames_total"} {
 					if m.peer.value(t, metric, "messages") == 0 {
 						t.Errorf("node %d: no %s", m.id, metric)
@@ -232,7 +233,7 @@ func TestCluster(t *testing.T) {
 
 			// The log was compacted, so a new replica needs a snapshot, which spans several chunks.
 			fourth := startMember(t, 4, freeAddress(t), optionsOf(4), timeouts{})
-			eventually(t, "the replica to be added", func() bool {
+			wait.For(t, "the replica to be added", func() bool {
 				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 				defer cancel()
 				err := members[0].SyncRequestAddReplica(ctx, group, 4, fourth.address, 0)
@@ -243,7 +244,7 @@ func TestCluster(t *testing.T) {
 				return err == nil && membership.Nodes[4] != ""
 			})
 			fourth.start(t, nil, true)
-			eventually(t, "the state at the fourth replica", func() bool { return fourth.count(t) == members[0].count(t) })
+			wait.For(t, "the state at the fourth replica", func() bool { return fourth.count(t) == members[0].count(t) })
 			if got := fourth.peer.value(t, "received_frames_total", "snapshot"); got < 3 {
 				t.Errorf("%v chunks", got)
 			}
@@ -273,7 +274,7 @@ func TestPartition(t *testing.T) {
 		}
 		return id
 	}
-	eventually(t, "a leader", func() bool {
+	wait.For(t, "a leader", func() bool {
 		if id := leaderAt(members[0]); id != 0 {
 			leader = members[id-1]
 		}
@@ -288,7 +289,7 @@ func TestPartition(t *testing.T) {
 		})
 	}
 	other := members[leader.id%3]
-	eventually(t, "another leader", func() bool { id := leaderAt(other); return id != 0 && id != leader.id })
+	wait.For(t, "another leader", func() bool { id := leaderAt(other); return id != 0 && id != leader.id })
 	other.propose(t, []byte("without it"))
 	if leader.has("without it") {
 		t.Error("the leader was not cut off")
@@ -296,5 +297,5 @@ func TestPartition(t *testing.T) {
 	for _, m := range members {
 		m.faults.set(nil)
 	}
-	eventually(t, "the old leader to catch up", func() bool { return leader.has("without it") })
+	wait.For(t, "the old leader to catch up", func() bool { return leader.has("without it") })
 }

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
 func heartbeatFor(shard, hint uint64) raftpb.Message {
@@ -156,7 +158,7 @@ func TestHeartbeatsArriveTogether(t *testing.T) {
 		}
 	}
 	link.sending.Unlock()
-	eventually(t, "the heartbeats", func() bool { return len(to.batches) > 0 })
+	wait.For(t, "the heartbeats", func() bool { return len(to.batches) > 0 })
 	if got := shardsOf(<-to.batches); !slices.Equal(got, []uint64{0, 1, 2}) {
 		t.Errorf("the first batch has %v", got)
 	}
@@ -167,7 +169,7 @@ func TestHeartbeatsArriveTogether(t *testing.T) {
 		t.Fatal(err)
 	}
 	var got []uint64
-	eventually(t, "the rest", func() bool {
+	wait.For(t, "the rest", func() bool {
 		select {
 		case batch := <-to.batches:
 			got = append(got, shardsOf(batch)...)
@@ -179,7 +181,7 @@ func TestHeartbeatsArriveTogether(t *testing.T) {
 		t.Errorf("got %v", got)
 	}
 	to.Close()
-	eventually(t, "an error of what cannot be sent", func() bool { return conn.SendMessageBatch(gather(heartbeatFor(4, 0))) != nil })
+	wait.For(t, "an error of what cannot be sent", func() bool { return conn.SendMessageBatch(gather(heartbeatFor(4, 0))) != nil })
 }
 
 // Commit notifications are delayed for longer than heartbeats, but do not extend the delay of heartbeats.

@@ -16,6 +16,8 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest/observer"
+
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -146,7 +148,7 @@ func hasLabels(metric *dto.Metric, values []string) bool {
 // logged checks that a matching line is logged at warning level or above.
 func (p *peer) logged(t testing.TB, want string) {
 	t.Helper()
-	eventually(t, "a line: "+want, func() bool {
+	wait.For(t, "a line: "+want, func() bool {
 		for _, entry := range p.logs.All() {
 			text := entry.Message
 			for _, field := range entry.Context {
@@ -160,15 +162,6 @@ func (p *peer) logged(t testing.TB, want string) {
 		}
 		return false
 	})
-}
-
-func eventually(t testing.TB, what string, met func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(window); !met(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("waited for %s in vain", what)
-		}
-	}
 }
 
 func receive[T any](t testing.TB, from <-chan T) T {

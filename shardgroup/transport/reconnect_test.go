@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
 // The first message after the peer has restarted is delivered over a new connection.
@@ -18,7 +20,7 @@ func TestConnectsAgain(t *testing.T) {
 	if err := conn.SendMessageBatch(vote); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the first message", func() bool { return len(to.batches) == 1 })
+	wait.For(t, "the first message", func() bool { return len(to.batches) == 1 })
 	if err := to.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -27,7 +29,7 @@ func TestConnectsAgain(t *testing.T) {
 	if err := conn.SendMessageBatch(vote); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the message after the restart", func() bool { return len(again.batches) == 1 })
+	wait.For(t, "the message after the restart", func() bool { return len(again.batches) == 1 })
 	if got := from.value(t, "reconnects_total"); got != 1 {
 		t.Errorf("connected again %v times, want once", got)
 	}

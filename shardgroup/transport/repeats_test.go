@@ -8,6 +8,8 @@ import (
 
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
 func replicate(shard, to, term, after uint64, size int) raftpb.Message {
@@ -111,7 +113,7 @@ func TestRepeatOfWhatWasLost(t *testing.T) {
 				t.Fatal("the repeat was sent")
 			}
 			if want > 0 {
-				eventually(t, "the message", func() bool { return len(to.batches) == want })
+				wait.For(t, "the message", func() bool { return len(to.batches) == want })
 				<-to.batches
 			}
 		}
@@ -157,7 +159,7 @@ func TestCatchUpIsSentOnce(t *testing.T) {
 			start()
 			members[0].propose(t, []byte("before"))
 			late := members[2]
-			eventually(t, "the others to lead", func() bool {
+			wait.For(t, "the others to lead", func() bool {
 				id, _, known, err := late.GetLeaderID(group)
 				if err == nil && known && id == late.id {
 					_ = late.RequestLeaderTransfer(group, 1)
@@ -185,7 +187,7 @@ func TestCatchUpIsSentOnce(t *testing.T) {
 			}
 			want := members[0].count(t)
 			late.start(t, nil, false)
-			eventually(t, "the replica to work", func() bool {
+			wait.For(t, "the replica to work", func() bool {
 				_, _, _, err := late.GetLeaderID(group)
 				return err == nil
 			})
@@ -206,8 +208,8 @@ func TestCatchUpIsSentOnce(t *testing.T) {
 				}
 				return nil
 			})
-			eventually(t, "the replica to catch up", func() bool { return late.count(t) >= want })
-			eventually(t, "what was sent to arrive", func() bool {
+			wait.For(t, "the replica to catch up", func() bool { return late.count(t) >= want })
+			wait.For(t, "what was sent to arrive", func() bool {
 				got := (late.peer.value(t, "received_bytes_total", "messages") - before) / (entries * size)
 				if limit := test.max * float64(1+term()-first); got > limit {
 					t.Fatalf("%.2f times what was missing was sent, want at most %.1f", got, limit)

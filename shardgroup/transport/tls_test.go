@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/bench/local/addresstest"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
 // authority issues certificates for 127.0.0.1.
@@ -140,7 +141,7 @@ func TestCertificatesRotate(t *testing.T) {
 	// A normal close must not be logged as a problem.
 	old.Close()
 	renewed.Close()
-	eventually(t, "no connections", func() bool { return b.value(t, "connections", "in") == 0 })
+	wait.For(t, "no connections", func() bool { return b.value(t, "connections", "in") == 0 })
 	if b.logs.Len() != 0 {
 		t.Errorf("told: %v", b.logs.All())
 	}

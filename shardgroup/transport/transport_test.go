@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/internal/dns"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
 func TestMessagesArrive(t *testing.T) {
@@ -44,7 +45,7 @@ func TestMessagesArrive(t *testing.T) {
 		t.Errorf("%v connections in, %v out", in, out)
 	}
 	l.Close()
-	eventually(t, "no connections", func() bool { return b.value(t, "connections")+a.value(t, "connections") == 0 })
+	wait.For(t, "no connections", func() bool { return b.value(t, "connections")+a.value(t, "connections") == 0 })
 	if n := b.logs.Len() + a.logs.Len(); n != 0 {
 		t.Errorf("an ordinary connection caused lines: %v %v", a.logs.All(), b.logs.All())
 	}
@@ -192,9 +193,9 @@ func TestStrangersAreRefused(t *testing.T) {
 func TestPortCheckIsQuiet(t *testing.T) {
 	b := startPeer(t, peerOptions{})
 	conn := dialRaw(t, b.address, nil)
-	eventually(t, "the connection", func() bool { return b.value(t, "connections", "in") == 1 })
+	wait.For(t, "the connection", func() bool { return b.value(t, "connections", "in") == 1 })
 	_ = conn.Close()
-	eventually(t, "its end", func() bool { return b.value(t, "connections", "in") == 0 })
+	wait.For(t, "its end", func() bool { return b.value(t, "connections", "in") == 0 })
 	if b.logs.Len() != 0 || b.value(t, "refused_connections_total") != 0 {
 		t.Errorf("told: %v", b.logs.All())
 	}
@@ -298,7 +299,7 @@ func TestSlowCallers(t *testing.T) {
 				t.Fatal(err)
 			}
 			demandClosed(t, conn)
-			eventually(t, "no connection", func() bool { return b.value(t, "connections", "in") == 0 })
+			wait.For(t, "no connection", func() bool { return b.value(t, "connections", "in") == 0 })
 		})
 	}
 }
@@ -367,7 +368,7 @@ func TestConnectionBound(t *testing.T) {
 		t.Errorf("counted %v", got)
 	}
 	first.Close()
-	eventually(t, "room", func() bool { return b.value(t, "connections", "in") == 1 })
+	wait.For(t, "room", func() bool { return b.value(t, "connections", "in") == 1 })
 	a.messageLink(t, b.address)
 }
 
@@ -395,7 +396,7 @@ func TestHalfClose(t *testing.T) {
 		t.Fatal(err)
 	}
 	demandClosed(t, conn)
-	eventually(t, "no connection", func() bool { return b.value(t, "connections", "in") == 0 })
+	wait.For(t, "no connection", func() bool { return b.value(t, "connections", "in") == 0 })
 
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -17,6 +17,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 	"github.com/skerrydb/skerry/statemachine"
 )
 
@@ -32,14 +33,14 @@ func TestBadEntryStopsTheReplica(t *testing.T) {
 	g := h.Replicas()[0]
 	applyOne(t, g)
 	var err error
-	eventually(t, "the entry", func() bool {
+	wait.For(t, "the entry", func() bool {
 		_, err = g.Propose(t.Context(), &raftlogv1.Command{Kind: unknownKind, RequestId: NewRequestID()})
 		return !errors.Is(err, fault.ErrNotReady) // there may be an election
 	})
 	if !errors.Is(err, fault.ErrAmbiguous) {
 		t.Errorf("the proposal ended with %v", err)
 	}
-	eventually(t, "the replica to stop", func() bool { return !h.runs(g.GroupID) })
+	wait.For(t, "the replica to stop", func() bool { return !h.runs(g.GroupID) })
 	report := &nodev1.GroupReplica{GroupId: g.GroupID, ReplicaId: g.ID}
 	h.DescribeFailure(report)
 	entry := report.GetFailure().GetEntry()

@@ -25,6 +25,7 @@ import (
 
 	"github.com/skerrydb/skerry/bench/local/addresstest"
 	"github.com/skerrydb/skerry/internal/slowtest"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 	"github.com/skerrydb/skerry/shardgroup/transport"
 )
 
@@ -158,19 +159,14 @@ func (s *site) start(t *testing.T, group, replica uint64, members map[uint64]str
 	}
 }
 
+// until is wait.For with a deadline for each attempt, which dragonboat demands of its callers.
 func until(t *testing.T, what string, met func(context.Context) bool) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
+	wait.For(t, what, func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-		done := met(ctx)
-		cancel()
-		if done {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("waited for %s in vain", what)
-		}
-	}
+		defer cancel()
+		return met(ctx)
+	})
 }
 
 // One group's snapshot keeps failing to send. Another group on the same two nodes must not have any of its messages held back.

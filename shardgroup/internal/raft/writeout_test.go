@@ -11,23 +11,15 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-func eventually(t *testing.T, what string, is func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !is(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("waited in vain for %s", what)
-		}
-	}
-}
-
 // applyOne makes a group apply one entry, and returns its applied index.
 func applyOne(t *testing.T, g *Replica) (applied uint64) {
 	t.Helper()
-	eventually(t, "an entry and a read", func() bool {
+	wait.For(t, "an entry and a read", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := g.Propose(ctx, &raftlogv1.Command{Kind: raftlogv1.Kind_KIND_CHANGE_DIRECTORY, RequestId: NewRequestID()}); err != nil {
@@ -80,7 +72,7 @@ func TestNoRecordBeforeItsData(t *testing.T) {
 			_, err := g.RequestRecord(t.Context(), dragonboat.SnapshotOption{})
 			made <- err
 		}()
-		eventually(t, "the write-out", func() bool { return h.engine.DiskUsage() > before })
+		wait.For(t, "the write-out", func() bool { return h.engine.DiskUsage() > before })
 		applyOne(t, g)
 		if index, err := h.raftLog.snapshot(g.GroupID, g.ID); err != nil || index != 0 {
 			t.Errorf("a record at %d during its write-out: %v", index, err)
