@@ -75,6 +75,9 @@ func (b *bench) start(led ...uint64) {
 	b.stop = sync.OnceFunc(func() {
 		cancel()
 		running.Wait()
+		if b.Failed() {
+			b.Logf("status: %+v", recovery.Status())
+		}
 		recovery.Close()
 	})
 	b.Cleanup(b.stop)
@@ -397,13 +400,4 @@ func (b *bench) metric(name, label string) float64 {
 	}
 	b.Fatalf("no metric %s %s", name, label)
 	return 0
-}
-
-func (b *bench) await(what string, met func() bool) {
-	b.Helper()
-	for deadline := time.Now().Add(time.Minute); !met(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			b.Fatalf("waited in vain for %s; status %+v", what, b.recovery.Status())
-		}
-	}
 }

@@ -5,10 +5,12 @@ import (
 	"iter"
 	"strconv"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -46,18 +48,19 @@ func (b listedBy) List(ctx context.Context, options objects.ListOptions) iter.Se
 	return b.lister.List(ctx, options)
 }
 
-// Empty pages count as progress, even though together they take twice the listing timeout. If a busy machine delays a single page
-// beyond the timeout, the next sweep tries again.
+// Empty pages count as progress, even though together they take twice the listing timeout.
 func TestEmptyPagesAreNoStall(t *testing.T) {
-	b := newBench(t)
-	b.options.ListTimeout, b.options.Interval = 500*time.Millisecond, 50*time.Millisecond
-	b.letter(segment(1, 1, time.Minute))
-	store := &objects.RemoteOptions{Connector: slowPages{content: b.bucket.Bucket}}
-	lister, err := objects.Open(objects.Options{Remote: store}, prometheus.NewRegistry())
-	if err != nil {
-		t.Fatal(err)
-	}
-	b.bucket.Bucket = listedBy{b.bucket.Bucket, lister}
-	b.start(2)
-	b.await("recovery", func() bool { return b.attempts("success") == 1 })
+	synctest.Test(t, func(t *testing.T) {
+		b := newBench(t)
+		b.options.ListTimeout, b.options.Interval = 500*time.Millisecond, 50*time.Millisecond
+		b.letter(segment(1, 1, time.Minute))
+		store := &objects.RemoteOptions{Connector: slowPages{content: b.bucket.Bucket}}
+		lister, err := objects.Open(objects.Options{Remote: store}, prometheus.NewRegistry())
+		if err != nil {
+			t.Fatal(err)
+		}
+		b.bucket.Bucket = listedBy{b.bucket.Bucket, lister}
+		b.start(2)
+		wait.For(t, "recovery", func() bool { return b.attempts("success") == 1 })
+	})
 }

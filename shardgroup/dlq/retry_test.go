@@ -4,8 +4,10 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/skerrydb/skerry/shardgroup/dlq"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
 // A sweep may reject an entry again while Retry is still moving the entry back into the queue. Each of them then deletes one copy
@@ -20,7 +22,7 @@ func TestRetryBesideASweep(t *testing.T) {
 			return func(operation, name string) {
 				if operation == "delete" && name == rejected && first {
 					first = false
-					b.await("the rejection", func() bool { return !b.exists(queued) })
+					wait.For(t, "the rejection", func() bool { return !b.exists(queued) })
 				}
 			}
 		},
@@ -40,25 +42,27 @@ func TestRetryBesideASweep(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b := newBench(t)
-			b.put(rejected, []byte("bad"))
-			retried := make(chan struct{})
-			wait := waits(b, retried)
-			b.bucket.set(func(_ context.Context, operation, name string) error {
-				wait(operation, name)
-				return nil
+			synctest.Test(t, func(t *testing.T) {
+				b := newBench(t)
+				b.put(rejected, []byte("bad"))
+				retried := make(chan struct{})
+				hold := waits(b, retried)
+				b.bucket.set(func(_ context.Context, operation, name string) error {
+					hold(operation, name)
+					return nil
+				})
+				b.start(2)
+				done, err := dlq.Folders{Bucket: b.bucket}.Retry(t.Context(), []string{rejected}, "", false)
+				close(retried)
+				if err != nil || done.Entries != 1 || len(done.Faults) > 0 {
+					t.Errorf("%+v, %v", done, err)
+				}
+				wait.For(t, "the entry to come to rest", func() bool { return !b.exists(queued) && b.exists(rejected) })
+				b.stop()
+				if all := append(b.names("dlq/"), b.names("dlq-rejected/")...); strings.Join(all, " ") != rejected {
+					t.Errorf("left are %q", all)
+				}
 			})
-			b.start(2)
-			done, err := dlq.Folders{Bucket: b.bucket}.Retry(t.Context(), []string{rejected}, "", false)
-			close(retried)
-			if err != nil || done.Entries != 1 || len(done.Faults) > 0 {
-				t.Errorf("%+v, %v", done, err)
-			}
-			b.await("the entry to come to rest", func() bool { return !b.exists(queued) && b.exists(rejected) })
-			b.stop()
-			if all := append(b.names("dlq/"), b.names("dlq-rejected/")...); strings.Join(all, " ") != rejected {
-				t.Errorf("left are %q", all)
-			}
 		})
 	}
 }

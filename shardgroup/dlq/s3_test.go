@@ -10,6 +10,7 @@ import (
 
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 	"github.com/skerrydb/skerry/storage/objects"
 	"github.com/skerrydb/skerry/storage/objects/objectstest"
 )
@@ -47,8 +48,8 @@ func TestRecoveryFromS3(t *testing.T) {
 	put(letterName(phantom), encode(t, phantom))
 	put(letterName(bad), []byte("bad"))
 	b.start(2, 3, 4)
-	b.await("all", func() bool { return b.attempts("success") == len(left) && len(b.names("dlq-rejected/")) == 2 })
-	b.await("the queue to be empty", func() bool { return len(b.names("dlq/")) == 0 })
+	wait.For(t, "all", func() bool { return b.attempts("success") == len(left) && len(b.names("dlq-rejected/")) == 2 })
+	wait.For(t, "the queue to be empty", func() bool { return len(b.names("dlq/")) == 0 })
 	for _, block := range left {
 		if !b.cluster.has(block) {
 			t.Errorf("%s is lost", block.GetId())
@@ -91,13 +92,13 @@ func TestProxiesJudgeNoLetters(t *testing.T) {
 			b.start(2, 3, 4)
 		}
 		from := b.attempts("read_error")
-		b.await("attempts at both", func() bool { return b.attempts("read_error") >= from+4 })
+		wait.For(t, "attempts at both", func() bool { return b.attempts("read_error") >= from+4 })
 		if kept := b.names("dlq/"); len(kept) != 2 || len(b.names("dlq-rejected/")) != 0 {
 			t.Fatalf("%+v: %q are left", page, kept)
 		}
 	}
 	errs.Inject(func(*http.Request) objectstest.Fault { return objectstest.Fault{} })
-	b.await("both blocks", func() bool { return b.cluster.has(old) && b.cluster.has(bad) })
+	wait.For(t, "both blocks", func() bool { return b.cluster.has(old) && b.cluster.has(bad) })
 }
 
 func footer(t *testing.T, block *metastorev1.BlockMeta) []byte {
