@@ -9,7 +9,7 @@ import (
 
 func TestReasonsHaveWords(t *testing.T) {
 	seen := map[string]Code{}
-	for _, span := range [][2]Code{{BatchFull, Paused}, {AssignedNew, Evicted}, {Expired, RemovalUndone}} {
+	for _, span := range [][2]Code{{BatchFull, Paused}, {AssignedNew, Regrouped}, {Expired, RemovalUndone}} {
 		for code := span[0]; code <= span[1]; code++ {
 			text := Reason{Code: code}.String()
 			if strings.HasPrefix(text, "unknown") {

@@ -12,6 +12,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/deletions"
 	"github.com/skerrydb/skerry/statemachine/directory"
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/internal/heads"
@@ -274,7 +275,11 @@ type View struct {
 	group uint64
 	table ranges.Table
 	heads heads.View
+	tx    *kv.Tx
 }
+
+// Hidden returns, for each deleted tenant, the time in Unix milliseconds up to which its datasets in segments are hidden.
+func (v View) Hidden() (map[string]uint64, error) { return deletions.Hidden(v.tx) }
 
 // Owns returns nil if the group owns a point and accepts writes for it, and a routing error otherwise.
 func (v View) Owns(keyspace clusterv1.Keyspace, point uint64) *clusterv1.RouteError {
@@ -304,6 +309,6 @@ func (q Inspect) read(v *view) (any, error) {
 		LogTime: v.header.logTime, LeaderEpoch: v.header.leaderEpoch,
 		LastToken: v.header.lastToken, JobsCount: int(v.header.jobs), Paused: v.header.paused,
 		Ranges: v.ranges.Rows(), Moves: v.moves, Applied: v.header.applied, Retention: retention,
-		group: v.header.groupID, table: v.ranges, heads: heads.NewView(v.tx),
+		group: v.header.groupID, table: v.ranges, heads: heads.NewView(v.tx), tx: v.tx,
 	})
 }

@@ -197,7 +197,7 @@ func (m *maker) retry(batch Batch) {
 	})
 }
 
-// take plans one job from the remaining blocks of a queue.
+// take plans one job from the remaining blocks of a queue, or several if deletions of tenants separate the blocks.
 func (m *maker) take(key openKey) error {
 	batch, next, closed, err := m.batch(key)
 	if err != nil || len(batch) == 0 {
@@ -218,7 +218,14 @@ func (m *maker) take(key openKey) error {
 	for _, place := range batch {
 		job.Sources = append(job.Sources, place.ID)
 	}
-	m.add(job)
+	parts, err := Separate(m.view, job)
+	if err != nil {
+		return err
+	}
+	for _, part := range parts[:min(len(parts), m.jobsMax-len(m.plan.Jobs))] {
+		job.Sources, job.Reason.Have = part, int64(len(part))
+		m.add(job)
+	}
 	if next == nil {
 		return nil
 	}

@@ -22,7 +22,7 @@ func (p *poll) assign() error {
 	return nil
 }
 
-func (p *poll) assigned() bool { return len(p.Assign) >= p.room() }
+func (p *poll) assigned() bool { return len(p.Assign)+p.regrouped >= p.room() }
 
 func (p *poll) assignWaiting(level uint32) error {
 	if p.assigned() {
@@ -42,9 +42,9 @@ func (p *poll) assignWaiting(level uint32) error {
 		if skip {
 			continue
 		}
-		p.grant(job, job.Failures, planner.Reason{Code: planner.AssignedNew})
-		if p.assigned() {
-			return nil
+		err = p.grant(job, job.Failures, planner.Reason{Code: planner.AssignedNew})
+		if err != nil || p.assigned() {
+			return err
 		}
 	}
 	return nil
@@ -83,9 +83,9 @@ func (p *poll) assignClass(level, failures uint32) (next uint32, err error) {
 		if skip {
 			continue
 		}
-		p.grant(job, failed(job), planner.Reason{Code: planner.AssignedAgain, Have: int64(failed(job)), At: job.LeaseExpiresAt})
-		if p.assigned() {
-			break
+		err = p.grant(job, failed(job), planner.Reason{Code: planner.AssignedAgain, Have: int64(failed(job)), At: job.LeaseExpiresAt})
+		if err != nil || p.assigned() {
+			return class + 1, err
 		}
 	}
 	if !found {
@@ -104,15 +104,20 @@ func (p *poll) skips(job Job) (bool, error) {
 	return len(plan.Tombstones) > 0, err
 }
 
-func (p *poll) grant(job Job, failures uint32, reason planner.Reason) {
+// grant spends a slot on a job: it assigns the job, or regroups its sources.
+func (p *poll) grant(job Job, failures uint32, reason planner.Reason) error {
 	if p.granted != nil {
 		p.granted(job)
 	}
 	p.touched[job.Name] = true
+	if removed, err := p.regroup(job); removed || err != nil {
+		return err
+	}
 	p.Assign = append(p.Assign, Grant{
 		Was: job.ref(), Token: p.LastToken + uint64(len(p.Assign)) + 1,
 		ExpiresAt: p.Now.Add(p.config.Lease), Failures: failures, Reason: reason,
 	})
+	return nil
 }
 
 // giveUp removes the jobs that have failed too often and whose worker has stopped reporting. Otherwise such jobs would fill the

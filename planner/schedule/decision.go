@@ -96,7 +96,7 @@ type GiveUp struct {
 	Return []compaction.Batch
 	// Tombstones names the tombstones that are detached from the job. Their waiting time restarts at Decision.Now.
 	Tombstones []string
-	// Reason has the code GivenUp, Evicted or BadResult.
+	// Reason has the code GivenUp, Evicted, BadResult or Regrouped.
 	Reason planner.Reason
 }
 

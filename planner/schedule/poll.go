@@ -82,8 +82,10 @@ type poll struct {
 	Decision
 	// touched holds the names of the jobs that the decision already changes.
 	touched map[string]bool
-	// granted, if not nil, is called for each job that is assigned.
+	// granted, if not nil, is called for each job that is assigned or regrouped.
 	granted func(Job)
+	// regrouped counts the jobs that were removed instead of being assigned.
+	regrouped int
 }
 
 func (p *poll) room() int {

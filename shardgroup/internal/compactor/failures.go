@@ -31,7 +31,9 @@ func (f *failures) note(d schedule.Decision) {
 		f.add(failure.Was, failure.Reason)
 	}
 	for _, givenUp := range d.GiveUp {
-		f.add(givenUp.Was, givenUp.Reason)
+		if givenUp.Reason.Code != planner.Regrouped {
+			f.add(givenUp.Was, givenUp.Reason)
+		}
 	}
 }
 

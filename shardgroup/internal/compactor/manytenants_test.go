@@ -28,7 +28,7 @@ type tableGroup struct {
 	applied uint64
 }
 
-// newTableGroup returns a group that owns all tenants and has a leader.
+// newTableGroup returns a group that owns all tenants and streams, and has a leader.
 func newTableGroup(t *testing.T) *tableGroup {
 	engine, err := kv.OpenEngine(t.TempDir(), kv.EngineOptions{Durability: kv.NoWAL})
 	if err != nil {
@@ -47,6 +47,7 @@ func newTableGroup(t *testing.T) *tableGroup {
 	whole := clusterv1.Keyspace_KEYSPACE_TENANT
 	g.apply(g.command(raftlogv1.Kind_KIND_INIT_GROUP, &raftlogv1.InitGroup{ClusterId: "c", GroupId: 2, Ranges: []*clusterv1.Range{
 		{RangeId: 1, Keyspace: whole, GroupId: 2, Epoch: 1},
+		{RangeId: 2, Keyspace: clusterv1.Keyspace_KEYSPACE_STREAM, GroupId: 2, Epoch: 1},
 	}}), g.command(raftlogv1.Kind_KIND_CLAIM_LEADERSHIP, &raftlogv1.ClaimLeadership{NodeId: "n", Term: 1}))
 	return g
 }

@@ -120,6 +120,7 @@ func (m *metrics) carriedOut(d schedule.Decision) {
 	for _, up := range d.GiveUp {
 		level := levelLabel(up.Was.Level)
 		switch up.Reason.Code {
+		case planner.Regrouped: // not a failure
 		case planner.Evicted:
 			m.evicted.WithLabelValues(level).Inc()
 		case planner.BadResult:

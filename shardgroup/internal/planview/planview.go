@@ -4,7 +4,9 @@ package planview
 import (
 	"fmt"
 	"iter"
+	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/skerrydb/skerry/planner"
@@ -24,7 +26,8 @@ import (
 // was passed to Inspect.
 type View struct {
 	statemachine.View
-	read *jobsRead
+	read    *jobsRead
+	cutoffs func() ([]uint64, error)
 }
 
 // jobsRead caches the jobs that a view has read, because one poll looks up the same job for its report, its plan and its assignment.
@@ -56,13 +59,21 @@ func (v View) jobState(name string) (*raftlogv1.JobState, error) {
 
 // Of returns the view of a state.
 func Of(v statemachine.View) View {
-	return View{v, &jobsRead{states: map[string]*raftlogv1.JobState{}}}
+	cutoffs := sync.OnceValues(func() ([]uint64, error) {
+		hidden, err := v.Hidden()
+		return slices.Sorted(maps.Values(hidden)), err
+	})
+	return View{v, &jobsRead{states: map[string]*raftlogv1.JobState{}}, cutoffs}
 }
 
+// Cutoffs returns the sorted times up to which tenants were deleted from segments.
+func (v View) Cutoffs() ([]uint64, error) { return v.cutoffs() }
+
 var (
-	_ schedule.View       = View{}
-	_ retention.View      = View{}
-	_ compaction.SizeView = View{}
+	_ schedule.View         = View{}
+	_ retention.View        = View{}
+	_ compaction.SizeView   = View{}
+	_ compaction.CutoffView = View{}
 )
 
 // Listed translates a list of the state machine, row by row.
