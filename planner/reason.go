@@ -99,7 +99,7 @@ const (
 	GivenUp
 	// Evicted is like GivenUp, but the job was removed early because the job queue is full.
 	Evicted
-	// Regrouped means that the job was removed because data was deleted after it was planned. Its remaining sources get new jobs.
+	// Regrouped means that the job was removed because it conflicts with a removal of data. Its remaining sources get new jobs.
 	Regrouped
 )
 
@@ -226,7 +226,7 @@ func (r Reason) schedule() string {
 	case GivenUp:
 		return fmt.Sprintf("given up after %s; the job's blocks are not retried before %v", count(r.Have, "failure"), r.At)
 	case Regrouped:
-		return "data was deleted after the job was planned; its remaining blocks get new jobs"
+		return "the job conflicts with a removal of data; its remaining blocks get new jobs"
 	case Evicted:
 		return fmt.Sprintf("evicted from a full queue after %s; the job's blocks are not retried before %v", count(r.Have, "failure"), r.At)
 	}

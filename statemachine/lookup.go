@@ -12,7 +12,6 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
-	"github.com/skerrydb/skerry/statemachine/deletions"
 	"github.com/skerrydb/skerry/statemachine/directory"
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/internal/heads"
@@ -277,9 +276,6 @@ type View struct {
 	heads heads.View
 	tx    *kv.Tx
 }
-
-// Hidden returns, for each deleted tenant, the time in Unix milliseconds up to which its datasets in segments are hidden.
-func (v View) Hidden() (map[string]uint64, error) { return deletions.Hidden(v.tx) }
 
 // Owns returns nil if the group owns a point and accepts writes for it, and a routing error otherwise.
 func (v View) Owns(keyspace clusterv1.Keyspace, point uint64) *clusterv1.RouteError {

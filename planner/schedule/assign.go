@@ -110,7 +110,7 @@ func (p *poll) grant(job Job, failures uint32, reason planner.Reason) error {
 		p.granted(job)
 	}
 	p.touched[job.Name] = true
-	if removed, err := p.regroup(job); removed || err != nil {
+	if removed, err := p.regroupWaiting(job); removed || err != nil {
 		return err
 	}
 	p.Assign = append(p.Assign, Grant{

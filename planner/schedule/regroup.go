@@ -3,24 +3,67 @@ package schedule
 import (
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/compaction"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// regroup removes a job that must not run as it was planned, and reports whether it did. The sources get new jobs without a back-off.
+// RemovalView is a View that also knows which data was removed.
+type RemovalView interface {
+	// Outdated reports whether a removal since a job's creation makes it unsafe to replace the given sources with the given results.
+	// Without results it reports whether one of the sources is gone.
+	Outdated(job string, sources []string, results []*metastorev1.BlockMeta) (bool, error)
+	// Tombstoned reports whether one of a job's results has a tombstone that cannot be withdrawn.
+	Tombstoned(ofSegments bool, results []*metastorev1.BlockMeta) (bool, error)
+}
+
+// regroupWaiting removes a job that must not run as it was planned, and reports whether it did.
 //
 // The check precedes each assignment, because planning alone cannot prevent such jobs. A deletion may be applied between the planning of
 // a job and its creation, and a returned batch can become a job only as a whole.
-func (p *poll) regroup(job Job) (bool, error) {
-	if _, ok := p.view.(compaction.CutoffView); !ok {
+func (p *poll) regroupWaiting(job Job) (bool, error) {
+	removals, ok := p.view.(RemovalView)
+	if !ok {
 		return false, nil
 	}
 	plan, err := p.view.JobPlan(job.Name)
+	if err != nil || len(plan.Sources) == 0 {
+		return false, err
+	}
+	outdated, err := removals.Outdated(job.Name, plan.Sources[:1], nil) // Removals start with the oldest block.
 	if err != nil {
 		return false, err
 	}
 	parts, err := compaction.Separate(p.view, plan)
-	if err != nil || len(parts) == 1 {
+	if err != nil || len(parts) == 1 && !outdated {
 		return false, err
 	}
+	p.regroup(job, plan, parts...)
+	p.regrouped++
+	return true, nil
+}
+
+// regroupFinished removes a job whose results must be neither listed nor deleted, and reports whether it did.
+func (p *poll) regroupFinished(job Job, plan compaction.Job, result *metastorev1.CompactedBlocks) (bool, error) {
+	removals, ok := p.view.(RemovalView)
+	if !ok || len(result.GetNewBlocks()) == 0 {
+		return false, nil
+	}
+	outdated, err := removals.Outdated(job.Name, result.GetSourceBlocks().GetBlocks(), result.GetNewBlocks())
+	if err != nil {
+		return false, err
+	}
+	if outdated {
+		p.regroup(job, plan, plan.Sources)
+		return true, nil
+	}
+	tombstoned, err := removals.Tombstoned(plan.Tenant == "", result.GetNewBlocks())
+	if err != nil || !tombstoned {
+		return false, err
+	}
+	return true, p.removeAndRetry(job, planner.Regrouped) // The results of the halves have other ids.
+}
+
+// regroup removes a job. Each part of its sources gets a new job without a back-off.
+func (p *poll) regroup(job Job, plan compaction.Job, parts ...[]string) {
 	removal := GiveUp{Was: job.ref(), Tombstones: plan.Tombstones, Reason: planner.Reason{Code: planner.Regrouped}}
 	for _, part := range parts {
 		removal.Return = append(removal.Return, compaction.Batch{
@@ -28,6 +71,4 @@ func (p *poll) regroup(job Job) (bool, error) {
 		})
 	}
 	p.GiveUp = append(p.GiveUp, removal)
-	p.regrouped++
-	return true, nil
 }

@@ -91,6 +91,9 @@ func (p *poll) success(job Job, update Update) (planner.Reason, error) {
 	if err := checkResult(plan, update.Result); err != nil {
 		return p.badResult(job, err)
 	}
+	if removed, err := p.regroupFinished(job, plan, update.Result); removed || err != nil {
+		return planner.Reason{Code: planner.Regrouped}, err
+	}
 	c := Completion{
 		Was: job.ref(), Token: job.Token, Tenant: plan.Tenant, Shard: plan.Shard,
 		Sources:    update.Result.GetSourceBlocks().GetBlocks(),

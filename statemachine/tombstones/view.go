@@ -5,16 +5,21 @@ import (
 	"iter"
 	"math"
 
+	"github.com/oklog/ulid/v2"
+
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
 // View reads the tombstones in one transaction.
-type View struct{ rows, order, totals, buried *kv.Bucket }
+type View struct {
+	tx                          *kv.Tx
+	rows, order, totals, buried *kv.Bucket
+}
 
 // NewView returns a view; the transaction must outlive it.
 func NewView(tx *kv.Tx) View {
-	return View{tx.Bucket(rowsName), tx.Bucket(orderName), tx.Bucket(totalsName), tx.Bucket(buriedName)}
+	return View{tx, tx.Bucket(rowsName), tx.Bucket(orderName), tx.Bucket(totalsName), tx.Bucket(buriedName)}
 }
 
 // Get returns the tombstone with the given name, or nil if there is none.
@@ -23,6 +28,20 @@ func (v View) Get(name string) (*raftlogv1.Tombstone, error) {
 		return nil, nil
 	}
 	return get(v.rows, name)
+}
+
+// Naming returns the latest tombstone that names a block, or nil if there is none.
+func (v View) Naming(tenant string, shard uint32, id ulid.ULID) (*raftlogv1.Tombstone, error) {
+	names := v.tx.Bucket(compactedName)
+	if names == nil {
+		return nil, nil
+	}
+	return v.Get(string(names.Get(compactedKey(tenant, shard, id))))
+}
+
+// HasLate reports whether the name of any tombstone starts with Late.
+func (v View) HasLate() bool {
+	return v.rows != nil && !v.behind(Late, "", func(*raftlogv1.Tombstone, error) bool { return false })
 }
 
 // Waiting lists the tombstones that are not assigned to a job, sorted by Since and then by name.

@@ -43,8 +43,12 @@ func TestNoNewJobsBesideResultsThatTombstonesYieldTo(t *testing.T) {
 		g.apply(owned(g.command(raftlogv1.Kind_KIND_ADD_BLOCK, block(1))))
 		g.poll(schedule.Request{Capacity: 1})
 		d, _ := g.poll(schedule.Request{Capacity: 1})
+		named := block(2)
+		if !yields {
+			named = block(3) // A result with a tombstone that does not yield would be refused.
+		}
 		g.apply(owned(g.command(kind, &raftlogv1.ImportTombstones{Tombstones: []*raftlogv1.Tombstone{
-			{Name: "imported: x", Tenant: "acme", Shard: 1, Level: 2, Blocks: []string{block(2).Id}},
+			{Name: "imported: x", Tenant: "acme", Shard: 1, Level: 2, Blocks: []string{named.Id}},
 		}})))
 		d, filled := g.poll(schedule.Request{Capacity: 1, Updates: []schedule.Update{{
 			Name: d.Assign[0].Was.Name, Token: d.Assign[0].Token, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS,

@@ -86,6 +86,8 @@ func reportOutcome(code planner.Code) string {
 		return "completed_before"
 	case planner.BadResult:
 		return "bad_result"
+	case planner.Regrouped:
+		return "regrouped"
 	case planner.BadStatus:
 		return "bad_status"
 	case planner.RepeatedUpdate:

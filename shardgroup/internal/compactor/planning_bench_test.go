@@ -2,6 +2,7 @@ package compactor
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -14,6 +15,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/planview"
 	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/jobs"
 	"github.com/skerrydb/skerry/statemachine/queue"
 	"github.com/skerrydb/skerry/storage/kv"
@@ -91,18 +93,26 @@ func filledMachine(b *testing.B, queued int) *statemachine.Machine {
 		}
 	}
 	if err := db.Update(func(tx *kv.Tx) error {
+		source, blocks := blockAt(0, 0), index.NewWriter(tx, index.NewCache(1<<20).Group())
+		_, err := blocks.Add(index.KeyOf(ulid.Zero, "", 1), ulid.Zero, source, 1)
+		if err := errors.Join(err, blocks.Flush()); err != nil {
+			return err
+		}
 		w, err := jobs.NewWriter(tx)
 		for n := 0; err == nil && n < 16; n++ {
 			state := &raftlogv1.JobState{Job: &raftlogv1.CompactionJob{Name: jobName(n), Shard: 1}, Revision: 1}
 			for range 20 {
-				state.Job.Sources = append(state.Job.Sources, ulid.ULID{byte(n)}.String())
+				state.Job.Sources = append(state.Job.Sources, ulid.Zero.String())
 			}
 			if n < 8 {
 				state.InProgress, state.Token, state.LeaseExpiresAt = true, uint64(n+1), int64(2*time.Hour)
 			}
 			err = w.Put(nil, state)
 		}
-		return err
+		if err != nil {
+			return err
+		}
+		return w.Flush()
 	}); err != nil {
 		b.Fatal(err)
 	}

@@ -27,6 +27,7 @@ import (
 type View struct {
 	statemachine.View
 	read    *jobsRead
+	hidden  func() (map[string]uint64, error)
 	cutoffs func() ([]uint64, error)
 }
 
@@ -59,11 +60,12 @@ func (v View) jobState(name string) (*raftlogv1.JobState, error) {
 
 // Of returns the view of a state.
 func Of(v statemachine.View) View {
+	hidden := sync.OnceValues(v.Hidden)
 	cutoffs := sync.OnceValues(func() ([]uint64, error) {
-		hidden, err := v.Hidden()
-		return slices.Sorted(maps.Values(hidden)), err
+		byTenant, err := hidden()
+		return slices.Sorted(maps.Values(byTenant)), err
 	})
-	return View{v, &jobsRead{states: map[string]*raftlogv1.JobState{}}, cutoffs}
+	return View{v, &jobsRead{states: map[string]*raftlogv1.JobState{}}, hidden, cutoffs}
 }
 
 // Cutoffs returns the sorted times up to which tenants were deleted from segments.
@@ -71,6 +73,7 @@ func (v View) Cutoffs() ([]uint64, error) { return v.cutoffs() }
 
 var (
 	_ schedule.View         = View{}
+	_ schedule.RemovalView  = View{}
 	_ retention.View        = View{}
 	_ compaction.SizeView   = View{}
 	_ compaction.CutoffView = View{}
@@ -339,8 +342,15 @@ func (v View) WorkerJob(name string) (*metastorev1.CompactionJob, error) {
 			return nil, err
 		}
 		// Skip a tombstone that was added again after the job was created, because the delay before its objects may be deleted has restarted.
-		if held != nil && held.GetJob() == name {
-			out.Tombstones = append(out.Tombstones, WorkerTombstone(held))
+		if held.GetJob() != name {
+			continue
+		}
+		part, err := v.deletable(held)
+		if err != nil {
+			return nil, err
+		}
+		if part != nil {
+			out.Tombstones = append(out.Tombstones, part)
 		}
 	}
 	return out, nil

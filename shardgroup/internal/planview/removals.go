@@ -1,0 +1,109 @@
+package planview
+
+import (
+	"strings"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/tombstones"
+)
+
+// This file keeps jobs and tombstones from destroying data; see "Jobs and removed data" in planner/DESIGN.md.
+
+// Outdated implements schedule.RemovalView.
+func (v View) Outdated(name string, sources []string, results []*metastorev1.BlockMeta) (bool, error) {
+	state, err := v.jobState(name)
+	if err != nil {
+		return false, err
+	}
+	job := state.GetJob()
+	absent, err := v.Absent(job.GetTenant(), job.GetShard(), sources)
+	if err != nil {
+		return false, err
+	}
+	if len(absent) == 0 {
+		return v.losesNewData(state, results)
+	}
+	// A deleted tenant's sources never return, so their results can safely get a tombstone. Expired sources may return.
+	deletion, err := v.Deletion(clusterv1.Keyspace_KEYSPACE_TENANT, job.GetTenant())
+	return len(results) == 0 || deletion == nil || absent[0].Time() > deletion.GetUntil(), err
+}
+
+// losesNewData reports whether the state machine would discard a result of segments that are all newer than their tenant's deletion. It
+// does so if the group has learned of the deletion after the job was created, for example from a range that has moved in.
+func (v View) losesNewData(state *raftlogv1.JobState, results []*metastorev1.BlockMeta) (bool, error) {
+	if state.GetJob().GetTenant() != "" || len(results) == 0 {
+		return false, nil
+	}
+	oldest, err := metastorev1.ParseID(state.GetJob().GetSources()[0])
+	if err != nil {
+		return false, err
+	}
+	hidden, err := v.hidden()
+	for _, block := range results {
+		until, deleted := hidden[block.TenantName()]
+		if !deleted || oldest.Time() <= until {
+			continue
+		}
+		deletion, err := v.Deletion(clusterv1.Keyspace_KEYSPACE_STREAM, block.TenantName())
+		if err != nil || state.GetCreatedAt() <= deletion.GetAt() {
+			return err == nil, err
+		}
+	}
+	return false, err
+}
+
+// Tombstoned implements schedule.RemovalView. For results of segments only the tombstones of discarded results count. Any other
+// tombstone means that the data is in another block or was deleted, so the transfer is right to drop the result.
+func (v View) Tombstoned(ofSegments bool, results []*metastorev1.BlockMeta) (bool, error) {
+	if ofSegments && !v.View.Tombstones.HasLate() {
+		return false, nil // This saves a read for each tenant of the segments.
+	}
+	for _, block := range results {
+		id, err := metastorev1.ParseID(block.GetId())
+		if err != nil {
+			return false, err
+		}
+		t, err := v.View.Tombstones.Naming(block.TenantName(), block.GetShard(), id)
+		if err != nil || t != nil && !t.GetYields() && (!ofSegments || strings.HasPrefix(t.GetName(), tombstones.Late)) {
+			return err == nil, err
+		}
+	}
+	return false, nil
+}
+
+// deletable returns the part of a tombstone that a worker may carry out, or nil if there is none. It leaves out the objects of the
+// group's blocks, and the objects that a job may be about to write.
+func (v View) deletable(t *raftlogv1.Tombstone) (*metastorev1.Tombstones, error) {
+	out := WorkerTombstone(t)
+	if out.Shard != nil {
+		if live, err := v.HasUpTo(t.GetTenant(), t.GetShard(), t.GetPartition()); live || err != nil {
+			return nil, err
+		}
+		return out, nil
+	}
+	if t.GetLevel() == 0 {
+		return out, nil // No job produces a segment, and a client cannot add one that has a tombstone.
+	}
+	absent, err := v.Absent(t.GetTenant(), t.GetShard(), t.GetBlocks())
+	if err != nil {
+		return nil, err
+	}
+	out.Blocks.Blocks = nil
+	for _, id := range absent {
+		expected := false
+		if t.GetToken() == 0 { // A tombstone with a token names compacted blocks, whose own sources are gone.
+			if expected, err = v.MayProduce(t.GetTenant(), t.GetShard(), t.GetLevel(), id); err != nil {
+				return nil, err
+			}
+		}
+		if !expected {
+			out.Blocks.Blocks = append(out.Blocks.Blocks, id.String())
+		}
+	}
+	if len(out.Blocks.Blocks) == 0 {
+		return nil, nil
+	}
+	return out, nil
+}

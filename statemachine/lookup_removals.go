@@ -1,0 +1,64 @@
+package statemachine
+
+import (
+	"slices"
+
+	"github.com/oklog/ulid/v2"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/deletions"
+	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/heads"
+)
+
+// This file has the reads with which a leader keeps jobs and tombstones from destroying data. None of them sees blocks in an outbox.
+
+// Deletion returns the record of a tenant's deletion in a keyspace, or nil if there is none.
+func (v View) Deletion(keyspace clusterv1.Keyspace, tenant string) (*raftlogv1.Deletion, error) {
+	return deletions.Get(v.tx, keyspace, tenant)
+}
+
+// Hidden returns, for each deleted tenant, the time in Unix milliseconds up to which its datasets in segments are hidden.
+func (v View) Hidden() (map[string]uint64, error) { return deletions.Hidden(v.tx) }
+
+// headOf returns the unindexed blocks of a tenant and shard. Segments are always indexed.
+func (v View) headOf(tenant string, shard uint32) (*heads.Head, error) {
+	if tenant == "" {
+		return &heads.Head{}, nil
+	}
+	return v.heads.Get(heads.Pair{Tenant: tenant, Shard: shard})
+}
+
+// Absent returns those of the given blocks that the group does not have.
+func (v View) Absent(tenant string, shard uint32, blocks []string) ([]ulid.ULID, error) {
+	ids, err := parseIDs(blocks)
+	if err != nil {
+		return nil, err
+	}
+	head, err := v.headOf(tenant, shard)
+	return v.Index.Absent(tenant, shard, slices.DeleteFunc(ids, head.Has)), err
+}
+
+// HasUpTo reports whether the group has a block of a tenant and shard in the given partition or in an older one.
+func (v View) HasUpTo(tenant string, shard uint32, partition uint64) (bool, error) {
+	head, err := v.headOf(tenant, shard)
+	if err != nil {
+		return false, err
+	}
+	oldest, found, err := v.Index.OldestLive(tenant, shard)
+	return found && oldest <= partition || head.HasUpTo(endOfPartition(partition)), err
+}
+
+// MayProduce reports whether compacting the group's blocks may give a result with the given level and id. A result's id has the time of
+// its first source, so that takes a block of a lower level from the same millisecond.
+func (v View) MayProduce(tenant string, shard, level uint32, id ulid.ULID) (bool, error) {
+	for _, owner := range []string{tenant, ""} {
+		found, err := v.Index.HasBelow(index.KeyOf(id, owner, shard), level, id)
+		if found || err != nil {
+			return found, err
+		}
+	}
+	head, err := v.headOf(tenant, shard)
+	return level > heads.Level && slices.ContainsFunc(head.Blocks, func(b heads.Block) bool { return b.ID.Time() == id.Time() }), err
+}
