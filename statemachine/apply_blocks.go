@@ -2,6 +2,8 @@ package statemachine
 
 import (
 	"errors"
+	"fmt"
+	"time"
 
 	"github.com/oklog/ulid/v2"
 
@@ -52,8 +54,9 @@ func addBlock(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) 
 	if known, err := tables.replaced.Has(owner, id); known || err != nil {
 		return results.Already(), err
 	}
-	if u.deletedBefore(keyspace, tenant, id) {
-		return results.Already(), nil // the block was created before its tenant was deleted
+	// Segments have no tenant. They are kept, and only the deleted tenant's datasets in them are hidden.
+	if until, deleted := u.deleted.Until(keyspace, tenant); deleted && id.Time() <= until {
+		return u.ignoreDeleted(block, id, int64(until))
 	}
 	if u.remembers {
 		if err := tables.replaced.NoteAdd(owner, u.header.logTime); err != nil {
@@ -127,10 +130,17 @@ func (u *update) fileBlock(key index.ShardKey, id ulid.ULID, block *metastorev1.
 	return added, err
 }
 
-// deletedBefore reports whether an added block was created before its tenant was deleted. It is always false for segments: a
-// segment is kept, and only the deleted tenant's datasets in it are hidden. Do not use deletedBefore for a result of compaction,
-// because the time in a result's id is that of its first source block.
-func (u *update) deletedBefore(keyspace clusterv1.Keyspace, tenant string, id ulid.ULID) bool {
-	until, deleted := u.deleted.Until(keyspace, tenant)
-	return deleted && id.Time() <= until
+// ignoreDeleted returns the result of adding a block whose id is not newer than its tenant's deletion. The result has a message if the
+// block may hold data that should be kept: a compacted block's id has the time of its first source, so its data can be newer.
+func (u *update) ignoreDeleted(block *metastorev1.BlockMeta, id ulid.ULID, until int64) (*raftlogv1.Result, error) {
+	if block.GetCompactionLevel() == 0 || block.GetMaxTime() <= until {
+		return results.Already(), nil
+	}
+	if listed, err := u.hasBlock(block.TenantName(), block.GetShard(), id); listed || err != nil {
+		return results.Already(), err
+	}
+	result := results.Already()
+	result.Message = fmt.Sprintf("the block has data from after its tenant's deletion at %s, but its id is older than the deletion",
+		time.UnixMilli(until).UTC().Format(time.RFC3339Nano))
+	return result, nil
 }

@@ -149,6 +149,30 @@ func TestRebuildGoesOn(t *testing.T) {
 	}
 }
 
+// Earlier releases compacted blocks whose id is older than their tenant's deletion, and whose data is newer. The index cannot take them.
+func TestRebuildReportsDataFromAfterADeletion(t *testing.T) {
+	folder, err := objects.OpenFolder(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := startServe(t, t.TempDir(), "-retention-period", "0", "-tenants.allow-delete")
+	blocks := liveBlocks(t, 0)
+	block := blocks[slices.IndexFunc(blocks, func(b *metastorev1.BlockMeta) bool { return b.CompactionLevel == 1 })]
+	if _, err := s.DeleteTenant(t.Context(), &metastorev1.DeleteTenantRequest{TenantId: block.TenantName()}); err != nil {
+		t.Fatal(err)
+	}
+	args := []string{"rebuild", "-addr", s.conn.Target(), "-o", "json", "-min-age", "0", "-storage.filesystem.dir", folder.Path()}
+	storeObject(t, folder, block)
+	if got := scanObjects(t, 0, args...); got.Verdicts[rebuild.Tombstoned] != 1 {
+		t.Errorf("with deleted data only: %+v", got.Findings)
+	}
+	block.MaxTime = time.Now().Add(time.Minute).UnixMilli()
+	storeObject(t, folder, block)
+	if got := scanObjects(t, 1, args...); got.Verdicts[rebuild.Refused] != 1 || !strings.Contains(got.Findings[0].Detail, "after its tenant's deletion") {
+		t.Errorf("with newer data: %+v", got.Findings)
+	}
+}
+
 // A deleted tenant's objects stay in the bucket until workers delete them. A rebuild must not bring them back.
 func TestRebuildLeavesTheDeletedAlone(t *testing.T) {
 	folder, err := objects.OpenFolder(t.TempDir())

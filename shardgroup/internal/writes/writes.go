@@ -97,6 +97,11 @@ func (w *Writes) ProposeBlock(ctx context.Context, request *nodev1.AddBlockReque
 	if result.GetStatus() == raftlogv1.Result_STATUS_STALE_LEADER {
 		return false, fmt.Errorf("%w: %s", fault.ErrNotReady, result.GetMessage())
 	}
+	// A restore or an import must learn that data was left out. A writer could do nothing about it.
+	if result.GetStatus() == raftlogv1.Result_STATUS_ALREADY && result.GetMessage() != "" && !request.GetFromClient() {
+		return false, fmt.Errorf("%w: %s: delete the object, or keep its data by rebuilding the index in a new cluster (see docs/recovery.md)",
+			fault.ErrBadRequest, result.GetMessage())
+	}
 	return result.GetStatus() == raftlogv1.Result_STATUS_OK, groups.Refusal(result)
 }
 

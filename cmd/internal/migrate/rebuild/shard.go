@@ -220,7 +220,7 @@ func (r *run) confirm(ctx context.Context, shard uint32, added []*object) error 
 				r.found(Added, o.entry.Name, "")
 			} else {
 				r.found(Tombstoned, o.entry.Name, "the block was submitted to the index, but is not listed there: "+
-					"the block is scheduled for deletion, or was compacted; "+
+					"the block is scheduled for deletion, is older than its tenant's deletion, or was compacted; "+
 					"the index accepts a compacted block again only 25 hours after its compaction, not counting downtime")
 			}
 		}
