@@ -16,6 +16,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/storage/objects"
 )
 
 // Forget implements the index interface of rebuild.Restored.
@@ -31,6 +32,8 @@ func (i *clusterIndex) afterRestore(ctx context.Context, options *rebuild.Option
 	m, err := i.operator.Map(ctx)
 	if noOperatorAccess(err) {
 		err = i.checkNoRestore(ctx, err)
+	} else {
+		options.MayChange = i.unchanged(m)
 	}
 	r := m.GetCluster().GetRestoration()
 	switch {
@@ -59,6 +62,78 @@ func (i *clusterIndex) afterRestore(ctx context.Context, options *rebuild.Option
 		return nil, err
 	}
 	return r, i.operator.Compaction(ctx, nodev1.ControlCompactionRequest_ACTION_PAUSE) // a recovery may have failed to pause some groups
+}
+
+// rebuild runs a rebuild. A catch-up first brings compaction to a standstill, and only then reads the tombstones.
+func (i *clusterIndex) rebuild(ctx context.Context, bucket objects.Bucket, options rebuild.Options, report *ScanReport) (err error) {
+	if options.Restored != nil && !options.DryRun {
+		if err := i.cancelJobs(ctx); err != nil {
+			return err
+		}
+		if options.Tombstones, report.Warnings, err = i.tombstones(ctx); err != nil {
+			return err
+		}
+	}
+	report.Counts, err = rebuild.Run(ctx, bucket, i, options)
+	return err
+}
+
+// checkWhole fails if the index has not caught up with the bucket after a restore. Until then the index does not show which objects are
+// needed. It also makes the scan stop if a recovery begins later.
+func (i *clusterIndex) checkWhole(ctx context.Context, options *rebuild.Options) error {
+	m, err := i.operator.Map(ctx)
+	if err == nil && m.GetCluster().GetRestoration().Open() {
+		return errors.New("the cluster was restored, and has not caught up with the bucket: run skerry rebuild first")
+	}
+	options.MayChange = i.unchanged(m)
+	return err
+}
+
+// unchanged returns a function that fails once a restore has begun or ended since the given map. What a scan has read of the index is
+// then out of date.
+func (i *clusterIndex) unchanged(before *clusterv1.RangeMap) func(context.Context) error {
+	return func(ctx context.Context) error {
+		m, err := i.operator.Map(ctx)
+		is, was := m.GetCluster(), before.GetCluster()
+		if err == nil && (is.GetClusterId() != was.GetClusterId() || is.GetRestoration().GetBackupId() != was.GetRestoration().GetBackupId() ||
+			is.GetRestoration().Open() != was.GetRestoration().Open()) {
+			return errors.New("a restore or recovery has begun or ended during the scan of the bucket: repeat this command")
+		}
+		return err
+	}
+}
+
+// cancelJobs handles jobsListed jobs of each group in each of its rounds. That is twice as many as a group can have by default.
+const jobsListed, cancelRounds = 1000, 20
+
+// cancelJobs cancels the jobs that workers still have in the groups that were not lost. A pause lets such a job complete, and its
+// results could then join those of another job over the same sources that the catch-up has chosen.
+func (i *clusterIndex) cancelJobs(ctx context.Context) error {
+	o := i.operator
+	var refusal error
+	for range cancelRounds {
+		status, err := ask(ctx, o.Client, o.Admin.CompactionStatus, &adminv1.CompactionStatusRequest{Limit: jobsListed})
+		if err != nil {
+			return err
+		}
+		left := 0
+		for _, g := range status.GetGroups() {
+			if g.GetError() != "" {
+				return fmt.Errorf("group %d did not list its compaction jobs: %s", g.GetGroupId(), g.GetError())
+			}
+			left += len(g.GetStatus().GetJobs())
+			for _, job := range g.GetStatus().GetJobs() {
+				request := &adminv1.ControlCompactionRequest{Action: nodev1.ControlCompactionRequest_ACTION_CANCEL_JOB, Job: job.GetName()}
+				if _, err := ask(ctx, o.Client, o.Admin.ControlCompaction, request); err != nil {
+					refusal = err // The job may just have completed. The next round shows that.
+				}
+			}
+		}
+		if left == 0 {
+			return nil
+		}
+	}
+	return errors.Join(errors.New("compaction jobs are still running: repeat this command"), refusal)
 }
 
 // noOperatorAccess reports whether a call failed because the admin API is not served or the caller may not use it.

@@ -2,7 +2,6 @@ package recovery
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -21,10 +20,12 @@ func (c *Client) CheckObjects(ctx context.Context, s Scan, o CheckOptions) (*Sca
 	return c.scan(ctx, s, func(index *clusterIndex, options rebuild.Options, report *ScanReport) error {
 		var repeats []rebuild.Repeat
 		options.Doubled = func(repeat rebuild.Repeat) { repeats = append(repeats, repeat) }
-		if o.DeleteLeftovers {
-			if err := index.checkWhole(ctx); err != nil {
-				return err
+		if o.DeleteLeftovers || o.Repair && !o.DryRun {
+			if err := index.checkWhole(ctx, &options); err != nil {
+				return fmt.Errorf("%w; nothing was deleted", err)
 			}
+		}
+		if o.DeleteLeftovers {
 			report.Leftovers = &LeftoverReport{}
 			options.Leftover = report.Leftovers.note
 		}
@@ -34,6 +35,11 @@ func (c *Client) CheckObjects(ctx context.Context, s Scan, o CheckOptions) (*Sca
 		}
 		if index.conn.incomplete.Load() {
 			report.Warnings = append(report.Warnings, operation.IncompleteText)
+		}
+		if options.MayChange != nil {
+			if err := options.MayChange(ctx); err != nil {
+				return err
+			}
 		}
 		if o.DeleteLeftovers && !o.DryRun {
 			if err := report.Leftovers.addTombstones(ctx, index); err != nil {
@@ -91,21 +97,8 @@ func (r *LeftoverReport) note(leftover rebuild.Leftover) {
 	r.found = append(r.found, leftover)
 }
 
-// checkWhole fails if the index has not caught up with the bucket after a restore. An object counts as redundant if an indexed block
-// has the same data. Until the index has caught up, that conclusion is unsafe, because the block may still be removed.
-func (i *clusterIndex) checkWhole(ctx context.Context) error {
-	m, err := i.operator.Map(ctx)
-	if err == nil && m.GetCluster().GetRestoration().Open() {
-		return errors.New("the cluster was restored, and has not caught up with the bucket: run skerry rebuild first; nothing was deleted")
-	}
-	return err
-}
-
 // addTombstones creates tombstones for the leftovers. The cluster rejects a tombstone that names a block of its index.
 func (r *LeftoverReport) addTombstones(ctx context.Context, index *clusterIndex) error {
-	if err := index.checkWhole(ctx); err != nil { // a recovery may have begun during the scan
-		return err
-	}
 	type owner struct {
 		tenant       string
 		shard, level uint32

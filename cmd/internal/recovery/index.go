@@ -186,9 +186,8 @@ func (i *clusterIndex) blocksOf(ctx context.Context, tenant string, yield func(*
 // tombstonesMax is the largest number of tombstones that a group lists.
 const tombstonesMax = 10_000
 
-// tombstones fetches the cluster's tombstones. An incomplete list causes only a warning, because a rebuild is safe without the list.
-// If the cluster was newly created for the rebuild, it has no tombstones. If it is an older cluster, it refuses by itself to add a
-// block that one of its block tombstones names.
+// tombstones fetches the cluster's tombstones. Without them a rebuild would add expired blocks, so every group must respond. If the
+// list is not to be had or too long, that causes only a warning: a group refuses by itself to add a block that a tombstone names.
 func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []string, error) {
 	var all rebuild.Tombstones
 	warnings := []string{}
@@ -211,7 +210,7 @@ func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []st
 	}
 	for _, group := range answer.GetGroups() {
 		if group.GetError() != "" {
-			warn("group %d did not answer: %s", group.GetGroupId(), group.GetError())
+			return all, nil, fmt.Errorf("group %d did not list its tombstones: %s; repeat this command", group.GetGroupId(), group.GetError())
 		}
 		if group.GetList().GetTruncated() {
 			warn("group %d has more than %d tombstones", group.GetGroupId(), tombstonesMax)

@@ -11,6 +11,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/cmd/internal/operation"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	"github.com/skerrydb/skerry/proto/blockobject"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -90,15 +91,21 @@ type ScanReport struct {
 
 	limit int
 	kept  map[rebuild.Verdict]int
+	// youngResults is set if a result of compaction was left out because of its age.
+	youngResults bool
 }
 
 func (r *ScanReport) found(finding rebuild.Finding) {
+	r.youngResults = r.youngResults || finding.Verdict == rebuild.Young && strings.HasPrefix(finding.Object, blockobject.BlockPrefix)
 	if finding.Verdict == rebuild.Indexed || r.kept[finding.Verdict] >= r.limit {
 		return
 	}
 	r.kept[finding.Verdict]++
 	r.Findings = append(r.Findings, finding)
 }
+
+// ErrProblems is wrapped by the error of a scan that has compared everything, and has found objects that need an operator.
+var ErrProblems = errors.New("problems found")
 
 // failure returns an error if any object has one of the given verdicts.
 func (r *ScanReport) failure(verdicts ...rebuild.Verdict) error {
@@ -111,7 +118,7 @@ func (r *ScanReport) failure(verdicts ...rebuild.Verdict) error {
 	if len(all) == 0 {
 		return nil
 	}
-	return fmt.Errorf("problems found: %s", strings.Join(all, ", "))
+	return fmt.Errorf("%w: %s", ErrProblems, strings.Join(all, ", "))
 }
 
 // RebuildOptions configure Rebuild. See rebuild.Options and rebuild.Restored.
@@ -137,7 +144,7 @@ func (c *Client) Rebuild(ctx context.Context, s Scan, o RebuildOptions) (*ScanRe
 			report.Resumed = len(notes.Shards)
 			options.Since, options.Done, options.Finished = notes.Since, notes.done, notes.finished
 		}
-		if report.Counts, err = rebuild.Run(ctx, s.Bucket, index, options); err != nil {
+		if err := index.rebuild(ctx, s.Bucket, options, report); err != nil {
 			return err
 		}
 		if notes != nil {

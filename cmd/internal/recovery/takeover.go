@@ -141,14 +141,10 @@ func (t *TakeOver) catchUp(ctx context.Context, index *clusterIndex) (*ScanRepor
 	// The scan does not really start at the current time: afterRestore moves options.Since back as far as needed.
 	scan := Scan{Bucket: t.Bucket, Since: now, Listed: DefaultListed}
 	return scan.run(index.client.Progress, now, func(options rebuild.Options, report *ScanReport) error {
-		_, err := index.afterRestore(ctx, &options, t.DropAbsent)
-		if err != nil {
+		open, err := index.afterRestore(ctx, &options, t.DropAbsent)
+		if err != nil || open == nil { // Another operator may have completed the restore.
 			return err
 		}
-		if options.Tombstones, report.Warnings, err = index.tombstones(ctx); err != nil {
-			return err
-		}
-		report.Counts, err = rebuild.Run(ctx, t.Bucket, index, options)
-		return err
+		return index.rebuild(ctx, t.Bucket, options, report)
 	})
 }

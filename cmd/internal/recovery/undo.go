@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
@@ -49,28 +50,32 @@ func (c *Client) UndoRetention(ctx context.Context, o UndoOptions) (*ScanReport,
 	if err != nil {
 		return nil, errors.Join(silent, err)
 	}
-	s.Since = oldestUndone(answer) // not o.Since: blocks are older than their removal
-	report, err := c.scan(ctx, s, func(index *clusterIndex, options rebuild.Options, report *ScanReport) (err error) {
-		report.Counts, err = rebuild.Run(ctx, s.Bucket, index, options)
-		return cmp.Or(err, report.failure(index.notRebuilt()...))
-	})
+	// The whole bucket is scanned. The response does not say how old the blocks are that an interrupted undo has left to add, nor those
+	// whose tombstone has given way to a new block.
+	s.Since = time.Time{}
+	report, err := c.addAgain(ctx, s)
+	if report != nil && report.youngResults {
+		// Retention may have removed a block that compaction had only just made. Such an object is old enough after this wait.
+		c.Progress.Warn(fmt.Sprintf("some objects are younger than -min-age: looking again in %s", s.MinAge))
+		if pause(ctx, s.MinAge) != nil {
+			return report, errors.Join(silent, operation.ErrInterrupted)
+		}
+		added := report.Verdicts[rebuild.Added]
+		if report, err = c.addAgain(ctx, s); report != nil && report.Verdicts != nil {
+			report.Verdicts[rebuild.Added] += added
+			report.Verdicts[rebuild.Indexed] -= min(added, report.Verdicts[rebuild.Indexed])
+		}
+	}
 	return report, errors.Join(silent, err)
 }
 
-// oldestUndone returns the time from which the bucket must be scanned. That time may be unknown, for example when an interrupted
-// undo is repeated. The result is then the zero time, so the whole bucket is scanned.
-func oldestUndone(answer *adminv1.UndoRetentionResponse) time.Time {
-	oldest := uint64(0)
-	for _, group := range answer.GetGroups() {
-		if group.GetError() != "" {
-			return time.Time{}
+// addAgain adds the blocks that the index lacks, unless a restore is open.
+func (c *Client) addAgain(ctx context.Context, s Scan) (*ScanReport, error) {
+	return c.scan(ctx, s, func(index *clusterIndex, options rebuild.Options, report *ScanReport) (err error) {
+		if err := index.checkWhole(ctx, &options); err != nil {
+			return fmt.Errorf("%w, and then repeat this command; the objects are kept", err)
 		}
-		if at := group.GetOutcome().GetOldest(); at > 0 && (oldest == 0 || at < oldest) {
-			oldest = at
-		}
-	}
-	if oldest == 0 {
-		return time.Time{}
-	}
-	return time.Unix(int64(oldest), 0)
+		report.Counts, err = rebuild.Run(ctx, s.Bucket, index, options)
+		return cmp.Or(err, report.failure(index.notRebuilt()...))
+	})
 }

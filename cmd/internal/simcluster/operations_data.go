@@ -178,7 +178,7 @@ func (o *operation) rebuild(ctx context.Context) error {
 func (o *operation) check(ctx context.Context, options recovery.CheckOptions) (report *recovery.ScanReport, findings, err error) {
 	err = o.repeat(ctx, func(c *cluster) error {
 		report, findings = o.commands(c).CheckObjects(ctx, o.scan(), options)
-		if o.record(report); report == nil {
+		if o.record(report); !errors.Is(findings, recovery.ErrProblems) {
 			return findings
 		}
 		return nil

@@ -15,8 +15,8 @@ import (
 // So a block counts as covered if, for each of its datasets, there is a block of a higher level that spans the dataset's time
 // range. The id of that higher block must not be newer than the covered block's id, and at most coverMargin older.
 //
-// A block also looks covered if compaction skipped it but took the blocks around it. That is why covered blocks are reported,
-// even though they are not added.
+// A block also looks covered if compaction skipped it but took the blocks around it. Only profile ids can tell the
+// two cases apart.
 type cover struct {
 	spans map[datasetKey][]span
 }

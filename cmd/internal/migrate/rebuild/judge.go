@@ -15,45 +15,29 @@ type judged struct {
 	detail  string
 }
 
-// judge gives each selected object a verdict, based on names, sizes and times. The objects must be sorted oldest first.
+// judge gives each selected object a verdict, based on its name, its size and what the succession has found.
 func (r *run) judge(all []*object) []*judged {
-	indexed := newCover(slices.Collect(func(yield func(*object) bool) {
-		for _, o := range all {
-			if o.indexed && !yield(o) {
-				return
-			}
-		}
-	}))
-	// Results of unfinished jobs are left out, so that they do not make their sources look compacted.
-	var rest []*object
-	byTimes := !r.options.Doubtful && r.options.Restored == nil
-	verdicts := map[*object]Verdict{}
-	for _, o := range all {
-		if byTimes && !o.indexed && indexed.sourceOf(o) != nil {
-			verdicts[o] = Unfinished
-			continue
-		}
-		rest = append(rest, o)
-	}
-	cover := newCover(rest)
 	var found []*judged
 	for _, o := range all {
 		if !r.asked(o) || !r.ofTenant(o) || o.judged {
 			continue
 		}
 		o.judged = true
-		j := &judged{object: o, verdict: verdicts[o]}
+		j := &judged{object: o}
 		found = append(found, j)
 		switch {
 		case !o.indexed && r.options.Tombstones.cover(o.location):
 			j.verdict = Tombstoned
-		case j.verdict != "":
+		case o.pending:
+			j.verdict = Unfinished
 		case o.indexed && o.block.Size != 0 && o.block.Size != uint64(o.entry.Size):
 			j.verdict, j.detail = Resized, fmt.Sprintf("the object has %d bytes, but the index says %d", o.entry.Size, o.block.Size)
 		case o.indexed:
 			j.verdict = Indexed
-		case byTimes && cover.covers(o):
+		case o.succeeded:
 			j.verdict = Compacted
+		case o.unfinished:
+			j.verdict, j.detail = Repeated, "its profiles are in other blocks"
 		case slices.Contains(r.quarantined, o.location.ID.String()):
 			j.verdict, j.detail = Quarantined, "an earlier attempt to add this block made a replica stop; "+
 				"once the cause is fixed, run: skerry dlq retry "+rejectedKey(o)

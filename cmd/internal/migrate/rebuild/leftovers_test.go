@@ -24,7 +24,7 @@ func TestOnlyProvedLeftoversAreReported(t *testing.T) {
 			{level: 2, seconds: seconds(1, 9), indexed: true}, {level: 1, seconds: seconds(1, 4), want: leftover}, {seconds: []int{2}, want: leftover},
 		}},
 		"a segment that compaction has left out, between others": {blocks: []made{
-			{level: 1, seconds: []int{1, 3}, indexed: true}, {seconds: []int{2}, want: rebuild.Compacted}, {seconds: []int{3}, want: leftover},
+			{level: 1, seconds: []int{1, 3}, indexed: true}, {seconds: []int{2}, want: rebuild.Missing}, {seconds: []int{3}, want: leftover},
 		}},
 		"the holder is not indexed": {blocks: []made{
 			{level: 1, seconds: seconds(1, 3), want: rebuild.Missing}, {seconds: []int{2}, want: rebuild.Compacted},

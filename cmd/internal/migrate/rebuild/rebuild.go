@@ -5,8 +5,8 @@
 //	                          └─► footers of the others ──► verdicts ──► AddBlock
 //
 // Not every unindexed object is a lost block. A compacted block stays in the bucket until a worker deletes it, and adding it
-// again would duplicate its data. Footers do not name a block's sources, so compacted blocks are recognized by their times (see
-// cover). Results of two jobs over the same segments are recognized by their profile ids (see compare).
+// again would duplicate its data. Footers do not name a block's sources, so times select the blocks that may have been
+// compacted (see cover), and profile ids prove it (see succession). They also show if two jobs compacted the same segments (see compare).
 package rebuild
 
 import (
@@ -56,6 +56,8 @@ type Options struct {
 	Done func(shard uint32) bool
 	// Finished is called when a shard is complete. It may be nil.
 	Finished func(shard uint32) error
+	// MayChange is called before a shard's blocks are added or removed. An error ends the run. It may be nil.
+	MayChange func(context.Context) error
 	// Found is called with each object's verdict. It is never called concurrently.
 	Found func(Finding)
 	// Doubled is called for each duplicate block that can be removed; see Repeat. It may be nil, and is never called
@@ -150,7 +152,7 @@ type Counts struct {
 	Footers uint64 `json:"footers_read"`
 	// Compared counts the datasets whose profile ids were read.
 	Compared uint64 `json:"datasets_compared"`
-	// Entries counts the blocks listed from a restored index.
+	// Entries counts the blocks listed from the index.
 	Entries uint64 `json:"entries_read,omitempty"`
 	// Verdicts counts the objects by verdict.
 	Verdicts map[Verdict]uint64 `json:"verdicts"`
@@ -215,11 +217,19 @@ type object struct {
 	// block is the metadata from the index or, for an unindexed object, from its footer. It is nil if there is none.
 	block   *metastorev1.BlockMeta
 	indexed bool
-	// These fields are used after a restore. The field holders lists the higher-level blocks that contain profiles of this block.
+	// expired is set if retention has removed the block, and absent if the object does not exist.
+	expired, absent bool
+	// The type succession sets these fields. The field holders lists the higher-level blocks that contain profiles of this block.
 	// The field succeeded is true if those blocks together contain all its profiles, and so are its successors. The field unfinished
 	// is true if this block is the result of a failed job.
 	holders               []*object
 	succeeded, unfinished bool
+	// pending is set for an unindexed result whose oldest source is indexed, while compaction runs.
+	pending bool
 	// judged is set once the object has a verdict.
 	judged bool
 }
+
+// counts reports whether a block is the valid copy of its profiles, so that no other copy may be added. An expired block is, because
+// an undo may bring it back.
+func (o *object) counts() bool { return o.indexed || o.expired }

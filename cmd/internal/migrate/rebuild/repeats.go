@@ -30,7 +30,7 @@ func (r *run) compare(ctx context.Context, all []*object, found []*judged) error
 		switch {
 		case j.verdict == Missing:
 			lacking = append(lacking, j)
-		case j.indexed && r.seen != nil && !r.young(j.object):
+		case j.indexed && r.checks && !r.young(j.object):
 			indexed = append(indexed, j)
 		}
 		missing[j.object] = j.verdict == Missing
@@ -40,7 +40,7 @@ func (r *run) compare(ctx context.Context, all []*object, found []*judged) error
 	if err := c.judge(ctx, indexed); err != nil {
 		return err
 	}
-	c.cover = newCover(slices.DeleteFunc(slices.Clone(all), func(o *object) bool { return !o.indexed && !missing[o] }))
+	c.cover = newCover(slices.DeleteFunc(slices.Clone(all), func(o *object) bool { return !missing[o] && (!o.counts() || o.unfinished) }))
 	return c.judge(ctx, lacking)
 }
 

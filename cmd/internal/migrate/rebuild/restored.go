@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/proto/blockobject"
-	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
-	"github.com/skerrydb/skerry/storage/objects"
 )
 
 // Restored describes an index that was restored from a backup, and whose compaction is paused. Such an index still lists blocks
@@ -27,40 +25,12 @@ type Restored struct {
 	DropAbsent bool
 }
 
-// listEntries records the object location and tenant of each block in a restored index. It runs before the bucket is listed, so the
-// object of every recorded block was written before the bucket listing starts.
-func (r *run) listEntries(ctx context.Context) error {
-	r.entries = map[uint32]map[blockobject.Location]string{}
-	if r.options.Restored == nil {
-		return nil
-	}
-	for block, err := range r.options.Restored.Index.Blocks(ctx) {
-		if err != nil {
-			return err
-		}
-		id, err := metastorev1.ParseID(block.Id)
-		if err != nil {
-			return err
-		}
-		r.update(func(c *Counts) { c.Entries++ })
-		if id.Timestamp().Before(r.options.Since) {
-			continue
-		}
-		if r.entries[block.Shard] == nil {
-			r.entries[block.Shard] = map[blockobject.Location]string{}
-		}
-		tenant := blockobject.Tenant(block)
-		r.entries[block.Shard][blockobject.Of(tenant, block.Shard, block.CompactionLevel, id)] = tenant
-	}
-	return nil
-}
-
 // catchUp brings one shard of a restored index up to date with the bucket. The objects must be sorted oldest first.
-func (r *run) catchUp(ctx context.Context, shard uint32, all []*object) error {
-	s := &succession{run: r, live: filter(all, func(o *object) bool { return o.indexed || !r.options.Tombstones.cover(o.location) })}
+func (r *run) catchUp(ctx context.Context, shard uint32, all, absent []*object) error {
+	s := r.newSuccession(all)
 	before := newCover(s.live)
 	// If a compaction result could not be added, repeat the loop for its source blocks.
-	for open := filter(s.live, r.asked); len(open) > 0; open = s.without(func(o *object) bool { return o.judged && !o.indexed }) {
+	for open := filter(s.live, r.asked); len(open) > 0; open = s.without(func(o *object) bool { return o.judged && !o.counts() }) {
 		if err := s.settle(ctx, open); err != nil {
 			return err
 		}
@@ -79,7 +49,7 @@ func (r *run) catchUp(ctx context.Context, shard uint32, all []*object) error {
 			r.found(Tombstoned, o.entry.Name, "")
 		}
 	}
-	return r.replaceSources(ctx, shard, all, before)
+	return r.replaceSources(ctx, shard, all, absent, before)
 }
 
 // batch is the key by which blocks are grouped into calls of Forget.
@@ -89,13 +59,9 @@ type batch struct {
 }
 
 // replaceSources removes the source blocks whose compaction results are now indexed. It also handles indexed blocks without an object.
-func (r *run) replaceSources(ctx context.Context, shard uint32, all []*object, before cover) error {
-	stays := func(o *object) bool { return o.indexed && !o.succeeded }
+func (r *run) replaceSources(ctx context.Context, shard uint32, all, absent []*object, before cover) error {
+	stays := func(o *object) bool { return o.counts() && !o.succeeded && !o.unfinished }
 	c := newCover(filter(all, stays))
-	absent, err := r.withoutObjects(ctx, shard, all)
-	if err != nil {
-		return err
-	}
 	held := func(o *object) bool {
 		return slices.ContainsFunc(o.holders, stays) && (c.covers(o) || !before.covers(o))
 	}
@@ -133,37 +99,15 @@ func (r *run) replaceSources(ctx context.Context, shard uint32, all []*object, b
 	return nil
 }
 
-// withoutObjects returns the shard's entries whose objects were not listed.
-func (r *run) withoutObjects(ctx context.Context, shard uint32, listed []*object) (absent []*object, err error) {
-	for _, o := range listed {
-		delete(r.entries[shard], o.location)
-	}
-	byTenant := map[string][]*object{}
-	for location, tenant := range r.entries[shard] {
-		byTenant[tenant] = append(byTenant[tenant], &object{location: location, entry: objects.Entry{Name: location.Name()}})
-	}
-	delete(r.entries, shard)
-	for tenant, some := range byTenant {
-		if err := r.lookUp(ctx, tenant, shard, some); err != nil {
-			return nil, err
-		}
-		absent = append(absent, some...)
-	}
-	// Confirm each object directly, because the listing misses tenants whose name contains a slash.
-	err = each(ctx, r.options.Concurrency, absent, func(ctx context.Context, o *object) error {
-		gone, err := r.gone(ctx, o.entry.Name)
-		o.indexed = o.indexed && gone
-		return err
-	})
-	return slices.DeleteFunc(absent, func(o *object) bool { return !o.indexed }), err
-}
-
 func (r *run) forget(ctx context.Context, of batch, shard uint32, blocks []*object) (err error) {
 	var ids []string
 	for _, o := range blocks {
 		ids = append(ids, o.block.Id)
 	}
 	if !r.options.DryRun {
+		if err := r.mayChange(ctx); err != nil {
+			return err
+		}
 		if ids, err = r.options.Restored.Index.Forget(ctx, of.tenant, shard, ids, of.verdict == Replaced); err != nil {
 			return err
 		}

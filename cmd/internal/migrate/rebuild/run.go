@@ -21,14 +21,14 @@ type run struct {
 	index   Index
 	options Options
 	pace    *pace
-	// entries lists, for each shard, the objects that a restored index refers to, with the tenant of each.
+	// entries lists, for each shard, the objects that the index referred to at the start, with the tenant of each.
 	entries map[uint32]map[blockobject.Location]string
 	// quarantined lists the ids of blocks that must not be added.
 	quarantined []string
+	// checks is set by Check, which also examines the indexed blocks.
+	checks bool
 
-	mu sync.Mutex
-	// seen holds all listed objects. Only Check uses it; otherwise it is nil.
-	seen   map[blockobject.Location]bool
+	mu     sync.Mutex
 	counts Counts
 }
 
@@ -66,7 +66,15 @@ func (r *run) found(verdict Verdict, name, detail string) {
 	}
 }
 
-// shards lists the shards that have objects in the bucket, or blocks in a restored index.
+// mayChange calls Options.MayChange, if that is set.
+func (r *run) mayChange(ctx context.Context) error {
+	if r.options.MayChange == nil {
+		return nil
+	}
+	return r.options.MayChange(ctx)
+}
+
+// shards lists the shards that have objects in the bucket, or blocks in the index.
 func (r *run) shards(ctx context.Context) ([]uint32, error) {
 	all := map[uint32]bool{}
 	for shard := range r.entries {
@@ -141,14 +149,7 @@ func (r *run) objects(ctx context.Context, kind blockobject.Kind, shard uint32, 
 		location.Directory = directory // share one string among all objects, to save memory
 		all = append(all, &object{location: location, entry: entry})
 	}
-	r.update(func(c *Counts) {
-		c.Strays += strays
-		if r.seen != nil {
-			for _, o := range all {
-				r.seen[o.location] = true
-			}
-		}
-	})
+	r.update(func(c *Counts) { c.Strays += strays })
 	return all, nil
 }
 

@@ -23,12 +23,28 @@ const listsMax = 8
 // shard processes the objects of one shard. It holds the metadata of all the shard's blocks in memory, except for blocks that are
 // more than coverMargin older than Options.Since.
 func (r *run) shard(ctx context.Context, shard uint32) error {
-	all, err := r.read(ctx, shard)
+	all, absent, err := r.read(ctx, shard)
 	if err != nil {
 		return err
 	}
 	if r.options.Restored != nil {
-		return r.catchUp(ctx, shard, all)
+		return r.catchUp(ctx, shard, all, absent)
+	}
+	if r.checks {
+		for _, o := range absent {
+			r.found(Absent, o.entry.Name, "")
+		}
+	}
+	if !r.options.Doubtful {
+		// Results of unfinished jobs are left out, so that they do not make their sources look compacted.
+		indexed := newCover(filter(all, func(o *object) bool { return o.indexed }))
+		for _, o := range all {
+			o.pending = !o.indexed && indexed.sourceOf(o) != nil
+		}
+		s := r.newSuccession(filter(all, func(o *object) bool { return !o.pending }))
+		if err := s.settle(ctx, filter(s.live, func(o *object) bool { return r.asked(o) && !o.counts() })); err != nil {
+			return err
+		}
 	}
 	return r.bringBack(ctx, shard, all)
 }
@@ -56,8 +72,11 @@ func (r *run) bringBack(ctx context.Context, shard uint32, all []*object) error 
 		j.indexed = j.indexed || j.verdict == Missing
 		r.found(j.verdict, j.entry.Name, j.detail)
 	}
-	if r.options.DryRun {
+	if len(lacking) == 0 {
 		return ctx.Err()
+	}
+	if err := r.mayChange(ctx); err != nil {
+		return err
 	}
 	if err := each(ctx, r.options.Concurrency, lacking, r.add); err != nil {
 		return err
@@ -65,15 +84,12 @@ func (r *run) bringBack(ctx context.Context, shard uint32, all []*object) error 
 	return r.confirm(ctx, shard, lacking)
 }
 
-// read returns the shard's objects with their metadata, the oldest first.
-func (r *run) read(ctx context.Context, shard uint32) ([]*object, error) {
-	since := r.options.Since
-	if !since.IsZero() {
-		since = since.Add(-coverMargin)
-	}
+// read returns the shard's objects with their metadata, the oldest first, and the indexed blocks that have no object.
+func (r *run) read(ctx context.Context, shard uint32) (all, absent []*object, err error) {
+	defer delete(r.entries, shard)
 	tenants, err := r.tenants(ctx, shard)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	type source struct {
 		kind              blockobject.Kind
@@ -82,10 +98,9 @@ func (r *run) read(ctx context.Context, shard uint32) ([]*object, error) {
 	}
 	sources := []source{{blockobject.Segment, blockobject.AnonymousDirectory, "", r.options.Since}}
 	for _, tenant := range tenants {
-		sources = append(sources, source{blockobject.Block, tenant, tenant, since})
+		sources = append(sources, source{blockobject.Block, tenant, tenant, r.earliest()})
 	}
 	var mu sync.Mutex
-	var all []*object
 	err = each(ctx, min(r.options.Concurrency, listsMax), sources, func(ctx context.Context, s source) error {
 		found, err := r.objects(ctx, s.kind, shard, s.directory, s.since)
 		if err == nil {
@@ -96,15 +111,26 @@ func (r *run) read(ctx context.Context, shard uint32) ([]*object, error) {
 		all = append(all, found...)
 		return err
 	})
-	if err == nil {
-		err = each(ctx, r.options.Concurrency, all, r.readFooter)
-	}
 	if err != nil {
-		return nil, err
+		return nil, nil, err
+	}
+	unlisted, absent, err := r.unlisted(ctx, shard, all)
+	if err != nil {
+		return nil, nil, err
+	}
+	all = append(all, unlisted...)
+	if err := each(ctx, r.options.Concurrency, all, r.readFooter); err != nil {
+		return nil, nil, err
 	}
 	all = slices.DeleteFunc(all, func(o *object) bool { return o.block == nil })
+	for _, o := range all {
+		// A block that has left the index since the start stands in for its compaction results, which the listing may lack.
+		_, wasIndexed := r.entries[shard][o.location]
+		o.indexed = o.indexed || wasIndexed && r.options.Restored == nil
+		o.expired = !o.indexed && r.options.Tombstones.cover(o.location) && !r.options.Tombstones.blocks[o.location]
+	}
 	slices.SortFunc(all, func(a, b *object) int { return a.location.ID.Compare(b.location.ID) })
-	return all, nil
+	return all, absent, nil
 }
 
 // lookUp looks up objects of one tenant in the index, and stores the metadata of those that it finds.

@@ -13,7 +13,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// succession finds the blocks of a shard that were compacted into others after the backup. Time ranges only select candidates,
+// succession finds the blocks of a shard that were compacted into others. Time ranges only select candidates,
 // because a block with late data also lies within the time range of other blocks. Profile ids then prove that a block was
 // compacted.
 type succession struct {
@@ -25,6 +25,11 @@ type succession struct {
 	// ids caches the profile ids of recently read datasets, because many sources share one result.
 	idsMu sync.Mutex
 	ids   map[*metastorev1.Dataset]func() ([]profileids.ID, error)
+}
+
+// newSuccession leaves out the objects that a tombstone names, because they are about to be deleted.
+func (r *run) newSuccession(all []*object) *succession {
+	return &succession{run: r, live: filter(all, func(o *object) bool { return o.counts() || !r.options.Tombstones.cover(o.location) })}
 }
 
 // settle determines which of the given blocks were compacted into others. The blocks that were not compacted stay in the index, and
@@ -188,6 +193,9 @@ func (s *succession) holders(ctx context.Context, c cover, o *object, dataset *m
 	own := once.Values(func() ([]profileids.ID, error) { return s.profiles(ctx, o, dataset) })
 	proven = true
 	for over := range c.over(o, dataset) {
+		if over.of.expired && o.indexed && o.block.CompactionLevel > 0 {
+			continue // The tenant's group has both this block and the tombstone, so it never accepted that result.
+		}
 		common, of, err := s.common(ctx, own, over)
 		holds := 2*common > of
 		if unreadable(err) {
