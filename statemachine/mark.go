@@ -32,6 +32,10 @@ func mark(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	return results.OK(), nil
 }
 
+// UnlistedTables is a name under which DigestTables returns an empty checksum if the list of tables cannot be read to its end. A table
+// without a checksum may then have rows.
+const UnlistedTables = "*"
+
 // DigestTables returns an order-independent checksum of each table that has rows. If a table cannot be read from the disk, its
 // checksum is empty. DigestTables passes the size of each row to the callback, and stops if the callback returns an error.
 func DigestTables(tx *kv.Tx, read func(bytes int) error) (map[string][]byte, error) {
@@ -58,7 +62,8 @@ func DigestReadable(tx *kv.Tx, read func(bytes int) error, unreadable func(error
 	})
 	if errors.Is(err, kv.ErrRead) {
 		unreadable(err)
-		return digests, nil // the remaining tables get no checksum, so they will differ from those of other replicas
+		digests[UnlistedTables] = []byte{}
+		return digests, nil
 	}
 	return digests, err
 }

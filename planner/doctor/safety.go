@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -84,6 +85,9 @@ func (d *diagnosis) comparisons() {
 				"all replicas agree again, but the cause of the difference may remain",
 				"check the disk and memory of the replaced replica's node; to clear this finding, run: skerry check replicas")
 		case len(c.GetDifferences()) == 0:
+		case c.Repairs() && placement.OnlyUnreadable(c.GetDifferences()):
+			d.find(warning, "replicas-differ", subject, "a minority of the replicas is unreadable "+where, "the group has fewer intact copies",
+				"check the node's disk; the replica is replaced automatically, once all groups have all their replicas")
 		case c.Repairs():
 			d.find(warning, "replicas-differ", subject, "a minority of the replicas differs "+where, wrong,
 				"a replica that differs is replaced automatically, once all groups have all their replicas")

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -46,6 +47,19 @@ func Differences(replicas []*clusterv1.Replica, digests []map[string][]byte) (fo
 		}
 	}
 	return found, majority
+}
+
+// UnreadableSuffix follows the name of a table in a recorded difference, if the replica could not read that table. The suffix is part of
+// the name so that nodes and commands of every release store and show it.
+const UnreadableSuffix = " (unreadable)"
+
+// OnlyUnreadable reports whether there are differences, and all of them are tables that could not be read.
+func OnlyUnreadable(found []*clusterv1.Difference) bool {
+	var tables []string
+	for _, d := range found {
+		tables = append(tables, d.GetTables()...)
+	}
+	return len(tables) > 0 && !slices.ContainsFunc(tables, func(table string) bool { return !strings.HasSuffix(table, UnreadableSuffix) })
 }
 
 func differing(one map[string][]byte, others ...map[string][]byte) []string {

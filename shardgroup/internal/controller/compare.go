@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+	"github.com/skerrydb/skerry/statemachine"
 )
 
 const (
@@ -72,6 +74,7 @@ func (c *Controller) nextComparison(ctx context.Context, notBefore map[uint64]ti
 
 // compare checks whether a group's voters have the same state at the same log entry, and records the result in the directory.
 func (c *Controller) compare(ctx context.Context, group *clusterv1.Group, round uint64) error {
+	started := time.Now()
 	answers, err := c.digests(ctx, group)
 	if err != nil {
 		return err
@@ -86,7 +89,14 @@ func (c *Controller) compare(ctx context.Context, group *clusterv1.Group, round 
 		record.Bytes, record.Work, digests = max(record.Bytes, answer.GetBytes()), max(record.Work, answer.GetWork()), append(digests, answer.GetTables())
 	}
 	record.Differences, record.Majority = placement.Differences(group.Voters(), digests)
-	if len(record.Differences) > 0 {
+	for _, d := range record.Differences {
+		at := slices.IndexFunc(group.Voters(), func(r *clusterv1.Replica) bool { return r.GetReplicaId() == d.GetReplicaId() })
+		if tables := markUnreadable(d, digests[at]); len(tables) > 0 {
+			c.log.Error("a replica is unreadable: check the node's disk", zap.Uint64("group", group.GetGroupId()),
+				zap.String("replica_node", d.GetNodeId()), zap.Strings("tables", tables), zap.Time("comparison_started", started))
+		}
+	}
+	if conflicting(digests) {
 		c.log.Error("replicas differ", zap.Uint64("group", group.GetGroupId()), zap.Uint64("entry", record.Index),
 			zap.String("where", clusterv1.DescribeDifferences(record.Differences)), zap.Bool("majority_agrees", record.Majority))
 	}
@@ -97,6 +107,38 @@ func (c *Controller) compare(ctx context.Context, group *clusterv1.Group, round 
 		RecordComparison: &raftlogv1.RecordComparison{GroupId: group.GetGroupId(), Comparison: record},
 	}})
 	return err
+}
+
+// unreadable reports whether a replica's digests say nothing about a table, because a disk read failed.
+func unreadable(digests map[string][]byte, table string) bool {
+	digest, listed := digests[table]
+	_, incomplete := digests[statemachine.UnlistedTables]
+	return len(digest) == 0 && (listed || incomplete)
+}
+
+// markUnreadable marks the tables of a difference that the replica could not read, and returns their names.
+func markUnreadable(d *clusterv1.Difference, digests map[string][]byte) (tables []string) {
+	for i, table := range d.GetTables() {
+		if unreadable(digests, table) {
+			tables = append(tables, table)
+			d.Tables[i] += placement.UnreadableSuffix
+		}
+	}
+	return tables
+}
+
+// conflicting reports whether two replicas could both read a table, and found different rows in it.
+func conflicting(digests []map[string][]byte) bool {
+	for _, one := range digests {
+		for _, other := range digests {
+			for table, digest := range one {
+				if !unreadable(one, table) && !unreadable(other, table) && !bytes.Equal(digest, other[table]) {
+					return true
+				}
+			}
+		}
+	}
+	return false
 }
 
 // digests makes all voters wait for a mark entry, which is the log entry at which they compute their digests. It has the last voter

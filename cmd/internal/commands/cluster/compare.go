@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -14,6 +15,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -24,7 +26,7 @@ func checkReplicasCommand() cli.Command {
 		Detail: `The cluster compares replicas periodically (skerry settings: compare-every), and replaces a
 replica that differs from the majority. This command starts a comparison now, and waits for it.
 A group is compared only when all its replicas are available. The exit code is 1 if replicas
-differ, and 3 after -wait-timeout.
+differ or are unreadable, and 3 after -wait-timeout.
 `,
 	}
 }
@@ -102,7 +104,10 @@ func writeComparisons(std cli.Streams, c *client.Client, groups []*clusterv1.Gro
 			continue
 		}
 		at, work, result := time.Unix(0, last.GetAt()).UTC(), time.Duration(last.GetWork()), "agree"
-		if len(last.GetDifferences()) > 0 {
+		if placement.OnlyUnreadable(last.GetDifferences()) {
+			result = "UNREADABLE: " + clusterv1.DescribeDifferences(last.GetDifferences())
+			fault = cmp.Or(fault, errors.New("a replica is unreadable: see: skerry doctor"))
+		} else if len(last.GetDifferences()) > 0 {
 			result, fault = "DIFFER: "+clusterv1.DescribeDifferences(last.GetDifferences()), errors.New("replicas differ: see: skerry doctor")
 		} else if len(last.GetReplaced()) > 0 {
 			result = fmt.Sprint("agree; replaced: ", clusterv1.DescribeDifferences(last.GetReplaced()))
