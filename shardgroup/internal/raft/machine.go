@@ -191,8 +191,9 @@ func (r *machine) applied(entries, bytes int) {
 	r.host.options.Listener.Applied(g.GroupID)
 }
 
-// Lookup answers a query, unless the replica has stopped.
-func (r *machine) Lookup(query any) (any, error) {
+// Lookup answers a query, unless the replica has stopped. A failed disk read is an error, and never a panic.
+func (r *machine) Lookup(query any) (_ any, err error) {
+	defer unreadable(&err)
 	if err := r.stopped(); err != nil {
 		return nil, err
 	}

@@ -361,7 +361,6 @@ func (g *Replica) Await(ctx context.Context) (*dragonboat.RequestState, error) {
 // Lookup reads the local replica in the caller's goroutine.
 func (g *Replica) Lookup(ctx context.Context, ready *dragonboat.RequestState, query statemachine.Query) (_ any, fault error) {
 	defer func() { fault = g.CheckRead(fault) }()
-	defer unreadable(&fault)
 	start := time.Now()
 	_, span := g.tracing.start(ctx, "state machine read")
 	answer, err := g.host.ReadLocalNode(ready, query)
@@ -376,7 +375,6 @@ func (g *Replica) Lookup(ctx context.Context, ready *dragonboat.RequestState, qu
 // ReadStale runs a query on the replica's local state, which may be stale.
 func (g *Replica) ReadStale(query statemachine.Query) (_ any, fault error) {
 	defer func() { fault = g.CheckRead(fault) }()
-	defer unreadable(&fault)
 	answer, err := g.host.StaleRead(g.GroupID, query)
 	return answer, fromRaft(err)
 }
