@@ -32,7 +32,7 @@ type Options struct {
 	Callers int
 	// Rate is the number of calls started per second, or 0 for a closed loop.
 	Rate float64
-	// No call is scheduled after Duration has passed.
+	// No call is scheduled after Duration has passed, except the first, so that even a starved machine measures something.
 	Duration time.Duration
 	// Calls limits the total number of calls.
 	Calls uint64
@@ -174,7 +174,7 @@ func (r *run) take(ctx context.Context) (n uint64, intended time.Time, more bool
 func (r *run) arrival(ctx context.Context, n uint64) (intended time.Time, more bool) {
 	if r.options.Rate == 0 {
 		now := time.Now()
-		return now, r.options.Duration <= 0 || now.Sub(r.began) < r.options.Duration
+		return now, n == 0 || r.options.Duration <= 0 || now.Sub(r.began) < r.options.Duration
 	}
 	offset := time.Duration(float64(n) / r.options.Rate * float64(time.Second))
 	if r.options.Duration > 0 && offset >= r.options.Duration {

@@ -214,3 +214,14 @@ func TestRefusedCallersPause(t *testing.T) {
 		})
 	}
 }
+
+func TestFirstCallStartsEvenIfLate(t *testing.T) {
+	calls := 0
+	_, err := pace.Run(t.Context(), pace.Options{Callers: 1, Duration: time.Nanosecond}, func(context.Context, int, uint64) (func() error, error) {
+		calls++
+		return nil, nil
+	})
+	if err != nil || calls == 0 {
+		t.Errorf("%d calls: %v", calls, err)
+	}
+}

@@ -38,12 +38,13 @@ type CompactOptions struct {
 // workers simulates compaction workers. They merge metadata instantly and access no objects, so only the metastore's cost is measured.
 type workers struct {
 	*Session
-	slots   int
-	quiet   time.Duration
-	all     bool
-	began   time.Time
-	held    atomic.Int64
-	lastJob atomic.Int64 // Unix nanoseconds
+	slots    int
+	quiet    time.Duration
+	all      bool
+	began    time.Time
+	held     atomic.Int64
+	lastJob  atomic.Int64 // Unix nanoseconds
+	lastPoll atomic.Int64 // when the last completed poll started, in Unix nanoseconds
 
 	mu   sync.Mutex
 	done Compacted
@@ -79,8 +80,9 @@ func (s *Session) Compact(ctx context.Context, c CompactOptions, o pace.Options)
 	return m, w.done, err
 }
 
+// idle reports whether compaction is over. Only a poll can show that: time in which the workers did not get to poll proves nothing.
 func (w *workers) idle() bool {
-	return w.held.Load() == 0 && (w.tally.drained(w.all) || time.Since(time.Unix(0, w.lastJob.Load())) > w.quiet)
+	return w.held.Load() == 0 && (w.tally.drained(w.all) || time.Duration(w.lastPoll.Load()-w.lastJob.Load()) > w.quiet)
 }
 
 const idlePause = 50 * time.Millisecond
@@ -99,12 +101,15 @@ func (w *workers) poll(ctx context.Context, caller int, jobs map[string]*heldJob
 	}
 	limited, cancel := context.WithTimeout(ctx, w.timeout)
 	defer cancel()
+	started := time.Now().UnixNano()
 	answer, err := metastorev1.NewCompactionServiceClient(w.conns[caller%len(w.conns)]).PollCompactionJobs(limited, request)
 	if err != nil {
+		w.lastPoll.Store(started)
 		return nil, err // the next poll reports the same jobs again
 	}
 	return func() error {
 		w.settleJobs(request, answer, jobs)
+		w.lastPoll.Store(started)
 		return w.compactAll(ctx, caller, jobs)
 	}, nil
 }

@@ -38,8 +38,13 @@ func TestSteadyLoadWaitsForCompaction(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	const callers, slots, jobSegments = 2, 3, 20
+	awaitAdd := func() {
+		for deadline := time.Now().Add(time.Minute); session.Added() == 0 && time.Now().Before(deadline); {
+			time.Sleep(time.Millisecond)
+		}
+	}
 	done, err := session.Steady(ctx, scenario.SteadyOptions{
-		Callers: callers, Workers: 1, Slots: slots, Duration: 500 * time.Millisecond, Started: func() {}, Ended: cancel,
+		Callers: callers, Workers: 1, Slots: slots, Duration: 500 * time.Millisecond, Started: awaitAdd, Ended: cancel,
 	})
 	if !errors.Is(err, context.Canceled) {
 		t.Fatal(err)

@@ -35,6 +35,7 @@ func TestMovesAreInvisible(t *testing.T) {
 	soon(t, "segments to be compacted", func() bool { return w.Jobs.Check().Results > 5 })
 	moveRanges(t, binary(t), c.RouterAddress, *moves)
 	must(t, w.Settle(t.Context(), time.Minute))
+	awaitHistory(t, w)
 	stop()
 	running.Wait()
 	judge(t, w)

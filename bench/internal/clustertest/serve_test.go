@@ -105,6 +105,7 @@ func (c *clients) judge(t *testing.T) {
 	if err := c.Settle(t.Context(), time.Minute); err != nil {
 		t.Error(err)
 	}
+	awaitHistory(t, c.Workload)
 	c.stop()
 	c.running.Wait()
 	judge(t, c.Workload)
@@ -123,7 +124,13 @@ func judge(t *testing.T, w *workload.Workload) {
 	for _, fault := range w.Faults() {
 		t.Error(fault)
 	}
-	if data.Acknowledged < 100 || data.Found < 100 || data.Absent < 10 || jobs.Results == 0 {
-		t.Error("the history is too thin to tell anything")
-	}
+}
+
+// awaitHistory waits until a running workload has recorded enough calls for a meaningful check.
+func awaitHistory(t *testing.T, w *workload.Workload) {
+	t.Helper()
+	soon(t, "enough calls for a meaningful check", func() bool {
+		data := w.Data.Check()
+		return data.Acknowledged >= 100 && data.Found >= 100 && data.Absent >= 10 && w.Jobs.Check().Results > 0
+	})
 }

@@ -360,6 +360,7 @@ func TestRemovedNodeEndsWell(t *testing.T) {
 func TestNodeThatWaits(t *testing.T) {
 	node := &brokenNode{ready: errors.New("waiting for skerry init")}
 	s := startBroken(t, node)
+	s.settings.ShutdownTimeout = time.Hour // so that no timeout ends a stop that is blocked
 	var said strings.Builder
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error)
@@ -382,12 +383,15 @@ func TestNodeThatWaits(t *testing.T) {
 		t.Fatal(err)
 	}
 	cancel()
-	begun := time.Now()
-	if err := errors.Join(<-ended, s.stop()); err != nil || node.drains != 1 || !node.closed {
-		t.Errorf("%v, %d drains", err, node.drains)
-	}
-	if took := time.Since(begun); took > s.settings.ShutdownTimeout/8 {
-		t.Errorf("the stop took %s", took)
+	stopped := make(chan error, 1)
+	go func() { stopped <- errors.Join(<-ended, s.stop()) }()
+	select {
+	case err := <-stopped:
+		if err != nil || node.drains != 1 || !node.closed {
+			t.Errorf("%v, %d drains", err, node.drains)
+		}
+	case <-time.After(time.Minute):
+		t.Fatal("the stop waits for the health watch")
 	}
 	if !strings.Contains(said.String(), "Skerry node broken.") ||
 		!strings.Contains(said.String(), "skerry init -nodes "+s.ports.nodeAdvertised+",...") || strings.Contains(said.String(), "Ready") {

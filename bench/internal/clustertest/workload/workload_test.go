@@ -26,7 +26,7 @@ func run(t *testing.T, b bug, enough func(*Workload) bool) *Workload {
 		t.Fatal(err)
 	}
 	t.Cleanup(w.Close)
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	var running sync.WaitGroup
 	running.Go(func() { w.Run(ctx) })
@@ -39,25 +39,27 @@ func run(t *testing.T, b bug, enough func(*Workload) bool) *Workload {
 }
 
 func TestCorrectServer(t *testing.T) {
-	w := run(t, none, func(w *Workload) bool {
+	enough := func(w *Workload) bool {
 		outcomes := w.Outcomes()
-		return outcomes["add OK"] > 300 && outcomes["poll Unavailable"] > 0 && w.Jobs.Check().Regranted > 0
-	})
-	if err := w.Settle(t.Context(), 10*time.Second); err != nil {
+		for _, want := range []string{"add OK", "add Unavailable", "query OK", "poll OK", "poll Unavailable", "get OK"} {
+			if outcomes[want] == 0 {
+				return false
+			}
+		}
+		data, jobs := w.Data.Check(), w.Jobs.Check()
+		return outcomes["add OK"] > 300 && data.Acknowledged >= 200 && data.Found >= 1000 && data.Absent >= 100 &&
+			jobs.Results >= 10 && jobs.Regranted > 0
+	}
+	w := run(t, none, enough)
+	if err := w.Settle(t.Context(), time.Minute); err != nil {
 		t.Error(err)
 	}
 	data, jobs := w.Data.Check(), w.Jobs.Check()
 	if data.Count+jobs.Count+len(w.Faults()) > 0 {
 		t.Errorf("%v\n%v\n%v", data.First, jobs.First, w.Faults())
 	}
-	if data.Acknowledged < 200 || data.Found < 1000 || data.Absent < 100 || jobs.Results < 10 || jobs.Regranted == 0 {
-		t.Errorf("too thin to tell anything: %+v, %+v", data, jobs)
-	}
-	outcomes := w.Outcomes()
-	for _, want := range []string{"add OK", "add Unavailable", "query OK", "poll OK", "poll Unavailable", "get OK"} {
-		if outcomes[want] == 0 {
-			t.Errorf("no outcome %q in %v", want, outcomes)
-		}
+	if !enough(w) {
+		t.Errorf("too thin to tell anything: %+v, %+v, %v", data, jobs, w.Outcomes())
 	}
 }
 
