@@ -1,6 +1,7 @@
 package shardgroup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -82,7 +83,7 @@ type Node struct {
 //
 // Errors wrap ErrDataDir if the directory must not be used.
 func Open(_ context.Context, options Options, log *zap.Logger, registerer prometheus.Registerer) (*Node, error) {
-	n, err := assemble(options, raft.DefaultRecordWork, log, registerer)
+	n, err := assemble(options, int64(cmp.Or(options.RecordWork, raft.DefaultRecordWork)), log, registerer)
 	if err != nil {
 		return nil, err
 	}

@@ -125,6 +125,9 @@ type Options struct {
 	Now func() time.Time
 	// ClockOff returns an offset that is added to the wall clock, for tests of wrong clocks. It may be nil.
 	ClockOff func() time.Duration
+	// RecordWork is how many bytes of Raft entries the node applies between two truncations of its logs. Each entry counts 4 KiB extra.
+	// Tests lower it so that followers need snapshots. Default 64 MiB.
+	RecordWork uint32
 }
 
 const (

@@ -104,7 +104,8 @@ func (s *server) nodeOptions() (shardgroup.Options, error) {
 		IndexCacheBytes: int(s.settings.IndexCacheBytes), Tracing: s.tracing,
 		Compaction: s.settings.Compaction.Schedule(), Retention: s.settings.Retention.Plan(), RetentionInterval: sweepInterval(s.settings.Retention.Interval),
 		OverridesPath: s.settings.Retention.OverridesFile, OverridesInterval: s.settings.Retention.OverridesReload,
-		ClockOff: clockOff(), Certificates: s.security.certificates(), OpenPorts: s.openPortSettings, Workers: s.workers,
+		ClockOff: clockOff(), RecordWork: recordWork(),
+		Certificates: s.security.certificates(), OpenPorts: s.openPortSettings, Workers: s.workers,
 	}, nil
 }
 

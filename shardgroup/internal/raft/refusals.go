@@ -134,6 +134,7 @@ func (r *refusals) waits(groupID uint64) error {
 func (h *Host) recovered(g *Replica, err error) error {
 	if err == nil {
 		h.refusals.taken(g.GroupID)
+		h.log.Info("a replica has installed a snapshot", zap.Uint64("group", g.GroupID), zap.Uint64("replica", g.ID))
 		return nil
 	}
 	if errors.Is(err, dbsm.ErrSnapshotStopped) {

@@ -4,6 +4,7 @@ package server
 
 import (
 	"os"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -33,4 +34,10 @@ func clockOff() func() time.Duration {
 		}
 	}()
 	return func() time.Duration { return time.Duration(offset.Load()) }
+}
+
+// recordWork returns the number in SKERRY_FAULT_RECORD_WORK, so that tests can truncate Raft logs early.
+func recordWork() uint32 {
+	work, _ := strconv.ParseUint(os.Getenv("SKERRY_FAULT_RECORD_WORK"), 10, 32) // without a number, 0 selects the default
+	return uint32(work)
 }
