@@ -1,6 +1,7 @@
 package clustertest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,6 +27,10 @@ type ClusterOptions struct {
 	Dir string
 	// Binary is the path of the skerry binary; see Build.
 	Binary string
+	// Release, if set, is an older binary. It creates the cluster, and each process runs it until its Path is changed.
+	Release string
+	// RecordEntries is about how many Raft entries a node applies between two truncations of its logs. With 0, nodes use their default.
+	RecordEntries int
 	// Founders is the number of initial nodes: 1, 3 (the default) or 5. Spares is the number of extra nodes that may join later.
 	Founders, Spares int
 	// Groups is the number of data groups. The default is 2.
@@ -54,8 +59,9 @@ type Cluster struct {
 	// startedAhead records that several nodes have run with clocks ahead of real time within a minute of starting.
 	startedAhead atomic.Bool
 
-	mu    sync.Mutex
-	conns map[string]*grpc.ClientConn
+	mu      sync.Mutex
+	conns   map[string]*grpc.ClientConn
+	damages []Damage
 }
 
 // RouterHost is the router's host name in the Network.
@@ -103,12 +109,17 @@ func NewCluster(options ClusterOptions) (*Cluster, error) {
 	return c, nil
 }
 
+// Binary returns the path of the binary under test.
+func (c *Cluster) Binary() string { return c.options.Binary }
+
+func (c *Cluster) firstBinary() string { return cmp.Or(c.options.Release, c.options.Binary) }
+
 // NewRouter prepares a router with its own IP, and also returns the address of its public API. The caller starts and stops it.
 func (c *Cluster) NewRouter(name string, ip netip.Addr) (*Process, string) {
 	c.Network.Name(ip, name)
 	public, http := fmt.Sprintf("%s:%d", ip, publicPort), fmt.Sprintf("%s:%d", ip, httpPort)
 	return &Process{
-		Name: name, Path: c.options.Binary, LogPath: filepath.Join(c.options.Dir, name+".log"), ReadyURL: "http://" + http + "/readyz",
+		Name: name, Path: c.firstBinary(), LogPath: filepath.Join(c.options.Dir, name+".log"), ReadyURL: "http://" + http + "/readyz",
 		Args: []string{"router", "-grpc.address", public, "-http.address", http, "-dial.local-ip", ip.String(), "-join", joinList(c.Nodes, nil)},
 	}, public
 }
@@ -137,7 +148,7 @@ func (c *Cluster) Found(ctx context.Context) error {
 	if err := c.startFounders(); err != nil {
 		return err
 	}
-	command := exec.CommandContext(ctx, c.options.Binary, "init", "-nodes", joinList(c.Nodes[:c.options.Founders], nil),
+	command := exec.CommandContext(ctx, c.firstBinary(), "init", "-nodes", joinList(c.Nodes[:c.options.Founders], nil),
 		"-groups", strconv.Itoa(c.options.Groups), "-timeout", "30s")
 	if output, err := command.CombinedOutput(); err != nil {
 		return fmt.Errorf("create the cluster: %w: %s", err, output)

@@ -15,6 +15,7 @@ package clustertest
 
 import (
 	"context"
+	"debug/buildinfo"
 	"fmt"
 	"os/exec"
 	"path/filepath"
@@ -26,7 +27,8 @@ import (
 // Process is a node, a router or another command that a test runs.
 type Process = subprocess.Process
 
-// faultsTag is the build tag that makes the binary read a clock offset from a file; see ClockFileVariable.
+// faultsTag is the build tag that makes the binary read a clock offset from a file (see ClockFileVariable), and obey
+// ClusterOptions.RecordEntries.
 const faultsTag = "skerry_faults"
 
 // Build compiles the skerry binary into dir, with fault hooks and any extra build tags, and returns its path. Call it once per test
@@ -38,4 +40,13 @@ func Build(ctx context.Context, dir string, tags ...string) (string, error) {
 		return "", fmt.Errorf("build the command: %w: %s", err, output)
 	}
 	return binary, nil
+}
+
+// CheckHooks returns an error unless a binary has the fault hooks.
+func CheckHooks(binary string) error {
+	info, err := buildinfo.ReadFile(binary)
+	if err == nil && !strings.Contains(info.String(), faultsTag) {
+		return fmt.Errorf("%s has no fault hooks: build it with -tags %s", binary, faultsTag)
+	}
+	return err
 }

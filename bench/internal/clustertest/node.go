@@ -3,6 +3,7 @@ package clustertest
 import (
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -43,6 +44,9 @@ type Node struct {
 	clockOff   time.Duration
 }
 
+// entryWork is what a Raft entry counts towards shardgroup.Options.RecordWork, apart from its bytes.
+const entryWork = 4 << 10
+
 func newNode(c *Cluster, name string, ip netip.Addr) (*Node, error) {
 	n := &Node{Name: name, IP: ip, cluster: c, folder: filepath.Join(c.options.Dir, name)}
 	n.data = filepath.Join(n.folder, "data")
@@ -51,8 +55,8 @@ func newNode(c *Cluster, name string, ip netip.Addr) (*Node, error) {
 	}
 	n.Process = &Process{
 		OpenFiles: c.options.OpenFiles,
-		Name:      name, Path: c.options.Binary, LogPath: filepath.Join(c.options.Dir, name+".log"), ReadyURL: "http://" + n.at(httpPort, 0) + "/readyz",
-		Env: []string{ClockFileVariable + "=" + n.clockFile()},
+		Name:      name, Path: c.firstBinary(), LogPath: filepath.Join(c.options.Dir, name+".log"), ReadyURL: "http://" + n.at(httpPort, 0) + "/readyz",
+		Env: []string{ClockFileVariable + "=" + n.clockFile(), fmt.Sprint("SKERRY_FAULT_RECORD_WORK=", c.options.RecordEntries*entryWork)},
 	}
 	c.Network.Name(ip, name)
 	if err := n.listen(); err != nil {
@@ -151,6 +155,13 @@ const stopTimeout = 20 * time.Second
 
 // Stop stops the process gracefully. It returns an error unless the process exits cleanly.
 func (n *Node) Stop() error {
+	// A process that has only just started has no signal handler yet. It has one by the time it listens.
+	for deadline := time.Now().Add(stopTimeout); n.Process.Running() && time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
+		if conn, err := net.DialTimeout("tcp", n.address(httpPort), time.Second); err == nil {
+			conn.Close()
+			break
+		}
+	}
 	err := n.Process.Terminate(stopTimeout)
 	if errors.Is(err, os.ErrProcessDone) {
 		return nil
@@ -166,7 +177,12 @@ func (n *Node) Wipe() error {
 	if n.Process.Running() {
 		return fmt.Errorf("cannot wipe %s while it is running", n.Name)
 	}
-	return os.RemoveAll(n.DataDir())
+	parent, err := os.Open(filepath.Dir(n.DataDir()))
+	if err != nil {
+		return err
+	}
+	// Without the sync, a loss of power would bring the data back.
+	return errors.Join(os.RemoveAll(n.DataDir()), parent.Sync(), parent.Close())
 }
 
 // Blackout simulates a power loss, which discards all unsynced data. The node stays down. It requires a Disk.
@@ -176,7 +192,8 @@ func (n *Node) Blackout() error {
 
 // Replug kills the process and remounts a failed disk. The node stays down.
 func (n *Node) Replug() error {
-	return errors.Join(n.Process.Kill(), n.Disk.Unmount(), n.Disk.Mount())
+	// A loss of power can bring back the file that once filled the disk.
+	return errors.Join(n.Process.Kill(), n.Disk.Unmount(), n.Disk.Mount(), n.Disk.Empty())
 }
 
 // ClockFileVariable is the environment variable that names a file with the process's clock offset. Only test builds read it.

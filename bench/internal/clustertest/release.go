@@ -10,6 +10,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"syscall"
 )
 
 // FirstRelease is the commit of the first release. The current build must stay compatible with its nodes, routers and data
@@ -57,6 +58,15 @@ func BuildRelease(ctx context.Context, commit string) (string, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return "", fmt.Errorf("%w: no cache directory for the binary: %w", ErrNoRelease, err)
 	}
+	// Several test packages need the same release, and only one of them should spend the time to build it.
+	lock, err := os.Create(path + ".lock")
+	if err != nil {
+		return "", err
+	}
+	defer lock.Close()
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil || exists(path) {
+		return path, err
+	}
 	source, err := os.MkdirTemp("", "skerry-release-")
 	if err != nil {
 		return "", err
@@ -68,7 +78,7 @@ func BuildRelease(ctx context.Context, commit string) (string, error) {
 	if _, err := in(ctx, source, "go", "list", "-deps", "./cmd/skerry"); err != nil {
 		return "", fmt.Errorf("%w: %w", ErrNoRelease, err)
 	}
-	// Build to a temporary name and rename. Concurrent builds are harmless, because they produce the same binary.
+	// Build to a temporary name and rename, so that an interrupted build is never taken for the binary.
 	unfinished := fmt.Sprintf("%s.%d", path, os.Getpid())
 	defer os.Remove(unfinished)
 	// Without inlining and debug information the build takes a third less time.

@@ -13,34 +13,14 @@ import (
 )
 
 // CheckStores checks that the replicas of each group hold the same data at the same log index. It then stops all nodes and checks the
-// integrity of their stores. The cluster should have converged first.
+// integrity of their stores, and the results of all earlier comparisons. The cluster should have converged first.
 func (c *Cluster) CheckStores(ctx context.Context) error {
 	running := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *Node) bool { return !n.Process.Running() })
 	if len(running) == 0 {
 		return errors.New("no node is running")
 	}
-	return errors.Join(compareReplicas(ctx, running[0]), c.checkStores(ctx, running))
-}
-
-// compareReplicas runs skerry check replicas. It also fails if the cluster has already replaced a replica because it differed.
-func compareReplicas(ctx context.Context, through *Node) error {
-	output, err := runSkerry(ctx, through.Process.Path, "check", "replicas", "-addr", through.API(), "-wait-timeout", "2m", "-o", "json")
-	if err != nil {
-		return err
-	}
-	var groups []struct {
-		Group    uint64            `json:"group_id"`
-		Replaced []json.RawMessage `json:"replaced"`
-	}
-	if err := json.Unmarshal([]byte(output), &groups); err != nil {
-		return fmt.Errorf("skerry check replicas: %w: %s", err, output)
-	}
-	for _, g := range groups {
-		if len(g.Replaced) > 0 {
-			return fmt.Errorf("group %d had replicas that differed: %s", g.Group, g.Replaced)
-		}
-	}
-	return nil
+	_, err := runSkerry(ctx, running[0].Process.Path, "check", "replicas", "-addr", running[0].API(), "-wait-timeout", "2m")
+	return errors.Join(err, c.checkStores(ctx, running), c.checkComparisons())
 }
 
 // Run runs a skerry command and returns its standard output. An error includes the last part of the command's output.

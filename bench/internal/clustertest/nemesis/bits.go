@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/skerrydb/skerry/bench/internal/clustertest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -20,12 +21,11 @@ import (
 // keep serving, stop a replica, or exit with an error message. The workload checks that no response is wrong.
 func flipping(suffix string) func(context.Context, *Nemesis) (string, func() error, error) {
 	return func(ctx context.Context, n *Nemesis) (string, func() error, error) {
-		if _, _, err := n.expendable(ctx); err != nil {
+		if err := n.awaitExpendable(ctx); err != nil {
 			return "", nil, err
 		}
 		// All nodes are UP, so the cluster can afford to lose any one node's disk. Pick a node that has a file with the suffix. For
-		// snapshot files there may be no such node. A node has a snapshot file only if it got a replica after the group's log was
-		// truncated, and the first truncation comes after about 65,000 entries, which short runs do not reach.
+		// snapshot files there may be no such node. A node has a snapshot file only if it has received a snapshot.
 		nodes := n.some(len(n.ids))
 		at := slices.IndexFunc(nodes, func(node *clustertest.Node) bool {
 			return n.id(ctx, node) != "" && len(filesOf(node.DataDir(), suffix)) > 0
@@ -37,11 +37,25 @@ func flipping(suffix string) func(context.Context, *Nemesis) (string, func() err
 		if err := n.stop(node); err != nil {
 			return node.Name, nil, err
 		}
+		flipped := time.Now()
 		where, err := n.flipBit(node.DataDir(), suffix)
 		if started := node.Start(); started != nil {
 			return node.Name, nil, started
 		}
-		return node.Name + " " + where, func() error { return n.repairDamage(context.WithoutCancel(ctx), node, id) }, err
+		undo := func() error { return n.repairDamage(context.WithoutCancel(ctx), node, id, flipped) }
+		return fmt.Sprintf("%s (%s) %s", node.Name, id, where), undo, err
+	}
+}
+
+// awaitExpendable waits for up to readyTimeout until the cluster can afford to lose a disk. Right after another fault it rarely can.
+func (n *Nemesis) awaitExpendable(ctx context.Context) error {
+	for deadline := time.Now().Add(readyTimeout); ; sleep(ctx, second) {
+		if _, _, err := n.expendable(ctx); err == nil || ctx.Err() != nil || time.Now().After(deadline) {
+			return err
+		}
+		if err := n.tend(ctx); err != nil {
+			return err
+		}
 	}
 }
 
@@ -91,12 +105,13 @@ func (n *Nemesis) flipBit(dir, suffix string) (string, error) {
 
 // repairDamage does what the manual tells an operator to do: it replaces the node if the node has exited, has a failed replica, or
 // fails skerry inspect check. Otherwise it keeps the node, because the flipped bit was unused or the cluster has repaired the damage.
-func (n *Nemesis) repairDamage(ctx context.Context, node *clustertest.Node, id string) error {
+func (n *Nemesis) repairDamage(ctx context.Context, node *clustertest.Node, id string, flipped time.Time) error {
 	why := n.failedReplica(ctx, node)
 	stopped := node.Stop()
 	if err := node.Process.Kill(); err != nil {
 		return err
 	}
+	n.cluster.Excuse(clustertest.Damage{NodeID: id, From: flipped, Until: time.Now()})
 	if ended := node.Process.End(); ended != nil {
 		log := node.Process.Tail(causeLines)
 		if !strings.Contains(log, "skerry replace") && !strings.Contains(log, "start the node again") {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
 	"github.com/skerrydb/skerry/bench/internal/clustertest"
@@ -35,6 +36,8 @@ type kind struct {
 	alone bool
 	// long marks a slow fault. It is used only in long runs, or if Options.Kinds names it.
 	long bool
+	// needs, if not nil, returns why the fault cannot be injected on this machine or into this cluster.
+	needs func(*Nemesis) error
 	// The minimum and maximum duration of the fault.
 	least, most time.Duration
 	// strike injects the fault. It returns a description of the target, and a function that undoes the fault.
@@ -53,7 +56,7 @@ func kinds() []kind {
 		{name: "kill all", class: process, least: 50 * ms, most: second, strike: killing(func(members int) int { return members })},
 		{name: "kill router", class: process, least: 50 * ms, most: second, strike: killRouter},
 		{name: "pause", class: process, least: second, most: 8 * second, strike: pause},
-		{name: "little memory", class: process, least: second, most: 6 * second, strike: limitMemory},
+		{name: "little memory", class: process, least: second, most: 6 * second, needs: needsMemory, strike: limitMemory},
 		{name: "partition", class: network, least: 500 * ms, most: 6 * second, strike: partition},
 		{name: "partition one way", class: network, least: 500 * ms, most: 6 * second, strike: oneWay},
 		{name: "bridge", class: network, least: 500 * ms, most: 6 * second, strike: bridge},
@@ -67,12 +70,13 @@ func kinds() []kind {
 		{name: "stranger at its address", class: process, least: second, most: 4 * second, strike: visit},
 		{name: "jump of clock", class: clock, least: 500 * ms, most: 5 * second, strike: jumpClock},
 		{name: "clocks ahead", class: clock, least: 500 * ms, most: 5 * second, strike: advanceClocks},
-		{name: "disk full", class: disk, least: second, most: 6 * second, strike: fillDisk},
-		{name: "disk full at once", class: disk, least: second, most: 4 * second, strike: fillDiskUp},
-		{name: "disk frozen", class: disk, least: 500 * ms, most: 8 * second, strike: freezeDisk},
-		{name: "disk slow", class: disk, least: 2 * second, most: 12 * second, strike: slowDisk},
-		{name: "disk fails", class: disk, least: second, most: 5 * second, strike: failDisk},
-		{name: "loss of power", class: disk, least: 50 * ms, most: 2 * second, strike: losePower},
+		{name: "disk full", class: disk, least: second, most: 6 * second, needs: needsDisks, strike: fillDisk},
+		{name: "disk full at once", class: disk, least: second, most: 4 * second, needs: needsDisks, strike: fillDiskUp},
+		{name: "disk frozen", class: disk, least: 500 * ms, most: 8 * second, needs: needsDisks, strike: freezeDisk},
+		{name: "disk slow", class: disk, least: 2 * second, most: 12 * second, needs: needsDisks, strike: slowDisk},
+		{name: "disk fails", class: disk, least: second, most: 5 * second, needs: needsDisks, strike: failDisk},
+		{name: "loss of power", class: disk, least: 50 * ms, most: 2 * second, needs: needsDisks, strike: losePower},
+		{name: "loss of all power", class: disk, least: 50 * ms, most: 2 * second, needs: needsDisks, strike: loseAllPower},
 		{name: "transfer leader", class: operator, strike: transferLeader},
 		{name: "drain", class: operator, least: second, most: 4 * second, strike: drain},
 		{name: "join", class: operator, strike: join},
@@ -85,11 +89,12 @@ func kinds() []kind {
 		{name: moving, class: operator, least: 0, most: 2 * second, strike: moveRange},
 		{name: "pause move", class: operator, least: 0, most: 3 * second, strike: pauseMove},
 		{name: "cancel move", class: operator, strike: cancelMove},
+		{name: "long outage", class: process, long: true, least: 15 * second, most: 25 * second, strike: killing(func(int) int { return 1 })},
 		{name: "restart all with clocks ahead", class: clock, alone: true, long: true, least: 3 * second, most: 8 * second, strike: restartAhead},
 		{name: "flipped bit in table", class: disk, alone: true, long: true, least: 3 * second, most: 8 * second, strike: flipping(".sst")},
 		{name: "flipped bit in journal", class: disk, alone: true, long: true, least: 3 * second, most: 8 * second, strike: flipping(".journal")},
 		{name: "flipped bit in snapshot", class: disk, alone: true, long: true, least: 3 * second, most: 8 * second, strike: flipping(".gbsnap")},
-		{name: Recovering, class: operator, alone: true, long: true, strike: loseMajority},
+		{name: Recovering, class: operator, alone: true, long: true, needs: needsBucket, strike: loseMajority},
 	}
 }
 
@@ -126,8 +131,19 @@ func killRouter(_ context.Context, n *Nemesis) (string, func() error, error) {
 // pause sends SIGSTOP to one or two nodes.
 func pause(_ context.Context, n *Nemesis) (string, func() error, error) {
 	hit := n.some(1 + n.random.IntN(2))
-	undo := func() error { return each(hit, func(node *clustertest.Node) error { return node.Process.Continue() }) }
-	return names(hit), undo, each(hit, func(node *clustertest.Node) error { return node.Process.Stop() })
+	undo := func() error {
+		return each(hit, func(node *clustertest.Node) error { return unlessExited(node.Process.Continue()) })
+	}
+	return names(hit), undo, each(hit, func(node *clustertest.Node) error { return unlessExited(node.Process.Stop()) })
+}
+
+// unlessExited drops the error of a signal to a process that has exited, as a removed node may at any time. The method tend checks why
+// the process has exited.
+func unlessExited(err error) error {
+	if errors.Is(err, os.ErrProcessDone) {
+		return nil
+	}
+	return err
 }
 
 func (n *Nemesis) heal() error {

@@ -12,13 +12,18 @@ import (
 // littleBytes is the memory limit under which a node must keep running. It includes the page cache.
 const littleBytes = 200 << 20
 
+func needsMemory(*Nemesis) error {
+	memory, err := clustertest.NewMemory(littleBytes)
+	if err != nil {
+		return err
+	}
+	return memory.Close()
+}
+
 // limitMemory restarts a node under a low memory limit. The node must not be OOM-killed.
 func limitMemory(_ context.Context, n *Nemesis) (string, func() error, error) {
 	hit := n.some(1)[0]
 	memory, err := clustertest.NewMemory(littleBytes)
-	if errors.Is(err, clustertest.ErrNoMemory) {
-		return "", nil, nothing("%v", err)
-	}
 	if err != nil {
 		return hit.Name, nil, err
 	}

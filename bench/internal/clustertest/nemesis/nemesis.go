@@ -35,6 +35,11 @@ type Options struct {
 	// Kinds names the faults to use. If it is empty, all quick faults are used, and with Long the slow ones too.
 	Kinds []string
 	Long  bool
+	// Unavailable, if not nil, is called for each fault that cannot be injected here, and the run does without that fault. If it is nil,
+	// New fails instead.
+	Unavailable func(error)
+	// Upgrade, if not 0, is the time over which all processes change from the cluster's old release to the binary under test.
+	Upgrade time.Duration
 	// Log, if not nil, receives one line of JSON for each fault.
 	Log io.Writer
 	// Pause is the mean pause between two faults. The default is 700 ms.
@@ -57,13 +62,13 @@ type Options struct {
 	BeginRecovery func() (end func())
 }
 
-// Nemesis injects faults into a cluster. Only Counts and Faults are safe for concurrent use.
+// Nemesis injects faults into a cluster. Only Counts, Faults, Missed and Upgrading are safe for concurrent use.
 type Nemesis struct {
 	cluster       *clustertest.Cluster
 	options       Options
 	random        *rand.Rand
 	begun         time.Time
-	deck          []kind
+	enabled, deck []kind
 	ids           map[*clustertest.Node]string   // the current members and their node IDs
 	pendingStates map[string]clusterv1.NodeState // node state changes that the directory has not accepted yet, by node ID
 	scaling       scaling
@@ -94,6 +99,24 @@ func New(cluster *clustertest.Cluster, founders int, options Options) (*Nemesis,
 	for _, node := range cluster.Nodes[:founders] {
 		n.ids[node] = ""
 	}
+	for _, k := range n.requested() {
+		var err error
+		if k.needs != nil {
+			err = k.needs(n)
+		}
+		if err == nil {
+			n.enabled = append(n.enabled, k)
+			continue
+		}
+		err = fmt.Errorf("the fault %q is not available: %w", k.name, err)
+		if options.Unavailable == nil {
+			return nil, err
+		}
+		options.Unavailable(err)
+	}
+	if len(n.kinds()) == 0 {
+		return nil, errors.New("none of the selected faults can be injected at the start of this run: select more")
+	}
 	return n, nil
 }
 
@@ -112,6 +135,17 @@ func (n *Nemesis) Counts() map[string]int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return maps.Clone(n.counts)
+}
+
+// Missed returns the names of the run's faults that have not had an effect yet.
+func (n *Nemesis) Missed() (missed []string) {
+	counts := n.Counts()
+	for _, k := range n.enabled {
+		if counts[k.name] == 0 {
+			missed = append(missed, k.name)
+		}
+	}
+	return missed
 }
 
 // Faults returns the cases in which a node misbehaved and no injected fault explains why.
@@ -161,7 +195,7 @@ func (n *Nemesis) write(e event) {
 // that the test tools failed, not the cluster.
 func (n *Nemesis) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
-		if err := errors.Join(n.tend(ctx), n.rebalancing(ctx, true), n.scale(ctx)); err != nil {
+		if err := errors.Join(n.tend(ctx), n.rebalancing(ctx, true), n.scale(ctx), n.upgrade(ctx)); err != nil {
 			return err
 		}
 		if err := n.strike(ctx, n.draw()); err != nil {
@@ -183,15 +217,22 @@ func (n *Nemesis) draw() kind {
 	return k
 }
 
-// kinds returns the kinds of fault that the options enable.
+// kinds returns the kinds of fault that may be injected now. Clock faults and slow faults wait for the end of an upgrade, because an
+// old release has no fault hooks, and reports an unreadable replica as one that differs.
 func (n *Nemesis) kinds() []kind {
+	upgrading := n.Upgrading()
+	return slices.DeleteFunc(slices.Clone(n.enabled), func(k kind) bool { return upgrading && (k.long || k.class == clock) })
+}
+
+// requested returns the kinds of fault that the options ask for.
+func (n *Nemesis) requested() []kind {
 	return slices.DeleteFunc(kinds(), func(k kind) bool {
 		scales := k.name == "join" || k.name == "decommission" || k.name == "create group"
 		switch {
-		case n.options.Scale && scales:
-			return true
 		case len(n.options.Kinds) > 0:
 			return !slices.Contains(n.options.Kinds, k.name)
+		case n.options.Scale && scales, k.name == Recovering && n.options.Bucket == "":
+			return true
 		}
 		return k.long && !n.options.Long
 	})

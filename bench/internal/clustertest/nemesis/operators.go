@@ -177,7 +177,7 @@ func replace(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	n.pendingStates[id] = clusterv1.NodeState_NODE_STATE_LOST
 	undo := func() error {
 		if err := n.sendPendingStates(ctx); err != nil || n.pendingStates[id] != 0 {
-			return err // the old node is not marked as lost yet, so leave adding a node to a later fault
+			return err // the old node is not marked as lost yet, so leave adding a node to the method tend
 		}
 		_, _, err := join(ctx, n)
 		return err

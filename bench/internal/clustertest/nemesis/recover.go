@@ -20,13 +20,17 @@ const Recovering = "recover"
 // recoverTimeout is the time limit for a recovery, including the time for the index to catch up with the bucket.
 const recoverTimeout = 5 * time.Minute
 
+func needsBucket(n *Nemesis) error {
+	if n.options.Bucket == "" {
+		return errors.New("the cluster has no bucket")
+	}
+	return nil
+}
+
 // loseMajority kills a majority of the directory's voters, and recovers a new cluster from the other nodes and the bucket. The killed
 // nodes then restart with their old disks, while clients still call them. They must notice that their cluster has been superseded, and
 // exit. After that they rejoin with empty disks.
 func loseMajority(ctx context.Context, n *Nemesis) (string, func() error, error) {
-	if n.options.Bucket == "" {
-		return "", nil, nothing("the cluster has no bucket")
-	}
 	state, err := n.state(ctx)
 	if err != nil {
 		return "", nil, err

@@ -3,6 +3,7 @@ package nemesis
 import (
 	"context"
 	"errors"
+	"maps"
 	"strings"
 	"time"
 
@@ -23,6 +24,8 @@ func (n *Nemesis) tend(ctx context.Context) error {
 	if err != nil {
 		state = nil // the next call tries again
 	}
+	// A request may have taken effect although it failed, and the directory refuses to change a node that is gone.
+	maps.DeleteFunc(n.pendingStates, func(id string, _ clusterv1.NodeState) bool { return gone(stateOf(state, id)) })
 	for _, node := range n.members() {
 		if id := n.ids[node]; id != "" && state != nil && gone(stateOf(state, id)) {
 			if err := errors.Join(node.Process.Kill(), n.repair(node), node.Wipe()); err != nil {
@@ -42,6 +45,10 @@ func (n *Nemesis) tend(ctx context.Context) error {
 		if err := errors.Join(n.repair(node), node.Start()); err != nil {
 			return err
 		}
+	}
+	if len(n.ids) < membersMin && len(n.pendingStates) == 0 { // a replacement was interrupted
+		_, _, err := join(ctx, n)
+		return err
 	}
 	return nil
 }
