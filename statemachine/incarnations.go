@@ -8,8 +8,7 @@ import (
 )
 
 // incarnations caches the incarnation numbers of streams. Without it, each query would read one row for each stream that ever
-// held data of its tenant. Entries never go stale: only a restore sets an incarnation, before any group owns the stream, and a
-// move copies it unchanged.
+// held data of its tenant. An incarnation does not change while the group owns the stream; see streamCaches.
 //
 // A slot holds a stream's number in its upper half and the incarnation, which is never 0, in its lower half.
 type incarnations [1024]atomic.Uint64

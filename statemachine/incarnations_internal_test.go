@@ -1,9 +1,12 @@
 package statemachine
 
 import (
+	"errors"
 	"testing"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/statemachine/outbox"
+	"github.com/skerrydb/skerry/statemachine/ranges"
 	"github.com/skerrydb/skerry/storage/kv"
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
@@ -37,5 +40,38 @@ func TestIncarnationsAreCached(t *testing.T) {
 	})
 	if err != nil {
 		t.Fatal(err)
+	}
+}
+
+// A stream returns twice with a new incarnation, and nothing is read while it is away.
+func TestStreamCachesEndWithTheirRanges(t *testing.T) {
+	db := kvtest.DB(t, 1)
+	known := newMemory(db, NewCache(0))
+	for epoch := uint64(2); epoch <= 6; epoch += 2 {
+		err := db.Update(func(tx *kv.Tx) error {
+			w, err := outbox.NewWriter(tx)
+			if err != nil {
+				return err
+			}
+			row := &clusterv1.Range{RangeId: 1, Keyspace: ofStreams, Epoch: epoch}
+			if err := errors.Join(w.Reincarnate(1, "acme", epoch), w.Flush(), ranges.Put(tx, row)); err != nil {
+				return err
+			}
+			v, err := newView(tx, known)
+			if err != nil {
+				return err
+			}
+			if got, err := v.incarnations.of(v.outbox, 1); got != epoch || err != nil {
+				t.Errorf("got incarnation %d, %v, want %d", got, err, epoch)
+			}
+			next, err := newView(tx, known)
+			if err == nil && next.incarnations != v.incarnations {
+				t.Error("two readers of the same ranges do not share a cache")
+			}
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
 	}
 }

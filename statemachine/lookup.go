@@ -55,8 +55,9 @@ func newView(tx *kv.Tx, known *memory) (*view, error) {
 	if err != nil {
 		return nil, err
 	}
-	transfers := outbox.NewView(tx).WithSettled(known.settled.Load(), h.applied)
-	return &view{tx, h, table, under, index.NewReader(tx, known.index), known.incarnations.Load(), transfers}, nil
+	incarnations, settled := known.ofStreams(table)
+	transfers := outbox.NewView(tx).WithSettled(settled, h.applied)
+	return &view{tx, h, table, under, index.NewReader(tx, known.index), incarnations, transfers}, nil
 }
 
 func (v *view) owns(refs ...*clusterv1.RangeRef) error {

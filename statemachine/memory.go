@@ -25,8 +25,8 @@ import (
 //	cache                            valid for                     size limit
 //	group state                      the next update               8,192 to 16,384 keys per table; see also outbox.Issued
 //	ranges after the last update     readers of that state         all ranges
-//	incarnations of streams          all states                    1,024 streams
-//	finished transfers of streams    that state and later ones     1,024 streams
+//	incarnations of streams          states with the same ranges   1,024 streams
+//	finished transfers of streams    the same, from that state on  1,024 streams
 //	contents of index shards         all states, by version        the node's Cache
 //
 // The group state stays valid because Update is the only writer, and each update starts where the last one ended. All these
@@ -39,9 +39,32 @@ type memory struct {
 	blocks *metastorev1.BlockDecoder
 	off    bool
 	// Readers use the following fields concurrently with updates.
-	left         atomic.Pointer[leftRanges]
-	incarnations atomic.Pointer[incarnations]
-	settled      atomic.Pointer[outbox.Settled]
+	left    atomic.Pointer[leftRanges]
+	streams atomic.Pointer[streamCaches] // nil if caching is turned off
+}
+
+// streamCaches holds what readers have learned about streams while the group had certain ranges. It is valid for no other ranges,
+// because a stream that leaves may be recovered elsewhere, and return with a new incarnation and lower transfer numbers.
+type streamCaches struct {
+	ranges       ranges.Table
+	incarnations incarnations
+	settled      outbox.Settled
+}
+
+// ofStreams returns the caches for a reader whose state has the given ranges. Readers replace the caches, and updates do not, because
+// a reader of an older state could fill them again after the update.
+func (m *memory) ofStreams(table ranges.Table) (*incarnations, *outbox.Settled) {
+	caches := m.streams.Load()
+	if caches == nil {
+		return nil, nil
+	}
+	if !slices.EqualFunc(caches.ranges.Rows(), table.Rows(), func(a, b *clusterv1.Range) bool {
+		return a == b || a.GetRangeId() == b.GetRangeId() && a.GetEpoch() == b.GetEpoch()
+	}) {
+		caches = &streamCaches{ranges: table}
+		m.streams.Store(caches)
+	}
+	return &caches.incarnations, &caches.settled
 }
 
 // leftRanges holds the ranges as of the last update. Readers can share the table of ranges, because an update replaces the table
@@ -76,15 +99,13 @@ func newMemory(db *kv.DB, cache *Cache) *memory {
 		[]kv.Rows{{Bucket: headerBucket}}, heads.HotRows(), jobs.HotRows(), queue.HotRows(), tombstones.HotRows(), outbox.HotRows(),
 	)...)
 	m := &memory{db: db, index: cache.Group(), blocks: &metastorev1.BlockDecoder{}}
-	m.incarnations.Store(&incarnations{})
-	m.settled.Store(&outbox.Settled{})
+	m.streams.Store(&streamCaches{})
 	return m
 }
 
 // turnOff disables all caching.
 func (m *memory) turnOff() {
-	m.incarnations.Store(nil)
-	m.settled.Store(nil)
+	m.streams.Store(nil)
 	m.forget()
 	m.index, m.off, m.db.NoMemory = index.NewCache(0).Group(), true, true
 }
@@ -92,9 +113,8 @@ func (m *memory) turnOff() {
 func (m *memory) forget() {
 	m.group = nil
 	m.left.Store(nil)
-	if m.incarnations.Load() != nil {
-		m.incarnations.Store(&incarnations{})
-		m.settled.Store(&outbox.Settled{})
+	if m.streams.Load() != nil {
+		m.streams.Store(&streamCaches{})
 	}
 	m.index.Clear()
 }

@@ -4,8 +4,8 @@ import "sync/atomic"
 
 // Settled caches, for the readers of one replica, the number up to which each stream's transfers are finished. Without it, a
 // query would read the job list of every stream that ever had data of its tenant. A finished transfer stays finished, so an entry
-// is valid for the state that it was read from and for all later states. The zero value is an empty cache. It is safe for
-// concurrent use.
+// is valid for the state that it was read from and for later states, until the stream leaves the group. The zero value is an
+// empty cache. It is safe for concurrent use.
 type Settled struct {
 	slots [1024]atomic.Pointer[settledStream]
 }
