@@ -77,12 +77,26 @@ func emptying(picture placement.Picture, operations []*clusterv1.Operation, id u
 			StartMove: &raftlogv1.StartMove{RangeId: r.GetRangeId(), Epoch: r.GetEpoch(), GroupId: target}}}
 	}
 	// If the data format supports handing over stray tombstones (those outside the group's ranges), keep the group until it has handed
-	// over all of them. A leader's report that still lists ranges or moves is too old to show whether any are left.
-	r := leading(picture)[id]
-	if picture.Map.GetCluster().Supports(clusterv1.FeatureStrayHandover) && (r.GetStrays() || len(r.GetRanges())+len(r.GetMoves()) > 0) {
+	// over all of them.
+	if picture.Map.GetCluster().Supports(clusterv1.FeatureStrayHandover) && !reportedEmpty(picture, id) {
 		return nil
 	}
 	return &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_RemoveGroup{RemoveGroup: &raftlogv1.RemoveGroup{GroupId: id}}}
+}
+
+// reportedEmpty reports whether a group's leader says that the group holds nothing. A report of a deposed leader, or from before the
+// current map, does not count: the group may have had ranges since.
+func reportedEmpty(picture placement.Picture, id uint64) bool {
+	r := leading(picture)[id]
+	for _, view := range picture.Nodes {
+		for _, replica := range view.Report.GetReplicas() {
+			if replica.GetGroupId() == id && replica.GetTerm() > r.GetTerm() ||
+				replica == r && view.Report.GetMapVersion() < picture.Map.GetCluster().GetMapVersion() {
+				return false
+			}
+		}
+	}
+	return r != nil && !r.GetStrays() && len(r.GetRanges())+len(r.GetMoves()) == 0
 }
 
 // lightest returns the active data group with the fewest blocks, among the groups that have a leader. It returns 0 if there is none.

@@ -32,3 +32,22 @@ func TestGroupsStayForTheirStrays(t *testing.T) {
 		}
 	}
 }
+
+func TestGroupsStayWithoutACurrentReport(t *testing.T) {
+	view := func(replica, leader, term, mapVersion uint64) placement.NodeView {
+		replicas := []*nodev1.GroupReplica{{GroupId: 2, ReplicaId: replica, LeaderReplicaId: leader, Term: term}}
+		return placement.NodeView{Report: &nodev1.NodeReport{MapVersion: mapVersion, Replicas: replicas}}
+	}
+	for name, nodes := range map[string]map[string]placement.NodeView{
+		"current":        {"a": view(1, 1, 3, 7), "b": view(2, 1, 3, 6)},
+		"no report":      {},
+		"no leader":      {"a": view(1, 0, 0, 7)},
+		"an older map":   {"a": view(1, 1, 3, 6)},
+		"deposed leader": {"a": view(1, 1, 3, 7), "b": view(2, 3, 4, 7)},
+	} {
+		m := &clusterv1.RangeMap{Cluster: &clusterv1.Cluster{ActiveVersion: clusterv1.MaxFormat, MapVersion: 7}}
+		if change := emptying(placement.Picture{Map: m, Nodes: nodes}, nil, 2); (change != nil) != (name == "current") {
+			t.Errorf("%s: %v", name, change)
+		}
+	}
+}

@@ -50,7 +50,8 @@ func (c *Controller) Operate(ctx context.Context, request *nodev1.OperateRequest
 		return nil, err
 	}
 	o := &operating{Controller: c, request: request, picture: picture, operations: operations}
-	if judges && !request.GetForce() {
+	// Even a forced recovery waits, because it would declare the nodes lost that have not reported yet.
+	if judges && !request.GetForce() || request.GetRecoverGroups() != nil {
 		if err := o.allHeard(); err != nil {
 			return nil, err
 		}
