@@ -37,7 +37,9 @@ type features struct {
 // wireFeatures makes the features and registers their metrics. None of them runs before a replica starts.
 func (n *Node) wireFeatures() {
 	o, f, clock := n.options, &n.features, n.clock.Clock
-	f.Writes = writes.New(writes.Options{Groups: n.groups, Cluster: n.cluster, Disk: n.disk, Placement: &n.adaptive, Meter: n.meter, Brake: &n.brake})
+	f.Writes = writes.New(writes.Options{
+		Groups: n.groups, Cluster: n.cluster, Disk: n.disk, Bucket: n.bucket, Placement: &n.adaptive, Meter: n.meter, Brake: &n.brake,
+	})
 	f.Reads = reads.New(reads.Options{
 		MaxReads: o.MaxReads, MaxQueuedReads: o.MaxQueuedReads, MaxAnswersBytes: o.MaxAnswersBytes, QueryTimeout: o.QueryTimeout, Overrides: n.overrides,
 		Groups: n.groups, Meter: n.meter, Brake: &n.brake,

@@ -95,7 +95,11 @@ func (r *soleRestore) run(ctx context.Context, dir string) error {
 	if err := b.Prepare(first, r.Actor); err != nil {
 		return err
 	}
-	if r.TakeOver.wanted() && !first.GetCluster().Supersede(b.GetMap().GetCluster()) {
+	displaced, err := r.TakeOver.displaced(ctx, b)
+	if err != nil {
+		return err
+	}
+	if r.TakeOver.wanted() && !first.GetCluster().Supersede(displaced) {
 		r.Progress.Warn("warning: the data format cannot record that the old cluster is superseded: " +
 			"make sure that the old nodes and routers do not run")
 	}

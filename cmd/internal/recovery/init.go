@@ -48,7 +48,8 @@ type initialization struct {
 	reason string
 	// supersedes is true if the new cluster replaces the backup's cluster, and false if it is a copy that runs beside it.
 	supersedes bool
-	join       []string // the result of Init
+	displaced  *clusterv1.Cluster // see TakeOver.displaced
+	join       []string           // the result of Init
 }
 
 func (c *Client) initialization(options InitOptions) *initialization {
@@ -78,6 +79,11 @@ func (i *initialization) establish(ctx context.Context) error {
 	nodes, err := i.greetAll(ctx, peers)
 	if err != nil {
 		return err
+	}
+	if i.supersedes {
+		if i.displaced, err = i.TakeOver.displaced(ctx, *i.backup); err != nil {
+			return err
+		}
 	}
 	plan, err := planFounding(nodes, i.layout)
 	var exists *existsError
@@ -153,7 +159,7 @@ func (i *initialization) layout(nodes []*clusterv1.Node) (*clusterv1.RangeMap, e
 		err = i.backup.Prepare(m, i.reason)
 	}
 	if err == nil && i.supersedes {
-		m.GetCluster().Supersede(i.backup.GetMap().GetCluster()) // if this fails, warnUnlessSuperseding warns later
+		m.GetCluster().Supersede(i.displaced) // if this fails, warnUnlessSuperseding warns later
 	}
 	return m, err
 }

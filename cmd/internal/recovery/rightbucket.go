@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/google/uuid"
+
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -30,6 +32,7 @@ const (
 type ownerRecord struct {
 	ClusterID    string   `json:"cluster_id"`
 	Predecessors []string `json:"predecessors"`
+	Mirror       bool     `json:"mirror"`
 }
 
 // isOf reports whether the record's owner is the given cluster, or an earlier cluster from which the given one was restored.
@@ -48,6 +51,26 @@ func (t *TakeOver) owner(ctx context.Context) (ownerRecord, error) {
 		return ownerRecord{}, nil
 	}
 	return record, nil
+}
+
+// displaced returns the argument of Cluster.Supersede for a cluster that takes over from a backup. Besides the backup's cluster it names
+// the bucket's present owner, which an earlier restore may have created, and the predecessors of both.
+func (t *TakeOver) displaced(ctx context.Context, b backup.Backup) (*clusterv1.Cluster, error) {
+	old := b.GetMap().GetCluster()
+	if !t.wanted() {
+		return old, nil
+	}
+	record, err := t.owner(ctx)
+	if err != nil || record.Mirror {
+		return old, err
+	}
+	all := &clusterv1.Cluster{ClusterId: old.GetClusterId()}
+	for _, id := range slices.Concat(old.GetPredecessors(), record.Predecessors, []string{record.ClusterID}) {
+		if uuid.Validate(id) == nil && id != all.ClusterId && !all.Supersedes(id) {
+			all.Predecessors = append(all.Predecessors, id)
+		}
+	}
+	return all, nil
 }
 
 // checkOwner fails if the bucket belongs to a cluster other than the given running cluster.

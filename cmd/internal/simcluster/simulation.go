@@ -54,7 +54,12 @@ type simulation struct {
 
 // Run carries out a plan. It must be called in a testing/synctest bubble. It leaves the plan, the history and the servers' log in the
 // given folder. If a rule is broken, the error is a *Violation.
-func Run(ctx context.Context, plan Plan, dir string) (_ Coverage, err error) {
+func Run(ctx context.Context, plan Plan, dir string) (Coverage, error) {
+	return runWith(ctx, plan, dir, (*simulation).run)
+}
+
+// runWith starts the plan's first cluster, runs a script, and stops all processes.
+func runWith(ctx context.Context, plan Plan, dir string, script func(*simulation)) (_ Coverage, err error) {
 	time.Sleep(time.Until(plan.Start))
 	var files [3]*os.File
 	for i, name := range []string{"plan.json", "history.log", "servers.log"} {
@@ -72,7 +77,7 @@ func Run(ctx context.Context, plan Plan, dir string) (_ Coverage, err error) {
 	s.clients = s.network.Host(clientsHost)
 	s.model = newModel(&journal{start: time.Now(), stop: end, history: files[1]}, newBucket("profiles"), s.scale.retention.Grace)
 	if err = errors.Join(json.NewEncoder(files[0]).Encode(plan), s.open()); err == nil {
-		s.run()
+		script(s)
 	}
 	end()
 	s.processes.Wait()

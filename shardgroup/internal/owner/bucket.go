@@ -46,6 +46,9 @@ func (b *Bucket) Allows() bool { return b.guard.Load().Allows() }
 // Mirrored calls Guard.Mirrored on the current guard.
 func (b *Bucket) Mirrored() bool { return b.guard.Load().Mirrored() }
 
+// CheckAdds calls Guard.CheckAdds on the current guard.
+func (b *Bucket) CheckAdds() error { return b.guard.Load().CheckAdds() }
+
 // Unread calls Guard.Unread on the current guard.
 func (b *Bucket) Unread() bool { return b.guard.Load().Unread() }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -42,6 +43,8 @@ type Guard struct {
 	// turn is a lock that is held while the record is read or written, so that an older read cannot overwrite the result of a
 	// takeover.
 	turn chan struct{}
+	// successor is the id of the owner if that has superseded this cluster. Every add reads it, so it is not behind the mutex.
+	successor atomic.Pointer[string]
 
 	mu sync.Mutex
 	// owner is the last record that was read, or nil if the bucket had none. readAt is when that read started.
@@ -76,6 +79,18 @@ func (g *Guard) Mirrored() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.owner != nil && g.owner.Mirror
+}
+
+// CheckAdds returns an error if the last record that was read says that the cluster is superseded. The successor would never get a block
+// that is acknowledged here, but it does get the dead letter that a refused writer leaves.
+func (g *Guard) CheckAdds() error {
+	if g == nil {
+		return nil
+	}
+	if successor := g.successor.Load(); successor != nil {
+		return fmt.Errorf("%w: cluster %s has superseded this cluster: send blocks there, and see skerry doctor", fault.ErrUnwanted, *successor)
+	}
+	return nil
 }
 
 // Unread reports whether the node does not know the owner record. Either no read has succeeded yet, or the record is damaged.
@@ -225,7 +240,11 @@ func (g *Guard) TakeOver(ctx context.Context, actor, reason string, dryRun bool)
 	if dryRun {
 		return step, nil
 	}
-	content, err := newRecord(cluster, actor, reason).encode()
+	next := newRecord(cluster, actor, reason)
+	if r := cluster.GetRestoration(); r.Open() && cluster.Supersedes(r.GetClusterId()) && found != nil && !found.Mirror {
+		next.supersede(found) // the command that created the cluster may not have seen this owner
+	}
+	content, err := next.encode()
 	if err == nil {
 		err = g.bucket.Put(ctx, RecordName, content)
 	}
@@ -261,6 +280,11 @@ func (g *Guard) refresh(ctx context.Context) (*record, error) {
 	switch {
 	case err == nil:
 		g.owner, g.readAt = found, started
+		var successor *string
+		if found != nil && slices.Contains(found.Predecessors, cluster.GetClusterId()) {
+			successor = &found.ClusterID
+		}
+		g.successor.Store(successor)
 	case errors.Is(err, errDamaged):
 		// The record in the bucket is damaged, so it has changed since it was cached, and the cached copy is outdated.
 		g.owner, g.readAt = nil, time.Time{}

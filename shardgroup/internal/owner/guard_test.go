@@ -149,3 +149,25 @@ func TestUnreadableRecordHoldsBack(t *testing.T) {
 		}
 	})
 }
+
+func TestSupersededClustersRefuseAdds(t *testing.T) {
+	bucket, old := newBucket(t), serving()
+	guards := []*Guard{checked(t, bucket, old)}
+	for range 2 {
+		c := serving()
+		c.Supersede(old)
+		c.Restoration = &clusterv1.Restoration{ClusterId: old.ClusterId, State: clusterv1.Restoration_STATE_LOADED}
+		guards = append(guards, checked(t, bucket, c))
+	}
+	// The last step undoes both restores.
+	for _, step := range []struct{ owner, refusing int }{{1, 1}, {2, 2}, {0, 0}} {
+		if _, err := guards[step.owner].TakeOver(t.Context(), "me", "", false); err != nil {
+			t.Fatal(err)
+		}
+		for i, g := range guards {
+			if g.Check(t.Context()); (g.CheckAdds() != nil) != (i < step.refusing) {
+				t.Errorf("cluster %d owns the bucket, and cluster %d says: %v", step.owner, i, g.CheckAdds())
+			}
+		}
+	}
+}

@@ -14,10 +14,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -63,6 +65,14 @@ func read(ctx context.Context, bucket objects.Bucket) (*record, error) {
 		return nil, fmt.Errorf("%w: the record has no valid cluster id", errDamaged)
 	}
 	return r, nil
+}
+
+// supersede adds an earlier owner and its predecessors to the record's predecessors.
+func (r *record) supersede(old *record) {
+	more := slices.DeleteFunc(append(slices.Clone(old.Predecessors), old.ClusterID), func(id string) bool {
+		return id == r.ClusterID || slices.Contains(r.Predecessors, id)
+	})
+	r.Predecessors = slices.Concat(r.Predecessors, more[max(0, len(more)-clusterv1.MaxPredecessors):])
 }
 
 func (r *record) encode() ([]byte, error) {

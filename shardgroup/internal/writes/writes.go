@@ -2,6 +2,7 @@
 package writes
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync/atomic"
@@ -15,6 +16,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/shardgroup/internal/load"
+	"github.com/skerrydb/skerry/shardgroup/internal/owner"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
@@ -29,6 +31,7 @@ type Options struct {
 	Groups    groups.Groups
 	Cluster   *cluster.Cluster
 	Disk      groups.Disk
+	Bucket    *owner.Bucket
 	Placement Placement
 	Meter     *load.Meter
 	Brake     *load.Brake
@@ -76,7 +79,7 @@ func (w *Writes) AddCheckedBlock(ctx context.Context, request *nodev1.AddBlockRe
 // ProposeBlock adds a validated block, and reports whether it is new. The callback, if not nil, is called with the result even if the
 // caller has given up.
 func (w *Writes) ProposeBlock(ctx context.Context, request *nodev1.AddBlockRequest, applied func(*raftlogv1.Result)) (bool, error) {
-	if err := w.options.Disk.RoomForBlocks(); err != nil {
+	if err := cmp.Or(w.options.Bucket.CheckAdds(), w.options.Disk.RoomForBlocks()); err != nil {
 		return false, err
 	}
 	group, err := w.options.Groups.Data(request.GetGroupId())

@@ -1,0 +1,94 @@
+package simcluster
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/oklog/ulid/v2"
+
+	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/internal/simnet"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
+)
+
+// scene is a simulation without clients and faults, in which a test is the only operator.
+type scene struct {
+	*operation
+	t *testing.T
+}
+
+func play(t *testing.T, format uint32, script func(scene, *cluster)) {
+	simnet.Test(t, func(t *testing.T) {
+		plan := Plan{Start: time.Date(2030, 1, 1, 11, 55, 0, 0, time.UTC), Format: format, Groups: 2}
+		_, err := runWith(t.Context(), plan, t.TempDir(), func(s *simulation) {
+			done := make(chan struct{})
+			go func() { // A fatal error ends only this goroutine, so the cluster is still shut down.
+				defer close(done)
+				time.Sleep(recoveryTime)
+				script(scene{&operation{simulation: s}, t}, s.live.Load())
+			}()
+			<-done
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func (s scene) must(errs ...error) {
+	s.t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func (s scene) layout(c *cluster) *clusterv1.RangeMap {
+	state, err := c.state(s.life)
+	s.must(err)
+	return state.GetMap()
+}
+
+func (s scene) saved(c *cluster) backup.Backup {
+	b, err := s.commands(c).BackUp(s.life, "backups")
+	s.must(err)
+	return b
+}
+
+// restored returns a new cluster of one node.
+func (s scene) restored(b backup.Backup, takeOver recovery.TakeOver) *cluster {
+	c, err := s.newCluster(1)
+	s.must(err)
+	c.start()
+	s.must(s.load(s.life, c, recovery.InitOptions{Nodes: c.addresses(), Restore: b.Name(), TakeOver: takeOver}))
+	return c
+}
+
+// addBlock writes and adds a block with data of the first tenant. A segment has no owner.
+func (s scene) addBlock(c *cluster, owner string, level uint32) error {
+	data := content{}
+	for len(data) == 0 {
+		for _, d := range s.model.ingest(time.Now()) {
+			if d.tenant == s.model.tenants[0] {
+				data.add(d)
+			}
+		}
+	}
+	block, err := s.upload(s.life, ulid.Make(), owner, 1, level, data, "a test")
+	s.must(err)
+	_, err = ask(s.life, c.index.AddBlock, &metastorev1.AddBlockRequest{Block: block})
+	return err
+}
+
+// poll returns the number of jobs that a worker gets in a few polls.
+func (s scene) poll(c *cluster) (jobs int) {
+	for range 4 {
+		time.Sleep(pollInterval)
+		response, err := ask(s.life, c.compaction.PollCompactionJobs, &metastorev1.PollCompactionJobsRequest{JobCapacity: workerSlots})
+		s.must(err)
+		jobs += len(response.GetCompactionJobs())
+	}
+	return jobs
+}

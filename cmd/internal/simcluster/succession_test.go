@@ -1,0 +1,36 @@
+package simcluster
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+)
+
+func TestEachRestoreSupersedesTheEarlierOnes(t *testing.T) {
+	play(t, clusterv1.MaxFormat, func(s scene, first *cluster) {
+		s.must(s.addBlock(first, "", 0))
+		b, earlier := s.saved(first), []*cluster{first}
+		for range 3 {
+			c := s.restored(b, recovery.TakeOver{Bucket: s.objects})
+			time.Sleep(15 * time.Second)
+			for i, old := range earlier {
+				if !s.layout(c).GetCluster().Supersedes(s.layout(old).GetCluster().GetClusterId()) {
+					s.t.Errorf("cluster %d does not supersede cluster %d", len(earlier), i)
+				}
+				if err := s.addBlock(old, "", 0); !strings.Contains(fmt.Sprint(err), "has superseded") {
+					s.t.Errorf("an add to cluster %d: %v", i, err)
+				}
+			}
+			earlier = append(earlier, c)
+		}
+		_, err := first.operate(s.life, &nodev1.OperateRequest{Action: &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}})
+		time.Sleep(15 * time.Second)
+		s.must(err, s.addBlock(first, "", 0))
+	})
+}
