@@ -88,3 +88,20 @@ func TestPredecessorsAreKept(t *testing.T) {
 		t.Errorf("the cluster record is %v: %v", m.GetCluster(), err)
 	}
 }
+
+func TestAnOpenRestoreRecordsAPause(t *testing.T) {
+	for format, status := range map[uint32]string{clusterv1.NinthFormat: "ALREADY", clusterv1.TenthFormat: "OK"} {
+		pause, resume := &clusterv1.Restoration{BackupId: "x", Paused: true}, &clusterv1.Restoration{BackupId: "x"}
+		newDirectoryWith(t, format).run([]changeStep{
+			{0, &raftlogv1.RecoverGroups{
+				Restoration: &clusterv1.Restoration{BackupId: "x", GroupIds: []uint64{2}}, Successors: []*raftlogv1.CreateGroup{{NodeIds: []string{"a"}}},
+			}, "OK", "v"},
+			{0, pause, status, "v"},
+			{0, &clusterv1.Restoration{BackupId: "x", State: clusterv1.Restoration_STATE_LOADED}, "OK", "v"},
+			{0, pause, "ALREADY", "v"},
+			{0, resume, status, "v"},
+			{0, &clusterv1.Restoration{BackupId: "x", State: clusterv1.Restoration_STATE_DONE}, "OK", "v"},
+			{0, pause, "ALREADY", "v"},
+		})
+	}
+}

@@ -35,7 +35,7 @@ var ways = [...]struct {
 	{"in turn", inTurn, false},
 	{"upgrading", upgrading, false},
 	{"newest", newest, true},
-	{"previous", []uint32{clusterv1.MaxFormat - 1}, false},
+	{"remembering", []uint32{clusterv1.EighthFormat}, false},
 }
 
 // usualSeeds is the default number of seeds of a random test: one for each way.

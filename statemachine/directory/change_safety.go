@@ -57,12 +57,19 @@ func (c *change) recordComparison(p *raftlogv1.RecordComparison) (step, error) {
 	}}, nil
 }
 
-// advanceRestoration moves the restore to its next state. When loading ends, it requests a comparison of all replicas.
+// advanceRestoration moves the restore to its next state. When loading ends, it requests a comparison of all replicas. A change
+// without a state only records whether compaction stays paused after the restore.
 func (c *change) advanceRestoration(p *clusterv1.Restoration) (step, error) {
 	r := c.cluster.GetRestoration()
 	switch {
 	case r == nil || r.GetBackupId() != p.GetBackupId():
 		return refuse("the cluster has no record of a restore from backup %q", text(p.GetBackupId()))
+	case p.GetState() == clusterv1.Restoration_STATE_UNSPECIFIED && r.Open() && p.GetPaused() != r.GetPaused() &&
+		c.cluster.Supports(clusterv1.FeaturePauseDuringRestore):
+		return step{apply: func() error {
+			r.Paused = p.GetPaused()
+			return nil
+		}}, nil
 	case p.GetState() <= r.GetState():
 		return step{}, nil
 	case p.GetState() != r.GetState()+1 || !r.Open():

@@ -61,7 +61,7 @@ func (i *clusterIndex) afterRestore(ctx context.Context, options *rebuild.Option
 	if err := i.operator.TakeOver(ctx, "the index catches up after a restore"); err != nil {
 		return nil, err
 	}
-	return r, i.operator.Compaction(ctx, nodev1.ControlCompactionRequest_ACTION_PAUSE) // a recovery may have failed to pause some groups
+	return r, i.operator.Hold(ctx, r) // a recovery may have failed to pause some groups
 }
 
 // rebuild runs a rebuild. A catch-up first brings compaction to a standstill, and only then reads the tombstones.

@@ -67,28 +67,40 @@ func (o operator) Operate(ctx context.Context, request *nodev1.OperateRequest) (
 }
 
 // operateWithRetry is Operate with retries, for long enough to outlast an election. The request must be idempotent.
-func (o operator) operateWithRetry(ctx context.Context, request *nodev1.OperateRequest) error {
-	var last error
+func (o operator) operateWithRetry(ctx context.Context, request *nodev1.OperateRequest) (response *nodev1.OperateResponse, last error) {
 	_ = retry.Transient(ctx, 3*o.Client.Timeout, func() error { // the variable "last" keeps the error, with its hints for the user
-		_, last = o.Operate(ctx, request)
+		response, last = o.Operate(ctx, request)
 		if failed := (*operation.Error)(nil); errors.As(last, &failed) {
 			return failed.Status.Err()
 		}
 		return last
 	})
-	return last
+	return response, last
 }
 
 // TakeOver makes the cluster the owner of the bucket that its nodes are configured with.
 func (o operator) TakeOver(ctx context.Context, reason string) error {
-	if err := o.operateWithRetry(ctx, takingOver(reason)); err != nil {
+	if _, err := o.operateWithRetry(ctx, takingOver(reason)); err != nil {
 		return fmt.Errorf("take over the bucket: %w", err)
 	}
 	return nil
 }
 
-// Compaction pauses or resumes compaction in all data groups, except for the groups given as the last arguments.
-func (o operator) Compaction(ctx context.Context, action nodev1.ControlCompactionRequest_Action, but ...uint64) error {
+// Hold pauses compaction until a restore is complete. It fails if the restore is complete already.
+func (o operator) Hold(ctx context.Context, r *clusterv1.Restoration) error {
+	response, err := o.operateWithRetry(ctx, backup.Advance(r.GetBackupId(), clusterv1.Restoration_STATE_LOADING))
+	switch {
+	case err != nil || len(response.GetSteps()) > 0:
+		return err
+	case r.Loading():
+		return o.controlGroups(ctx, nodev1.ControlCompactionRequest_ACTION_PAUSE, r.GetGroupIds()...)
+	}
+	return o.controlGroups(ctx, nodev1.ControlCompactionRequest_ACTION_PAUSE)
+}
+
+// controlGroups pauses or resumes compaction in all data groups, except for the groups given as the last arguments. It is needed if the
+// directory's leader runs an older release, which does not do that for a restore, and so responds without steps.
+func (o operator) controlGroups(ctx context.Context, action nodev1.ControlCompactionRequest_Action, but ...uint64) error {
 	m, err := o.Map(ctx)
 	var groups []uint64
 	for _, g := range m.GetGroups() {
@@ -128,19 +140,19 @@ func (o operator) Finish(ctx context.Context, r *clusterv1.Restoration) (string,
 	case !r.Open():
 		return "nothing to do: no restore is under way", nil
 	}
-	// Ignore cancellation from here on. An interruption after the restore is marked as complete, but before compaction is resumed, would
-	// leave compaction paused for no visible reason.
+	// Ignore cancellation from here on. With nodes of an older release, an interruption after the restore is marked as complete
+	// would leave compaction paused for no visible reason.
 	ctx = context.WithoutCancel(ctx)
-	if err := o.operateWithRetry(ctx, backup.Advance(r.GetBackupId(), clusterv1.Restoration_STATE_DONE)); err != nil {
+	response, err := o.operateWithRetry(ctx, backup.Advance(r.GetBackupId(), clusterv1.Restoration_STATE_DONE))
+	if err != nil {
 		return "", err
 	}
-	if r.GetPaused() {
-		return "the restore is complete; compaction stays paused, as it was before; to resume it: skerry compaction resume", nil
+	if len(response.GetSteps()) == 0 && !r.GetPaused() {
+		if err := o.controlGroups(ctx, nodev1.ControlCompactionRequest_ACTION_RESUME); err != nil {
+			return "", fmt.Errorf("%w; the restore is otherwise complete; run: skerry compaction resume", err)
+		}
 	}
-	if err := o.Compaction(ctx, nodev1.ControlCompactionRequest_ACTION_RESUME); err != nil {
-		return "", fmt.Errorf("%w; the restore is otherwise complete; run: skerry compaction resume", err)
-	}
-	return "the restore is complete; compaction is running", nil
+	return o.Finished(ctx)
 }
 
 // Finished returns the message for the user about a restore that was already marked as complete. Unlike Finish, it does not resume

@@ -213,7 +213,7 @@ func (r *recovery) fill(ctx context.Context, o operator, b backup.Backup) error 
 	if err == nil {
 		// Pause compaction in the groups that were not restored, so that skerry rebuild can still recognise their blocks. Failing to
 		// pause a group is only a warning, because a group that is down does not compact anyway.
-		if err := o.Compaction(ctx, nodev1.ControlCompactionRequest_ACTION_PAUSE, restored.GetGroupIds()...); err != nil {
+		if err := o.Hold(ctx, restored); err != nil {
 			r.say("warning: %v; the rebuild command will try again to pause compaction", err)
 		}
 		err = r.Progress.Copying(func(progress backup.Progress) error { return b.Load(ctx, backup.Through(o.Admin), m, progress) })

@@ -66,12 +66,12 @@ func (s scene) restored(b backup.Backup, takeOver recovery.TakeOver) *cluster {
 	return c
 }
 
-// addBlock writes and adds a block with data of the first tenant. A segment has no owner.
+// addBlock writes and adds a block with data of one tenant. A segment has no owner.
 func (s scene) addBlock(c *cluster, owner string, level uint32) error {
 	data := content{}
 	for len(data) == 0 {
 		for _, d := range s.model.ingest(time.Now()) {
-			if d.tenant == s.model.tenants[0] {
+			if d.tenant == s.model.tenants[steadyTenants] {
 				data.add(d)
 			}
 		}

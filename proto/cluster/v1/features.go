@@ -64,6 +64,9 @@ const (
 	FeatureBundledTransfers Feature = NinthFormat
 	// FeatureJobSize: the size of the compaction jobs that merge segments is a cluster setting.
 	FeatureJobSize Feature = NinthFormat
+
+	// FeaturePauseDuringRestore: while a restore is open, an operator can change whether compaction stays paused after it.
+	FeaturePauseDuringRestore Feature = TenthFormat
 )
 
 // Format returns the first data format that has the feature.

@@ -25,16 +25,18 @@ const SeventhFormat = 7
 // EighthFormat records which clusters a cluster supersedes, and makes groups remember the ids of compacted blocks for a day.
 const EighthFormat = 8
 
-// NinthFormat does not index short-lived blocks, and stores all transfers that result from one compaction job together. New clusters
-// of this release use this format.
+// NinthFormat does not index short-lived blocks, and stores all transfers that result from one compaction job together.
 const NinthFormat = 9
+
+// TenthFormat records a pause of compaction during a restore. New clusters start with it.
+const TenthFormat = 10
 
 // MinFormat and MaxFormat are the oldest and newest data format (Cluster.active_version) that this build supports. A release that
 // stores or proposes something new raises MaxFormat, and uses the new behaviour only once that format is active. A release that drops
 // support for an old format raises MinFormat.
 const (
 	MinFormat = FirstFormat
-	MaxFormat = NinthFormat
+	MaxFormat = TenthFormat
 )
 
 // FormatOrFirst returns the format in use.

@@ -132,14 +132,16 @@ func (s *Service) ControlCompaction(ctx context.Context, request *adminv1.Contro
 	default:
 		return nil, status.Errorf(codes.InvalidArgument, "unknown action %v", request.GetAction())
 	}
-	if request.GetAction() == nodev1.ControlCompactionRequest_ACTION_RESUME {
+	pause := request.GetAction() == nodev1.ControlCompactionRequest_ACTION_PAUSE
+	if len(request.GetGroupIds()) == 0 {
+		return s.controlCluster(ctx, pause, control)
+	}
+	if !pause {
 		switch may, err := s.mapSays(ctx, fanout.ControlCall, func(c *clusterv1.Cluster) bool { return !c.GetRestoration().Open() }); {
 		case err != nil:
 			return nil, err
 		case !may:
-			return nil, status.Error(codes.FailedPrecondition,
-				"cannot resume compaction: the cluster was restored from a backup and would compact the same data twice; "+
-					"to make the index consistent and resume compaction, run: skerry rebuild (see skerry doctor)")
+			return nil, errRestoring
 		}
 	}
 	answers, err := askGroups(ctx, s, fanout.ControlCall, request.GetGroupIds(), 0, control)

@@ -64,6 +64,12 @@ func (c *Cluster) ClusterID() string {
 	return c.identity.ClusterID
 }
 
+// Restoring reports whether the node's map has a restore or recovery whose index has not caught up with the bucket yet.
+func (c *Cluster) Restoring() bool {
+	m := c.Map()
+	return m != nil && m.Proto().GetCluster().GetRestoration().Open()
+}
+
 // Map returns the map as the node knows it, or nil.
 func (c *Cluster) Map() *clusterv1.Map { return c.Maps.known() }
 

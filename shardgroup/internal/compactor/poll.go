@@ -266,9 +266,9 @@ func (p *polls) rules() schedule.Config { return p.guarded(p.options.config()) }
 
 // guarded restricts the compaction rules when deleting data would be unsafe. Workers get no tombstones while the bucket may belong to
 // another cluster. They also get none while the node's clock is untrusted, so that data that expired by mistake can still be restored.
-// While a mirror runs, workers get no jobs either, even if an operator has resumed compaction.
+// While a mirror runs or a restore is open, workers get no jobs either, even if an operator has resumed compaction.
 func (p *polls) guarded(config schedule.Config) schedule.Config {
-	config.Paused = config.Paused || p.options.Bucket.Mirrored()
+	config.Paused = config.Paused || p.options.Bucket.Mirrored() || p.options.Cluster.Restoring()
 	if _, err := p.options.Clock.Trusted(); err != nil || !p.options.Bucket.Allows() {
 		config.Compaction.TombstonesMax = 0
 	}

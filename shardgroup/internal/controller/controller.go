@@ -119,6 +119,8 @@ type Controller struct {
 	steps sync.WaitGroup
 	// stops is held while the controller decides whether a node may stop.
 	stops sync.Mutex
+	// pausing holds a value while the controller pauses or resumes compaction.
+	pausing chan struct{}
 }
 
 type transfer struct {
@@ -145,7 +147,7 @@ func New(g *raft.Replica, options Options, log *zap.Logger) *Controller {
 	c := &Controller{
 		options: options, group: g, since: planner.Time(g.Clock.Now().UnixNano()), began: time.Now(), reference: options.Clock.Reference(), log: log,
 		wake: make(chan struct{}, 1), gathered: make(chan struct{}), views: map[string]placement.NodeView{}, transfers: map[uint64]transfer{},
-		running: map[work]underway{}, logged: map[string]time.Time{}, ledger: newLedger(),
+		running: map[work]underway{}, logged: map[string]time.Time{}, ledger: newLedger(), pausing: make(chan struct{}, 1),
 	}
 	c.balancer = &balancer{Controller: c, due: make(chan struct{}, 1), measured: c.began}
 	return c
@@ -363,6 +365,10 @@ func (c *Controller) step(ctx context.Context) bool {
 		case ctx.Err() != nil:
 			return done
 		case c.settling(picture, action), staysForRestore(picture.Map.GetCluster(), action):
+		case action.Kind == placement.ActivateGroup:
+			c.launch(ctx, activating, work{group: action.Group}, leaderOf(picture, action.Group), func(ctx context.Context) bool {
+				return c.taken(action, c.activate(ctx, action))
+			})
 		case directoryChange(action) == nil:
 			c.launch(ctx, brief, work{group: action.Group}, leaderOf(picture, action.Group), func(ctx context.Context) bool {
 				_, err := c.act(ctx, picture, action, 0)

@@ -30,7 +30,7 @@ func (o *operating) safeguard(ctx context.Context) (*nodev1.OperateResponse, err
 		}
 		change.Change = &raftlogv1.DirectoryChange_RecordBackup{RecordBackup: action.RecordBackup}
 	case *nodev1.OperateRequest_AdvanceRestoration:
-		change.Change = &raftlogv1.DirectoryChange_AdvanceRestoration{AdvanceRestoration: action.AdvanceRestoration}
+		return o.advanceRestoration(ctx, action.AdvanceRestoration)
 	case *nodev1.OperateRequest_AskComparisons:
 		change.Change = &raftlogv1.DirectoryChange_AskComparisons{AskComparisons: action.AskComparisons}
 	}

@@ -28,6 +28,8 @@ type Node interface {
 	AddBlock(context.Context, *nodev1.AddBlockRequest) (*nodev1.AddBlockResponse, error)
 	AcceptTransfers(context.Context, *nodev1.AcceptTransfersRequest) (*nodev1.AcceptTransfersResponse, error)
 	ImportTombstones(context.Context, *nodev1.ImportTombstonesRequest) (*nodev1.ImportTombstonesResponse, error)
+	ControlCompaction(context.Context, *nodev1.ControlCompactionRequest) (*nodev1.ControlCompactionResponse, error)
+	CompactionStatus(context.Context, *nodev1.CompactionStatusRequest) (*nodev1.CompactionStatusResponse, error)
 	DigestMove(context.Context, *nodev1.DigestMoveRequest) (*nodev1.DigestMoveResponse, error)
 	PlacementSamples(context.Context, *nodev1.PlacementSamplesRequest) (*nodev1.PlacementSamplesResponse, error)
 }

@@ -60,3 +60,11 @@ func (c remoteClient) DigestMove(ctx context.Context, in *nodev1.DigestMoveReque
 func (c remoteClient) PlacementSamples(ctx context.Context, in *nodev1.PlacementSamplesRequest) (*nodev1.PlacementSamplesResponse, error) {
 	return c.NodeServiceClient.PlacementSamples(ctx, in)
 }
+
+func (c remoteClient) ControlCompaction(ctx context.Context, in *nodev1.ControlCompactionRequest) (*nodev1.ControlCompactionResponse, error) {
+	return c.NodeServiceClient.ControlCompaction(ctx, in)
+}
+
+func (c remoteClient) CompactionStatus(ctx context.Context, in *nodev1.CompactionStatusRequest) (*nodev1.CompactionStatusResponse, error) {
+	return c.NodeServiceClient.CompactionStatus(ctx, in)
+}

@@ -14,7 +14,7 @@ func newMetrics() *metrics {
 		sweeps: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_retention_sweeps_total",
 			Help: "Sweeps for expired data, by outcome: complete, budget (the work limit of one sweep was reached), " +
-				"superseded (another leader took over), held (retention waits while a mirror is running), failed.",
+				"superseded (another leader took over), held (retention waits for a mirror or a restore), failed.",
 		}, []string{"outcome"}),
 		removedShards: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_retention_removed_index_shards_total",

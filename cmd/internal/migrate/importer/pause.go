@@ -45,7 +45,11 @@ func (i *Import) control(ctx context.Context, act nodev1.ControlCompactionReques
 	if len(i.report.PausedHere) == 0 {
 		return nil
 	}
-	_, err := call(ctx, i, i.controlCompaction, &adminv1.ControlCompactionRequest{Action: act, GroupIds: i.report.PausedHere})
+	request := &adminv1.ControlCompactionRequest{Action: act} // without ids, it also covers empty groups and those that are created later
+	if act == nodev1.ControlCompactionRequest_ACTION_RESUME && len(i.report.PausedBefore) > 0 {
+		request.GroupIds = i.report.PausedHere
+	}
+	_, err := call(ctx, i, i.controlCompaction, request)
 	if err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
