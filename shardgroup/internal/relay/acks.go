@@ -9,7 +9,12 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
+
+// ackRetry is the pause after failed acks. The next plan repeats them at once, and while the leadership is being transferred they also
+// fail at once.
+const ackRetry = 100 * time.Millisecond
 
 // ackGroup holds the acks for the streams of one range.
 type ackGroup struct {
@@ -51,7 +56,11 @@ func (t *tenure) ackAll(groups []ackGroup, gentleFor time.Duration) error {
 		})
 		errs = append(errs, err)
 	}
-	return errors.Join(errs...)
+	err := errors.Join(errs...)
+	if err != nil {
+		loops.Pause(t.ctx, ackRetry)
+	}
+	return err
 }
 
 func firstAcks(limit int) func([]*raftlogv1.TransferAck) []*raftlogv1.TransferAck {

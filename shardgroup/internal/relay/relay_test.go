@@ -12,6 +12,9 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/delivery"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
 // When a batch is retried, a damaged block makes the batch count as invalid. The transfer with that block is then sent alone, so that
@@ -134,4 +137,22 @@ func TestPatienceFollowsTheOldestTransfer(t *testing.T) {
 			t.Errorf("with a gathered transfer of age %s: %s, want %s", age, got, want+gatherMax)
 		}
 	}
+}
+
+// leaderless is a set of groups whose proposals fail at once.
+type leaderless struct{ groups.Groups }
+
+func (leaderless) Propose(context.Context, *raft.Replica, groups.Command) (*raftlogv1.Result, error) {
+	return nil, fault.ErrNotReady
+}
+
+func TestFailedAcksAreNotRepeatedAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := &Relays{options: Options{Groups: leaderless{}}, turns: newTurns(1, turnMax)}
+		term, began := &tenure{relay: &relay{node: node}, ctx: t.Context(), size: bundledSizes}, time.Now()
+		err := term.ackAll([]ackGroup{{Acks: []*raftlogv1.TransferAck{{}}}}, time.Second)
+		if took := time.Since(began); !errors.Is(err, fault.ErrNotReady) || took < ackRetry {
+			t.Errorf("the acks ended after %s with %v", took, err)
+		}
+	})
 }
