@@ -39,6 +39,7 @@ func approveAsked(t *testing.T, node *shardgroup.Node) {
 
 // A shortened retention period deletes nothing until an operator approves. Then it deletes what the preview showed.
 func TestShorterPeriodsAsk(t *testing.T) {
+	t.Parallel()
 	periods := make(chan retention.Periods, 1)
 	periods <- retention.Periods{Default: 31 * 24 * time.Hour}
 	node, m, clock := openAt(t, func(o *shardgroup.Options) {
@@ -134,6 +135,7 @@ func wantQuestion(t *testing.T, node *shardgroup.Node, left, reason string) {
 
 // Data that has already expired when it is added is deleted only after an approval, even if it expired only an hour ago.
 func TestExpiredArrivalsAsk(t *testing.T) {
+	t.Parallel()
 	clock := newClock(blockTime.Add(31*24*time.Hour + 13*time.Hour))
 	node, m, _ := openAt(t, func(o *shardgroup.Options) { o.Now, o.RetentionInterval = clock.now, time.Millisecond })
 	for serial, tenant := range []string{"anna", "bert"} { // the approval for the first expired block does not cover the second
@@ -150,6 +152,7 @@ func TestExpiredArrivalsAsk(t *testing.T) {
 
 // A retention period that is shorter than a partition's time window needs approval once. Later partitions then expire without another approval.
 func TestShortPeriodsAskOnce(t *testing.T) {
+	t.Parallel()
 	node, m, clock := openAt(t, func(o *shardgroup.Options) {
 		o.RetentionInterval, o.Retention = time.Millisecond, retention.Defaults()
 		o.Retention.Periods.Default = 12 * time.Minute
@@ -169,6 +172,7 @@ func TestShortPeriodsAskOnce(t *testing.T) {
 
 // Retention asks for approval after the wall clock jumps, even by less than a day. (A gap of more than a day always needs approval.)
 func TestJumpOfTheClockAsks(t *testing.T) {
+	t.Parallel()
 	var off atomic.Int64
 	node, m, clock := openAt(t, func(o *shardgroup.Options) {
 		o.ClockOff = func() time.Duration { return time.Duration(off.Load()) }
@@ -196,6 +200,7 @@ func TestJumpOfTheClockAsks(t *testing.T) {
 // Deletions that need approval are shown and can be approved, even if a sweep would have to read far more rows than its limit allows to
 // reach them.
 func TestApprovalsReachAll(t *testing.T) {
+	t.Parallel()
 	var shorter atomic.Bool
 	node, m, clock := openAt(t, func(o *shardgroup.Options) {
 		o.RetentionInterval = time.Millisecond

@@ -36,6 +36,7 @@ func (b *unreadableBlocks) Attributes(ctx context.Context, name string) (objects
 // Workers report success whether or not they deleted anything. So a deleted tenant's tombstones are handed out repeatedly, until a
 // check of the bucket shows that the objects are gone. Other tombstones are dropped at the first report of success.
 func TestDeletedTenantsObjectsAreChecked(t *testing.T) {
+	t.Parallel()
 	node, m, clock := openAt(t, func(o *shardgroup.Options) { o.HeartbeatInterval, o.RetentionInterval = 10*time.Millisecond, -1 })
 	bucket := &unreadableBlocks{Bucket: openBucket(t)}
 	if err := node.RecoverDeadLetters(bucket, 0); err != nil {

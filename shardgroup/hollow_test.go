@@ -12,6 +12,7 @@ import (
 // Segments that have no data left after a tenant's deletion are handled by a single job, and their objects are deleted. A segment is
 // kept if it has data of other tenants, or if its metadata never listed any datasets.
 func TestSegmentsOfDeletedTenants(t *testing.T) {
+	t.Parallel()
 	node, m, _ := openAt(t, nil)
 	var hollow []string
 	for serial := range 18 {

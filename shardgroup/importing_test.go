@@ -19,6 +19,7 @@ import (
 // Tombstones that are imported from another metastore get Skerry's names, whatever partition size that metastore used. Invalid
 // tombstones are refused before they are replicated.
 func TestImportTombstones(t *testing.T) {
+	t.Parallel()
 	node := openWith(t, func(*shardgroup.Options) {})
 	whole := rangeMap(t, node).Cover(clusterv1.Keyspace_KEYSPACE_TENANT, 0, 0)[0].Ref
 	day := time.Date(2025, 1, 2, 0, 0, 0, 0, time.UTC)
@@ -89,6 +90,7 @@ func TestImportTombstones(t *testing.T) {
 // An imported tombstone names a block whose transfer is still in flight. The block must be found once it arrives, and its object
 // must not be deleted.
 func TestImportedTombstonesYield(t *testing.T) {
+	t.Parallel()
 	node := openWith(t, func(*shardgroup.Options) {})
 	m := rangeMap(t, node)
 	whole, block := m.Cover(clusterv1.Keyspace_KEYSPACE_TENANT, 0, 0)[0].Ref, testBlock(1, "anna", 3, 1)

@@ -35,6 +35,7 @@ const (
 )
 
 func TestOperatorsControlCompaction(t *testing.T) {
+	t.Parallel()
 	node, m, clock := openAt(t, nil)
 	for serial := range 20 {
 		add(t, node, m, testBlock(serial, "", 1, 0, "anna"))
@@ -88,6 +89,7 @@ func TestOperatorsControlCompaction(t *testing.T) {
 }
 
 func TestListsAreBounded(t *testing.T) {
+	t.Parallel()
 	node, m, clock := openAt(t, nil)
 	for serial := range 5 {
 		add(t, node, m, testBlock(serial, "", uint32(serial), 0, "anna"))

@@ -35,6 +35,7 @@ func openAt(t *testing.T, change func(*shardgroup.Options)) (*shardgroup.Node, *
 
 // The whole compaction cycle: blocks are added and replaced by compacted blocks, and then their objects are deleted.
 func TestPollCycle(t *testing.T) {
+	t.Parallel()
 	held := newGate()
 	node, m, clock := openAt(t, held.install)
 	holdTransfers(t, held) // transfers would add Raft entries of their own
@@ -191,6 +192,7 @@ func TestConcurrentPolls(t *testing.T) {
 }
 
 func TestReportsNeverFailPolls(t *testing.T) {
+	t.Parallel()
 	node, m, clock := openAt(t, func(o *shardgroup.Options) {
 		o.Compaction = schedule.Defaults()
 		o.Compaction.FailuresMax = 2
@@ -271,6 +273,7 @@ func TestReportsNeverFailPolls(t *testing.T) {
 
 // A poll with reports_only gets no jobs, so that its slots can go to other groups.
 func TestReportsOnly(t *testing.T) {
+	t.Parallel()
 	node, m, clock := openAt(t, nil)
 	for serial := range 2 {
 		add(t, node, m, testBlock(serial, "", uint32(1+serial), 0, "anna"))
@@ -300,6 +303,7 @@ func TestReportsOnly(t *testing.T) {
 
 // A group reports as due only those jobs that it would assign to a poll right now. New jobs are assigned in the same call that creates them.
 func TestDueWork(t *testing.T) {
+	t.Parallel()
 	node, m, clock := openAt(t, nil)
 	ask := func(slots uint32, entries uint64) (response *nodev1.PollCompactionResponse) {
 		t.Helper()
@@ -347,6 +351,7 @@ func TestDueWork(t *testing.T) {
 }
 
 func TestPollsAreBounded(t *testing.T) {
+	t.Parallel()
 	node, m, _ := openAt(t, nil)
 	for name, request := range map[string]*nodev1.PollCompactionRequest{
 		"reports":       pollRequest(1, make([]*metastorev1.CompactionJobStatusUpdate, 1<<17)...),
@@ -375,6 +380,7 @@ func TestPollsAreBounded(t *testing.T) {
 
 // A queued poll ends when its caller gives up. If too many polls are queued, further ones are refused.
 func TestPollsWaitForTheirTurn(t *testing.T) {
+	t.Parallel()
 	node, _, _ := openAt(t, nil)
 	begun, gate := make(chan struct{}), make(chan struct{})
 	node.OnDecision(dataGroup, func() { begun <- struct{}{}; <-gate })
@@ -448,6 +454,7 @@ func notReady(err error) bool {
 
 // The backlog reports unassigned jobs and jobs whose worker has stopped reporting. It also says since when these jobs have been waiting.
 func TestBacklogOfJobs(t *testing.T) {
+	t.Parallel()
 	node, m, clock := openAt(t, nil)
 	for serial := range 20 {
 		add(t, node, m, testBlock(serial, "", 1, 0, "anna"))

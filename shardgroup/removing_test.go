@@ -18,6 +18,7 @@ import (
 // A removed block disappears from queries, and its object is scheduled for deletion. An invalid removal is refused before it is
 // replicated.
 func TestRemoveBlocks(t *testing.T) {
+	t.Parallel()
 	node := openWith(t, func(*shardgroup.Options) {})
 	whole := rangeMap(t, node).Cover(clusterv1.Keyspace_KEYSPACE_TENANT, 0, 0)[0].Ref
 	block := testBlock(1, "anna", 3, 1)

@@ -44,6 +44,7 @@ func blocksLeft(t *testing.T, node *shardgroup.Node) string {
 // Data is deleted once it is older than its tenant's retention period in the current overrides file. Data is kept while the file, or the
 // tenant's entry in it, is invalid.
 func TestRetentionFollowsOverrides(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "overrides.yaml")
 	writeFile(t, path, "overrides:\n  anna: {retention_period: 0}\n  bert: {retention_period: 60d, ingestion_rate_mb: 4}\n")
 	node, m, clock := openAt(t, func(o *shardgroup.Options) {
@@ -117,6 +118,7 @@ func TestRetentionFollowsOverrides(t *testing.T) {
 
 // While the overrides file cannot be read, the periods are unknown and nothing expires.
 func TestNothingExpiresWithoutPeriods(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "overrides.yaml")
 	node, m, clock := openAt(t, func(o *shardgroup.Options) {
 		o.OverridesPath, o.RetentionInterval = path, time.Millisecond
@@ -141,6 +143,7 @@ func TestNothingExpiresWithoutPeriods(t *testing.T) {
 // The cluster state reports errors in a node's overrides file. An error text with invalid UTF-8, which protobuf strings cannot hold,
 // must not make the node's heartbeats fail.
 func TestFaultsOfOverridesAreReported(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "over\xffrides.yaml")
 	writeFile(t, path, "overrides:\n  anna:\n    retention-period: 90d\n")
 	node, _, _ := openAt(t, func(o *shardgroup.Options) { o.OverridesPath, o.HeartbeatInterval = path, 10*time.Millisecond })
@@ -166,6 +169,7 @@ func TestFaultsOfOverridesAreReported(t *testing.T) {
 
 // If one sweep may read only a few rows, each sweep continues where the previous one ended.
 func TestSweepsGoOn(t *testing.T) {
+	t.Parallel()
 	unknown := errors.New("ask later")
 	known := make(chan struct{})
 	node, m, clock := openAt(t, func(o *shardgroup.Options) {

@@ -35,6 +35,7 @@ func waitingTransfers(t testing.TB, node *shardgroup.Node, group uint64) uint64 
 
 // An invalid transfer is refused before it is replicated.
 func TestAcceptTransfersValidates(t *testing.T) {
+	t.Parallel()
 	node := openWith(t, func(*shardgroup.Options) {})
 	m := rangeMap(t, node)
 	whole := m.Cover(clusterv1.Keyspace_KEYSPACE_TENANT, 0, 0)[0].Ref
@@ -86,6 +87,7 @@ func TestAcceptTransfersValidates(t *testing.T) {
 
 // A full outbox blocks only the compaction of its own stream. The waiting transfers are reported, with the reason.
 func TestTransfersWaitForSickGroups(t *testing.T) {
+	t.Parallel()
 	clock, registry := newClock(blockTime), prometheus.NewRegistry()
 	held := newGate()
 	options := shardgroup.Options{
@@ -130,6 +132,7 @@ func TestTransfersWaitForSickGroups(t *testing.T) {
 // When a job produces blocks for many tenants, their transfers are accepted and acknowledged in several commands, so that adds
 // can run in between.
 func TestManyTransfersGoInParts(t *testing.T) {
+	t.Parallel()
 	var acks atomic.Int32
 	options := shardgroup.Options{
 		DataDir: t.TempDir(), RaftAddress: freeAddress(t), Found: true, Groups: 1, RTT: 5 * time.Millisecond,

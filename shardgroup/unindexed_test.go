@@ -19,6 +19,7 @@ import (
 
 // Blocks that are not compacted further stay unindexed. Retention must still delete them.
 func TestUnindexedBlocksExpire(t *testing.T) {
+	t.Parallel()
 	node, m, clock := openAt(t, func(o *shardgroup.Options) { o.RetentionInterval = time.Millisecond })
 	transfer := &raftlogv1.OutgoingTransfer{Stream: 1, Incarnation: 1, Tenant: "anna", Number: 1, Blocks: []*metastorev1.BlockMeta{testBlock(0, "anna", 1, 1)}}
 	request := &nodev1.AcceptTransfersRequest{

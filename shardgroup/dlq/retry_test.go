@@ -22,7 +22,7 @@ func TestRetryBesideASweep(t *testing.T) {
 			return func(operation, name string) {
 				if operation == "delete" && name == rejected && first {
 					first = false
-					wait.For(t, "the rejection", func() bool { return !b.exists(queued) })
+					wait.For(b, "the rejection", func() bool { return !b.exists(queued) })
 				}
 			}
 		},

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/internal/simnet"
 	"github.com/skerrydb/skerry/shardgroup/raftlog"
 )
 
@@ -39,9 +40,9 @@ type siteLog struct {
 func (l siteLog) SaveRaftState(updates []raftpb.Update, worker uint64) error {
 	for i := range updates {
 		if len(updates[i].EntriesToSave) > 0 {
-			l.site.disk.Lock()
+			l.site.disk <- struct{}{}
 			l.site.lastSaved.Store(updates[i].EntriesToSave[len(updates[i].EntriesToSave)-1].Index)
-			l.site.disk.Unlock()
+			<-l.site.disk
 		}
 	}
 	err := l.ILogDB.SaveRaftState(updates, worker)
@@ -54,40 +55,42 @@ func (l siteLog) SaveRaftState(updates []raftpb.Update, worker uint64) error {
 // The only voter of a group commits an entry before it is on disk. Its learner must not learn of that commit yet, because the
 // voter may still lose the entry.
 func TestLearnersHearOnlyOfDurableCommits(t *testing.T) {
-	sites := startSites(t, 2)
-	voter, learner := sites[0], sites[1]
-	voter.start(t, 1, 1, map[uint64]string{1: voter.id}, false)
-	until(t, "a learner", func(ctx context.Context) bool {
-		members, err := voter.SyncGetShardMembership(ctx, 1)
-		if err == nil && members.NonVotings[2] == "" {
-			err = voter.SyncRequestAddNonVoting(ctx, 1, 2, learner.id, members.ConfigChangeID)
-		}
-		return err == nil
-	})
-	learner.start(t, 1, 2, nil, true)
-	caughtUp := func(ctx context.Context) bool {
-		_, err := learner.SyncRead(ctx, 1, nil)
-		return err == nil && learner.lastSaved.Load() == voter.lastSaved.Load()
-	}
-	until(t, "the learner to catch up", caughtUp)
-
-	before := voter.lastSaved.Load()
-	func() {
-		voter.disk.Lock()
-		defer voter.disk.Unlock()
-		dropped := testutil.ToFloat64(voter.mailbox.dropped)
-		_, err := voter.Propose(voter.GetNoOPSession(1), []byte("x"), time.Minute)
-		if err != nil {
-			t.Fatal(err)
-		}
-		until(t, "the message to be sent or dropped", func(context.Context) bool {
-			return voter.lastCommit.Load() > before || testutil.ToFloat64(voter.mailbox.dropped) > dropped
+	simnet.Test(t, func(t *testing.T) {
+		sites := startSites(t, 2)
+		voter, learner := sites[0], sites[1]
+		voter.start(t, 1, 1, map[uint64]string{1: voter.id}, false)
+		until(t, "a learner", func(ctx context.Context) bool {
+			members, err := voter.SyncGetShardMembership(ctx, 1)
+			if err == nil && members.NonVotings[2] == "" {
+				err = voter.SyncRequestAddNonVoting(ctx, 1, 2, learner.id, members.ConfigChangeID)
+			}
+			return err == nil
 		})
-		if voter.lastCommit.Load() > before {
-			t.Errorf("the learner was told that entry %d is committed, but the voter's disk ends at %d", voter.lastCommit.Load(), before)
+		learner.start(t, 1, 2, nil, true)
+		caughtUp := func(ctx context.Context) bool {
+			_, err := learner.SyncRead(ctx, 1, nil)
+			return err == nil && learner.lastSaved.Load() == voter.lastSaved.Load()
 		}
-	}()
-	until(t, "the learner to get the entry", func(ctx context.Context) bool { return learner.lastSaved.Load() > before && caughtUp(ctx) })
+		until(t, "the learner to catch up", caughtUp)
+
+		before := voter.lastSaved.Load()
+		func() {
+			voter.disk <- struct{}{}
+			defer func() { <-voter.disk }()
+			dropped := testutil.ToFloat64(voter.mailbox.dropped)
+			_, err := voter.Propose(voter.GetNoOPSession(1), []byte("x"), time.Minute)
+			if err != nil {
+				t.Fatal(err)
+			}
+			until(t, "the message to be sent or dropped", func(context.Context) bool {
+				return voter.lastCommit.Load() > before || testutil.ToFloat64(voter.mailbox.dropped) > dropped
+			})
+			if voter.lastCommit.Load() > before {
+				t.Errorf("the learner was told that entry %d is committed, but the voter's disk ends at %d", voter.lastCommit.Load(), before)
+			}
+		}()
+		until(t, "the learner to get the entry", func(ctx context.Context) bool { return learner.lastSaved.Load() > before && caughtUp(ctx) })
+	})
 }
 
 func TestWhichMessagesWaitForTheDisk(t *testing.T) {

@@ -3,10 +3,10 @@ package raft
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"path/filepath"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -23,10 +23,9 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/skerrydb/skerry/bench/local/addresstest"
+	"github.com/skerrydb/skerry/internal/simnet"
 	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/shardgroup/internal/wait"
-	"github.com/skerrydb/skerry/shardgroup/transport"
 )
 
 // site is a dragonboat node host with a real node's registry and mailbox. Its attempts to send snapshots always fail.
@@ -39,8 +38,8 @@ type site struct {
 	wanted, sent atomic.Int64
 	streams      atomic.Int64 // number of failed snapshot streams
 	mailbox      *mailbox
-	// No entry is saved while disk is locked.
-	disk sync.Mutex
+	// disk is a lock, and no entry is saved while it is held. The wait for a mutex would stop the simulated clock.
+	disk chan struct{}
 	// lastSaved is the index of the last entry saved to the log. lastCommit is the last commit index sent in a Replicate message.
 	lastSaved, lastCommit atomic.Uint64
 }
@@ -98,12 +97,15 @@ func (r siteRegistry) Resolve(groupID, replicaID uint64) (string, string, error)
 	return r.registry.Resolve(groupID, replicaID)
 }
 
+// startSites starts sites on a network in simulated time.
 func startSites(t *testing.T, n int) []*site {
 	t.Helper()
 	LogTo(zap.NewNop())
+	t.Cleanup(func() { time.Sleep(time.Minute) }) // The clock stops with the test, so traffic in flight must arrive before that.
+	network := simnet.New()
 	var sites []*site
-	for range n {
-		sites = append(sites, &site{id: uuid.NewString(), address: addresstest.Free(t, addresstest.OwnIP())})
+	for i := range n {
+		sites = append(sites, &site{id: uuid.NewString(), address: fmt.Sprint("127.0.0.1:", 1+i), disk: make(chan struct{}, 1)})
 	}
 	for _, s := range sites {
 		s.registry = newRegistry()
@@ -111,14 +113,12 @@ func startSites(t *testing.T, n int) []*site {
 		for _, other := range sites {
 			s.setAddress(other.id, other.address)
 		}
-		var err error
-		if s.TransportFactory, err = transport.NewFactory(transport.Options{}, zap.NewNop(), prometheus.NewRegistry()); err != nil {
-			t.Fatal(err)
-		}
+		s.TransportFactory = network.Host(s.id).Raft()
 		s.mailbox = &mailbox{
 			TransportFactory: s, intake: newIntake(&Host{}), log: zap.NewNop(),
 			dropped: prometheus.NewCounter(prometheus.CounterOpts{Name: "dropped"}),
 		}
+		var err error
 		s.NodeHost, err = dragonboat.NewNodeHost(config.NodeHostConfig{
 			NodeHostDir: filepath.Join(t.TempDir(), "raft"), RTTMillisecond: 20, RaftAddress: s.address, NodeHostID: s.id, DeploymentID: 7,
 			Expert: config.ExpertConfig{
@@ -172,43 +172,46 @@ func until(t *testing.T, what string, met func(context.Context) bool) {
 // One group's snapshot keeps failing to send. Another group on the same two nodes must not have any of its messages held back.
 func TestFailedSnapshotsHoldUpNoOtherGroup(t *testing.T) {
 	slowtest.Skip(t)
-	sites := startSites(t, 2)
-	from, to := sites[0], sites[1]
-	for i, s := range sites {
-		s.start(t, 1, uint64(i+1), map[uint64]string{1: from.id, 2: to.id}, false)
-	}
-	from.start(t, 2, 1, map[uint64]string{1: from.id}, false)
-	write := func(group uint64) {
-		t.Helper()
-		until(t, "a write", func(ctx context.Context) bool {
-			_, err := from.SyncPropose(ctx, from.GetNoOPSession(group), []byte("x"))
+	simnet.Test(t, func(t *testing.T) {
+		sites := startSites(t, 2)
+		from, to := sites[0], sites[1]
+		for i, s := range sites {
+			s.start(t, 1, uint64(i+1), map[uint64]string{1: from.id, 2: to.id}, false)
+		}
+		from.start(t, 2, 1, map[uint64]string{1: from.id}, false)
+		write := func(group uint64) {
+			t.Helper()
+			until(t, "a write", func(ctx context.Context) bool {
+				_, err := from.SyncPropose(ctx, from.GetNoOPSession(group), []byte("x"))
+				return err == nil
+			})
+		}
+		for range 5 {
+			write(2)
+		}
+		until(t, "the log to be cut", func(ctx context.Context) bool {
+			_, err := from.SyncRequestSnapshot(ctx, 2, dragonboat.SnapshotOption{OverrideCompactionOverhead: true, CompactionOverhead: 1})
 			return err == nil
 		})
-	}
-	for range 5 {
-		write(2)
-	}
-	until(t, "the log to be cut", func(ctx context.Context) bool {
-		_, err := from.SyncRequestSnapshot(ctx, 2, dragonboat.SnapshotOption{OverrideCompactionOverhead: true, CompactionOverhead: 1})
-		return err == nil
+		until(t, "a learner", func(ctx context.Context) bool {
+			members, err := from.SyncGetShardMembership(ctx, 2)
+			if err == nil && members.NonVotings[2] == "" {
+				err = from.SyncRequestAddNonVoting(ctx, 2, 2, to.id, members.ConfigChangeID)
+			}
+			return err == nil
+		})
+		to.start(t, 2, 2, nil, true)
+		longest := time.Duration(0)
+		wait.For(t, "three failed snapshots", func() bool {
+			began := time.Now()
+			write(1)
+			write(2)
+			longest = max(longest, time.Since(began))
+			return from.streams.Load() >= 3
+		})
+		t.Logf("the longest write took %s", longest)
+		until(t, "all messages to be sent", func(context.Context) bool { return from.sent.Load() >= from.wanted.Load() })
 	})
-	until(t, "a learner", func(ctx context.Context) bool {
-		members, err := from.SyncGetShardMembership(ctx, 2)
-		if err == nil && members.NonVotings[2] == "" {
-			err = from.SyncRequestAddNonVoting(ctx, 2, 2, to.id, members.ConfigChangeID)
-		}
-		return err == nil
-	})
-	to.start(t, 2, 2, nil, true)
-	longest := time.Duration(0)
-	for from.streams.Load() < 3 {
-		began := time.Now()
-		write(1)
-		write(2)
-		longest = max(longest, time.Since(began))
-	}
-	t.Logf("the longest write took %s", longest)
-	until(t, "all messages to be sent", func(context.Context) bool { return from.sent.Load() >= from.wanted.Load() })
 }
 
 // remoteNode is a fake transport to one node, which can be up or down.
