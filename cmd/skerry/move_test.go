@@ -26,6 +26,7 @@ func (r *fakeRun) want(t *testing.T, line string, code int, text string) {
 }
 
 func TestMoveRange(t *testing.T) {
+	t.Parallel() // The commands pause between their polls.
 	r := newMoveRun(t)
 	r.want(t, "ranges move 1 -to 3 -dry-run", exitOK, "range 1 goes from group 2 to group 3\ndry run: nothing was changed\n")
 	r.want(t, "ranges move 1 -to 3 -wait -actor me -reason hot", exitOK, "range 1 goes from group 2 to group 3\ndone\n")
@@ -68,6 +69,7 @@ func TestMoveIsRefusedEarly(t *testing.T) {
 }
 
 func TestControlMoves(t *testing.T) {
+	t.Parallel() // The commands pause between their polls.
 	r := newMoveRun(t)
 	r.want(t, "ranges move 1 -to 3", exitOK, "accepted: the change continues in the background; see: skerry operations\n")
 	r.want(t, "operations pause 8 -reason night", exitOK, "ACTION_PAUSE operation 8\ndone\n")
@@ -95,6 +97,7 @@ func TestControlMoves(t *testing.T) {
 }
 
 func TestRemoveGroup(t *testing.T) {
+	t.Parallel() // The commands pause between their polls.
 	r := newFakeRun(t)
 	r.want(t, "groups remove 3", exitFailure, "moving ranges needs data format 4, but the cluster uses 1")
 	r.cluster.LetMove()

@@ -45,6 +45,7 @@ func unavailable() error { return status.Error(codes.Unavailable, "leaders\x1b c
 
 // -wait shows the remaining work, and tolerates a change of the directory's leader.
 func TestWaitShowsProgress(t *testing.T) {
+	t.Parallel() // The commands pause between their polls.
 	r := newFakeRun(t)
 	// The first two calls succeed: they resolve the node's name and make the first poll.
 	r.cluster.Faults = []error{nil, nil, unavailable(), unavailable()}
@@ -116,6 +117,7 @@ func TestWaitEndsEarly(t *testing.T) {
 
 // While the directory has no leader, no change is accepted, and the outcome of operations is unknown.
 func TestDirectoryWithoutLeader(t *testing.T) {
+	t.Parallel() // The commands pause between their polls.
 	r := newFakeRun(t)
 	for _, line := range []string{"drain n1", "settings set leader-balance=off", "upgrade finalize"} {
 		r.cluster.Leaderless = 1

@@ -107,15 +107,32 @@ func files(tree fs.FS, suffix string, visit func(name string, content []byte) er
 	})
 }
 
+// source is a Go file, and syntax is what the parser makes of it.
+type (
+	source struct{ name, content string }
+	syntax struct {
+		file      *ast.File
+		positions *token.FileSet
+	}
+)
+
+// parsed keeps the syntax trees, because most rules need those of the whole repository. The rules run one after the other.
+var parsed = map[source]syntax{}
+
 // goFiles calls visit with the syntax tree of each Go file.
 func goFiles(tree fs.FS, visit func(name string, content []byte, file *ast.File, positions *token.FileSet) error) error {
 	return files(tree, ".go", func(name string, content []byte) error {
-		positions := token.NewFileSet()
-		file, err := parser.ParseFile(positions, name, content, parser.ParseComments)
-		if err != nil {
-			return fmt.Errorf("parse: %w", err)
+		key := source{name, string(content)}
+		s, known := parsed[key]
+		if !known {
+			s.positions = token.NewFileSet()
+			var err error
+			if s.file, err = parser.ParseFile(s.positions, name, content, parser.ParseComments); err != nil {
+				return fmt.Errorf("parse: %w", err)
+			}
+			parsed[key] = s
 		}
-		return visit(name, content, file, positions)
+		return visit(name, content, s.file, s.positions)
 	})
 }
 

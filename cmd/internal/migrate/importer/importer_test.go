@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/oklog/ulid/v2"
@@ -248,35 +249,37 @@ func shardOf(name, tenant string, shard uint32, start time.Time) *metastorev1.To
 
 // Blocks are added while compaction is paused, and before the tombstones. Transient errors are retried.
 func TestOrder(t *testing.T) {
-	db := open(t, func(w *pyroscopedbtest.Writer) {
-		for n := range 10 {
-			w.Add(newBlock(n, "acme", 1))
+	synctest.Test(t, func(t *testing.T) {
+		db := open(t, func(w *pyroscopedbtest.Writer) {
+			for n := range 10 {
+				w.Add(newBlock(n, "acme", 1))
+			}
+			w.Tombstone(blocksOf("job", newBlock(50, "acme", 1)))
+		})
+		f := newCluster()
+		f.moving = 2
+		failed := map[string]bool{}
+		f.before = func(call string) error {
+			if !failed[call] {
+				failed[call] = true
+				return status.Error(codes.Unavailable, "a moment")
+			}
+			return nil
 		}
-		w.Tombstone(blocksOf("job", newBlock(50, "acme", 1)))
+		report, notes, err := run(t, db, f, nil)
+		if err != nil || len(notes) > 0 {
+			t.Fatalf("%v, %q", err, notes)
+		}
+		if report.Blocks.Added != 10 || report.Tombstones.Added != 1 || report.Verified.Equal != 10 || report.Verified.Others != 0 {
+			t.Errorf("%+v", report)
+		}
+		if f.paused {
+			t.Error("compaction is still paused")
+		}
+		if got := strings.Join(slices.Compact(f.calls), " "); got != "state pause count plan add get count moving bury plan resume" {
+			t.Errorf("calls: %s", got)
+		}
 	})
-	f := newCluster()
-	f.moving = 2
-	failed := map[string]bool{}
-	f.before = func(call string) error {
-		if !failed[call] {
-			failed[call] = true
-			return status.Error(codes.Unavailable, "a moment")
-		}
-		return nil
-	}
-	report, notes, err := run(t, db, f, nil)
-	if err != nil || len(notes) > 0 {
-		t.Fatalf("%v, %q", err, notes)
-	}
-	if report.Blocks.Added != 10 || report.Tombstones.Added != 1 || report.Verified.Equal != 10 || report.Verified.Others != 0 {
-		t.Errorf("%+v", report)
-	}
-	if f.paused {
-		t.Error("compaction is still paused")
-	}
-	if got := strings.Join(slices.Compact(f.calls), " "); got != "state pause count plan add get count moving bury plan resume" {
-		t.Errorf("calls: %s", got)
-	}
 }
 
 // No tombstone is imported while blocks are in transfer between groups, because it could delete their objects.
@@ -309,20 +312,22 @@ func TestPausedBefore(t *testing.T) {
 
 // The import retries any call during which a group has no leader.
 func TestElections(t *testing.T) {
-	db := open(t, func(w *pyroscopedbtest.Writer) { w.Add(newBlock(1, "acme", 1)) })
-	for _, call := range []string{"state", "pause", "count", "add", "resume"} {
-		f := newCluster()
-		f.before = func(name string) error {
-			if name == call && !slices.Contains(f.calls[:len(f.calls)-1], name) {
-				f.leaderless = 2
-				return status.Error(codes.Unavailable, "a moment")
+	synctest.Test(t, func(t *testing.T) {
+		db := open(t, func(w *pyroscopedbtest.Writer) { w.Add(newBlock(1, "acme", 1)) })
+		for _, call := range []string{"state", "pause", "count", "add", "resume"} {
+			f := newCluster()
+			f.before = func(name string) error {
+				if name == call && !slices.Contains(f.calls[:len(f.calls)-1], name) {
+					f.leaderless = 2
+					return status.Error(codes.Unavailable, "a moment")
+				}
+				return nil
 			}
-			return nil
+			if report, _, err := run(t, db, f, nil); err != nil || f.paused || report.Verified.Equal != 1 {
+				t.Errorf("%s: %v, paused: %v", call, err, f.paused)
+			}
 		}
-		if report, _, err := run(t, db, f, nil); err != nil || f.paused || report.Verified.Equal != 1 {
-			t.Errorf("%s: %v, paused: %v", call, err, f.paused)
-		}
-	}
+	})
 }
 
 // Rejected blocks and tombstones are reported and skipped. A rejected tombstone does not affect the others.
