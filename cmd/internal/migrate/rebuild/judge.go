@@ -41,7 +41,7 @@ func (r *run) judge(all []*object) []*judged {
 		case slices.Contains(r.quarantined, o.location.ID.String()):
 			j.verdict, j.detail = Quarantined, "an earlier attempt to add this block made a replica stop; "+
 				"once the cause is fixed, run: skerry dlq retry "+rejectedKey(o)
-		case r.young(o):
+		case r.young(o) && o.block.CompactionLevel == 0:
 			j.verdict = Young
 		default:
 			j.verdict = Missing

@@ -65,6 +65,10 @@ func (r *run) bringBack(ctx context.Context, shard uint32, all []*object) error 
 	}
 	var lacking []*object
 	for _, j := range found {
+		// A young result is left out only now. It had to take part in the comparison, or an older copy of its data would be added.
+		if !j.indexed && r.young(j.object) && (j.verdict == Missing || j.verdict == Overlapping) {
+			j.verdict, j.detail = Young, ""
+		}
 		if j.verdict == Missing && !r.options.DryRun {
 			lacking = append(lacking, j.object)
 			continue
