@@ -63,6 +63,9 @@ func (w *Writes) AddBlock(ctx context.Context, request *nodev1.AddBlockRequest) 
 func (w *Writes) AddCheckedBlock(ctx context.Context, request *nodev1.AddBlockRequest, block *metastorev1.BlockMeta) (*nodev1.AddBlockResponse, error) {
 	began := time.Now()
 	added, err := w.ProposeBlock(ctx, request, w.options.Placement.Counting(block))
+	if err == nil && !added && !request.GetFromClient() && block.TenantName() != "" {
+		err = w.deleteUndone(ctx, request, block)
+	}
 	if err != nil {
 		return nil, fault.ToStatus(err, request.GetGroupId())
 	}
