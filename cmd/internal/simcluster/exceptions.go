@@ -53,3 +53,27 @@ func (m *model) mayBeLeftOver(o *object) bool { return m.restores.since(o.owed) 
 
 // abandon records that a worker has failed to delete an object, although it reports success (compaction.md).
 func (o *object) abandon() { o.owed = time.Time{} }
+
+// abandonIfExpired is called for a job's result, and for an object whose data a scan has found in other blocks. If a job's sources
+// expire, an undo brings back either the sources or the result, and the rest is left over (recovery.md).
+func (m *model) abandonIfExpired(o *object) {
+	for _, dataset := range o.data {
+		for _, d := range dataset {
+			if m.noteDue(d); !d.due.IsZero() {
+				o.abandon()
+			}
+		}
+	}
+}
+
+// abandonCancelled is called when a segment gets a job. If it had one before, and a tenant was deleted since the segment was made, then
+// a move may have cancelled that job. Its results are left over (recovery.md).
+func (m *model) abandonCancelled(segment *object, made time.Time) {
+	for _, t := range m.tenants {
+		if slices.ContainsFunc(t.deletions, func(x *deletion) bool { return x.done.IsZero() || !x.done.Before(made) }) {
+			for _, result := range segment.results {
+				result.abandon()
+			}
+		}
+	}
+}

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oklog/ulid/v2"
+
 	"github.com/skerrydb/skerry/internal/history"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -74,6 +76,8 @@ type object struct {
 	// owed is the last time at which the cluster showed that it knows the object. It must then list the block, or have it deleted.
 	owed   time.Time
 	events []event
+	// results are the blocks that jobs have made of this one.
+	results []*object
 }
 
 // model knows what a cluster and its bucket must hold. Clients and operators tell it what they do and see.
@@ -283,6 +287,11 @@ func (m *model) judgeJob(job *metastorev1.CompactionJob, call time.Time) {
 	defer m.mu.Unlock()
 	if !m.paused.IsZero() && m.paused.Before(call) {
 		m.violate(RulePause, "a worker got the job "+job.Name, nil)
+	}
+	for _, id := range job.SourceBlocks {
+		if job.CompactionLevel == 0 {
+			m.abandonCancelled(m.objects[objectName("", job.Shard, 0, id)], ulid.MustParse(id).Timestamp())
+		}
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/statemachine"
@@ -196,7 +197,11 @@ func (o *operation) record(report *recovery.ScanReport) {
 		return
 	}
 	for _, f := range report.Findings {
-		o.model.touch(f.Object, fmt.Sprintf("is %q for #%d %.150s", f.Verdict, o.number, f.Detail), nil)
+		o.model.touch(f.Object, fmt.Sprintf("is %q for #%d %.150s", f.Verdict, o.number, f.Detail), func(found *object) {
+			if slices.Contains([]rebuild.Verdict{rebuild.Compacted, rebuild.Unfinished, rebuild.Repeated}, f.Verdict) {
+				o.model.abandonIfExpired(found)
+			}
+		})
 	}
 }
 

@@ -87,12 +87,17 @@ func (w *worker) reported(request *metastorev1.PollCompactionJobsRequest) {
 		if update.CompactedBlocks == nil {
 			continue
 		}
-		assigned := w.jobs[update.Name].assigned
+		assigned, sources := w.jobs[update.Name].assigned, update.CompactedBlocks.SourceBlocks
 		delete(w.jobs, update.Name)
 		for _, block := range update.CompactedBlocks.NewBlocks {
 			w.model.touch(objectOf(block), "is reported", func(o *object) {
 				if time.Since(assigned) < w.scale.compaction.Lease && o.owed.Before(assigned) {
 					o.owed = assigned
+					w.model.abandonIfExpired(o)
+				}
+				for _, id := range sources.Blocks {
+					source := w.model.objects[objectName(sources.Tenant, sources.Shard, block.CompactionLevel-1, id)]
+					source.results = append(source.results, o)
 				}
 			})
 		}
