@@ -167,7 +167,7 @@ func (m *machine) nodeOptions(host *simnet.Host, pool *router.Pool) shardgroup.O
 		Transport: host.Raft(), Peers: pool.Client, NamedPeers: pool.NamedClient,
 		Join: []string{"nodes:1"}, Resolve: func(context.Context, []string) []string { return m.join() },
 		RTT: m.scale.rtt, HeartbeatInterval: m.scale.heartbeat, Disk: disk.Options{Interval: time.Minute},
-		CacheBytes: 4 << 20, MemTableBytes: 1 << 20,
+		CacheBytes: 4 << 20, MemTableBytes: 1 << 20, RecordWork: 1 << 20, // Logs are cut early, so that new replicas get snapshots.
 		Compaction: m.scale.compaction, Retention: m.scale.retention, RetentionInterval: m.scale.sweep, Periods: m.model.periods,
 	}
 }

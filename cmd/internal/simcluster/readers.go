@@ -41,7 +41,9 @@ func (s *simulation) call(ctx context.Context, kind string, timeout time.Duratio
 func (s *simulation) read(ctx context.Context, t *tenant) {
 	summaries := []func(context.Context, *cluster, *tenant) error{s.queryLabels, s.queryTenant, s.queryTenants}
 	for sleep(ctx, rand.N(2*s.scale.query)) {
-		_, _ = s.queryBlocks(ctx, t)
+		if _, err := s.queryBlocks(ctx, t); err != nil {
+			continue
+		}
 		if i := rand.N(3 * len(summaries)); i < len(summaries) {
 			_ = s.call(ctx, fmt.Sprint("summaries of kind ", i), queryTimeout, func(ctx context.Context, c *cluster) error { return summaries[i](ctx, c, t) })
 		}

@@ -1,9 +1,12 @@
 package simcluster
 
 import (
+	"context"
 	"flag"
 	"fmt"
 	"os"
+	"path/filepath"
+	"runtime/debug"
 	"strconv"
 	"strings"
 	"testing"
@@ -54,6 +57,7 @@ func simulate(t *testing.T, options Options) (covered Coverage) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	go watchClock(t.Context(), filepath.Join(dir, "history.log"))
 	simnet.Test(t, func(t *testing.T) {
 		if covered, err = Run(t.Context(), plan, dir); err != nil {
 			t.Fatalf("%vThe plan, the history and the servers' log are in %s.", err, dir)
@@ -69,4 +73,15 @@ func simulate(t *testing.T, options Options) (covered Coverage) {
 		t.Error(err)
 	}
 	return covered
+}
+
+// watchClock ends the process with all stacks if the history does not grow for a minute of real time. Simulated time stands still
+// while a goroutine loops without a pause, or waits for a mutex whose holder sleeps.
+func watchClock(ctx context.Context, history string) {
+	for sleep(ctx, 10*time.Second) {
+		if info, err := os.Stat(history); err == nil && time.Since(info.ModTime()) > time.Minute {
+			debug.SetTraceback("all")
+			panic("simulated time stands still after the last line of " + history)
+		}
+	}
 }
