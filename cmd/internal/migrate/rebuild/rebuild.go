@@ -221,9 +221,9 @@ type object struct {
 	expired, absent bool
 	// The type succession sets these fields. The field holders lists the higher-level blocks that contain profiles of this block.
 	// The field succeeded is true if those blocks together contain all its profiles, and so are its successors. The field unfinished
-	// is true if this block is the result of a failed job.
-	holders               []*object
-	succeeded, unfinished bool
+	// is true if this block is the result of a failed job, and the field needed if it has the only copy of a profile.
+	holders                       []*object
+	succeeded, unfinished, needed bool
 	// pending is set for an unindexed result whose oldest source is indexed, while compaction runs.
 	pending bool
 	// judged is set once the object has a verdict.
@@ -233,3 +233,6 @@ type object struct {
 // counts reports whether a block is the valid copy of its profiles, so that no other copy may be added. An expired block is, because
 // an undo may bring it back.
 func (o *object) counts() bool { return o.indexed || o.expired }
+
+// leftOut reports whether a block has its verdict, and was not added.
+func (o *object) leftOut() bool { return o.judged && !o.counts() }

@@ -30,7 +30,7 @@ func (r *run) catchUp(ctx context.Context, shard uint32, all, absent []*object) 
 	s := r.newSuccession(all)
 	before := newCover(s.live)
 	// If a compaction result could not be added, repeat the loop for its source blocks.
-	for open := filter(s.live, r.asked); len(open) > 0; open = s.without(func(o *object) bool { return o.judged && !o.counts() }) {
+	for open := filter(s.live, r.asked); len(open) > 0; open = s.without((*object).leftOut) {
 		if err := s.settle(ctx, open); err != nil {
 			return err
 		}

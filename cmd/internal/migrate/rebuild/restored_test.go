@@ -271,3 +271,25 @@ func TestSegmentOfADeletedTenantGivesWay(t *testing.T) {
 		t.Error(found)
 	}
 }
+
+// A job compacted two segments. The first is gone, so the job has completed, and tenant b has no result because it was deleted.
+func TestResultWithTheOnlyCopyReplacesAllItsSources(t *testing.T) {
+	first, second := push{"a/x", 1, 1}, push{"a/x", 2, 2}
+	index, bucket := newFakeIndex(), folder(t)
+	names := put(t, bucket, &lived{"", 0, 2, 1, []push{second, {"b/x", 2, 2}}}, &lived{"a", 1, 1, 2, []push{first, second}})
+	if found := catchUp(t, bucket, index, false); found[names[0]] != rebuild.Compacted || found[names[1]] != rebuild.Added {
+		t.Error(found)
+	}
+}
+
+func put(t *testing.T, bucket objects.Bucket, all ...*lived) (names []string) {
+	t.Helper()
+	for _, o := range all {
+		b, content := o.object()
+		names = append(names, nameOf(b))
+		if err := bucket.Put(t.Context(), nameOf(b), content); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return names
+}

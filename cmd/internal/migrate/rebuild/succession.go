@@ -20,6 +20,8 @@ type succession struct {
 	*run
 	// live holds the blocks that are still under consideration, oldest first.
 	live []*object
+	// parts caches which other blocks hold the profiles of a result.
+	parts map[*object][]part
 	// shared caches, for each pair of datasets, whether they have a profile in common.
 	shared sync.Map
 	// ids caches the profile ids of recently read datasets, because many sources share one result.
@@ -29,7 +31,8 @@ type succession struct {
 
 // newSuccession leaves out the objects that a tombstone names, because they are about to be deleted.
 func (r *run) newSuccession(all []*object) *succession {
-	return &succession{run: r, live: filter(all, func(o *object) bool { return o.counts() || !r.options.Tombstones.cover(o.location) })}
+	live := filter(all, func(o *object) bool { return o.counts() || !r.options.Tombstones.cover(o.location) })
+	return &succession{run: r, live: live, parts: map[*object][]part{}}
 }
 
 // settle determines which of the given blocks were compacted into others. The blocks that were not compacted stay in the index, and
@@ -41,12 +44,12 @@ func (s *succession) settle(ctx context.Context, open []*object) error {
 		if err := each(ctx, min(s.options.Concurrency, comparedMax), open, func(ctx context.Context, o *object) error { return s.trace(ctx, c, o) }); err != nil {
 			return err
 		}
-		failed, err := s.failed(ctx, c)
-		if failed == nil || err != nil {
+		decided, err := s.decide(ctx, c)
+		if decided == nil || err != nil {
 			return err
 		}
-		failed.unfinished = true
-		open = s.without(func(o *object) bool { return o == failed })
+		open = filter(s.live, func(o *object) bool { return slices.Contains(o.holders, decided) })
+		s.live = slices.DeleteFunc(s.live, func(o *object) bool { return o.unfinished })
 	}
 }
 
@@ -61,40 +64,66 @@ func filter(all []*object, are func(*object) bool) []*object {
 	return slices.DeleteFunc(slices.Clone(all), func(o *object) bool { return !are(o) })
 }
 
-// The method failed returns a block that a failed or interrupted job has written, or nil if there is none. If several compaction
-// results share profiles, it considers the one that was written first before the others.
-func (s *succession) failed(ctx context.Context, c cover) (*object, error) {
+// decide marks one compaction result as needed or as unfinished, and returns it. It returns nil if nothing is left to decide.
+//
+// Needed results come first. Such a result proves that its job has completed, so the job's other results must not be discarded.
+func (s *succession) decide(ctx context.Context, c cover) (*object, error) {
 	var holders []*object
+	staying := map[*object]int{} // for each result, 1 if a source stays beside it
 	for _, o := range s.live {
 		for _, holder := range o.holders {
 			if leftBehind(o, holder) {
+				holder.unfinished = true
 				return holder, nil
 			}
-			holders = append(holders, holder)
+			if holders = append(holders, holder); !o.succeeded {
+				staying[holder] = 1
+			}
 		}
 	}
 	results, err := s.rivals(ctx, holders)
 	if err != nil {
 		return nil, err
 	}
-	slices.SortFunc(results, func(a, b *object) int {
-		return cmp.Or(a.entry.Modified.Compare(b.entry.Modified), cmp.Compare(b.entry.Size, a.entry.Size), cmp.Compare(a.entry.Name, b.entry.Name))
-	})
+	var spare []*object
 	for _, o := range results {
-		parts, err := (&comparison{run: s.run, cover: c}).parts(ctx, o, profileDatasets(o.block))
-		if errors.Is(err, profileids.ErrUnreadable) {
-			continue
-		}
-		// mayStay reports whether a block can serve as the remaining copy of the examined result's profiles. A segment cannot if a
-		// completed job has compacted it, even for another tenant, and that job's result is kept.
-		mayStay := func(in *object) bool {
-			return in.block.CompactionLevel > 0 || !slices.ContainsFunc(in.holders, completed)
-		}
-		if err != nil || !slices.ContainsFunc(parts, func(p part) bool { return !slices.ContainsFunc(p.in, mayStay) }) {
-			return o, err
+		switch needed, err := s.hasOnlyCopy(ctx, c, o); {
+		case errors.Is(err, profileids.ErrUnreadable):
+		case err != nil:
+			return nil, err
+		case !needed:
+			spare = append(spare, o)
+		case !o.needed:
+			o.needed = true
+			return o, nil
 		}
 	}
-	return nil, nil
+	if len(spare) == 0 {
+		return nil, nil
+	}
+	// A result whose job has not written those of all tenants goes first, and otherwise the one that was written first.
+	failed := slices.MinFunc(spare, func(a, b *object) int {
+		return cmp.Or(staying[b]-staying[a], a.entry.Modified.Compare(b.entry.Modified), cmp.Compare(b.entry.Size, a.entry.Size),
+			cmp.Compare(a.entry.Name, b.entry.Name))
+	})
+	failed.unfinished = true
+	return failed, nil
+}
+
+// hasOnlyCopy reports whether a result has a profile that no other block can keep. A segment cannot if a completed job has compacted it,
+// even for another tenant.
+func (s *succession) hasOnlyCopy(ctx context.Context, c cover, o *object) (bool, error) {
+	if s.parts[o] == nil {
+		parts, err := (&comparison{run: s.run, cover: c}).parts(ctx, o, profileDatasets(o.block))
+		if err != nil {
+			return false, err
+		}
+		s.parts[o] = parts
+	}
+	mayStay := func(in *object) bool {
+		return !in.unfinished && !in.leftOut() && (in.block.CompactionLevel > 0 || !slices.ContainsFunc(in.holders, completed))
+	}
+	return slices.ContainsFunc(s.parts[o], func(p part) bool { return !slices.ContainsFunc(p.in, mayStay) }), nil
 }
 
 // leftBehind reports whether a compaction result comes from a failed job. It looks at the higher-level blocks that hold most of the
@@ -157,7 +186,7 @@ func (s *succession) sharers(ctx context.Context, c cover, o *object) (found []*
 }
 
 // completed reports whether the job that compacted a block's segments is known to have written all its results.
-func completed(o *object) bool { return o.indexed || o.block.CompactionLevel > 1 }
+func completed(o *object) bool { return o.indexed || o.needed || o.block.CompactionLevel > 1 }
 
 // trace finds the higher-level blocks that hold a block's profiles, and determines whether they hold all of its profiles. A job
 // compacts whole blocks, so checking one dataset per tenant is enough. For a segment whose compaction job completed, checking one
