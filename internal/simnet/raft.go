@@ -3,6 +3,7 @@ package simnet
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/lni/dragonboat/v4/config"
@@ -29,6 +30,8 @@ type endpoint struct {
 	address  string
 	messages raftio.MessageHandler
 	chunks   raftio.ChunkHandler
+	// deliveries counts the senders that may be running a handler.
+	deliveries sync.WaitGroup
 }
 
 func (e *endpoint) Name() string { return "simnet" }
@@ -41,7 +44,9 @@ func (e *endpoint) Start() error {
 	return nil
 }
 
+// Close waits for running handlers, because dragonboat then frees what they use.
 func (e *endpoint) Close() error {
+	defer e.deliveries.Wait()
 	n := e.host.network
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -67,33 +72,38 @@ type link struct {
 
 func (link) Close() {}
 
-// reach waits for the network's latency, and returns the receiver. The receiver is nil if nothing arrives.
-func (l link) reach() *endpoint {
+// deliver waits for the network's latency, and calls a function with the receiver, unless nothing arrives.
+func (l link) deliver(handle func(*endpoint)) {
 	time.Sleep(Latency)
 	n := l.from.network
 	n.mu.Lock()
 	peer := n.endpoints[l.to]
-	n.mu.Unlock()
-	if peer == nil || peer.host.life.Err() != nil || l.from.life.Err() != nil || n.blocked(l.from, peer.host) != nil {
-		return nil
+	if peer != nil {
+		peer.deliveries.Add(1)
+		defer peer.deliveries.Done()
 	}
-	return peer
+	n.mu.Unlock()
+	if peer != nil && peer.host.life.Err() == nil && l.from.life.Err() == nil && n.blocked(l.from, peer.host) == nil {
+		handle(peer)
+	}
 }
 
 // SendMessageBatch loses messages silently, as a connection does until it times out.
 func (l link) SendMessageBatch(batch raftpb.MessageBatch) error {
-	if peer := l.reach(); peer != nil {
+	l.deliver(func(peer *endpoint) {
 		var received raftpb.MessageBatch
 		raftpb.MustUnmarshal(&received, raftpb.MustMarshal(&batch))
 		peer.messages(received)
-	}
+	})
 	return nil
 }
 
 func (l link) SendChunk(chunk raftpb.Chunk) error {
 	var received raftpb.Chunk
 	raftpb.MustUnmarshal(&received, raftpb.MustMarshal(&chunk))
-	if peer := l.reach(); peer == nil || !peer.chunks(received) {
+	taken := false
+	l.deliver(func(peer *endpoint) { taken = peer.chunks(received) })
+	if !taken {
 		return errSnapshot
 	}
 	return nil
