@@ -6,8 +6,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/skerrydb/skerry/planner/schedule"
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
+	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
 	"github.com/skerrydb/skerry/shardgroup/internal/owner"
 )
 
@@ -15,6 +18,7 @@ import (
 func TestNoTombstonesByADoubtedClock(t *testing.T) {
 	for _, trusted := range []bool{true, false} {
 		p := &polls{options: Options{Config: schedule.Defaults(), Clock: clock.New(time.Now, nil, func() bool { return trusted }), Bucket: &owner.Bucket{}}}
+		p.options.Cluster = cluster.New(cluster.Options{SetAddress: func(_, _ string) {}}, cluster.Identity{}, zap.NewNop())
 		rules := p.guarded(p.options.Config)
 		if hands := rules.Compaction.TombstonesMax > 0; hands != trusted {
 			t.Errorf("trusted: %v, hands out tombstones: %v", trusted, hands)
