@@ -3,6 +3,8 @@ package simcluster
 import (
 	"slices"
 	"time"
+
+	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
 // This file has all exceptions to the model's rules. The manual states each of them, on the page that its comment names.
@@ -39,6 +41,13 @@ func (m *model) forgetBetween(saved, lost time.Time) (again []*tenant) {
 		}
 	}
 	return slices.Compact(again)
+}
+
+// withoutSkipped drops the backups that a restore of an older state has skipped. They must not be restored later (recovery.md).
+func withoutSkipped(backups []backup.Backup, saved, lost time.Time) []backup.Backup {
+	return slices.DeleteFunc(slices.Clone(backups), func(b backup.Backup) bool {
+		return b.GetTakenAt() > saved.UnixNano() && b.GetTakenAt() < lost.UnixNano()
+	})
 }
 
 // undoable reports whether an undo of the removals since the given time must bring a datum back. Backups do not hold the removals

@@ -59,7 +59,8 @@ func (o *operation) backUp(ctx context.Context) error {
 // recentBackup returns one of the last two backups, which may be of an earlier cluster.
 func (o *operation) recentBackup(ctx context.Context) (b backup.Backup, err error) {
 	var all []backup.Backup
-	if o.model.locked(func() { all = o.backups }); len(all) == 0 || o.random.IntN(3) == 0 {
+	o.model.locked(func() { all = o.backups })
+	for fresh := o.random.IntN(3) == 0; fresh || len(all) == 0; fresh = false {
 		if err := o.backUp(ctx); err != nil {
 			return b, err
 		}
@@ -108,6 +109,7 @@ func (o *operation) disaster(ctx context.Context, lost *remains, remedy func() e
 		}
 	})
 	saved := time.Unix(0, restored.GetTakenAt())
+	o.model.locked(func() { o.backups = withoutSkipped(o.backups, saved, lostAt) })
 	again := o.model.forgetBetween(saved, lostAt)
 	end()
 	o.say("is complete, from the state of %s", saved.UTC().Format(time.TimeOnly))
