@@ -36,13 +36,22 @@ func TestUndoKeepsNoObjectOfADeletedTenant(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		if add(t, node, m, block) || len(tombstones(t, node)) != 1 {
+		addAgain := func() bool {
+			request := addRequest(t, m, block)
+			request.FromClient = false // An undo's adds do not count as those of writers.
+			response, err := node.Service().AddBlock(t.Context(), request)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return response.GetAdded()
+		}
+		if addAgain() || len(tombstones(t, node)) != 1 {
 			t.Fatalf("without an undo the add has changed something: %v", tombstones(t, node))
 		}
 		if _, err := node.Service().UndoRetention(t.Context(), &nodev1.UndoRetentionRequest{GroupId: dataGroup}); err != nil {
 			t.Fatal(err)
 		}
-		added, held := add(t, node, m, block), tombstones(t, node)
+		added, held := addAgain(), tombstones(t, node)
 		if added || len(held) != 1 || !slices.Equal(held[0].GetTombstone().GetBlocks().GetBlocks(), []string{block.GetId()}) {
 			t.Errorf("added: %v, tombstones: %v; want only a tombstone of the block", added, held)
 		}
