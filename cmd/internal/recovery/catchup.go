@@ -28,7 +28,7 @@ func (i *clusterIndex) Forget(ctx context.Context, tenant string, shard uint32, 
 
 // afterRestore checks whether the cluster has an unfinished restore. If so, it configures the rebuild to catch up with the bucket,
 // and returns the cluster's record of the restore.
-func (i *clusterIndex) afterRestore(ctx context.Context, options *rebuild.Options, dropAbsent bool) (*clusterv1.Restoration, error) {
+func (i *clusterIndex) afterRestore(ctx context.Context, bucket objects.Bucket, options *rebuild.Options, dropAbsent bool) (*clusterv1.Restoration, error) {
 	m, err := i.operator.Map(ctx)
 	if noOperatorAccess(err) {
 		err = i.checkNoRestore(ctx, err)
@@ -58,7 +58,7 @@ func (i *clusterIndex) afterRestore(ctx context.Context, options *rebuild.Option
 	if options.DryRun {
 		return r, nil
 	}
-	if err := i.operator.TakeOver(ctx, "the index catches up after a restore"); err != nil {
+	if err := i.takeOver(ctx, bucket, "the index catches up after a restore"); err != nil {
 		return nil, err
 	}
 	return r, i.operator.Hold(ctx, r) // a recovery may have failed to pause some groups
@@ -73,6 +73,9 @@ func (i *clusterIndex) rebuild(ctx context.Context, bucket objects.Bucket, optio
 		if options.Tombstones, report.Warnings, err = i.tombstones(ctx); err != nil {
 			return err
 		}
+	}
+	if options.Restored == nil {
+		i.since = options.Since // A plain rebuild needs only the entries that may hold the data of its blocks.
 	}
 	report.Counts, err = rebuild.Run(ctx, bucket, i, options)
 	return err

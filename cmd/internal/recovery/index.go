@@ -27,7 +27,8 @@ type clusterIndex struct {
 	index   metastorev1.IndexServiceClient
 	queries metastorev1.MetadataQueryServiceClient
 	tenants metastorev1.TenantServiceClient
-	tenant  string // restricts Blocks to one tenant; empty for all
+	tenant  string    // restricts Blocks to one tenant; empty for all
+	since   time.Time // restricts Blocks to data from about this time on; zero for all
 	conn    *watchedConn
 	// operator calls the admin API, which may be at another address.
 	operator operator
@@ -150,6 +151,9 @@ func (i *clusterIndex) blocksOf(ctx context.Context, tenant string, yield func(*
 		return true
 	}
 	stretch, from, newest := stretchFirst.Milliseconds(), stats.GetOldestProfileTime(), stats.GetNewestProfileTime()
+	if !i.since.IsZero() {
+		from = max(from, i.since.Add(-stretchFirst).UnixMilli()) // Data is somewhat older than its block.
+	}
 	for from <= newest {
 		to := newest
 		// Use unsigned arithmetic: the times may span the whole range of int64, so a signed difference or sum could overflow.
@@ -187,7 +191,8 @@ func (i *clusterIndex) blocksOf(ctx context.Context, tenant string, yield func(*
 const tombstonesMax = 10_000
 
 // tombstones fetches the cluster's tombstones. Without them a rebuild would add expired blocks, so every group must respond. If the
-// list is not to be had or too long, that causes only a warning: a group refuses by itself to add a block that a tombstone names.
+// list is not to be had or too long, that causes only a warning: a group refuses a block that a tombstone names, and retention
+// asks to remove an expired block again.
 func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []string, error) {
 	var all rebuild.Tombstones
 	warnings := []string{}

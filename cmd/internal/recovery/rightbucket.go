@@ -73,6 +73,24 @@ func (t *TakeOver) displaced(ctx context.Context, b backup.Backup) (*clusterv1.C
 	return all, nil
 }
 
+// takeOver makes a restored cluster the bucket's owner, unless the present owner has superseded that cluster. A late or repeated
+// catch-up must not stop the successor.
+func (i *clusterIndex) takeOver(ctx context.Context, bucket objects.Bucket, reason string) error {
+	record, err := (&TakeOver{Bucket: bucket}).owner(ctx)
+	if err != nil {
+		return err
+	}
+	m, err := i.operator.Map(ctx)
+	if err != nil {
+		return err
+	}
+	if id := m.GetCluster().GetClusterId(); record.ClusterID != id && slices.Contains(record.Predecessors, id) {
+		return fmt.Errorf("cluster %.64q has superseded this cluster, %s; nothing was changed: send the command to that cluster; "+
+			"if it is stopped permanently, first run: skerry dlq take-over", record.ClusterID, id)
+	}
+	return i.operator.TakeOver(ctx, reason)
+}
+
 // checkOwner fails if the bucket belongs to a cluster other than the given running cluster.
 func (t *TakeOver) checkOwner(ctx context.Context, c *clusterv1.Cluster) error {
 	if !t.wanted() {

@@ -132,7 +132,7 @@ type RebuildOptions struct {
 func (c *Client) Rebuild(ctx context.Context, s Scan, o RebuildOptions) (*ScanReport, error) {
 	return c.scan(ctx, s, func(index *clusterIndex, options rebuild.Options, report *ScanReport) error {
 		options.DryRun, options.Doubtful = o.DryRun, o.Doubtful
-		restored, err := index.afterRestore(ctx, &options, o.DropAbsent)
+		restored, err := index.afterRestore(ctx, s.Bucket, &options, o.DropAbsent)
 		if err != nil {
 			return err
 		}

@@ -84,7 +84,7 @@ func (t *TakeOver) run(ctx context.Context, c *Client, conn *grpc.ClientConn) (c
 		return false, err
 	}
 	if !restoration.Open() {
-		if err := index.operator.TakeOver(ctx, "-take-over was repeated"); err != nil {
+		if err := index.takeOver(ctx, t.Bucket, "-take-over was repeated"); err != nil {
 			return false, err
 		}
 		outcome, err := index.operator.Finished(ctx)
@@ -141,7 +141,7 @@ func (t *TakeOver) catchUp(ctx context.Context, index *clusterIndex) (*ScanRepor
 	// The scan does not really start at the current time: afterRestore moves options.Since back as far as needed.
 	scan := Scan{Bucket: t.Bucket, Since: now, Listed: DefaultListed}
 	return scan.run(index.client.Progress, now, func(options rebuild.Options, report *ScanReport) error {
-		open, err := index.afterRestore(ctx, &options, t.DropAbsent)
+		open, err := index.afterRestore(ctx, t.Bucket, &options, t.DropAbsent)
 		if err != nil || open == nil { // Another operator may have completed the restore.
 			return err
 		}

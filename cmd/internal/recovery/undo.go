@@ -50,10 +50,7 @@ func (c *Client) UndoRetention(ctx context.Context, o UndoOptions) (*ScanReport,
 	if err != nil {
 		return nil, errors.Join(silent, err)
 	}
-	// The whole bucket is scanned. The response does not say how old the blocks are that an interrupted undo has left to add, nor those
-	// whose tombstone has given way to a new block.
-	s.Since = time.Time{}
-	report, err := c.addAgain(ctx, s)
+	report, err := c.addAgain(ctx, s, oldestUndone(answer))
 	if report != nil && report.youngResults {
 		// Retention may have removed a block that compaction had only just made. Such an object is old enough after this wait.
 		c.Progress.Warn(fmt.Sprintf("some objects are younger than -min-age: looking again in %s", s.MinAge))
@@ -61,7 +58,7 @@ func (c *Client) UndoRetention(ctx context.Context, o UndoOptions) (*ScanReport,
 			return report, errors.Join(silent, operation.ErrInterrupted)
 		}
 		added := report.Verdicts[rebuild.Added]
-		if report, err = c.addAgain(ctx, s); report != nil && report.Verdicts != nil {
+		if report, err = c.addAgain(ctx, s, oldestUndone(answer)); report != nil && report.Verdicts != nil {
 			report.Verdicts[rebuild.Added] += added
 			report.Verdicts[rebuild.Indexed] -= min(added, report.Verdicts[rebuild.Indexed])
 		}
@@ -70,12 +67,38 @@ func (c *Client) UndoRetention(ctx context.Context, o UndoOptions) (*ScanReport,
 }
 
 // addAgain adds the blocks that the index lacks, unless a restore is open.
-func (c *Client) addAgain(ctx context.Context, s Scan) (*ScanReport, error) {
+//
+// It scans the whole bucket, because blocks may be older than the oldest partition that the undo has kept: those that an interrupted
+// undo has left to add, and those whose tombstone has given way to a new block. But if the list of tombstones is incomplete, that would
+// also bring back what was removed earlier.
+func (c *Client) addAgain(ctx context.Context, s Scan, oldest time.Time) (*ScanReport, error) {
 	return c.scan(ctx, s, func(index *clusterIndex, options rebuild.Options, report *ScanReport) (err error) {
 		if err := index.checkWhole(ctx, &options); err != nil {
 			return fmt.Errorf("%w, and then repeat this command; the objects are kept", err)
 		}
-		report.Counts, err = rebuild.Run(ctx, s.Bucket, index, options)
+		options.Since = time.Time{}
+		if len(report.Warnings) > 0 {
+			options.Since = oldest
+		}
+		err = index.rebuild(ctx, s.Bucket, options, report)
 		return cmp.Or(err, report.failure(index.notRebuilt()...))
 	})
+}
+
+// oldestUndone returns the start of the oldest partition that was kept. That time may be unknown, for example when an interrupted
+// undo is repeated. The result is then the zero time, so the whole bucket is scanned.
+func oldestUndone(answer *adminv1.UndoRetentionResponse) time.Time {
+	oldest := uint64(0)
+	for _, group := range answer.GetGroups() {
+		if group.GetError() != "" {
+			return time.Time{}
+		}
+		if at := group.GetOutcome().GetOldest(); at > 0 && (oldest == 0 || at < oldest) {
+			oldest = at
+		}
+	}
+	if oldest == 0 {
+		return time.Time{}
+	}
+	return time.Unix(int64(oldest), 0)
 }

@@ -25,6 +25,15 @@ func (m *model) mayReturn(d *datum) bool {
 	return m.readds.since(d.expired) || m.restores.since(d.expired)
 }
 
+// mayLoseTombstones reports whether another operator may have taken the tombstones of retention from a rebuild that is running.
+func (m *model) mayLoseTombstones(call time.Time) bool {
+	return m.readds.running > 1 || !m.readds.ended.Before(call) || m.restores.since(call)
+}
+
+// mayCountTwice reports whether an operator has added a second copy of a datum. It counts twice until a repair (objects.md), and again
+// after a restore from before that repair.
+func (d *datum) mayCountTwice() bool { return d.imported }
+
 // forgetBetween records that the cluster has lost what operators did between two times, because it was restored from an older state.
 // It returns the tenants that must be deleted again (recovery.md).
 func (m *model) forgetBetween(saved, lost time.Time) (again []*tenant) {

@@ -1,6 +1,7 @@
 package simcluster
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -70,7 +71,10 @@ func (s *simulation) idle() error {
 
 // unaccounted returns the objects that are in the bucket without a reason. Expired objects have one: they are kept for a day.
 func (s *simulation) unaccounted(candidates []*object) (left []*object, err error) {
-	accounted := map[string]bool{}
+	accounted, err := s.live.Load().expired(s.life)
+	if err != nil {
+		return candidates, err
+	}
 	for _, t := range s.model.tenants {
 		blocks, err := s.queryBlocks(s.life, t)
 		if err != nil {
@@ -78,16 +82,6 @@ func (s *simulation) unaccounted(candidates []*object) (left []*object, err erro
 		}
 		for _, block := range blocks {
 			accounted[objectOf(block)] = true
-		}
-	}
-	response, err := ask(s.life, s.live.Load().admin.ListTombstones, &adminv1.ListTombstonesRequest{Limit: 1000})
-	for _, g := range response.GetGroups() {
-		for _, held := range g.GetList().GetTombstones() {
-			if held.GetSince()+g.GetList().GetLag() > time.Now().UnixNano() {
-				for _, name := range s.model.bucket.covered(held.GetTombstone()) {
-					accounted[name] = true
-				}
-			}
 		}
 	}
 	s.model.locked(func() {
@@ -98,6 +92,22 @@ func (s *simulation) unaccounted(candidates []*object) (left []*object, err erro
 		}
 	})
 	return left, err
+}
+
+// expired returns the objects whose removal by retention can still be undone.
+func (c *cluster) expired(ctx context.Context) (map[string]bool, error) {
+	names := map[string]bool{}
+	response, err := ask(ctx, c.admin.ListTombstones, &adminv1.ListTombstonesRequest{Limit: 1000})
+	for _, g := range response.GetGroups() {
+		for _, held := range g.GetList().GetTombstones() {
+			if held.GetSince()+g.GetList().GetLag() > time.Now().UnixNano() {
+				for _, name := range c.model.bucket.covered(held.GetTombstone()) {
+					names[name] = true
+				}
+			}
+		}
+	}
+	return names, errors.Join(err, groupErrors(response.GetGroups()))
 }
 
 // lettersAdded returns an error if no query has ever found a datum that has a dead letter.

@@ -218,7 +218,7 @@ func (m *model) judgeBlocks(t *tenant, call time.Time, blocks []*metastorev1.Blo
 		o.owe()
 		for _, dataset := range block.Datasets {
 			for _, d := range o.data.of(block, dataset) {
-				if first := in[d.Serial]; first != nil && !d.imported {
+				if first := in[d.Serial]; first != nil && !d.mayCountTwice() {
 					m.violate(RuleOnce, fmt.Sprintf("%s is in %s and in %s", d, first.name, o.name), t, d.objects...)
 				}
 				in[d.Serial] = o

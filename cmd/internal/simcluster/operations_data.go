@@ -164,26 +164,55 @@ func (o *operation) scan() recovery.Scan {
 	return recovery.Scan{Bucket: o.objects, MinAge: minAge, Concurrency: recovery.DefaultConcurrency, Listed: math.MaxInt32}
 }
 
+// rebuild scans the whole bucket or its newer part. It must not add a block that retention has removed, unless that was undone.
 func (o *operation) rebuild(ctx context.Context) error {
-	defer o.model.begin(&o.model.readds)()
+	m, scan := o.model, o.scan()
+	if o.random.IntN(3) == 0 {
+		scan.Since = time.Now().Add(-time.Duration(o.random.Int64N(int64(10 * time.Minute))))
+	}
+	defer m.begin(&m.readds)()
 	return o.repeat(ctx, func(c *cluster) error {
-		report, err := o.commands(c).Rebuild(ctx, o.scan(), recovery.RebuildOptions{})
+		call := time.Now()
+		expired, err := c.expired(ctx)
+		if err != nil {
+			return err
+		}
+		report, err := o.commands(c).Rebuild(ctx, scan, recovery.RebuildOptions{})
 		o.record(report)
+		o.forbid(report, RuleRemoved, func(f rebuild.Finding) bool {
+			return f.Verdict == rebuild.Added && expired[f.Object] && !m.mayLoseTombstones(call)
+		})
 		return err
 	})
 }
 
-// check runs skerry check objects until it has compared everything. The command also fails for findings that it only reports, such as
-// the object of a segment whose writer gave up.
-func (o *operation) check(ctx context.Context, options recovery.CheckOptions) (report *recovery.ScanReport, findings, err error) {
-	err = o.repeat(ctx, func(c *cluster) error {
-		report, findings = o.commands(c).CheckObjects(ctx, o.scan(), options)
-		if o.record(report); !errors.Is(findings, recovery.ErrProblems) {
-			return findings
+// forbid reports a violation for the findings that a function selects. The function runs under the model's lock.
+func (o *operation) forbid(report *recovery.ScanReport, rule Rule, wrong func(rebuild.Finding) bool) {
+	if report == nil {
+		return
+	}
+	o.model.locked(func() {
+		for _, f := range report.Findings {
+			if wrong(f) {
+				o.model.violate(rule, fmt.Sprintf("%s reports %v", o.name, f), nil, o.model.objects[f.Object])
+			}
 		}
-		return nil
 	})
-	return report, findings, err
+}
+
+// check runs skerry check objects. It accepts a failure for findings that the command only reports, such as the object of a segment
+// whose writer gave up.
+func (o *operation) check(ctx context.Context, c *cluster, options recovery.CheckOptions) (*recovery.ScanReport, error) {
+	call := time.Now()
+	report, err := o.commands(c).CheckObjects(ctx, o.scan(), options)
+	o.record(report)
+	o.forbid(report, RuleCommand, func(f rebuild.Finding) bool {
+		return slices.Contains([]rebuild.Verdict{rebuild.Absent, rebuild.Damaged}, f.Verdict) && !o.model.incomplete(call)
+	})
+	if errors.Is(err, recovery.ErrProblems) {
+		return report, nil
+	}
+	return report, err
 }
 
 // repair adds a second copy of a fully compacted block if there is one, as a careless import would, and runs check objects -repair.
@@ -204,30 +233,30 @@ func (o *operation) repair(ctx context.Context) error {
 			sleep(ctx, minAge)
 		}
 	}
-	_, findings, err := o.check(ctx, recovery.CheckOptions{Repair: true})
-	if err != nil || findings != nil {
-		return err
-	}
-	blocks, _ = o.queryBlocks(ctx, t)
-	blocks = slices.DeleteFunc(blocks, func(b *metastorev1.BlockMeta) bool { return !slices.Contains(twins, b.Id) })
-	o.model.locked(func() {
-		if len(blocks) > 1 && !o.model.incomplete(o.began) {
-			err = fmt.Errorf("%w: both of %v are still listed", errStuck, twins)
+	return o.repeat(ctx, func(c *cluster) error {
+		if _, err := o.check(ctx, c, recovery.CheckOptions{Repair: true}); err != nil {
+			return err
 		}
+		blocks, err := o.queryBlocks(ctx, t)
+		if len(slices.DeleteFunc(blocks, func(b *metastorev1.BlockMeta) bool { return !slices.Contains(twins, b.Id) })) > 1 {
+			return fmt.Errorf("both of %v are still listed", twins)
+		}
+		return err
 	})
-	return err
 }
 
-// deleteLeftovers runs check objects -delete-leftovers. If that succeeds, the objects that it names must be gone in the end.
+// deleteLeftovers runs check objects -delete-leftovers. The objects that it names must be gone in the end.
 func (o *operation) deleteLeftovers(ctx context.Context) error {
-	report, findings, err := o.check(ctx, recovery.CheckOptions{DeleteLeftovers: true})
-	if err != nil || findings != nil {
-		return err
-	}
-	for _, f := range report.Findings {
-		if f.Verdict == rebuild.Superfluous {
-			o.model.touch(f.Object, "must be deleted", func(leftover *object) { leftover.owed = o.began })
+	return o.repeat(ctx, func(c *cluster) error {
+		report, err := o.check(ctx, c, recovery.CheckOptions{DeleteLeftovers: true})
+		if err != nil {
+			return err
 		}
-	}
-	return nil
+		for _, f := range report.Findings {
+			if f.Verdict == rebuild.Superfluous {
+				o.model.touch(f.Object, "must be deleted", func(leftover *object) { leftover.owed = o.began })
+			}
+		}
+		return nil
+	})
 }

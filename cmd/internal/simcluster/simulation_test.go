@@ -16,9 +16,12 @@ import (
 	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
+// Together these seeds run every operation.
+const fixedSeeds = "0,2,4,6,8,10"
+
 var (
 	length     = flag.Duration("sim", 15*time.Minute, "cluster time in which each run starts operations and faults")
-	seeds      = flag.String("sim.seeds", "3", "seeds and ranges of seeds, such as 7,20-29")
+	seeds      = flag.String("sim.seeds", fixedSeeds, "seeds and ranges of seeds, such as 7,20-29")
 	realDelays = flag.Bool("sim.real", false, "keep the product's delays of compaction and deletion")
 	only       = flag.String("sim.only", "", "operations to use, such as move,pause; by default the seed chooses")
 	keep       = flag.Bool("sim.keep", false, "also keep the files of runs that pass")
@@ -45,6 +48,9 @@ func TestSimulation(t *testing.T) {
 		}
 	}
 	t.Logf("the runs that passed covered %s\n%s", total, total.Table())
+	if *seeds == fixedSeeds && *only == "" && (len(total.Operations) < len(kinds) || total.Deleted == 0) {
+		t.Error("the fixed seeds must run every operation, and have objects deleted")
+	}
 }
 
 // simulate returns the coverage of one run, and ends the test if the run fails.

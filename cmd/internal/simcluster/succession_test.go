@@ -34,3 +34,18 @@ func TestEachRestoreSupersedesTheEarlierOnes(t *testing.T) {
 		s.must(err, s.addBlock(first, "", 0))
 	})
 }
+
+// A repeated take-over of the first restore must not take the bucket back from the second.
+func TestSupersededClusterDoesNotTakeOverAgain(t *testing.T) {
+	play(t, clusterv1.MaxFormat, func(s scene, original *cluster) {
+		s.must(s.addBlock(original, "", 0))
+		b, takeOver := s.saved(original), recovery.TakeOver{Bucket: s.objects}
+		original.lose(original.members()...)
+		first := s.restored(b, takeOver)
+		s.restored(b, takeOver)
+		_, err := s.commands(first).Init(s.life, recovery.InitOptions{Nodes: first.addresses(), Restore: b.Name(), TakeOver: takeOver})
+		if err == nil || !strings.Contains(err.Error(), "has superseded this cluster") {
+			s.t.Errorf("the repeated take-over returned %v", err)
+		}
+	})
+}

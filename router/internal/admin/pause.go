@@ -48,7 +48,7 @@ func (s *Service) controlCluster(
 			changed[a.group] = changed[a.group] || a.answer.GetChanged()
 			response.Groups = append(response.Groups, &adminv1.GroupControl{GroupId: a.group, Changed: changed[a.group], Error: a.fault})
 		}
-		doubt := "groups are being created or replaced: repeat the command"
+		doubt := "groups are being created or replaced: repeat the command; if that lasts, see skerry groups and skerry doctor"
 		switch m, err = s.latestMap(ctx); {
 		case err != nil:
 			doubt = "the directory cannot confirm that these are all groups: " + status.Convert(err).Message()

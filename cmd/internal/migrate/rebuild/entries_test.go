@@ -5,6 +5,7 @@ import (
 	"errors"
 	"iter"
 	"testing"
+	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -55,5 +56,15 @@ func TestNothingIsAddedAfterARecoveryHasBegun(t *testing.T) {
 	o.MayChange = func(context.Context) error { return begun }
 	if _, err := rebuild.Run(t.Context(), bucket, index, o); !errors.Is(err, begun) || len(index.added) > 0 {
 		t.Errorf("added %v, with the error %v", index.added, err)
+	}
+}
+
+// A job has written only tenant a's result. Its first source is older than -since, which must not pass for that source's deletion.
+func TestUnselectedSourceProvesNoCompletion(t *testing.T) {
+	first, second := push{"a/x", 1, 1}, push{"a/x", 2, 2}
+	bucket := folder(t)
+	names := put(t, bucket, &lived{"", 0, 1, 1, []push{first}}, &lived{"", 0, 2, 2, []push{second, {"b/x", 2, 2}}}, &lived{"a", 1, 1, 3, []push{first, second}})
+	if found, _ := run(t, bucket, newFakeIndex(), func(o *rebuild.Options) { o.Since = epoch.Add(2 * time.Second) }); found[names[1]] != rebuild.Added {
+		t.Error(found)
 	}
 }

@@ -22,8 +22,10 @@ type succession struct {
 	live []*object
 	// parts caches which other blocks hold the profiles of a result.
 	parts map[*object][]part
-	// shared caches, for each pair of datasets, whether they have a profile in common.
+	// shared caches the results of the method common, because settle examines a source again for each of its results.
 	shared sync.Map
+	// unproven holds the results that could not be compared with a block that may be their source.
+	unproven sync.Map
 	// ids caches the profile ids of recently read datasets, because many sources share one result.
 	idsMu sync.Mutex
 	ids   map[*metastorev1.Dataset]func() ([]profileids.ID, error)
@@ -88,12 +90,12 @@ func (s *succession) decide(ctx context.Context, c cover) (*object, error) {
 	var spare []*object
 	for _, o := range results {
 		switch needed, err := s.hasOnlyCopy(ctx, c, o); {
-		case errors.Is(err, profileids.ErrUnreadable):
+		case unreadable(err):
 		case err != nil:
 			return nil, err
 		case !needed:
 			spare = append(spare, o)
-		case !o.needed:
+		case !o.needed && s.seesAllSources(o):
 			o.needed = true
 			return o, nil
 		}
@@ -108,6 +110,13 @@ func (s *succession) decide(ctx context.Context, c cover) (*object, error) {
 	})
 	failed.unfinished = true
 	return failed, nil
+}
+
+// seesAllSources reports whether every source of a result that is still in the bucket was listed and could be read. Only then does a
+// profile without another copy show that a source was deleted.
+func (s *succession) seesAllSources(o *object) bool {
+	_, doubted := s.unproven.Load(o)
+	return !doubted && s.asked(o) && s.counted().Verdicts[Damaged] == 0
 }
 
 // hasOnlyCopy reports whether a result has a profile that no other block can keep. A segment cannot if a completed job has compacted it,
@@ -157,24 +166,17 @@ func (s *succession) rivals(ctx context.Context, open []*object) (found []*objec
 	return found, nil
 }
 
-// sharers returns the other blocks in the given cover that share a profile with the given block. Each pair of datasets is compared
-// only once.
+// sharers returns the other blocks in the given cover that share a profile with the given block.
 func (s *succession) sharers(ctx context.Context, c cover, o *object) (found []*object, err error) {
 	var mu sync.Mutex
 	err = each(ctx, min(s.options.Concurrency, comparedMax), profileDatasets(o.block), func(ctx context.Context, dataset *metastorev1.Dataset) error {
 		own := once.Values(func() ([]profileids.ID, error) { return s.profiles(ctx, o, dataset) })
 		for _, other := range (&comparison{cover: c}).beside(o, dataset) {
-			pair := [2]*metastorev1.Dataset{dataset, other.dataset}
-			shares, known := s.shared.Load(pair)
-			if !known {
-				common, _, err := s.common(ctx, own, other)
-				if err != nil && !unreadable(err) {
-					return err
-				}
-				shares = common > 0
-				s.shared.Store(pair, shares)
+			common, _, err := s.common(ctx, dataset, own, other)
+			if err != nil && !unreadable(err) {
+				return err
 			}
-			if shares == true {
+			if common > 0 {
 				mu.Lock()
 				found = append(found, other.of)
 				mu.Unlock()
@@ -225,9 +227,10 @@ func (s *succession) holders(ctx context.Context, c cover, o *object, dataset *m
 		if over.of.expired && o.indexed && o.block.CompactionLevel > 0 {
 			continue // The tenant's group has both this block and the tombstone, so it never accepted that result.
 		}
-		common, of, err := s.common(ctx, own, over)
+		common, of, err := s.common(ctx, dataset, own, over)
 		holds := 2*common > of
 		if unreadable(err) {
+			s.unproven.Store(over.of, true)
 			holds, proven = !o.indexed || !over.of.indexed || over.of.entry.Modified.After(s.options.Restored.At), false
 		} else if err != nil {
 			return nil, false, err
@@ -245,7 +248,17 @@ func unreadable(err error) bool {
 
 // common returns how many of one dataset's profiles are also in another dataset, and the total number of profiles in the first
 // dataset. The parameter "own" is a function that loads the profile ids of the first dataset.
-func (s *succession) common(ctx context.Context, own func() ([]profileids.ID, error), other span) (common, of int, err error) {
+func (s *succession) common(ctx context.Context, dataset *metastorev1.Dataset, own func() ([]profileids.ID, error), other span) (common, of int, err error) {
+	type outcome struct {
+		common, of int
+		err        error
+	}
+	pair := [2]*metastorev1.Dataset{dataset, other.dataset}
+	if cached, found := s.shared.Load(pair); found {
+		known := cached.(outcome)
+		return known.common, known.of, known.err
+	}
+	defer func() { s.shared.Store(pair, outcome{common, of, err}) }()
 	mine, err := own()
 	if err != nil {
 		return 0, 0, err
