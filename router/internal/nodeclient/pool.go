@@ -323,11 +323,13 @@ func (n pooledNodes) nodeIn(cluster *clusterv1.Cluster, node *clusterv1.Node) (n
 
 func (n pooledNodes) Own() (string, nodev1.NodeServiceClient) { return n.ownID, n.own }
 
-// Retain closes connections to nodes that left the map.
+// Retain closes connections to nodes that were removed or have left the map. gRPC would go on dialling them every second.
 func (n pooledNodes) Retain(m *clusterv1.Map) {
 	addresses := map[string]bool{}
 	for _, node := range m.Proto().GetNodes() {
-		addresses[node.GetApiAddress()] = true
+		if node.GetState() != clusterv1.NodeState_NODE_STATE_REMOVED {
+			addresses[node.GetApiAddress()] = true
+		}
 	}
 	n.pool.Retain(func(address string) bool { return addresses[address] })
 }

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
 // Every call resolves a name to all its addresses. A name that cannot be resolved is returned unchanged, and does not delay the others
@@ -102,6 +104,33 @@ func TestPoolIsBounded(t *testing.T) {
 		pool.Close()
 		if err := ask("a:1"); !errors.Is(err, ErrPoolClosed) {
 			t.Errorf("a closed pool says %v", err)
+		}
+	})
+}
+
+func TestRemovedNodesAreNotDialledForEver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		up := &clusterv1.Node{NodeId: "a", ApiAddress: "a:1", RaftAddress: "a:2", State: clusterv1.NodeState_NODE_STATE_UP}
+		layout, err := clusterv1.NewRangeMap(clusterv1.InitialLayout{ClusterID: "c", Node: up, Groups: 1, StreamGroups: 1})
+		if err != nil {
+			t.Fatal(err)
+		}
+		layout.Nodes = append(layout.Nodes, &clusterv1.Node{NodeId: "b", ApiAddress: "b:1", State: clusterv1.NodeState_NODE_STATE_REMOVED})
+		m, mapErr := clusterv1.NewMap(layout)
+		pool, err := NewPool(PoolOptions{})
+		if mapErr != nil || err != nil {
+			t.Fatal(mapErr, err)
+		}
+		defer pool.Close()
+		nodes := pooledNodes{pool: pool}
+		for _, node := range layout.Nodes {
+			if _, err := nodes.NodeClient(node); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(unusedTime)
+		if nodes.Retain(m); pool.Len() != 1 || pool.connections["a:1"] == nil {
+			t.Errorf("%d connections are kept, want only that of the live node", pool.Len())
 		}
 	})
 }

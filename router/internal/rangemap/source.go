@@ -240,7 +240,9 @@ func (s *Source) ask(ctx context.Context) (err error) {
 		return none
 	}
 	if m != nil {
-		nodes := m.Proto().GetNodes()
+		nodes := slices.DeleteFunc(slices.Clone(m.Proto().GetNodes()), func(n *clusterv1.Node) bool {
+			return n.GetState() == clusterv1.NodeState_NODE_STATE_REMOVED
+		})
 		first := rand.IntN(max(1, len(nodes)))
 		for i := range nodes {
 			client, err := nodeclient.Of(s.nodes, m, nodes[(first+i)%len(nodes)])
