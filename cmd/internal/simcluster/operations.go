@@ -12,7 +12,6 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/shardgroup/backup"
-	"github.com/skerrydb/skerry/statemachine"
 )
 
 const (
@@ -106,7 +105,7 @@ func (s *simulation) followSteps(ctx context.Context) {
 	last := map[subject]func(){}
 	for number, step := range s.plan.Steps {
 		k := kinds[slices.Index(Operations(), step.Operation)]
-		if k.replacesIndex && s.keepsIndex() {
+		if s.skips(k) {
 			continue
 		}
 		if !step.Overlaps {
@@ -135,12 +134,11 @@ func (s *simulation) followSteps(ctx context.Context) {
 	}
 }
 
-// keepsIndex is true for a little more than a day in the middle of a longer run. A restore drops the tombstones of retention, so
-// without such a day none of them would ever become due.
-func (s *simulation) keepsIndex() bool {
-	margin := (s.plan.Length - statemachine.RetentionKept - 2*time.Hour) / 2
+// skips reports whether an operation must not start yet. A run of more than a day begins with retention, whose tombstones would never
+// become due if a restore dropped them or an undo withdrew them.
+func (s *simulation) skips(k kind) bool {
 	elapsed := time.Since(s.model.start)
-	return margin > 0 && elapsed > margin && elapsed < s.plan.Length-margin
+	return s.plan.Length > retentionCycle && (k.replacesIndex && elapsed < retentionCycle || k.name == "undo" && elapsed < 2*time.Hour)
 }
 
 func (o *operation) carryOut() {

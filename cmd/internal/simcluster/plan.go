@@ -9,9 +9,14 @@ import (
 	"github.com/skerrydb/skerry/planner/retention"
 	"github.com/skerrydb/skerry/planner/schedule"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	"github.com/skerrydb/skerry/statemachine"
 )
 
-const partition = retention.PartitionDuration
+const (
+	partition = retention.PartitionDuration
+	// retentionCycle is enough time for data to expire, and for workers to delete its objects.
+	retentionCycle = statemachine.RetentionKept + 2*time.Hour
+)
 
 // Options select a plan.
 type Options struct {
@@ -103,6 +108,9 @@ func NewPlan(o Options) (Plan, error) {
 		// Formats before this one lack guarantees that the model checks.
 		oldest := clusterv1.FeatureReplacedBlocks.Format()
 		p.Format = oldest + random.Uint32N(clusterv1.MaxFormat-oldest)
+	}
+	if o.Length > retentionCycle {
+		p.Steps = []Step{{Operation: "retention", Pause: 10 * time.Minute, Focus: Focus{Tenant: steadyTenants}}}
 	}
 	var focus Focus
 	for i, name := range o.operations(random, int(4*o.Length/s.operation)) {

@@ -70,7 +70,7 @@ func simulate(t *testing.T, options Options) (covered Coverage) {
 		}
 	})
 	t.Log(covered)
-	if covered.Queries == 0 || covered.Jobs == 0 || len(covered.Operations) == 0 {
+	if covered.Queries == 0 || covered.Jobs == 0 || len(covered.Operations) == 0 || options.Length > retentionCycle && covered.Partitions == 0 {
 		t.Fatalf("the run did too little to show anything: see %s", dir)
 	}
 	if *keep {
