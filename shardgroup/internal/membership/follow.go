@@ -159,7 +159,7 @@ func (c *common) directoryAddresses() []string {
 	return addresses
 }
 
-// allAddresses returns the addresses of all other known nodes, and the configured join addresses.
+// allAddresses returns the addresses of all other known nodes that were not removed, and the configured join addresses.
 func (c *common) allAddresses(ctx context.Context) []string {
 	var addresses []string
 	seen := map[string]bool{c.options.APIAddress: true, "": true}
@@ -169,8 +169,11 @@ func (c *common) allAddresses(ctx context.Context) []string {
 			addresses = append(addresses, address)
 		}
 	}
+	m := c.cluster.Map()
 	for _, node := range c.cluster.Book.All() {
-		add(node.GetApiAddress())
+		if m == nil || m.Node(node.GetNodeId()).GetState() != clusterv1.NodeState_NODE_STATE_REMOVED {
+			add(node.GetApiAddress())
+		}
 	}
 	for _, address := range c.joinAddresses(ctx) {
 		add(address)
