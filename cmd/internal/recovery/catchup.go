@@ -119,13 +119,24 @@ func (i *clusterIndex) cancelJobs(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		layout, err := o.Map(ctx)
+		if err != nil {
+			return err
+		}
+		m, err := clusterv1.NewMap(layout)
+		if err != nil {
+			return err
+		}
 		left := 0
 		for _, g := range status.GetGroups() {
 			if g.GetError() != "" {
 				return fmt.Errorf("group %d did not list its compaction jobs: %s", g.GetGroupId(), g.GetError())
 			}
-			left += len(g.GetStatus().GetJobs())
 			for _, job := range g.GetStatus().GetJobs() {
+				if m.Lookup(clusterv1.BlockPoint(job.GetTenant(), job.GetShard())).GetGroupId() != g.GetGroupId() {
+					continue // The job is for stray tombstones, or is a move's copy. Neither a report nor a cancellation reaches it.
+				}
+				left++
 				request := &adminv1.ControlCompactionRequest{Action: nodev1.ControlCompactionRequest_ACTION_CANCEL_JOB, Job: job.GetName()}
 				if _, err := ask(ctx, o.Client, o.Admin.ControlCompaction, request); err != nil {
 					refusal = err // The job may just have completed. The next round shows that.
