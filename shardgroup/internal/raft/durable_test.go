@@ -72,6 +72,8 @@ func TestLearnersHearOnlyOfDurableCommits(t *testing.T) {
 			return err == nil && learner.lastSaved.Load() == voter.lastSaved.Load()
 		}
 		until(t, "the learner to catch up", caughtUp)
+		// The voter sends no more entries until it has the learner's first acknowledgement. A second read travels after that message.
+		until(t, "the voter to hear of it", caughtUp)
 
 		before := voter.lastSaved.Load()
 		func() {
