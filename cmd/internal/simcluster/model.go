@@ -76,6 +76,8 @@ type object struct {
 	// owed is the last time at which the cluster showed that it knows the object. It must then list the block, or have it deleted.
 	owed   time.Time
 	events []event
+	// assigned is the start of the last poll that brought a job over this segment.
+	assigned time.Time
 	// results are the blocks that jobs have made of this one.
 	results []*object
 }
@@ -290,7 +292,9 @@ func (m *model) judgeJob(job *metastorev1.CompactionJob, call time.Time) {
 	}
 	for _, id := range job.SourceBlocks {
 		if job.CompactionLevel == 0 {
-			m.abandonCancelled(m.objects[objectName("", job.Shard, 0, id)], ulid.MustParse(id).Timestamp())
+			segment := m.objects[objectName("", job.Shard, 0, id)]
+			segment.assigned = call
+			m.abandonCancelled(segment, ulid.MustParse(id).Timestamp())
 		}
 	}
 }

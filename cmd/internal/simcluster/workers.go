@@ -98,6 +98,9 @@ func (w *worker) reported(request *metastorev1.PollCompactionJobsRequest) {
 				for _, id := range sources.Blocks {
 					source := w.model.objects[objectName(sources.Tenant, sources.Shard, block.CompactionLevel-1, id)]
 					source.results = append(source.results, o)
+					if source.assigned.After(assigned) { // The segment got another job before this one was reported.
+						w.model.abandonCancelled(source, ulid.MustParse(id).Timestamp())
+					}
 				}
 			})
 		}
