@@ -7,7 +7,7 @@ import (
 
 // bucket reports nodes that have suspended deletions because of the bucket's owner record.
 func (d *diagnosis) bucket() {
-	superseded, mirrored, owned, unreadable := alike{}, alike{}, alike{}, alike{}
+	superseded, copying, mirrored, owned, unreadable := alike{}, alike{}, alike{}, alike{}, alike{}
 	for _, n := range d.Nodes {
 		report := n.Report.GetBucket()
 		if !n.Alive || report == nil {
@@ -17,6 +17,8 @@ func (d *diagnosis) bucket() {
 		switch {
 		case report.GetSuperseded():
 			superseded.add(n.ID, fmt.Sprintf("cluster %s has superseded this cluster, and has owned the bucket since %s", report.GetOwner(), since))
+		case report.GetMirrorIncomplete():
+			copying.add(n.ID, "skerry mirror has reserved the bucket for Pyroscope's metastore since "+since+", and its copy is not complete yet")
 		case report.GetMirror():
 			mirrored.add(n.ID, "skerry mirror has reserved the bucket for Pyroscope's metastore since "+since)
 		case report.GetOwner() != "":
@@ -29,6 +31,10 @@ func (d *diagnosis) bucket() {
 	for _, same := range superseded.all {
 		d.find(critical, "cluster-superseded", same.subject(), same.text, "blocks that are added here are missing in the new cluster; "+held,
 			"stop this cluster's nodes and routers, then run skerry rebuild on the new cluster")
+	}
+	for _, same := range copying.all {
+		d.find(warning, "bucket-mirrored", same.subject(), same.text, "the mirror's target may lack blocks; compaction and retention do not run; "+held,
+			"keep skerry mirror running until it reports a full pass; if it has stopped, follow its last message")
 	}
 	for _, same := range mirrored.all {
 		d.find(warning, "bucket-mirrored", same.subject(), same.text, "compaction and retention do not run; "+held,

@@ -33,6 +33,7 @@ type ownerRecord struct {
 	ClusterID    string   `json:"cluster_id"`
 	Predecessors []string `json:"predecessors"`
 	Mirror       bool     `json:"mirror"`
+	Released     bool     `json:"released"`
 }
 
 // isOf reports whether the record's owner is the given cluster, or an earlier cluster from which the given one was restored.
@@ -40,14 +41,15 @@ func (r ownerRecord) isOf(c *clusterv1.Cluster) bool {
 	return r.ClusterID == c.GetClusterId() || c.Supersedes(r.ClusterID) || r.ClusterID == c.GetRestoration().GetClusterId()
 }
 
-// owner reads the bucket's owner record. It returns an empty record if the object is missing or corrupt.
+// owner reads the bucket's owner record. It returns an empty record if the object is missing or corrupt, or if a mirror has
+// released the bucket.
 func (t *TakeOver) owner(ctx context.Context) (ownerRecord, error) {
 	content, err := t.Bucket.Get(ctx, ownerRecordName, maxOwnerRecordBytes)
 	if err != nil && !errors.Is(err, objects.ErrNotFound) && !errors.Is(err, objects.ErrTooLarge) {
 		return ownerRecord{}, fmt.Errorf("the bucket cannot be read: %w; nothing was changed; see: skerry check bucket", err)
 	}
 	var record ownerRecord
-	if json.Unmarshal(content, &record) != nil {
+	if json.Unmarshal(content, &record) != nil || record.Released {
 		return ownerRecord{}, nil
 	}
 	return record, nil

@@ -166,9 +166,9 @@ func (d *Drawing) node(id string, words []string) error {
 			view.Report.OpenPorts = strings.Split(value, ",")
 		case "unmounted":
 			view.Report.BackupFolderError = "the folder /backups lacks the last backup"
-		case "bucket": // owned, superseded, mirrored or unreadable
+		case "bucket": // owned, superseded, mirrored, copying or unreadable
 			view.Report.Bucket = &nodev1.BucketReport{Owner: "other", OwnerSince: int64(24 * time.Hour), Superseded: value == "superseded"}
-			view.Report.Bucket.Mirror = value == "mirrored"
+			view.Report.Bucket.Mirror, view.Report.Bucket.MirrorIncomplete = value == "mirrored" || value == "copying", value == "copying"
 			if value == "unreadable" {
 				view.Report.Bucket = &nodev1.BucketReport{Error: "access denied"}
 			}

@@ -3160,9 +3160,11 @@ type BucketReport struct {
 	Error string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
 	// The owner is not a cluster: skerry mirror has reserved the bucket for Pyroscope's metastore. The node then also runs no compaction
 	// and no retention.
-	Mirror        bool `protobuf:"varint,5,opt,name=mirror,proto3" json:"mirror,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Mirror bool `protobuf:"varint,5,opt,name=mirror,proto3" json:"mirror,omitempty"`
+	// The mirror has not completed its first copy, or has stopped for an operator.
+	MirrorIncomplete bool `protobuf:"varint,6,opt,name=mirror_incomplete,json=mirrorIncomplete,proto3" json:"mirror_incomplete,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *BucketReport) Reset() {
@@ -3226,6 +3228,13 @@ func (x *BucketReport) GetError() string {
 func (x *BucketReport) GetMirror() bool {
 	if x != nil {
 		return x.Mirror
+	}
+	return false
+}
+
+func (x *BucketReport) GetMirrorIncomplete() bool {
+	if x != nil {
+		return x.MirrorIncomplete
 	}
 	return false
 }
@@ -9865,7 +9874,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x13backup_folder_error\x18\x0f \x01(\tR\x11backupFolderError\x12\x1d\n" +
 	"\n" +
 	"open_ports\x18\x14 \x03(\tR\topenPorts\x12\"\n" +
-	"\rwants_to_stop\x18\x15 \x01(\bR\vwantsToStop\"\x93\x01\n" +
+	"\rwants_to_stop\x18\x15 \x01(\bR\vwantsToStop\"\xc0\x01\n" +
 	"\fBucketReport\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x1f\n" +
 	"\vowner_since\x18\x02 \x01(\x03R\n" +
@@ -9874,7 +9883,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"superseded\x18\x03 \x01(\bR\n" +
 	"superseded\x12\x14\n" +
 	"\x05error\x18\x04 \x01(\tR\x05error\x12\x16\n" +
-	"\x06mirror\x18\x05 \x01(\bR\x06mirror\"\xc2\x01\n" +
+	"\x06mirror\x18\x05 \x01(\bR\x06mirror\x12+\n" +
+	"\x11mirror_incomplete\x18\x06 \x01(\bR\x10mirrorIncomplete\"\xc2\x01\n" +
 	"\n" +
 	"ReadReport\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +

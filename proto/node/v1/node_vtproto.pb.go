@@ -2529,6 +2529,16 @@ func (m *BucketReport) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.MirrorIncomplete {
+		i--
+		if m.MirrorIncomplete {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x30
+	}
 	if m.Mirror {
 		i--
 		if m.Mirror {
@@ -9366,6 +9376,9 @@ func (m *BucketReport) SizeVT() (n int) {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
 	if m.Mirror {
+		n += 2
+	}
+	if m.MirrorIncomplete {
 		n += 2
 	}
 	n += len(m.unknownFields)
@@ -18226,6 +18239,26 @@ func (m *BucketReport) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Mirror = bool(v != 0)
+		case 6:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field MirrorIncomplete", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.MirrorIncomplete = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

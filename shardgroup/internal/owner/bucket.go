@@ -94,15 +94,15 @@ func (b *Bucket) CheckFree(ctx context.Context) error {
 		return status.Errorf(codes.FailedPrecondition,
 			"%s in %s cannot be read, so the bucket may belong to another cluster: %v; run skerry check bucket with the node's settings",
 			RecordName, store, err)
-	case found != nil && found.Mirror:
+	case !found.owns():
+		return nil
+	case found.Mirror:
 		return status.Errorf(codes.FailedPrecondition,
 			"the mirror command has reserved %s for Pyroscope's metastore: if no other Skerry cluster uses the bucket, delete %s",
 			store, RecordName)
-	case found != nil:
-		return status.Errorf(codes.FailedPrecondition, "%s belongs to cluster %s, and a new cluster would know none of the bucket's blocks: "+
-			"bring back the old volumes, restore a backup with skerry init -restore, or use another bucket", store, found.ClusterID)
 	}
-	return nil
+	return status.Errorf(codes.FailedPrecondition, "%s belongs to cluster %s, and a new cluster would know none of the bucket's blocks: "+
+		"bring back the old volumes, restore a backup with skerry init -restore, or use another bucket", store, found.ClusterID)
 }
 
 // CompleteTakeOver writes the owner record after the directory has accepted an operator's takeover.

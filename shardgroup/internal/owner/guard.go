@@ -121,7 +121,8 @@ func (g *Guard) Report() *nodev1.BucketReport {
 		return nil
 	case g.owner != nil && g.owner.ClusterID != id:
 		return &nodev1.BucketReport{
-			Owner: g.owner.ClusterID, OwnerSince: g.owner.Since.UnixNano(), Superseded: slices.Contains(g.owner.Predecessors, id), Mirror: g.owner.Mirror,
+			Owner: g.owner.ClusterID, OwnerSince: g.owner.Since.UnixNano(), Superseded: slices.Contains(g.owner.Predecessors, id),
+			Mirror: g.owner.Mirror, MirrorIncomplete: g.owner.Incomplete,
 		}
 	case g.err != nil && !g.fresh():
 		return &nodev1.BucketReport{Error: fault.Reportable(g.err.Error())}
@@ -189,10 +190,10 @@ func (g *Guard) Check(ctx context.Context) {
 	defer g.leave()
 	found, err := g.refresh(ctx)
 	cluster, _ := g.cluster.Watch()
-	if err != nil || found != nil || !mayClaim(cluster) {
+	if err != nil || found.owns() || !mayClaim(cluster) {
 		return
 	}
-	err = g.claim(ctx, newRecord(cluster, "", "clients add blocks"))
+	err = g.claim(ctx, newRecord(cluster, "", "clients add blocks"), found != nil)
 	if err != nil && !errors.Is(err, objects.ErrExists) {
 		// A failed claim is not an error, because a bucket without an owner blocks nothing. The bucket's metrics count the failure.
 		g.log.Debug("claiming the bucket failed", zap.Error(err))
@@ -203,14 +204,17 @@ func (g *Guard) Check(ctx context.Context) {
 	_, _ = g.refresh(ctx)
 }
 
-// claim writes the record only if none exists. On a store without conditional writes, it writes unconditionally.
-func (g *Guard) claim(ctx context.Context, r *record) error {
+// claim writes the record only if none exists. Over a released record, and on a store without conditional writes, it writes
+// unconditionally.
+func (g *Guard) claim(ctx context.Context, r *record, released bool) error {
 	content, err := r.encode()
 	if err != nil {
 		return err
 	}
-	if err := g.bucket.PutIfAbsent(ctx, RecordName, content); !errors.Is(err, objects.ErrUnsupported) {
-		return err
+	if !released {
+		if err := g.bucket.PutIfAbsent(ctx, RecordName, content); !errors.Is(err, objects.ErrUnsupported) {
+			return err
+		}
 	}
 	return g.bucket.Put(ctx, RecordName, content)
 }
@@ -232,9 +236,9 @@ func (g *Guard) TakeOver(ctx context.Context, actor, reason string, dryRun bool)
 		return "", errors.New("the node does not know its cluster yet")
 	case found != nil && found.ClusterID == cluster.GetClusterId():
 		return "", nil
-	case found != nil && found.Mirror:
+	case found.owns() && found.Mirror:
 		step += ", in place of Pyroscope's metastore, which must be stopped"
-	case found != nil:
+	case found.owns():
 		step += fmt.Sprintf(", in place of cluster %s, which stops deleting objects and must receive no more blocks", found.ClusterID)
 	}
 	if dryRun {
@@ -280,6 +284,9 @@ func (g *Guard) refresh(ctx context.Context) (*record, error) {
 	switch {
 	case err == nil:
 		g.owner, g.readAt = found, started
+		if !found.owns() {
+			g.owner = nil
+		}
 		var successor *string
 		if found != nil && slices.Contains(found.Predecessors, cluster.GetClusterId()) {
 			successor = &found.ClusterID

@@ -171,3 +171,33 @@ func TestSupersededClustersRefuseAdds(t *testing.T) {
 		}
 	}
 }
+
+func put(t *testing.T, bucket objects.Bucket, r record) {
+	t.Helper()
+	content, err := r.encode()
+	if err == nil {
+		err = bucket.Put(t.Context(), RecordName, content)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestReleasedRecordNamesNoOwner(t *testing.T) {
+	bucket, c, mirror := newBucket(t), serving(), record{ClusterID: uuid.NewString(), Mirror: true, Incomplete: true}
+	put(t, bucket, mirror)
+	g, node := checked(t, bucket, c), &Bucket{}
+	node.guard.Store(g)
+	if !g.Mirrored() || !g.Report().GetMirrorIncomplete() || node.CheckFree(t.Context()) == nil {
+		t.Fatalf("under a mirror: %v", g.Report())
+	}
+	mirror.Released = true
+	put(t, bucket, mirror)
+	if err := node.CheckFree(t.Context()); err != nil {
+		t.Error(err)
+	}
+	g.Check(t.Context())
+	if found, err := read(t.Context(), bucket); err != nil || found.ClusterID != c.ClusterId || g.Mirrored() || !g.Allows() || g.Report() != nil {
+		t.Errorf("after the release: record %v, error %v, report %v", found, err, g.Report())
+	}
+}

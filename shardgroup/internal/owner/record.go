@@ -41,7 +41,14 @@ type record struct {
 	// Mirror is set by `skerry mirror`, which reserves the bucket for Pyroscope's metastore. ClusterID is then set to an id that
 	// belongs to no real cluster, so that older releases also leave the bucket alone.
 	Mirror bool `json:"mirror,omitempty"`
+	// Incomplete is set by a mirror until its first copy is complete, and after it has stopped for an operator.
+	Incomplete bool `json:"incomplete,omitempty"`
+	// Released is set by a mirror that failed to start in a bucket without an owner. The bucket then has no owner again.
+	Released bool `json:"released,omitempty"`
 }
+
+// owns reports whether the record names an owner. A nil record names none.
+func (r *record) owns() bool { return r != nil && !r.Released }
 
 // errDamaged means that the record exists but names no valid owner.
 var errDamaged = errors.New("the owner record is damaged")
