@@ -18,7 +18,6 @@ import (
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
-	"github.com/skerrydb/skerry/router"
 )
 
 // clusterIndex accesses a cluster's index through Pyroscope's metastore API.
@@ -34,6 +33,8 @@ type clusterIndex struct {
 	operator operator
 	// recoversGroups is true while the index catches up after skerry recover GROUP.
 	recoversGroups bool
+	// importRefused holds the error with which the admin API has turned down an import. Blocks are then added as a writer adds them.
+	importRefused error
 }
 
 func newClusterIndex(c *Client, conn *grpc.ClientConn, tenant string) *clusterIndex {
@@ -91,17 +92,6 @@ func (i *clusterIndex) Lookup(ctx context.Context, tenant string, shard uint32, 
 		Blocks: &metastorev1.BlockList{Tenant: tenant, Shard: shard, Blocks: ids},
 	})
 	return answer.GetBlocks(), err
-}
-
-// Add implements rebuild.Index.
-func (i *clusterIndex) Add(ctx context.Context, block *metastorev1.BlockMeta) error {
-	ctx = metadata.AppendToOutgoingContext(ctx, router.RestoreHeader, "1")
-	_, err := ask(ctx, i.client, i.index.AddBlock, &metastorev1.AddBlockRequest{Block: block})
-	var failed *operation.Error
-	if errors.As(err, &failed) && failed.Status.Code() == codes.InvalidArgument {
-		return &rebuild.RefusedError{Reason: failed.Short()}
-	}
-	return err
 }
 
 // Remove implements rebuild.Remover.

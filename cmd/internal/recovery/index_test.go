@@ -3,15 +3,12 @@ package recovery
 import (
 	"context"
 	"math"
-	"slices"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
-	"github.com/skerrydb/skerry/router"
 )
 
 // extremeTimes is a fake cluster whose blocks have extremely early and extremely late timestamps.
@@ -56,29 +53,5 @@ func TestBlocksOfAllTimes(t *testing.T) {
 	}
 	if cluster.asked > 100 {
 		t.Errorf("%d queries", cluster.asked)
-	}
-}
-
-// addsKept is a fake index that records the context of an add.
-type addsKept struct {
-	metastorev1.IndexServiceClient
-	ctx context.Context
-}
-
-func (k *addsKept) AddBlock(ctx context.Context, _ *metastorev1.AddBlockRequest, _ ...grpc.CallOption) (*metastorev1.AddBlockResponse, error) {
-	k.ctx = ctx
-	return &metastorev1.AddBlockResponse{}, nil
-}
-
-// The AddBlock calls of a rebuild must not count as client traffic. An AddBlock call from a client makes the cluster take over the
-// bucket, and during a rebuild the bucket may still belong to another running metastore.
-func TestRebuiltBlocksAreNoClients(t *testing.T) {
-	kept := &addsKept{}
-	i := &clusterIndex{client: &Client{Timeout: time.Minute}, index: kept}
-	if err := i.Add(t.Context(), &metastorev1.BlockMeta{Id: "a"}); err != nil {
-		t.Fatal(err)
-	}
-	if headers, _ := metadata.FromOutgoingContext(kept.ctx); !slices.Equal(headers.Get(router.RestoreHeader), []string{"1"}) {
-		t.Errorf("it was sent with %v", headers)
 	}
 }

@@ -51,14 +51,13 @@ func (t *TakeOver) checkAccess(ctx context.Context, c *Client) error {
 	index := newClusterIndex(c, conn, "")
 	_, err = ask(ctx, c, index.operator.Admin.ImportTombstones, &adminv1.ImportTombstonesRequest{})
 	if err == nil {
-		err = index.Add(ctx, nil)
+		_, err = index.Lookup(ctx, "", 0, nil)
 	}
-	var empty *rebuild.RefusedError
-	if err == nil || errors.As(err, &empty) {
+	if err == nil {
 		return nil
 	}
 	return fmt.Errorf("-take-over would not be able to catch up with the bucket, so nothing was changed "+
-		"(the caller needs the roles operate and write, and the nodes must run this release): %w", err)
+		"(the caller needs the role operate, and the nodes must run this release): %w", err)
 }
 
 // dialAndRun connects to the client's address and calls run. If the restore stays incomplete, the error explains how to resume it.

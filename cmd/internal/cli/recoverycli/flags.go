@@ -36,8 +36,8 @@ func Client(c *client.Client, places backup.Places, std cli.Streams) *recovery.C
 // TakeOverHelp is appended to the help of commands that have -take-over.
 const TakeOverHelp = `With -take-over the cluster takes the place of the lost one: it becomes the owner of the
 bucket, catches up with it as skerry rebuild does, and resumes compaction. That needs the
-nodes' -storage settings or -config.file, and the roles operate and write. The bucket and
-the roles are checked before anything is changed.
+nodes' -storage settings or -config.file, and the role operate. The bucket and the role
+are checked before anything is changed.
 `
 
 // TakeOverFlags declares -take-over, -drop-absent and the storage flags. The returned function opens the cluster's bucket if

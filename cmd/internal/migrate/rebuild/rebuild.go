@@ -2,7 +2,7 @@
 // is possible because each object ends with a footer that holds its metadata.
 //
 //	shard by shard: objects ──┬─► index: which of them are known
-//	                          └─► footers of the others ──► verdicts ──► AddBlock
+//	                          └─► footers of the others ──► verdicts ──► Index.Add
 //
 // Not every unindexed object is a lost block. A compacted block stays in the bucket until a worker deletes it, and adding it
 // again would duplicate its data. Footers do not name a block's sources, so times select the blocks that may have been
@@ -25,9 +25,12 @@ type Index interface {
 	// Lookup returns those of the given blocks that are indexed, in any order. The tenant is empty for segments. Callers pass at
 	// most LookupMax ids.
 	Lookup(ctx context.Context, tenant string, shard uint32, ids []string) ([]*metastorev1.BlockMeta, error)
-	// Add adds a block, unless the block is already indexed or has a tombstone.
-	Add(ctx context.Context, block *metastorev1.BlockMeta) error
+	// Add adds blocks, except those that are already indexed or have a tombstone. Callers pass at most Options.Concurrency blocks.
+	Add(ctx context.Context, blocks []*metastorev1.BlockMeta) (Refusals, error)
 }
+
+// Refusals holds the reason for each block that the index will never accept.
+type Refusals map[*metastorev1.BlockMeta]string
 
 // LookupMax is the maximum number of ids in one Lookup.
 const LookupMax = 200

@@ -60,18 +60,22 @@ func (f *fakeIndex) Lookup(_ context.Context, tenant string, shard uint32, ids [
 	return found, f.fail
 }
 
-func (f *fakeIndex) Add(_ context.Context, block *metastorev1.BlockMeta) error {
+func (f *fakeIndex) Add(_ context.Context, blocks []*metastorev1.BlockMeta) (rebuild.Refusals, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	name := nameOf(block)
-	switch {
-	case f.refused[name]:
-		return &rebuild.RefusedError{Reason: "no"}
-	case !f.tombstoned[name]:
-		f.blocks[name] = block
+	refusals := rebuild.Refusals{}
+	for _, block := range blocks {
+		name := nameOf(block)
+		switch {
+		case f.refused[name]:
+			refusals[block] = "no"
+			continue
+		case !f.tombstoned[name]:
+			f.blocks[name] = block
+		}
+		f.added = append(f.added, name)
 	}
-	f.added = append(f.added, name)
-	return f.fail
+	return refusals, f.fail
 }
 
 func (f *fakeIndex) Blocks(context.Context) iter.Seq2[*metastorev1.BlockMeta, error] {

@@ -82,8 +82,10 @@ func (r *run) bringBack(ctx context.Context, shard uint32, all []*object) error 
 	if err := r.mayChange(ctx); err != nil {
 		return err
 	}
-	if err := each(ctx, r.options.Concurrency, lacking, r.add); err != nil {
-		return err
+	for some := range slices.Chunk(lacking, r.options.Concurrency) {
+		if err := r.add(ctx, some); err != nil {
+			return err
+		}
 	}
 	return r.confirm(ctx, shard, lacking)
 }
@@ -216,21 +218,20 @@ func (r *run) asked(o *object) bool {
 	return !o.location.ID.Timestamp().Before(r.options.Since)
 }
 
-func (r *run) add(ctx context.Context, o *object) error {
-	err := r.index.Add(ctx, o.block)
-	var refused *RefusedError
-	if errors.As(err, &refused) {
-		o.block = nil
-		r.found(Refused, o.entry.Name, refused.Error())
-		return nil
+func (r *run) add(ctx context.Context, some []*object) error {
+	blocks := make([]*metastorev1.BlockMeta, len(some))
+	for i, o := range some {
+		blocks[i] = o.block
+	}
+	refusals, err := r.index.Add(ctx, blocks)
+	for _, o := range some {
+		if reason, refused := refusals[o.block]; refused {
+			o.block = nil
+			r.found(Refused, o.entry.Name, reason)
+		}
 	}
 	return err
 }
-
-// RefusedError is returned by Index.Add for a block that the index will never accept.
-type RefusedError struct{ Reason string }
-
-func (e *RefusedError) Error() string { return e.Reason }
 
 // confirm checks that the added blocks are now indexed. Add silently ignores blocks that have a tombstone.
 func (r *run) confirm(ctx context.Context, shard uint32, added []*object) error {
