@@ -124,7 +124,7 @@ func OtherProtocol(fault string) string {
 	case strings.Contains(plain, netfault.Closed):
 		return "if the server uses TLS, give its CA certificate with -tls-ca"
 	case strings.Contains(plain, netfault.NoTLS):
-		return "remove the -tls-... flags, and unset SKERRY_TLS_..."
+		return "use -plaintext, or remove the -tls-... flags and unset SKERRY_TLS_..."
 	case strings.Contains(plain, netfault.NotGRPC):
 		return "use the server's gRPC port, not the port of -http.address"
 	case strings.Contains(plain, "certificate is refused"):

@@ -13,19 +13,25 @@ import (
 )
 
 // CheckOptions select what CheckObjects removes: doubled blocks (Repair), and objects that are no longer needed (DeleteLeftovers).
-type CheckOptions struct{ Repair, DeleteLeftovers, DryRun bool }
+// With Leftovers it looks for those objects, and fails if any is left without a tombstone.
+type CheckOptions struct{ Repair, Leftovers, DeleteLeftovers, DryRun bool }
 
 // CheckObjects compares the index with the bucket, and fails if problems remain.
 func (c *Client) CheckObjects(ctx context.Context, s Scan, o CheckOptions) (*ScanReport, error) {
 	return c.scan(ctx, s, func(index *clusterIndex, options rebuild.Options, report *ScanReport) error {
 		var repeats []rebuild.Repeat
 		options.Doubled = func(repeat rebuild.Repeat) { repeats = append(repeats, repeat) }
-		if o.DeleteLeftovers || o.Repair && !o.DryRun {
-			if err := index.checkWhole(ctx, &options); err != nil {
+		changes, findsLeftovers := (o.Repair || o.DeleteLeftovers) && !o.DryRun, o.Leftovers || o.DeleteLeftovers
+		if changes || findsLeftovers {
+			err := index.checkWhole(ctx, &options)
+			if noOperatorAccess(err) && !changes { // Pyroscope's own metastore has no admin API, and no restores.
+				options.MayChange, err = nil, index.checkNoRestore(ctx, err)
+			}
+			if err != nil {
 				return fmt.Errorf("%w; nothing was deleted", err)
 			}
 		}
-		if o.DeleteLeftovers {
+		if findsLeftovers {
 			report.Leftovers = &LeftoverReport{}
 			options.Leftover = report.Leftovers.note
 		}
@@ -52,7 +58,11 @@ func (c *Client) CheckObjects(ctx context.Context, s Scan, o CheckOptions) (*Sca
 				return err
 			}
 		}
-		return report.failure(rebuild.Missing, rebuild.Damaged, rebuild.Resized, rebuild.Absent, rebuild.Doubled, rebuild.Overlapping, rebuild.Quarantined)
+		problems := []rebuild.Verdict{rebuild.Missing, rebuild.Damaged, rebuild.Resized, rebuild.Absent, rebuild.Doubled, rebuild.Overlapping, rebuild.Quarantined}
+		if o.Leftovers && report.Leftovers.Tombstoned < report.Leftovers.Objects {
+			problems = append(problems, rebuild.Superfluous)
+		}
+		return report.failure(problems...)
 	})
 }
 
@@ -81,7 +91,7 @@ func (r *ScanReport) repair(ctx context.Context, index rebuild.Remover, repeats 
 // leftoversPerTombstone limits the objects in one tombstone, so that a worker's job does not spend long on deletions.
 const leftoversPerTombstone = 100
 
-// LeftoverReport is the outcome of -delete-leftovers.
+// LeftoverReport is the outcome of -leftovers or -delete-leftovers.
 type LeftoverReport struct {
 	Objects uint64 `json:"objects"`
 	Bytes   uint64 `json:"bytes"`

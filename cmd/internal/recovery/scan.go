@@ -80,7 +80,7 @@ type ScanReport struct {
 	rebuild.Counts
 	// Removable is the number of blocks that -repair would remove or has removed, because all their profiles are also in other blocks.
 	Removable int `json:"removable"`
-	// Leftovers is set only with -delete-leftovers.
+	// Leftovers is set only with -leftovers or -delete-leftovers.
 	Leftovers *LeftoverReport `json:"leftovers,omitempty"`
 	// Restore is the outcome of the restore that this run completed, if any.
 	Restore string `json:"restore,omitempty"`

@@ -47,6 +47,7 @@ func Flags(set *flag.FlagSet, moreFormats ...string) *Client {
 	set.DurationVar(&c.Timeout, "timeout", 10*time.Second, "`DURATION` timeout of each call")
 	set.Var(c.Format, "o", "`FORMAT` output: "+strings.Join(append([]string{FormatTable, FormatJSON}, moreFormats...), ", "))
 	c.Security.Declare(set)
+	c.Security.DeclarePlaintext(set)
 	return c
 }
 

@@ -18,6 +18,7 @@ type Security struct {
 	Certs         certs.Options
 	tokenFile     string
 	insecureToken bool
+	plaintext     bool
 }
 
 // Declare declares the flags.
@@ -31,8 +32,16 @@ func (s *Security) Declare(set *flag.FlagSet) {
 	set.BoolVar(&s.insecureToken, "insecure-token", false, "allow sending the token to other machines without TLS")
 }
 
+// DeclarePlaintext declares -plaintext, for a command that calls one cluster.
+func (s *Security) DeclarePlaintext(set *flag.FlagSet) {
+	set.BoolVar(&s.plaintext, "plaintext", false, "call without TLS and without a token, whatever the environment and the other flags say")
+}
+
 // Given returns the security flags that the user has set, quoted so that a message can include them in a suggested command line.
 func (s *Security) Given() string {
+	if s.plaintext {
+		return " -plaintext"
+	}
 	var out strings.Builder
 	for _, f := range [][2]string{
 		{"tls-ca", s.Certs.CAFile}, {"tls-cert", s.Certs.CertFile}, {"tls-key", s.Certs.KeyFile},
@@ -48,6 +57,9 @@ func (s *Security) Given() string {
 
 // DialOptions returns the gRPC options that the flags call for.
 func (s *Security) DialOptions() ([]grpc.DialOption, error) {
+	if s.plaintext {
+		s = &Security{}
+	}
 	client := access.Client{TokenFile: s.tokenFile, SendTokenInPlaintext: s.insecureToken}
 	if s.Certs.Enabled() || s.Certs.ServerName != "" {
 		options := s.Certs

@@ -19,4 +19,8 @@ func TestGivenSecurity(t *testing.T) {
 	if got, want := s.Given(), ` -tls-ca my\ ca.pem -token-file t`; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
+	s.DeclarePlaintext(set)
+	if err := set.Parse([]string{"-plaintext"}); err != nil || s.Given() != " -plaintext" {
+		t.Errorf("with -plaintext: %q, %v", s.Given(), err)
+	}
 }

@@ -135,22 +135,31 @@ func writeReport(w io.Writer, r *recovery.ScanReport) error {
 	if err != nil {
 		return err
 	}
-	return writeLeftovers(w, r)
+	_, err = io.WriteString(w, leftoversText(r))
+	return err
 }
 
-func writeLeftovers(w io.Writer, r *recovery.ScanReport) (err error) {
-	unneeded := r.Verdicts[rebuild.Compacted] + r.Verdicts[rebuild.Unfinished] + r.Verdicts[rebuild.Repeated] + r.Verdicts[rebuild.Replaced]
+// leftoversText sums up the objects that the index does not list and does not need.
+func leftoversText(r *recovery.ScanReport) string {
+	skipped := r.Verdicts[rebuild.Compacted] + r.Verdicts[rebuild.Unfinished] + r.Verdicts[rebuild.Repeated]
+	text := "\nthere are no leftovers that can be deleted\n"
 	switch l := r.Leftovers; {
-	case l == nil && r.Restore != "" && unneeded > 0:
-		_, err = fmt.Fprintln(w, "objects that are no longer needed stay in the bucket; see: skerry check objects -delete-leftovers -dry-run")
+	case l == nil && skipped+r.Verdicts[rebuild.Replaced] > 0:
+		return "\nthe bucket has objects that may no longer be needed; see: skerry check objects -leftovers\n"
 	case l == nil:
+		return ""
 	case l.Tombstoned > 0:
-		_, err = fmt.Fprintf(w, "\n%s of %s (%s) got tombstones: compaction-workers delete them after the deletion delay; see: skerry tombstones list\n",
+		text = fmt.Sprintf("\n%s of %s (%s) got tombstones: compaction-workers delete them after the deletion delay; see: skerry tombstones list\n",
 			output.Thousands(l.Tombstoned), output.Plural(l.Objects, "leftover"), output.Size(l.Bytes))
 	case l.Objects > 0:
-		_, err = fmt.Fprintf(w, "\n%s (%s) can be deleted: use -confirm remove in place of -dry-run\n", output.Plural(l.Objects, "leftover"), output.Size(l.Bytes))
-	default:
-		_, err = fmt.Fprintln(w, "\nthere are no leftovers that can be deleted")
+		text = fmt.Sprintf("\n%s (%s) can be deleted: skerry check objects -delete-leftovers -confirm remove\n",
+			output.Plural(l.Objects, "leftover"), output.Size(l.Bytes))
 	}
-	return err
+	if skipped > 0 {
+		text += fmt.Sprintf("kept, because nothing proves that they are not needed: %s\n", output.Plural(skipped, "object"))
+	}
+	if n := r.Verdicts[rebuild.Tombstoned]; n > 0 {
+		text += fmt.Sprintf("still in the bucket, with a tombstone: %s\n", output.Plural(n, "object"))
+	}
+	return text
 }

@@ -101,6 +101,7 @@ func (f *benchFlags) declare(set *flag.FlagSet) {
 	set.StringVar(&f.out, "out", "", "`FILE` write the results as JSON, for use with -data and skerry bench compare")
 	set.Var(f.format, "o", "`FORMAT` output: table, json")
 	f.security.Declare(set)
+	f.security.DeclarePlaintext(set)
 }
 
 // settings returns the validated workload settings.

@@ -38,7 +38,7 @@ the bucket shard by shard, and gives each block object a verdict:
   doubled     the index has it, but all of its profiles are also in other blocks, so they
               count twice (check objects only)
   leftover    the index lacks it, and each of its profiles is in an indexed block
-              (check objects -delete-leftovers only)
+              (check objects with -leftovers or -delete-leftovers only)
 
 Blocks do not record their sources, so compacted and unfinished are inferred from time ranges. A
 block that compaction skipped is therefore reported as compacted if its neighbours were
@@ -72,7 +72,10 @@ After skerry restore, init -restore or recover, the index also has blocks that w
 after the backup. The command replaces them with the results of that compaction. A block that
 cannot be removed yet is reported as busy. In this mode -since is extended as far back as
 needed, and -min-age is ignored. No object is deleted. The cluster becomes the owner of its
-bucket, and compaction resumes at the end. This requires the role operate.
+bucket, and compaction resumes at the end.
+
+The command requires the role operate; -dry-run only the role read. To add blocks to Pyroscope's
+own metastore, give its leader in -addr, and -plaintext if the environment turns TLS on.
 `,
 			Setup: setUpRebuild,
 		},
@@ -89,12 +92,12 @@ removed block, because its object is deleted only after the deletion delay. Sour
 compaction jobs are not removed: repeat the command, or first run skerry compaction pause.
 -repair requires the role operate.
 
--delete-leftovers deletes objects that are no longer needed, such as those that a lost cluster
-had compacted but not yet deleted. It reads the profile ids of all compacted, unfinished and
-repeated objects. An object is a leftover only if each of its profiles is in an indexed block,
-and no job can create it again. Leftovers get tombstones, and compaction-workers delete them
-after the deletion delay. The report explains why other objects stay. -delete-leftovers requires
-the role operate.
+-leftovers also looks for objects that are no longer needed, such as those that a lost cluster
+had compacted but not yet deleted. It changes nothing, and the exit code is 1 if there are any.
+It reads a part of all compacted, unfinished and repeated objects. An object is a leftover only
+if each of its profiles is in an indexed block, and no job can create it again. The report
+explains why other objects stay. -delete-leftovers gives the leftovers tombstones, and
+compaction-workers delete them after the deletion delay. It requires the role operate.
 `,
 			Setup: setUpCheckObjects,
 		},
@@ -120,6 +123,7 @@ func setUpRebuild(set *flag.FlagSet) cli.Action {
 func setUpCheckObjects(set *flag.FlagSet) cli.Action {
 	s := recoverycli.ScanFlags(set)
 	repair := set.Bool("repair", false, "remove doubled blocks from the index: those whose profiles are all in other blocks too")
+	find := set.Bool("leftovers", false, "also list the objects that -delete-leftovers would delete, and exit with 1 if there are any")
 	leftovers := set.Bool("delete-leftovers", false, "delete objects that are not in the index, if all their profiles are in indexed blocks")
 	dryRun := set.Bool("dry-run", false, "with -repair or -delete-leftovers: only show what would be removed")
 	sure := set.String("confirm", "", "`WORD` confirm -repair or -delete-leftovers by passing -confirm remove")
@@ -128,7 +132,7 @@ func setUpCheckObjects(set *flag.FlagSet) cli.Action {
 			return flags.Usagef("this cannot be undone: check with -dry-run first, then add -confirm remove")
 		}
 		return s.Run(std, args, func(c *recovery.Client, scan recovery.Scan) (*recovery.ScanReport, error) {
-			return c.CheckObjects(ctx, scan, recovery.CheckOptions{Repair: *repair, DeleteLeftovers: *leftovers, DryRun: *dryRun})
+			return c.CheckObjects(ctx, scan, recovery.CheckOptions{Repair: *repair, Leftovers: *find, DeleteLeftovers: *leftovers, DryRun: *dryRun})
 		})
 	}
 }

@@ -62,6 +62,7 @@ func Command() cli.Command {
 			i.flags = set
 			i.takeOver, i.places = recoverycli.TakeOverFlags(set)
 			i.client.Security.Declare(set)
+			i.client.Security.DeclarePlaintext(set)
 			return i.run
 		},
 	}
