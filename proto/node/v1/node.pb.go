@@ -6500,9 +6500,12 @@ type ListTombstonesResponse struct {
 	Tombstones []*TombstoneInfo       `protobuf:"bytes,1,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
 	Truncated  bool                   `protobuf:"varint,2,opt,name=truncated,proto3" json:"truncated,omitempty"`
 	// How far the tombstones' log time is behind the wall clock, in nanoseconds. Log time does not advance during downtime.
-	Lag           int64 `protobuf:"varint,3,opt,name=lag,proto3" json:"lag,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Lag int64 `protobuf:"varint,3,opt,name=lag,proto3" json:"lag,omitempty"`
+	// The tenants whose datasets the group hides in segments, with the Unix milliseconds up to which each was deleted. The limit does
+	// not apply, because deletions are rare. Older releases leave this empty.
+	DeletedTenants map[string]uint64 `protobuf:"bytes,4,rep,name=deleted_tenants,json=deletedTenants,proto3" json:"deleted_tenants,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ListTombstonesResponse) Reset() {
@@ -6554,6 +6557,13 @@ func (x *ListTombstonesResponse) GetLag() int64 {
 		return x.Lag
 	}
 	return 0
+}
+
+func (x *ListTombstonesResponse) GetDeletedTenants() map[string]uint64 {
+	if x != nil {
+		return x.DeletedTenants
+	}
+	return nil
 }
 
 type TombstoneInfo struct {
@@ -10163,13 +10173,17 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x06reason\x18\f \x01(\tR\x06reason\"H\n" +
 	"\x15ListTombstonesRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12\x14\n" +
-	"\x05limit\x18\x02 \x01(\rR\x05limit\"\x87\x01\n" +
+	"\x05limit\x18\x02 \x01(\rR\x05limit\"\xaf\x02\n" +
 	"\x16ListTombstonesResponse\x12=\n" +
 	"\n" +
 	"tombstones\x18\x01 \x03(\v2\x1d.skerry.node.v1.TombstoneInfoR\n" +
 	"tombstones\x12\x1c\n" +
 	"\ttruncated\x18\x02 \x01(\bR\ttruncated\x12\x10\n" +
-	"\x03lag\x18\x03 \x01(\x03R\x03lag\"\x89\x01\n" +
+	"\x03lag\x18\x03 \x01(\x03R\x03lag\x12c\n" +
+	"\x0fdeleted_tenants\x18\x04 \x03(\v2:.skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntryR\x0edeletedTenants\x1aA\n" +
+	"\x13DeletedTenantsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x89\x01\n" +
 	"\rTombstoneInfo\x126\n" +
 	"\ttombstone\x18\x01 \x01(\v2\x18.metastore.v1.TombstonesR\ttombstone\x12\x14\n" +
 	"\x05since\x18\x02 \x01(\x03R\x05since\x12\x10\n" +
@@ -10479,7 +10493,7 @@ func file_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 133)
+var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 134)
 var file_node_v1_node_proto_goTypes = []any{
 	(ReplicaState)(0),                          // 0: skerry.node.v1.ReplicaState
 	(ClockReport_Verdict)(0),                   // 1: skerry.node.v1.ClockReport.Verdict
@@ -10622,102 +10636,103 @@ var file_node_v1_node_proto_goTypes = []any{
 	nil,                                        // 138: skerry.node.v1.Membership.VotersEntry
 	nil,                                        // 139: skerry.node.v1.Membership.LearnersEntry
 	nil,                                        // 140: skerry.node.v1.HeartbeatResponse.SilentEntry
-	(*v1.RangeRef)(nil),                        // 141: skerry.cluster.v1.RangeRef
-	(*v11.Labels)(nil),                         // 142: types.v1.Labels
-	(*v12.TenantStats)(nil),                    // 143: metastore.v1.TenantStats
-	(*v1.RangeMap)(nil),                        // 144: skerry.cluster.v1.RangeMap
-	(*v1.Range)(nil),                           // 145: skerry.cluster.v1.Range
-	(*v13.Move)(nil),                           // 146: skerry.raftlog.v1.Move
-	(*v1.Node)(nil),                            // 147: skerry.cluster.v1.Node
-	(*v1.Operation)(nil),                       // 148: skerry.cluster.v1.Operation
-	(*RebalanceStatus)(nil),                    // 149: skerry.node.v1.RebalanceStatus
-	(*v13.SetNodeState)(nil),                   // 150: skerry.raftlog.v1.SetNodeState
-	(*v13.ChangeSettings)(nil),                 // 151: skerry.raftlog.v1.ChangeSettings
-	(*v13.ActivateFormat)(nil),                 // 152: skerry.raftlog.v1.ActivateFormat
-	(*v13.TakeOver)(nil),                       // 153: skerry.raftlog.v1.TakeOver
-	(*RebalanceAction)(nil),                    // 154: skerry.node.v1.RebalanceAction
-	(*v1.BackupRecord)(nil),                    // 155: skerry.cluster.v1.BackupRecord
-	(*v1.Restoration)(nil),                     // 156: skerry.cluster.v1.Restoration
-	(*v1.RebalanceGoal)(nil),                   // 157: skerry.cluster.v1.RebalanceGoal
-	(*v13.MoveStep)(nil),                       // 158: skerry.raftlog.v1.MoveStep
-	(*v13.MoveOutcome)(nil),                    // 159: skerry.raftlog.v1.MoveOutcome
-	(*v1.MoveProgress)(nil),                    // 160: skerry.cluster.v1.MoveProgress
-	(*v13.MovedSpan)(nil),                      // 161: skerry.raftlog.v1.MovedSpan
-	(*v13.ReplaceRanges)(nil),                  // 162: skerry.raftlog.v1.ReplaceRanges
-	(*v12.PollCompactionJobsRequest)(nil),      // 163: metastore.v1.PollCompactionJobsRequest
-	(*v12.PollCompactionJobsResponse)(nil),     // 164: metastore.v1.PollCompactionJobsResponse
-	(*v12.Tombstones)(nil),                     // 165: metastore.v1.Tombstones
-	(*v13.RetentionApproval)(nil),              // 166: skerry.raftlog.v1.RetentionApproval
-	(*v13.RetentionUndone)(nil),                // 167: skerry.raftlog.v1.RetentionUndone
-	(*v13.AcceptTransfers)(nil),                // 168: skerry.raftlog.v1.AcceptTransfers
-	(*v13.AcceptOutcomes)(nil),                 // 169: skerry.raftlog.v1.AcceptOutcomes
-	(v13.ImportOutcome)(0),                     // 170: skerry.raftlog.v1.ImportOutcome
-	(*v13.RemoveBlocks)(nil),                   // 171: skerry.raftlog.v1.RemoveBlocks
-	(*v13.RemovalOutcome)(nil),                 // 172: skerry.raftlog.v1.RemovalOutcome
-	(*adaptiveplacement.DatasetPlacement)(nil), // 173: adaptive_placement.DatasetPlacement
-	(*MeasureLoadRequest)(nil),                 // 174: skerry.node.v1.MeasureLoadRequest
-	(*ActivityRequest)(nil),                    // 175: skerry.node.v1.ActivityRequest
-	(*TenantSizesRequest)(nil),                 // 176: skerry.node.v1.TenantSizesRequest
-	(*PlanRebalanceRequest)(nil),               // 177: skerry.node.v1.PlanRebalanceRequest
-	(*PinRequest)(nil),                         // 178: skerry.node.v1.PinRequest
-	(*ReadTableRequest)(nil),                   // 179: skerry.node.v1.ReadTableRequest
-	(*RestoreGroupRequest)(nil),                // 180: skerry.node.v1.RestoreGroupRequest
-	(*RetireRequest)(nil),                      // 181: skerry.node.v1.RetireRequest
-	(*DigestReplicaRequest)(nil),               // 182: skerry.node.v1.DigestReplicaRequest
-	(*v1.MapUpdate)(nil),                       // 183: skerry.cluster.v1.MapUpdate
-	(*MeasureLoadResponse)(nil),                // 184: skerry.node.v1.MeasureLoadResponse
-	(*ActivityResponse)(nil),                   // 185: skerry.node.v1.ActivityResponse
-	(*TenantSizesResponse)(nil),                // 186: skerry.node.v1.TenantSizesResponse
-	(*PlanRebalanceResponse)(nil),              // 187: skerry.node.v1.PlanRebalanceResponse
-	(*PinResponse)(nil),                        // 188: skerry.node.v1.PinResponse
-	(*ReadTableResponse)(nil),                  // 189: skerry.node.v1.ReadTableResponse
-	(*RestoreGroupResponse)(nil),               // 190: skerry.node.v1.RestoreGroupResponse
-	(*RetireResponse)(nil),                     // 191: skerry.node.v1.RetireResponse
-	(*DigestReplicaResponse)(nil),              // 192: skerry.node.v1.DigestReplicaResponse
+	nil,                                        // 141: skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	(*v1.RangeRef)(nil),                        // 142: skerry.cluster.v1.RangeRef
+	(*v11.Labels)(nil),                         // 143: types.v1.Labels
+	(*v12.TenantStats)(nil),                    // 144: metastore.v1.TenantStats
+	(*v1.RangeMap)(nil),                        // 145: skerry.cluster.v1.RangeMap
+	(*v1.Range)(nil),                           // 146: skerry.cluster.v1.Range
+	(*v13.Move)(nil),                           // 147: skerry.raftlog.v1.Move
+	(*v1.Node)(nil),                            // 148: skerry.cluster.v1.Node
+	(*v1.Operation)(nil),                       // 149: skerry.cluster.v1.Operation
+	(*RebalanceStatus)(nil),                    // 150: skerry.node.v1.RebalanceStatus
+	(*v13.SetNodeState)(nil),                   // 151: skerry.raftlog.v1.SetNodeState
+	(*v13.ChangeSettings)(nil),                 // 152: skerry.raftlog.v1.ChangeSettings
+	(*v13.ActivateFormat)(nil),                 // 153: skerry.raftlog.v1.ActivateFormat
+	(*v13.TakeOver)(nil),                       // 154: skerry.raftlog.v1.TakeOver
+	(*RebalanceAction)(nil),                    // 155: skerry.node.v1.RebalanceAction
+	(*v1.BackupRecord)(nil),                    // 156: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),                     // 157: skerry.cluster.v1.Restoration
+	(*v1.RebalanceGoal)(nil),                   // 158: skerry.cluster.v1.RebalanceGoal
+	(*v13.MoveStep)(nil),                       // 159: skerry.raftlog.v1.MoveStep
+	(*v13.MoveOutcome)(nil),                    // 160: skerry.raftlog.v1.MoveOutcome
+	(*v1.MoveProgress)(nil),                    // 161: skerry.cluster.v1.MoveProgress
+	(*v13.MovedSpan)(nil),                      // 162: skerry.raftlog.v1.MovedSpan
+	(*v13.ReplaceRanges)(nil),                  // 163: skerry.raftlog.v1.ReplaceRanges
+	(*v12.PollCompactionJobsRequest)(nil),      // 164: metastore.v1.PollCompactionJobsRequest
+	(*v12.PollCompactionJobsResponse)(nil),     // 165: metastore.v1.PollCompactionJobsResponse
+	(*v12.Tombstones)(nil),                     // 166: metastore.v1.Tombstones
+	(*v13.RetentionApproval)(nil),              // 167: skerry.raftlog.v1.RetentionApproval
+	(*v13.RetentionUndone)(nil),                // 168: skerry.raftlog.v1.RetentionUndone
+	(*v13.AcceptTransfers)(nil),                // 169: skerry.raftlog.v1.AcceptTransfers
+	(*v13.AcceptOutcomes)(nil),                 // 170: skerry.raftlog.v1.AcceptOutcomes
+	(v13.ImportOutcome)(0),                     // 171: skerry.raftlog.v1.ImportOutcome
+	(*v13.RemoveBlocks)(nil),                   // 172: skerry.raftlog.v1.RemoveBlocks
+	(*v13.RemovalOutcome)(nil),                 // 173: skerry.raftlog.v1.RemovalOutcome
+	(*adaptiveplacement.DatasetPlacement)(nil), // 174: adaptive_placement.DatasetPlacement
+	(*MeasureLoadRequest)(nil),                 // 175: skerry.node.v1.MeasureLoadRequest
+	(*ActivityRequest)(nil),                    // 176: skerry.node.v1.ActivityRequest
+	(*TenantSizesRequest)(nil),                 // 177: skerry.node.v1.TenantSizesRequest
+	(*PlanRebalanceRequest)(nil),               // 178: skerry.node.v1.PlanRebalanceRequest
+	(*PinRequest)(nil),                         // 179: skerry.node.v1.PinRequest
+	(*ReadTableRequest)(nil),                   // 180: skerry.node.v1.ReadTableRequest
+	(*RestoreGroupRequest)(nil),                // 181: skerry.node.v1.RestoreGroupRequest
+	(*RetireRequest)(nil),                      // 182: skerry.node.v1.RetireRequest
+	(*DigestReplicaRequest)(nil),               // 183: skerry.node.v1.DigestReplicaRequest
+	(*v1.MapUpdate)(nil),                       // 184: skerry.cluster.v1.MapUpdate
+	(*MeasureLoadResponse)(nil),                // 185: skerry.node.v1.MeasureLoadResponse
+	(*ActivityResponse)(nil),                   // 186: skerry.node.v1.ActivityResponse
+	(*TenantSizesResponse)(nil),                // 187: skerry.node.v1.TenantSizesResponse
+	(*PlanRebalanceResponse)(nil),              // 188: skerry.node.v1.PlanRebalanceResponse
+	(*PinResponse)(nil),                        // 189: skerry.node.v1.PinResponse
+	(*ReadTableResponse)(nil),                  // 190: skerry.node.v1.ReadTableResponse
+	(*RestoreGroupResponse)(nil),               // 191: skerry.node.v1.RestoreGroupResponse
+	(*RetireResponse)(nil),                     // 192: skerry.node.v1.RetireResponse
+	(*DigestReplicaResponse)(nil),              // 193: skerry.node.v1.DigestReplicaResponse
 }
 var file_node_v1_node_proto_depIdxs = []int32{
-	141, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	141, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	141, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	142, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	142, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	142, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
 	13,  // 3: skerry.node.v1.QueryBlocksResponse.blocks:type_name -> skerry.node.v1.EncodedBlock
 	19,  // 4: skerry.node.v1.QueryBlocksResponse.cost:type_name -> skerry.node.v1.QueryCost
 	16,  // 5: skerry.node.v1.QueryBlocksResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	142, // 6: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
+	143, // 6: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
 	19,  // 7: skerry.node.v1.QueryLabelsResponse.cost:type_name -> skerry.node.v1.QueryCost
 	16,  // 8: skerry.node.v1.QueryLabelsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
 	17,  // 9: skerry.node.v1.Watermarks.issued:type_name -> skerry.node.v1.IssuedWatermark
 	18,  // 10: skerry.node.v1.Watermarks.accepted:type_name -> skerry.node.v1.AcceptedWatermark
-	141, // 11: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	141, // 12: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	143, // 13: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	142, // 11: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	142, // 12: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	144, // 13: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
 	16,  // 14: skerry.node.v1.TenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	141, // 15: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	143, // 16: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	142, // 15: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	144, // 16: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
 	16,  // 17: skerry.node.v1.ListTenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	144, // 18: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	145, // 18: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
 	30,  // 19: skerry.node.v1.GroupStatusResponse.replicas:type_name -> skerry.node.v1.GroupReplica
 	52,  // 20: skerry.node.v1.GroupStatusResponse.disk:type_name -> skerry.node.v1.DiskReport
-	145, // 21: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
+	146, // 21: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
 	32,  // 22: skerry.node.v1.GroupReplica.membership:type_name -> skerry.node.v1.Membership
 	0,   // 23: skerry.node.v1.GroupReplica.state:type_name -> skerry.node.v1.ReplicaState
-	146, // 24: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
+	147, // 24: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
 	31,  // 25: skerry.node.v1.GroupReplica.failure:type_name -> skerry.node.v1.ReplicaFailure
 	137, // 26: skerry.node.v1.GroupReplica.silent_followers:type_name -> skerry.node.v1.GroupReplica.SilentFollowersEntry
 	138, // 27: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
 	139, // 28: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
-	147, // 29: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
-	147, // 30: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
-	147, // 31: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
-	144, // 32: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
+	148, // 29: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
+	148, // 30: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
+	148, // 31: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
+	145, // 32: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
 	35,  // 33: skerry.node.v1.HelloResponse.clock:type_name -> skerry.node.v1.WallClock
-	144, // 34: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
-	147, // 35: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
-	144, // 36: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	145, // 34: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
+	148, // 35: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
+	145, // 36: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
 	45,  // 37: skerry.node.v1.HeartbeatRequest.report:type_name -> skerry.node.v1.NodeReport
 	43,  // 38: skerry.node.v1.HeartbeatResponse.clock:type_name -> skerry.node.v1.ClockReference
 	140, // 39: skerry.node.v1.HeartbeatResponse.silent:type_name -> skerry.node.v1.HeartbeatResponse.SilentEntry
 	1,   // 40: skerry.node.v1.ClockReport.verdict:type_name -> skerry.node.v1.ClockReport.Verdict
-	147, // 41: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
+	148, // 41: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
 	30,  // 42: skerry.node.v1.NodeReport.replicas:type_name -> skerry.node.v1.GroupReplica
 	52,  // 43: skerry.node.v1.NodeReport.disk:type_name -> skerry.node.v1.DiskReport
 	49,  // 44: skerry.node.v1.NodeReport.retention:type_name -> skerry.node.v1.RetentionReport
@@ -10729,42 +10744,42 @@ var file_node_v1_node_proto_depIdxs = []int32{
 	50,  // 50: skerry.node.v1.RetentionReport.undeleted:type_name -> skerry.node.v1.UndeletedObjects
 	2,   // 51: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
 	3,   // 52: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
-	144, // 53: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	148, // 54: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
+	145, // 53: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	149, // 54: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
 	55,  // 55: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
 	56,  // 56: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
-	149, // 57: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
+	150, // 57: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
 	45,  // 58: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
 	4,   // 59: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
-	150, // 60: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
+	151, // 60: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
 	58,  // 61: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
 	59,  // 62: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
 	60,  // 63: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
 	70,  // 64: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
-	151, // 65: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
-	152, // 66: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
-	153, // 67: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
+	152, // 65: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
+	153, // 66: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
+	154, // 67: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
 	61,  // 68: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
 	63,  // 69: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
 	62,  // 70: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
-	154, // 71: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
-	155, // 72: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
-	156, // 73: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
-	156, // 74: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
-	157, // 75: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
+	155, // 71: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
+	156, // 72: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	157, // 73: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
+	157, // 74: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	158, // 75: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
 	5,   // 76: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
-	158, // 77: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
-	159, // 78: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
-	148, // 79: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
-	160, // 80: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
-	146, // 81: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
-	161, // 82: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
+	159, // 77: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
+	160, // 78: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
+	149, // 79: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
+	161, // 80: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
+	147, // 81: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
+	162, // 82: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
 	6,   // 83: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
 	32,  // 84: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
-	162, // 85: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
-	145, // 86: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
-	163, // 87: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
-	164, // 88: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
+	163, // 85: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
+	146, // 86: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
+	164, // 87: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
+	165, // 88: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
 	84,  // 89: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
 	82,  // 90: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
 	83,  // 91: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
@@ -10772,148 +10787,149 @@ var file_node_v1_node_proto_depIdxs = []int32{
 	87,  // 93: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
 	88,  // 94: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
 	91,  // 95: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
-	165, // 96: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
-	100, // 97: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
-	100, // 98: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
-	51,  // 99: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
-	94,  // 100: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
-	95,  // 101: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
-	166, // 102: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
-	167, // 103: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
-	51,  // 104: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
-	7,   // 105: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	141, // 106: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	168, // 107: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
-	169, // 108: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
-	107, // 109: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
-	141, // 110: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	165, // 111: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
-	170, // 112: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	141, // 113: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	171, // 114: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
-	172, // 115: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
-	141, // 116: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	116, // 117: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
-	117, // 118: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
-	118, // 119: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
-	118, // 120: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
-	127, // 121: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	127, // 122: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	132, // 123: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
-	135, // 124: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
-	173, // 125: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
-	136, // 126: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
-	8,   // 127: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
-	10,  // 128: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
-	12,  // 129: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
-	12,  // 130: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
-	20,  // 131: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
-	22,  // 132: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
-	24,  // 133: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
-	26,  // 134: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
-	28,  // 135: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
-	80,  // 136: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
-	85,  // 137: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
-	89,  // 138: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
-	92,  // 139: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
-	96,  // 140: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
-	97,  // 141: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
-	112, // 142: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
-	101, // 143: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
-	103, // 144: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
-	108, // 145: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
-	110, // 146: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	105, // 147: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
-	114, // 148: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
-	119, // 149: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
-	121, // 150: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
-	123, // 151: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
-	125, // 152: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
-	128, // 153: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
-	33,  // 154: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
-	36,  // 155: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
-	38,  // 156: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
-	40,  // 157: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
-	41,  // 158: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
-	53,  // 159: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
-	57,  // 160: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
-	72,  // 161: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
-	74,  // 162: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
-	76,  // 163: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
-	78,  // 164: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
-	64,  // 165: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
-	66,  // 166: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
-	68,  // 167: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
-	174, // 168: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
-	175, // 169: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
-	176, // 170: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
-	177, // 171: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	178, // 172: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
-	179, // 173: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	180, // 174: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	110, // 175: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	181, // 176: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
-	182, // 177: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
-	130, // 178: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
-	133, // 179: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
-	9,   // 180: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
-	11,  // 181: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
-	14,  // 182: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
-	15,  // 183: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
-	21,  // 184: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
-	23,  // 185: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
-	25,  // 186: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
-	27,  // 187: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
-	29,  // 188: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
-	81,  // 189: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
-	86,  // 190: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
-	90,  // 191: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
-	93,  // 192: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
-	99,  // 193: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
-	98,  // 194: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
-	113, // 195: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
-	102, // 196: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
-	104, // 197: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
-	109, // 198: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
-	111, // 199: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	106, // 200: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
-	115, // 201: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
-	120, // 202: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
-	122, // 203: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
-	124, // 204: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
-	126, // 205: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
-	129, // 206: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
-	34,  // 207: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
-	37,  // 208: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
-	39,  // 209: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
-	183, // 210: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
-	42,  // 211: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
-	54,  // 212: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
-	71,  // 213: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
-	73,  // 214: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
-	75,  // 215: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
-	77,  // 216: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
-	79,  // 217: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
-	65,  // 218: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
-	67,  // 219: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
-	69,  // 220: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
-	184, // 221: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
-	185, // 222: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
-	186, // 223: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
-	187, // 224: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	188, // 225: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
-	189, // 226: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	190, // 227: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	111, // 228: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	191, // 229: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
-	192, // 230: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
-	131, // 231: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
-	134, // 232: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
-	180, // [180:233] is the sub-list for method output_type
-	127, // [127:180] is the sub-list for method input_type
-	127, // [127:127] is the sub-list for extension type_name
-	127, // [127:127] is the sub-list for extension extendee
-	0,   // [0:127] is the sub-list for field type_name
+	141, // 96: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	166, // 97: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
+	100, // 98: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
+	100, // 99: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
+	51,  // 100: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
+	94,  // 101: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
+	95,  // 102: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
+	167, // 103: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	168, // 104: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	51,  // 105: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
+	7,   // 106: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
+	142, // 107: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	169, // 108: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
+	170, // 109: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
+	107, // 110: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
+	142, // 111: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	166, // 112: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
+	171, // 113: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	142, // 114: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	172, // 115: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
+	173, // 116: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
+	142, // 117: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	116, // 118: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
+	117, // 119: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
+	118, // 120: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
+	118, // 121: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
+	127, // 122: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	127, // 123: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	132, // 124: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
+	135, // 125: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
+	174, // 126: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
+	136, // 127: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
+	8,   // 128: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
+	10,  // 129: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
+	12,  // 130: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
+	12,  // 131: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
+	20,  // 132: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
+	22,  // 133: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
+	24,  // 134: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
+	26,  // 135: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
+	28,  // 136: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
+	80,  // 137: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
+	85,  // 138: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
+	89,  // 139: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
+	92,  // 140: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
+	96,  // 141: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
+	97,  // 142: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
+	112, // 143: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
+	101, // 144: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
+	103, // 145: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
+	108, // 146: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
+	110, // 147: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	105, // 148: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
+	114, // 149: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
+	119, // 150: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
+	121, // 151: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
+	123, // 152: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
+	125, // 153: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
+	128, // 154: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
+	33,  // 155: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
+	36,  // 156: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
+	38,  // 157: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
+	40,  // 158: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
+	41,  // 159: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
+	53,  // 160: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
+	57,  // 161: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
+	72,  // 162: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
+	74,  // 163: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
+	76,  // 164: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
+	78,  // 165: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
+	64,  // 166: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
+	66,  // 167: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
+	68,  // 168: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
+	175, // 169: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
+	176, // 170: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
+	177, // 171: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	178, // 172: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	179, // 173: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
+	180, // 174: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	181, // 175: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	110, // 176: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	182, // 177: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
+	183, // 178: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
+	130, // 179: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
+	133, // 180: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
+	9,   // 181: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
+	11,  // 182: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
+	14,  // 183: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
+	15,  // 184: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
+	21,  // 185: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
+	23,  // 186: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
+	25,  // 187: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
+	27,  // 188: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
+	29,  // 189: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
+	81,  // 190: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
+	86,  // 191: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
+	90,  // 192: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
+	93,  // 193: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
+	99,  // 194: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
+	98,  // 195: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
+	113, // 196: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
+	102, // 197: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
+	104, // 198: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
+	109, // 199: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
+	111, // 200: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	106, // 201: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
+	115, // 202: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
+	120, // 203: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
+	122, // 204: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
+	124, // 205: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
+	126, // 206: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
+	129, // 207: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
+	34,  // 208: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
+	37,  // 209: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
+	39,  // 210: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
+	184, // 211: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
+	42,  // 212: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
+	54,  // 213: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
+	71,  // 214: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
+	73,  // 215: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
+	75,  // 216: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
+	77,  // 217: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
+	79,  // 218: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
+	65,  // 219: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
+	67,  // 220: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
+	69,  // 221: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
+	185, // 222: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
+	186, // 223: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
+	187, // 224: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	188, // 225: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	189, // 226: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
+	190, // 227: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	191, // 228: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	111, // 229: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	192, // 230: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
+	193, // 231: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
+	131, // 232: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
+	134, // 233: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
+	181, // [181:234] is the sub-list for method output_type
+	128, // [128:181] is the sub-list for method input_type
+	128, // [128:128] is the sub-list for extension type_name
+	128, // [128:128] is the sub-list for extension extendee
+	0,   // [0:128] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_node_proto_init() }
@@ -10948,7 +10964,7 @@ func file_node_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_node_proto_rawDesc), len(file_node_v1_node_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   133,
+			NumMessages:   134,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -45,6 +45,9 @@ func (c *Compactor) ListTombstones(ctx context.Context, request *nodev1.ListTomb
 	var response *nodev1.ListTombstonesResponse
 	err := c.options.Reads.Inspect(ctx, request.GetGroupId(), func(_ context.Context, v statemachine.View) (err error) {
 		response, err = listTombstones(v, reads.ListLimit(request.GetLimit()))
+		if err == nil {
+			response.DeletedTenants, err = v.Hidden()
+		}
 		return err
 	})
 	if response != nil {
