@@ -32,6 +32,8 @@ type switchover struct {
 	back bool
 	// profiles counts what was written for each tenant.
 	profiles map[string]int
+	// env is the environment of the commands.
+	env map[string]string
 }
 
 func newSwitchover(t *testing.T, back bool) *switchover {
@@ -108,17 +110,24 @@ type runningCommand struct {
 }
 
 func (s *switchover) start(command string, more ...string) *runningCommand {
+	return s.run(s.args(command, more...))
+}
+
+func (s *switchover) run(args []string) *runningCommand {
 	ctx, cancel := context.WithCancel(s.t.Context())
 	c := &runningCommand{t: s.t, interrupt: cancel, ended: make(chan struct{})}
-	args := s.args(command, more...)
+	env := func(name string) (string, bool) {
+		value, ok := s.env[name]
+		return value, ok
+	}
 	go func() {
 		defer close(c.ended)
-		c.code = run(ctx, cli.Streams{Out: &c.output, Err: &c.output, Env: os.LookupEnv}, args)
+		c.code = run(ctx, cli.Streams{Out: &c.output, Err: &c.output, Env: env}, args)
 	}()
 	s.t.Cleanup(func() {
 		<-c.ended
 		if s.t.Failed() {
-			s.t.Logf("skerry %s\n%s", command, c.output.String())
+			s.t.Logf("skerry %s\n%s", args, c.output.String())
 		}
 	})
 	return c
@@ -311,7 +320,7 @@ func TestMirrorBackNoticesWorkersOnTheTarget(t *testing.T) {
 	mirror.exits(1, "compaction-workers are connected to that metastore")
 }
 
-// TestMirrorDistrustsAnEmptiedSource tests the invariant source-never-shrinks.
+// TestMirrorDistrustsAnEmptiedSource tests the invariant same-sides.
 func TestMirrorDistrustsAnEmptiedSource(t *testing.T) {
 	s := newSwitchover(t, false)
 	s.worker(s.stock.store).work(s.fillJob(s.stock.store))

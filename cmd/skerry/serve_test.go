@@ -45,7 +45,7 @@ type serverProcess struct {
 
 var (
 	grpcLine = regexp.MustCompile(`metastore\.v1 gRPC\s+(\S+)`)
-	httpLine = regexp.MustCompile(`HTTP\s+(http://\S+)`)
+	httpLine = regexp.MustCompile(`HTTP\s+(https?://\S+)`)
 )
 
 // serveArgs lets the server choose its ports, except the Raft port, which must be known in advance.
@@ -78,9 +78,11 @@ func startServe(t *testing.T, dir string, more ...string) *serverProcess {
 }
 
 // dial connects the clients.
-func (s *serverProcess) dial(address string) (err error) {
-	if s.conn, err = grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithDefaultCallOptions(grpc.MaxCallSendMsgSize(200<<20), grpc.MaxCallRecvMsgSize(200<<20))); err != nil {
+func (s *serverProcess) dial(address string, more ...grpc.DialOption) (err error) {
+	options := []grpc.DialOption{
+		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.MaxCallSendMsgSize(200<<20), grpc.MaxCallRecvMsgSize(200<<20)),
+	}
+	if s.conn, err = grpc.NewClient(address, append(options, more...)...); err != nil {
 		return err
 	}
 	s.IndexServiceClient = metastorev1.NewIndexServiceClient(s.conn)

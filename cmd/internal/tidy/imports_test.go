@@ -110,7 +110,7 @@ var borders = []border{
 		reason: "it moves an index through the API, so that any cluster can take it",
 	},
 	{
-		folder: "cmd/internal/migrate/mirror", ours: []string{"storage/objects", "proto"},
+		folder: "cmd/internal/migrate/mirror", ours: []string{"cmd/internal/migrate/rebuild/profileids", "storage/objects", "proto"},
 		reason: "it knows both metastores only by their APIs, and the bucket that they share",
 	},
 	{

@@ -16,7 +16,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
-	"google.golang.org/grpc"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
@@ -50,11 +49,12 @@ Exit codes: 0 stopped cleanly; 1 failed, or -compare found a difference; 2 wrong
 			Name: "mirror finish", Summary: "complete a switch of metastores: verify the target, which then owns the bucket",
 			Detail: `Give it the same -from, -to and storage settings as the mirror. It takes over from the running
 mirror, and follows the source until no compaction-worker or segment-writer uses it. Then it
-checks the target against the source and the bucket.
+compares the metadata of every block on both sides. Where they differ, the block's footer decides.
 
 If the target is Skerry, the command then tells you to stop the old metastore, and waits until
-it has stopped. It then adds the last dead letters that the old metastore recovered, takes over
-the bucket and resumes compaction. The command can be repeated after an interruption.
+it has stopped. It then checks that no worker has compacted meanwhile, adds the last dead letters
+that the old metastore recovered, takes over the bucket and resumes compaction. The command can
+be repeated after an interruption.
 `,
 			Setup: setUpFinish,
 		},
@@ -84,6 +84,8 @@ func declare(set *flag.FlagSet) *settings {
 	set.DurationVar(&s.options.FullInterval, "full-interval", time.Minute, "`DURATION` pause between two passes over all blocks")
 	set.Float64Var(&s.options.Rate, "rate", 5000, "`N` maximum blocks per second to read from the source during a full pass; 0 is no limit")
 	set.DurationVar(&s.options.Quiet, "quiet-for", time.Minute, "`DURATION` how long a metastore must be idle or unreachable to count as unused or stopped")
+	set.IntVar(&s.options.DropUnexplained, "drop-unexplained", 0,
+		"`N` remove up to N blocks from Skerry that the source has lost although they were not compacted and have not expired; for one run only")
 	return s
 }
 
@@ -93,6 +95,8 @@ func (s *settings) check(args []string) error {
 		return flags.Usagef("unexpected argument %q: the metastores are given by -from and -to", args[0])
 	case s.from == "" || s.to == "":
 		return flags.Usagef("give both metastores: -from HOST:PORT -to HOST:PORT")
+	case s.options.DropUnexplained < 0:
+		return flags.Usagef("-drop-unexplained is %d: want 0 or more", s.options.DropUnexplained)
 	case !(s.options.Rate >= 0):
 		return flags.Usagef("-rate is %v: want 0 or more", s.options.Rate)
 	}
@@ -119,9 +123,9 @@ func addresses(list string) []string {
 	return all
 }
 
-// dial connects to the replicas that a flag names, and appends the connections to open.
+// dial connects to the replicas that a flag names, and appends the client to open.
 func (s *settings) dial(name, list string, open *[]io.Closer) (*mirror.Side, error) {
-	var conns []grpc.ClientConnInterface
+	var replicas []mirror.Dial
 	for _, address := range addresses(list) {
 		host, port, err := net.SplitHostPort(address)
 		if err != nil || host == "" || port == "" {
@@ -132,13 +136,13 @@ func (s *settings) dial(name, list string, open *[]io.Closer) (*mirror.Side, err
 		if s.plaintext.Value != name {
 			c.Security = s.security
 		}
-		conn, err := c.Dial()
-		if err != nil {
-			return nil, err
-		}
-		conns, *open = append(conns, conn), append(*open, conn)
+		replicas = append(replicas, c.Dial)
 	}
-	return mirror.NewSide(list, conns, s.timeout), nil
+	side, err := mirror.NewSide(list, replicas, s.timeout)
+	if err == nil {
+		*open = append(*open, side)
+	}
+	return side, err
 }
 
 // run opens the bucket, the connections and the port for metrics, and closes them after the work.
@@ -219,7 +223,11 @@ func setUpMirror(set *flag.FlagSet) cli.Action {
 
 func totals(m *mirror.Mirror) string {
 	t := m.Totals()
-	return fmt.Sprintf("%s added, %s forgotten", output.Plural(t.Added, "block"), output.Thousands(t.Forgotten))
+	text := fmt.Sprintf("%s added, %s forgotten", output.Plural(t.Added, "block"), output.Thousands(t.Forgotten))
+	if t.Corrected > 0 {
+		text += fmt.Sprintf(", %s corrected", output.Thousands(t.Corrected))
+	}
+	return text
 }
 
 func writeComparison(w io.Writer, c mirror.Comparison) error {

@@ -87,7 +87,11 @@ func (c *comparison) run(ctx context.Context) error {
 		return err
 	}
 	outcome, detail, err := c.compare(ctx, request)
-	if err != nil {
+	if err == nil && outcome == Different {
+		err = c.mirror.refreshDeletions(ctx)
+	}
+	// Pyroscope's metastore still has the data of a tenant that was deleted in Skerry.
+	if _, deleted := c.mirror.deleted.of(request.TenantId[0]); deleted || err != nil {
 		return err
 	}
 	c.mirror.metrics.compared.WithLabelValues(string(outcome)).Inc()
@@ -238,7 +242,11 @@ func (c *comparison) explain(ctx context.Context, request *metastorev1.QueryMeta
 	for id, block := range only {
 		differing[placeOf(block)] = append(differing[placeOf(block)], id)
 	}
-	if err := m.reconcile(ctx, differing, nil); err != nil {
+	work := &pass{Mirror: m, unsaved: suspects{}}
+	if err := work.reconcile(ctx, differing, nil); err != nil {
+		return "", "", err
+	}
+	if err := work.flush(ctx); err != nil {
 		return "", "", err
 	}
 	found, err := c.both(ctx, request)

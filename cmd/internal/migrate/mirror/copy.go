@@ -3,12 +3,12 @@ package mirror
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -31,86 +31,171 @@ const (
 // suspects holds the ids of blocks that may be in only one of the two metastores, or may differ between them.
 type suspects map[place][]string
 
-// reconcile looks the given blocks up in both metastores, and makes the target agree with the source. The last parameter lists ids
-// of segments that the source is known to have. reconcile first saves these ids in the mirror's state object, which takes one write
-// instead of one write per shard.
-func (m *Mirror) reconcile(ctx context.Context, all suspects, segments []string) error {
+// round is one comparison of suspects. Its lists of blocks are handled concurrently.
+type round struct {
+	*Mirror
+	// thorough also compares the metadata of blocks that both sides have.
+	thorough bool
+
+	mu sync.Mutex
+	// results has the blocks that may be successors of those in gone, which only the target has.
+	results results
+	gone    []*metastorev1.BlockMeta
+	// unsaved has the segments that must wait until the state object has their ids.
+	unsaved suspects
+	orphans []*orphan
+}
+
+// newRound returns a round that knows the given blocks of the source.
+func (m *Mirror) newRound(listed blocks, thorough bool) *round {
+	r := &round{Mirror: m, thorough: thorough, results: results{}, unsaved: suspects{}}
+	for _, block := range listed {
+		r.results.add(block)
+	}
+	return r
+}
+
+// reconcile looks the given blocks up in both metastores, and makes the target agree with the source. It leaves r.unsaved and
+// r.orphans to the caller.
+func (r *round) reconcile(ctx context.Context, all suspects) error {
 	if len(all) == 0 {
 		return nil
 	}
-	m.copying.Lock()
-	defer m.copying.Unlock()
-	if err := m.remember(ctx, segments); err != nil {
+	if err := r.copying.acquire(ctx); err != nil {
 		return err
 	}
+	defer r.copying.release()
+	if err := inLists(ctx, all, r.reconcileList); err != nil {
+		return err
+	}
+	replaced := suspects{}
+	for _, block := range r.gone {
+		switch compacted, err := r.compacted(ctx, block, r.results); {
+		case err != nil:
+			return err
+		case compacted:
+			replaced[placeOf(block)] = append(replaced[placeOf(block)], block.GetId())
+		default:
+			r.orphans = append(r.orphans, newOrphan(placeOf(block), block))
+		}
+	}
+	return r.forget(ctx, replaced, true)
+}
+
+// inLists calls a function concurrently for lists of at most lookupBlocks blocks.
+func inLists(ctx context.Context, all suspects, handle func(context.Context, place, []string) error) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(parallelLookups)
 	for at, ids := range all {
 		slices.Sort(ids)
 		for some := range slices.Chunk(slices.Compact(ids), lookupBlocks) {
-			group.Go(func() error { return m.reconcileList(ctx, at, some) })
+			group.Go(func() error { return handle(ctx, at, some) })
 		}
 	}
 	return group.Wait()
 }
 
-func (m *Mirror) remember(ctx context.Context, segments []string) error {
-	if !m.toSkerry() {
-		return nil
+// lookUpBoth looks blocks up in the target, and then in the source. If a deletion of a tenant may explain what it has found, it reads
+// the deletions again.
+func (m *Mirror) lookUpBoth(ctx context.Context, at place, ids []string) (inSource, inTarget blocks, err error) {
+	if inTarget, err = m.target.lookUp(ctx, at, ids); err != nil {
+		return nil, nil, err
 	}
-	return m.state.remember(ctx, segments)
-}
-
-func (m *Mirror) reconcileList(ctx context.Context, at place, ids []string) error {
-	inTarget, err := m.target.lookUp(ctx, at, ids)
-	if err != nil {
-		return err
+	if inSource, err = m.source.lookUp(ctx, at, ids); err != nil {
+		return nil, nil, err
 	}
-	inSource, err := m.source.lookUp(ctx, at, ids)
-	if err != nil {
-		return err
-	}
-	var missing []*metastorev1.BlockMeta
-	var segments, gone []string
-	for _, id := range ids {
-		original, copied := inSource[id], inTarget[id]
-		switch {
-		case original != nil:
-			if copied == nil {
-				missing = append(missing, original)
-			}
-			if original.GetCompactionLevel() == 0 {
-				segments = append(segments, id)
-			}
-		case copied == nil:
-			m.state.drop(id)
-		case copied.GetCompactionLevel() == 0 && !m.state.remembers(id):
-			// A client has added this segment to the target.
-		case m.toSkerry():
-			gone = append(gone, id)
-		default:
-			return fatalf("Pyroscope's metastore at %s has the compacted block %s, which Skerry lacks: "+
-				"either compaction-workers are connected to that metastore, or it holds unrelated data; "+
-				"stop the workers, empty that metastore, and before you start the mirror again, run: skerry dlq take-over", m.target, id)
+	for id, copied := range inTarget {
+		original := inSource[id]
+		if original != nil && !m.deleted.agree(original, copied) || original == nil && !m.toSkerry() && at.tenant != "" && !m.deleted.cover(at.tenant, id) {
+			return inSource, inTarget, m.refreshDeletions(ctx)
 		}
 	}
-	if err := m.remember(ctx, segments); err != nil {
-		return err
-	}
-	if err := m.add(ctx, at, missing); err != nil {
-		return err
-	}
-	return m.forget(ctx, at, gone)
+	return inSource, inTarget, nil
 }
 
-// add adds blocks of one tenant and shard to the target, and reads them back.
-func (m *Mirror) add(ctx context.Context, at place, all []*metastorev1.BlockMeta) error {
-	if len(all) == 0 {
-		return nil
+func (r *round) reconcileList(ctx context.Context, at place, ids []string) error {
+	inSource, inTarget, err := r.lookUpBoth(ctx, at, ids)
+	if err != nil {
+		return err
+	}
+	var missing, corrected []*metastorev1.BlockMeta
+	for _, id := range ids {
+		original, copied := inSource[id], inTarget[id]
+		var block *metastorev1.BlockMeta
+		if original != nil {
+			r.locked(func() { r.results.add(original) })
+		}
+		switch {
+		case original == nil && copied == nil:
+			r.state.drop(id)
+		case r.deleted.cover(at.tenant, id) && (r.toSkerry() && copied == nil || !r.toSkerry() && original == nil):
+			// Only Pyroscope's metastore has this block of a deleted tenant. It cannot remove the block, and Skerry refuses it.
+		case original != nil && r.toSkerry() && at.tenant == "" && !r.state.remember(id):
+			r.locked(func() { r.unsaved[at] = append(r.unsaved[at], id) })
+		case copied == nil:
+			if block, err = r.trusted(ctx, at, original); err == nil {
+				missing = append(missing, block)
+			}
+		case original != nil && r.thorough:
+			if block, err = r.correction(ctx, at, original, copied); block != nil {
+				corrected = append(corrected, block)
+			}
+		case original != nil:
+		case at.tenant == "" && !r.state.remembers(id):
+			// A client has added this segment to the target.
+		case r.toSkerry():
+			r.locked(func() { r.gone = append(r.gone, copied) })
+		default:
+			err = fatalf("Pyroscope's metastore at %s has the compacted block %s, which Skerry lacks: "+
+				"either compaction-workers are connected to that metastore, or it holds unrelated data; "+
+				"stop the workers, empty that metastore, and before you start the mirror again, run: skerry dlq take-over", r.target, id)
+		}
+		if err != nil {
+			return err
+		}
 	}
 	// Record that the source has received new blocks. Do so before adding them to the target, because that call may take effect even
 	// if it returns an error.
-	m.noteActivity(all)
+	r.noteActivity(missing)
+	if err := r.add(ctx, at, missing, &r.totals.Added); err != nil {
+		return err
+	}
+	return r.correct(ctx, at, corrected)
+}
+
+func (r *round) locked(change func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	change()
+}
+
+func idsOf(all []*metastorev1.BlockMeta) []string {
+	ids := make([]string, len(all))
+	for i, block := range all {
+		ids[i] = block.GetId()
+	}
+	return ids
+}
+
+// correct replaces the metadata of blocks in Skerry. If it is interrupted after the removal, the next pass adds the blocks again.
+func (m *Mirror) correct(ctx context.Context, at place, all []*metastorev1.BlockMeta) error {
+	if len(all) == 0 {
+		return nil
+	}
+	if _, err := m.forgetList(ctx, &raftlogv1.RemoveBlocks{Tenant: at.tenant, Shard: at.shard, Blocks: idsOf(all)}); err != nil {
+		return err
+	}
+	return m.add(ctx, at, all, &m.totals.Corrected)
+}
+
+// add adds blocks of one tenant and shard to the target, and reads them back. It counts the accepted ones in a field of m.totals.
+func (m *Mirror) add(ctx context.Context, at place, all []*metastorev1.BlockMeta, count *uint64) error {
+	if len(all) == 0 {
+		return nil
+	}
+	if err := m.checkSides(ctx); err != nil {
+		return err
+	}
 	send := m.addToStock
 	if m.toSkerry() {
 		send = m.addToSkerry
@@ -118,32 +203,44 @@ func (m *Mirror) add(ctx context.Context, at place, all []*metastorev1.BlockMeta
 	if err := send(ctx, all); err != nil {
 		return err
 	}
-	ids := make([]string, len(all))
-	for i, block := range all {
-		ids[i] = block.GetId()
+	stored, err := m.target.lookUp(ctx, at, idsOf(all))
+	kept := func(block *metastorev1.BlockMeta) bool {
+		return stored[block.GetId()] != nil && m.deleted.agree(block, stored[block.GetId()])
 	}
-	stored, err := m.target.lookUp(ctx, at, ids)
+	if err == nil && slices.ContainsFunc(all, func(block *metastorev1.BlockMeta) bool { return !kept(block) }) {
+		err = m.refreshDeletions(ctx)
+	}
 	if err != nil {
 		return err
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
 	for _, block := range all {
-		copied := stored[block.GetId()]
-		if copied != nil && sameBlock(block, copied) {
-			m.totals.Added++
-			continue
-		}
-		if copied != nil {
-			return fatalf("block %s of tenant %q, shard %d, was added to %s, but reads back with different metadata",
-				block.GetId(), at.tenant, at.shard, m.target)
-		}
-		m.totals.Rejected++
-		if m.totals.Rejected <= rejectionsNoted {
-			m.notef("%s did not accept block %s of tenant %q, shard %d: %s", m.target, block.GetId(), at.tenant, at.shard, whyRejected(block))
+		switch {
+		case kept(block):
+			m.state.offerWitness(block)
+			m.count(count, 1)
+		case m.deleted.cover(at.tenant, block.GetId()):
+		case stored[block.GetId()] != nil:
+			m.reject(at, block, "it reads back with different metadata")
+		default:
+			m.reject(at, block, whyRejected(block))
 		}
 	}
 	return nil
+}
+
+// count increases a field of m.totals, and returns its new value.
+func (m *Mirror) count(total *uint64, n int) uint64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	*total += uint64(n)
+	return *total
+}
+
+// reject records that the target does not have a block as it should. That makes the verification fail.
+func (m *Mirror) reject(at place, block *metastorev1.BlockMeta, reason string) {
+	if m.count(&m.totals.Rejected, 1) <= rejectionsNoted {
+		m.notef("%s did not accept block %s of tenant %q, shard %d: %s", m.target, block.GetId(), at.tenant, at.shard, reason)
+	}
 }
 
 func (m *Mirror) noteActivity(copied []*metastorev1.BlockMeta) {
@@ -166,43 +263,6 @@ func whyRejected(block *metastorev1.BlockMeta) string {
 		}
 	}
 	return "the target has already compacted, expired or deleted that block"
-}
-
-// sameBlock reports whether two blocks have the same metadata. Their string tables may be in different orders.
-func sameBlock(a, b *metastorev1.BlockMeta) bool {
-	return proto.Equal(a, b) || proto.Equal(canonical(a), canonical(b))
-}
-
-// canonical returns a copy whose string table has only the strings in use, in the order of their first use.
-func canonical(block *metastorev1.BlockMeta) *metastorev1.BlockMeta {
-	out := proto.CloneOf(block)
-	out.StringTable = []string{""}
-	refs := map[string]int32{"": 0}
-	renumber := func(ref *int32) {
-		text := block.StringAt(*ref)
-		if _, known := refs[text]; !known {
-			refs[text] = int32(len(out.StringTable))
-			out.StringTable = append(out.StringTable, text)
-		}
-		*ref = refs[text]
-	}
-	renumber(&out.Tenant)
-	renumber(&out.CreatedBy)
-	for _, dataset := range out.Datasets {
-		renumber(&dataset.Tenant)
-		renumber(&dataset.Name)
-		// Each label set is a count of name-value pairs, followed by the string table indexes of those names and values.
-		left := 0
-		for i, value := range dataset.Labels {
-			if left <= 0 {
-				left = 2 * int(value)
-				continue
-			}
-			renumber(&dataset.Labels[i])
-			left--
-		}
-	}
-	return out
 }
 
 func (m *Mirror) addToSkerry(ctx context.Context, all []*metastorev1.BlockMeta) error {
@@ -240,26 +300,26 @@ func (m *Mirror) addToStock(ctx context.Context, all []*metastorev1.BlockMeta) e
 	return group.Wait()
 }
 
-// forget removes blocks that the source no longer has from Skerry's index. Their objects stay.
-func (m *Mirror) forget(ctx context.Context, at place, ids []string) error {
-	if len(ids) == 0 {
-		return nil
-	}
-	if err := m.checkStock(ctx); err != nil {
+// forget removes blocks that the source no longer has from Skerry's index. Their objects stay. If they were replaced by a compaction
+// result, Skerry also ignores them if they arrive again, as in a dead letter.
+func (m *Mirror) forget(ctx context.Context, all suspects, replaced bool) error {
+	return inLists(ctx, all, func(ctx context.Context, at place, ids []string) error {
+		removed, err := m.forgetList(ctx, &raftlogv1.RemoveBlocks{Tenant: at.tenant, Shard: at.shard, Blocks: ids, Replaced: replaced})
+		if err == nil {
+			m.state.drop(ids...)
+			m.count(&m.totals.Forgotten, removed)
+		}
 		return err
-	}
-	response, err := m.target.admin.ForgetBlocks(ctx, &adminv1.RemoveBlocksRequest{
-		Blocks: &raftlogv1.RemoveBlocks{Tenant: at.tenant, Shard: at.shard, Blocks: ids},
 	})
-	if err != nil {
-		return err
+}
+
+func (m *Mirror) forgetList(ctx context.Context, list *raftlogv1.RemoveBlocks) (removed int, err error) {
+	if err := m.checkSides(ctx); err != nil {
+		return 0, err
 	}
+	response, err := m.target.admin.ForgetBlocks(ctx, &adminv1.RemoveBlocksRequest{Blocks: list})
 	if busy := response.GetOutcome().GetBusy(); len(busy) > 0 {
-		return fatalf("Skerry is compacting block %s, although its compaction should be suspended; see: skerry doctor", busy[0])
+		return 0, fatalf("Skerry is compacting block %s, although its compaction should be suspended; see: skerry doctor", busy[0])
 	}
-	m.state.drop(ids...)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.totals.Forgotten += uint64(len(response.GetOutcome().GetRemoved()))
-	return nil
+	return len(response.GetOutcome().GetRemoved()), err
 }

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -31,6 +32,9 @@ func (m *Mirror) Finish(ctx context.Context) (next string, err error) {
 			if _, err := m.verify(ctx); err != nil {
 				return err
 			}
+			if deleted := m.deleted.tenants(); len(deleted) > 0 {
+				m.notef("deleted in Skerry: %.200q; Pyroscope's metastore cannot remove blocks, so it lists whatever it got before the deletion", deleted)
+			}
 			return m.state.update(ctx, func(r *stateRecord) { r.Finished = true })
 		})
 		return "Pyroscope's metastore has all blocks, and now owns the bucket: connect the compaction-workers to that metastore, " +
@@ -39,10 +43,15 @@ func (m *Mirror) Finish(ctx context.Context) (next string, err error) {
 	if err := m.following(ctx, m.awaitStop); err != nil {
 		return "", err
 	}
+	if err := m.checkStopped(ctx); err != nil {
+		return "", err
+	}
 	// The old metastore may have recovered dead letters after the last pass, so add their segments from the bucket. These
 	// segments are recent, and were never compacted.
-	verified := m.state.verified()
-	if err := m.addObjects(ctx, blockobject.SegmentPrefix, blockobject.Parse, verified); err != nil {
+	if err := m.addObjects(ctx, blockobject.SegmentPrefix, blockobject.Parse, m.state.get().Verified); err != nil {
+		return "", err
+	}
+	if err := m.buryDeleted(ctx); err != nil {
 		return "", err
 	}
 	if err := m.takeOver(ctx); err != nil {
@@ -50,6 +59,31 @@ func (m *Mirror) Finish(ctx context.Context) (next string, err error) {
 	}
 	return "Skerry has all blocks, and now owns the bucket: connect the compaction-workers to Skerry; " +
 		"later, to delete the old metastore's leftover objects, run: skerry check objects -delete-leftovers", nil
+}
+
+// checkStopped checks, after the old metastore has stopped, that the verification still holds. That metastore may have run for any
+// time since, and can no longer be asked. But it cannot have compacted or deleted anything unless a worker has written an object.
+func (m *Mirror) checkStopped(ctx context.Context) error {
+	if err := m.checkSkerry(ctx); err != nil {
+		return err
+	}
+	verified := m.state.get().Verified
+	since, err := m.state.bucketTime(ctx, verified)
+	if err != nil {
+		return err
+	}
+	for entry, err := range m.options.Bucket.List(ctx, objects.ListOptions{Prefix: blockobject.BlockPrefix}) {
+		if err != nil {
+			return err
+		}
+		if _, isBlock := blockobject.Parse(entry.Name); isBlock && !entry.Modified.Before(since) {
+			m.state.setIncomplete(true)
+			return errors.Join(fmt.Errorf("the verification of %s no longer holds, because a compaction-worker has written %s since: "+
+				"stop the workers, start the old metastore again, and repeat this command; if that metastore is lost, see docs/switching.md",
+				verified.UTC().Format(time.RFC3339), entry.Name), m.state.confirm(ctx))
+		}
+	}
+	return nil
 }
 
 // activity returns when the source last got a segment, and when it last got a compaction result.
@@ -88,7 +122,8 @@ func (m *Mirror) awaitQuiet(ctx context.Context, since time.Time) error {
 	}
 }
 
-// verify returns after a full pass during which the source did not change. It returns the start time of that pass.
+// verify returns after a full pass that has compared all metadata, and during which the source did not change. It returns the time
+// from which the source is known not to have compacted.
 func (m *Mirror) verify(ctx context.Context) (time.Time, error) {
 	for since := time.Now(); ; {
 		if err := m.awaitQuiet(ctx, since); err != nil {
@@ -103,37 +138,47 @@ func (m *Mirror) verify(ctx context.Context) (time.Time, error) {
 				return time.Time{}, err
 			}
 		}
-		if err := m.completePass(ctx); err != nil {
+		p, err := m.completePass(ctx, true)
+		if err = cmp.Or(err, m.unexplained); err != nil {
 			return time.Time{}, err
 		}
 		if rejected := m.Totals().Rejected - before.Rejected; rejected > 0 {
 			return time.Time{}, fmt.Errorf("%s did not accept some blocks of the source, as listed above: fix the cause, and run the command again", m.target)
 		}
+		// Half of the quiet period is a margin for a writer that is slow to write its dead letter, and the other half for clock skew.
+		verified := started.Add(-m.options.Quiet / 2)
+		inBucket, err := m.state.bucketTime(ctx, verified.Add(-bucketClockError))
+		if err != nil {
+			return time.Time{}, err
+		}
 		// New segments in Pyroscope's metastore do not count as a change of the source, because that metastore may recover dead
 		// letters until it stops. If Skerry is the source, new segments do count, because Skerry recovers no dead letters during a
 		// mirror.
-		segment, result := m.activity()
-		if result.Before(started) && (m.toSkerry() || segment.Before(started)) {
-			return started, nil
+		switch segment, result := m.activity(); {
+		case m.toSkerry() && !p.lastWritten.Before(inBucket):
+			m.notef("waiting: a compaction-worker has just written an object: stop all workers")
+			since = time.Now()
+		case result.Before(started) && (m.toSkerry() || segment.Before(started)) && p.undecided == 0:
+			return verified, nil
 		}
 	}
 }
 
+// bucketClockError is how much two conversions of a time to the bucket's clock may differ. Stores report whole seconds.
+const bucketClockError = 2 * time.Second
+
 // awaitStop verifies the target, and waits until the operator has stopped the old metastore.
 func (m *Mirror) awaitStop(ctx context.Context) error {
 	for {
-		if m.state.verified().IsZero() || !m.source.stopped(ctx) {
+		if m.state.get().Verified.IsZero() || !m.source.stopped(ctx) {
 			if err := m.setVerified(ctx, time.Time{}); err != nil {
 				return err
 			}
-			started, err := m.verify(ctx)
+			verified, err := m.verify(ctx)
 			if err != nil {
 				return err
 			}
-			// Record a verification time that is earlier than the start of the pass by half of Options.Quiet. That splits the quiet
-			// period into two margins: one half for a writer that is slow to write its dead letter, and the other half for clock
-			// skew.
-			if err := m.setVerified(ctx, started.Add(-m.options.Quiet/2)); err != nil {
+			if err := m.setVerified(ctx, verified); err != nil {
 				return err
 			}
 			m.notef("verified: Skerry has every block of the old metastore; stop all replicas of the old metastore now")
@@ -149,6 +194,9 @@ func (m *Mirror) setVerified(ctx context.Context, at time.Time) error {
 	m.mu.Lock()
 	m.awaitingStop = !at.IsZero()
 	m.mu.Unlock()
+	if m.state.get().Verified.Equal(at) {
+		return nil
+	}
 	return m.state.update(ctx, func(r *stateRecord) { r.Verified = at })
 }
 
@@ -162,14 +210,14 @@ func (m *Mirror) watchStop(ctx context.Context) (bool, error) {
 		if !m.source.stopped(ctx) {
 			if time.Since(lastPass) > m.options.FullInterval {
 				// The pass fails if the operator stops the source meanwhile.
-				if err := m.fullPass(ctx); isFatal(err) {
+				if _, err := m.fullPass(ctx, false); isFatal(err) {
 					return false, err
 				}
 				lastPass = time.Now()
 			}
 			lastAlive = time.Now()
 		}
-		if _, result := m.activity(); result.After(m.state.verified()) {
+		if _, result := m.activity(); result.After(m.state.get().Verified) {
 			m.notef("the old metastore has compacted again: do not stop it yet")
 			return false, m.setVerified(ctx, time.Time{})
 		}
@@ -208,17 +256,15 @@ func (m *Mirror) addSegments(ctx context.Context, at place, ids []string) error 
 		return err
 	}
 	var missing []*metastorev1.BlockMeta
-	for _, text := range ids {
-		id, err := metastorev1.ParseID(text)
-		if err != nil || indexed[text] != nil {
+	for _, id := range ids {
+		if indexed[id] != nil {
 			continue
 		}
-		name := blockobject.Of("", at.shard, 0, id).Name()
-		block, err := blockobject.Read(ctx, m.options.Bucket, name)
+		block, err := m.footer(ctx, place{shard: at.shard}, id)
 		switch {
 		case errors.Is(err, objects.ErrNotFound):
-		case errors.Is(err, blockobject.ErrFooter), err == nil && (block.GetId() != text || metastorev1.ValidateBlock(block) != nil):
-			m.notef("%s is damaged, and is left out", name)
+		case errors.Is(err, errNoFooter):
+			m.notef("a segment is left out: %v", err)
 		case err != nil:
 			return err
 		default:
@@ -228,12 +274,13 @@ func (m *Mirror) addSegments(ctx context.Context, at place, ids []string) error 
 	if len(missing) == 0 {
 		return nil
 	}
+	if err := m.checkSkerry(ctx); err != nil {
+		return err
+	}
 	if err := m.addToSkerry(ctx, missing); err != nil {
 		return err
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.totals.Added += uint64(len(missing))
+	m.count(&m.totals.Added, len(missing))
 	return nil
 }
 

@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -21,18 +22,9 @@ const (
 // use the same bucket. Nodes read the record every 10 s.
 func (m *Mirror) awaitHold(ctx context.Context, id string) error {
 	for started := time.Now(); ; {
-		response, err := m.skerry.admin.ClusterState(ctx, &adminv1.ClusterStateRequest{})
+		holding, others, err := m.holders(ctx, id)
 		if err != nil {
 			return err
-		}
-		var holding, others []string
-		for _, node := range response.GetState().GetNodes() {
-			bucket := node.GetReport().GetBucket()
-			if bucket.GetMirror() && bucket.GetOwner() == id {
-				holding = append(holding, node.GetNodeId())
-			} else if node.GetAlive() {
-				others = append(others, node.GetNodeId())
-			}
 		}
 		if err := m.state.renew(ctx); err != nil {
 			return err
@@ -87,20 +79,28 @@ func (m *Mirror) jobs(ctx context.Context) ([]*nodev1.JobInfo, error) {
 	response, err := m.skerry.admin.CompactionStatus(ctx, &adminv1.CompactionStatusRequest{Limit: jobsPerGroup})
 	var jobs []*nodev1.JobInfo
 	for _, group := range response.GetGroups() {
-		if group.GetError() != "" {
-			return nil, fmt.Errorf("group %d: %s", group.GetGroupId(), group.GetError())
-		}
 		jobs = append(jobs, group.GetStatus().GetJobs()...)
 	}
-	return jobs, err
+	return jobs, errors.Join(err, groupError(response.GetGroups()))
 }
 
 func (m *Mirror) control(ctx context.Context, request *adminv1.ControlCompactionRequest) error {
 	response, err := m.skerry.admin.ControlCompaction(ctx, request)
-	for _, group := range response.GetGroups() {
+	return errors.Join(err, groupError(response.GetGroups()))
+}
+
+// groupResponse is one group's part of a response of the admin API.
+type groupResponse interface {
+	GetGroupId() uint64
+	GetError() string
+}
+
+// groupError returns the error of the first group that has failed, or nil.
+func groupError[G groupResponse](groups []G) error {
+	for _, group := range groups {
 		if group.GetError() != "" {
 			return fmt.Errorf("group %d: %s", group.GetGroupId(), group.GetError())
 		}
 	}
-	return err
+	return nil
 }

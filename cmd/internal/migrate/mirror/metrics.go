@@ -6,9 +6,9 @@ import (
 )
 
 type metrics struct {
-	fullPass           prometheus.Gauge
-	failures, compared *prometheus.CounterVec
-	latency            *prometheus.HistogramVec
+	fullPass, unexplained prometheus.Gauge
+	failures, compared    *prometheus.CounterVec
+	latency               *prometheus.HistogramVec
 }
 
 func newMetrics(registerer prometheus.Registerer, m *Mirror) *metrics {
@@ -19,21 +19,26 @@ func newMetrics(registerer prometheus.Registerer, m *Mirror) *metrics {
 	for action, count := range map[string]func(Totals) uint64{
 		"added":     func(t Totals) uint64 { return t.Added },
 		"forgotten": func(t Totals) uint64 { return t.Forgotten },
+		"corrected": func(t Totals) uint64 { return t.Corrected },
 		"rejected":  func(t Totals) uint64 { return t.Rejected },
 	} {
 		with.NewCounterFunc(prometheus.CounterOpts{
 			Name: "skerry_mirror_blocks_total", ConstLabels: prometheus.Labels{"action": action},
-			Help: "Blocks that the mirror added to the target or removed from the target's index, and blocks that the target rejected.",
+			Help: "Blocks that the mirror added to the target's index, removed from it or corrected there, and blocks that the target rejected.",
 		}, func() float64 { return float64(count(m.Totals())) })
 	}
 	return &metrics{
 		fullPass: with.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_mirror_full_pass_timestamp_seconds", Help: "Start of the last complete pass over all blocks.",
 		}),
+		unexplained: with.NewGauge(prometheus.GaugeOpts{
+			Name: "skerry_mirror_unexplained_blocks",
+			Help: "Blocks that the source has lost without a successor and before their expiry. They stay in Skerry until an operator decides.",
+		}),
 		failures: with.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_mirror_failures_total",
 			Help: "Mirror steps that failed and were retried, by step: recent (a pass over the newest blocks), full (a pass over all blocks), " +
-				"lease (a renewal of the mirror's lease) or compare (a comparison of query results).",
+				"lease (a renewal of the mirror's lease), compare (a comparison of query results) or placement (a read of the placement rules).",
 		}, []string{"step"}),
 		compared: with.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_mirror_comparisons_total", Help: "Queries sent to both sides, by outcome: equal, lag, late_data, different.",

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -15,7 +16,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Options configure a mirror. All are required, except Compare and Rate.
+// Options configure a mirror. All are required, except Compare, Rate and DropUnexplained.
 type Options struct {
 	Bucket objects.Bucket
 	// Interval is the time between the starts of two passes over the newest blocks.
@@ -28,6 +29,8 @@ type Options struct {
 	Quiet time.Duration
 	// Compare is the pause between two queries that are sent to both sides. 0 sends none.
 	Compare time.Duration
+	// DropUnexplained is how many blocks the run may remove from Skerry although the source has lost them without a known reason.
+	DropUnexplained int
 	// Note receives messages for the operator. It is called from several goroutines.
 	Note       func(line string)
 	Registerer prometheus.Registerer
@@ -45,7 +48,13 @@ type Mirror struct {
 
 	// copying is locked while blocks are looked up and copied. Without the lock, one pass could find that the source has compacted a
 	// segment and drop the segment from the mirror's state, just before another pass adds that segment to the target.
-	copying sync.Mutex
+	copying    lock
+	identified atomic.Pointer[identityCheck]
+	deleted    deletions
+	// orphans are the blocks that the last full pass has left in Skerry although the source lacks them. unexplained describes those
+	// that wait for an operator. Only full passes use these two fields, and those do not overlap.
+	orphans     map[string]*orphan
+	unexplained error
 
 	mu     sync.Mutex
 	totals Totals
@@ -60,13 +69,16 @@ type Mirror struct {
 // Totals count what a run has done.
 type Totals struct {
 	Added, Forgotten uint64
+	// Corrected counts the blocks whose metadata was replaced by that of their footers.
+	Corrected uint64
 	// Rejected counts the times that the target did not keep a block.
 	Rejected uint64
 }
 
 // New returns a mirror. It makes no calls yet.
 func New(source, target *Side, options Options) *Mirror {
-	m := &Mirror{source: source, target: target, options: options, current: time.Now()}
+	m := &Mirror{source: source, target: target, options: options, current: time.Now(), copying: newLock()}
+	m.deleted.until = map[string]uint64{}
 	m.metrics = newMetrics(options.Registerer, m)
 	m.comparison = &comparison{mirror: m, outcomes: map[Outcome]uint64{}}
 	return m
@@ -117,7 +129,7 @@ func (m *Mirror) Follow(ctx context.Context) (next string, err error) {
 	}
 	err = m.following(ctx, func(ctx context.Context) error {
 		for {
-			if err := m.completePass(ctx); err != nil {
+			if _, err := m.completePass(ctx, false); err != nil {
 				return err
 			}
 			if err := sleep(ctx, m.options.FullInterval); err != nil {
@@ -151,7 +163,10 @@ func (m *Mirror) following(ctx context.Context, work func(context.Context) error
 	}
 	recent := &recentPass{mirror: m}
 	loop("recent", m.options.Interval, recent.run)
-	loop("lease", renewal, m.state.renew)
+	loop("lease", renewalPoll, m.state.renew)
+	if !m.toSkerry() {
+		loop("placement", placementInterval, (&placementWatch{mirror: m}).run)
+	}
 	if m.options.Compare > 0 {
 		loop("compare", m.options.Compare, m.comparison.run)
 	}
@@ -159,7 +174,11 @@ func (m *Mirror) following(ctx context.Context, work func(context.Context) error
 		defer stop()
 		return work(ctx)
 	})
-	return group.Wait()
+	err := group.Wait()
+	if isFatal(err) {
+		m.state.setIncomplete(true)
+	}
+	return err
 }
 
 // failureNoteInterval is the time between two reports of a step that keeps failing.

@@ -10,7 +10,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// progressBytes is how many bytes of the state object ReadProgress reads. That covers all fields before the list of segments.
+// progressBytes is how many bytes of the state object ReadProgress reads. That covers all fields before the lists.
 const progressBytes = 4 << 10
 
 // Progress is what a mirror stores about itself for the status page.
@@ -33,8 +33,10 @@ func (m *Mirror) progress() Progress {
 // ReadProgress returns what the last mirror has stored in a bucket.
 func ReadProgress(ctx context.Context, bucket objects.Bucket) (Progress, error) {
 	content, _, err := bucket.GetRange(ctx, stateName, 0, progressBytes)
-	if before, _, found := bytes.Cut(content, []byte(`,"segments":`)); found {
-		content = append(before, '}')
+	for _, long := range []string{`,"witnesses":`, `,"segments":`} {
+		if before, _, found := bytes.Cut(content, []byte(long)); found {
+			content = append(before, '}')
+		}
 	}
 	var record stateRecord
 	if err == nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -20,11 +21,13 @@ import (
 // Side is one of the two metastores. It has a connection for each replica, because only the leader of Pyroscope's metastore
 // serves all calls.
 type Side struct {
-	name    string
-	conns   []grpc.ClientConnInterface
-	timeout time.Duration
-	// preferred is the index of the connection that the next call tries first.
+	name     string
+	replicas []*replica
+	timeout  time.Duration
+	// preferred is the index of the replica that the next call tries first.
 	preferred atomic.Int64
+	// interruptions counts the calls that have reached no replica. After such a call, another metastore may have the address.
+	interruptions atomic.Uint64
 
 	index   metastorev1.IndexServiceClient
 	queries metastorev1.MetadataQueryServiceClient
@@ -33,14 +36,29 @@ type Side struct {
 	admin   adminv1.AdminServiceClient
 }
 
-// NewSide returns a client for a metastore. It needs at least one connection. The timeout limits each attempt of a call, and also
-// the time during which a call is retried.
-func NewSide(name string, conns []grpc.ClientConnInterface, timeout time.Duration) *Side {
-	s := &Side{name: name, conns: conns, timeout: timeout}
+// NewSide returns a client for a metastore with at least one replica. The timeout limits each attempt of a call, and also the time
+// during which a call is retried. The caller must close the client.
+func NewSide(name string, replicas []Dial, timeout time.Duration) (*Side, error) {
+	s := &Side{name: name, timeout: timeout}
+	for _, dial := range replicas {
+		conn, err := dial()
+		if err != nil {
+			return nil, errors.Join(err, s.Close())
+		}
+		s.replicas = append(s.replicas, &replica{dial: dial, timeout: timeout, conn: &connection{ClientConn: conn}})
+	}
 	c := failover{s}
 	s.index, s.queries, s.tenants = metastorev1.NewIndexServiceClient(c), metastorev1.NewMetadataQueryServiceClient(c), metastorev1.NewTenantServiceClient(c)
 	s.raft, s.admin = raftnode.NewRaftNodeServiceClient(c), adminv1.NewAdminServiceClient(c)
-	return s
+	return s, nil
+}
+
+// Close closes the connections. It never fails.
+func (s *Side) Close() error {
+	for _, r := range s.replicas {
+		r.disconnect()
+	}
+	return nil
 }
 
 func (s *Side) String() string { return s.name }
@@ -50,27 +68,35 @@ type failover struct{ *Side }
 
 const retryPause = 100 * time.Millisecond
 
+var indexChanges = []string{
+	metastorev1.IndexService_AddBlock_FullMethodName, adminv1.AdminService_ImportBlocks_FullMethodName, adminv1.AdminService_ForgetBlocks_FullMethodName,
+}
+
+func unreachable(err error) bool {
+	code := status.Code(err)
+	return code == codes.Unavailable || code == codes.DeadlineExceeded
+}
+
 func (f failover) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
 	started := time.Now()
 	for attempt := 1; ; attempt++ {
-		replica := f.preferred.Load()
-		limited, cancel := context.WithTimeout(ctx, f.timeout)
-		err := f.conns[replica].Invoke(limited, method, request, response, options...)
-		cancel()
+		preferred := f.preferred.Load()
+		err := f.replicas[preferred].invoke(ctx, method, request, response, options...)
 		if err == nil {
 			return nil
 		}
-		code := status.Code(err)
-		if code == codes.Unavailable || code == codes.DeadlineExceeded {
-			f.preferred.CompareAndSwap(replica, (replica+1)%int64(len(f.conns)))
+		if unreachable(err) {
+			f.interruptions.Add(1)
+			f.preferred.CompareAndSwap(preferred, (preferred+1)%int64(len(f.replicas)))
 		}
-		// AddBlock is not retried here, because Pyroscope queues a block for compaction twice if the block is added twice. Instead,
-		// a later pass looks the block up, and adds it again only if it is missing.
-		again := (code == codes.Unavailable || code == codes.Aborted) && !strings.HasSuffix(method, "/AddBlock")
+		// Calls that change an index are left to a later pass, which first checks that the metastore is still the same one. Also,
+		// Pyroscope queues a block for compaction twice if the block is added twice.
+		code := status.Code(err)
+		again := (code == codes.Unavailable || code == codes.Aborted) && !slices.Contains(indexChanges, method)
 		if !again || time.Since(started) > f.timeout {
 			return &callError{side: f.name, method: method[strings.LastIndex(method, "/")+1:], status: status.Convert(err)}
 		}
-		if attempt%len(f.conns) == 0 && sleep(ctx, retryPause) != nil {
+		if attempt%len(f.replicas) == 0 && sleep(ctx, retryPause) != nil {
 			return ctx.Err()
 		}
 	}
@@ -101,14 +127,17 @@ func tooLarge(err error) bool {
 
 // stopped reports whether no replica accepts a connection. A metastore without a leader is not stopped, because it may elect one.
 func (s *Side) stopped(ctx context.Context) bool {
-	for _, conn := range s.conns {
-		limited, cancel := context.WithTimeout(ctx, s.timeout)
-		_, err := raftnode.NewRaftNodeServiceClient(conn).NodeInfo(limited, &raftnode.NodeInfoRequest{})
-		cancel()
-		// A replica answers NodeInfo without asking the other replicas, so Unavailable and DeadlineExceeded can only mean that the
-		// connection failed.
-		code := status.Code(err)
-		if code != codes.Unavailable && code != codes.DeadlineExceeded {
+	// A replica answers NodeInfo without asking the other replicas, so a failure is one of the connection.
+	responds := func(r *replica) bool {
+		return !unreachable(r.invoke(ctx, raftnode.RaftNodeService_NodeInfo_FullMethodName, &raftnode.NodeInfoRequest{}, &raftnode.NodeInfoResponse{}))
+	}
+	for _, r := range s.replicas {
+		if responds(r) {
+			return false
+		}
+		// Only a new connection shows that the replica is down. The old one may be dead, or may be waiting before it reconnects.
+		r.disconnect()
+		if responds(r) {
 			return false
 		}
 	}

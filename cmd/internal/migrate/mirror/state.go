@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -11,31 +12,27 @@ import (
 	"sync"
 	"time"
 
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
 const (
 	// stateName is the object in which a mirror keeps what it must know after a restart.
 	stateName = "skerry-mirror.json"
-	// ownerName is the owner record that Skerry's nodes obey.
-	ownerName = "skerry-owner.json"
 	// maxStateBytes is large enough for the ids of about two million segments.
 	maxStateBytes = 64 << 20
 
-	// renewal is the time between two writes of the state by a running mirror.
-	renewal = 2 * time.Second
+	// writeInterval is the least time between two writes of the state. Some stores allow one write of an object per second.
+	writeInterval = 2 * time.Second
+	// renewal is the longest time between two writes by a running mirror. It is longer than writeInterval, so that passes rarely
+	// have to wait for a renewal.
+	renewal = 3 * time.Second
 	// leaseWatch is how long a new mirror watches the state object to see whether another mirror still writes it. This avoids
 	// comparing the clocks of two machines.
-	leaseWatch = 4 * renewal
+	leaseWatch = 8 * time.Second
+	// witnessesMax bounds the witnesses. They are of different tenants, because retention may remove all blocks of one tenant.
+	witnessesMax = 8
 )
-
-// ownerRecord is the part of the owner record that a mirror reads and writes.
-type ownerRecord struct {
-	ClusterID string    `json:"cluster_id"`
-	Since     time.Time `json:"since"`
-	Reason    string    `json:"reason,omitempty"`
-	Mirror    bool      `json:"mirror,omitempty"`
-}
 
 // stateRecord is the content of the state object.
 type stateRecord struct {
@@ -55,10 +52,14 @@ type stateRecord struct {
 	// compacted any segment that was created after this time.
 	Verified time.Time `json:"verified,omitzero"`
 	// Finished is set when a switch back to Pyroscope's metastore is complete.
-	Finished bool     `json:"finished,omitempty"`
+	Finished bool `json:"finished,omitempty"`
+	// Progress comes before the long fields, so that ReadProgress need not read them.
 	Progress Progress `json:"progress"`
+	// ShardLimit is the highest shard limit in the placement rules at the start of a way back.
+	ShardLimit uint64    `json:"shard_limit,omitempty"`
+	Witnesses  []witness `json:"witnesses,omitempty"`
 	// Segments lists the segments that were seen in the source and may be in the target. The mirror never removes any other
-	// segment from the target. The field comes last, so that ReadProgress need not read it.
+	// segment from the target.
 	Segments []string `json:"segments,omitempty"`
 }
 
@@ -93,42 +94,94 @@ func writeJSON[T ownerRecord | stateRecord](ctx context.Context, bucket objects.
 	return nil
 }
 
-// state is a mirror's copy of the state object. It is safe for concurrent use.
+// state is a mirror's copy of the state object and of the owner record. It is safe for concurrent use.
 type state struct {
-	bucket   objects.Bucket
-	progress func() Progress
+	mirror *Mirror
+	bucket objects.Bucket
+	// writing is held while the state is written, and guards attempted, which is when the last attempt ended.
+	writing   lock
+	attempted time.Time
 
-	mu       sync.Mutex
-	record   stateRecord
+	mu     sync.Mutex
+	record stateRecord
+	owner  ownerRecord
+	// segments maps the id of each remembered segment to whether the state object has that id.
 	segments map[string]bool
-	// unsaved is set while the segments map has ids that may not have been written to the state object yet.
-	unsaved bool
-	saved   time.Time
+	saved    time.Time
 }
 
 // newState makes this process the holder of a record. Nothing is written yet.
-func (m *Mirror) newState(record stateRecord, finishing bool) *state {
-	s := &state{bucket: m.options.Bucket, progress: m.progress, record: record, segments: map[string]bool{}}
+func (m *Mirror) newState(record stateRecord, owner ownerRecord, finishing bool) *state {
+	s := &state{mirror: m, bucket: m.options.Bucket, writing: newLock(), record: record, owner: owner, segments: map[string]bool{}}
 	s.record.Holder, s.record.Finishing, s.record.Segments = rand.Text(), finishing, nil
-	for _, id := range record.Segments {
-		s.segments[id] = true
-	}
+	s.adopt(record.Segments)
 	return s
 }
 
-// write stores the state without checking who holds the lease. The caller holds the lock, or is the only user.
-func (s *state) write(ctx context.Context) error {
+// adopt remembers the segments that another mirror has stored.
+func (s *state) adopt(ids []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, id := range ids {
+		s.segments[id] = true
+	}
+}
+
+func (s *state) get() stateRecord {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.record
+}
+
+// set changes the record. The change is stored with the next write.
+func (s *state) set(change func(*stateRecord)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	change(&s.record)
+}
+
+// setIncomplete changes the owner record's field Incomplete with the next write of the state.
+func (s *state) setIncomplete(incomplete bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.owner.Incomplete = incomplete
+}
+
+// claim stores the state without checking who holds the lease. The caller holds s.writing, or is the only user.
+func (s *state) claim(ctx context.Context) error {
+	progress := s.mirror.progress()
+	s.mu.Lock()
 	s.record.Writes++
 	record := s.record
-	record.Progress, record.Segments = s.progress(), slices.Sorted(maps.Keys(s.segments))
-	if err := writeJSON(ctx, s.bucket, stateName, &record); err != nil {
+	record.Progress, record.Segments = progress, slices.Sorted(maps.Keys(s.segments))
+	s.mu.Unlock()
+	err := writeJSON(ctx, s.bucket, stateName, &record)
+	s.attempted = time.Now()
+	if err != nil {
 		return err
 	}
-	s.unsaved, s.saved = false, time.Now()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, id := range record.Segments {
+		if _, remembered := s.segments[id]; remembered {
+			s.segments[id] = true
+		}
+	}
+	s.saved = s.attempted
 	return nil
 }
 
-// checkHeld fails if this process may no longer mirror. The caller holds the lock.
+// takeOver takes the lease from the previous mirror, and keeps the segments that it has stored until now.
+func (s *state) takeOver(ctx context.Context) error {
+	var found stateRecord
+	if _, err := readJSON(ctx, s.bucket, stateName, &found); err != nil {
+		return err
+	}
+	s.adopt(found.Segments)
+	return s.claim(ctx)
+}
+
+// checkHeld fails if this process may no longer mirror. Otherwise it brings the owner record up to date. The caller holds s.writing.
 func (s *state) checkHeld(ctx context.Context) error {
 	var found stateRecord
 	if _, err := readJSON(ctx, s.bucket, stateName, &found); err != nil {
@@ -138,94 +191,167 @@ func (s *state) checkHeld(ctx context.Context) error {
 	if _, err := readJSON(ctx, s.bucket, ownerName, &owner); err != nil {
 		return err
 	}
+	s.mu.Lock()
+	own, wanted := s.record, s.owner
+	s.mu.Unlock()
+	vanished := owner.ClusterID == "" && found.ID == own.ID
 	switch {
-	case owner.ClusterID != s.record.ID:
-		return fatalf("%s no longer names this mirror as the bucket's owner: the file was deleted, or a cluster has taken over the bucket", ownerName)
-	case found.ID == "" || found.Holder == s.record.Holder:
-	case found.Finishing && !s.record.Finishing:
+	case owner.ClusterID != own.ID && !vanished:
+		return fatalf("%s no longer names this mirror as the bucket's owner: a cluster has taken over the bucket, "+
+			"or the bucket was emptied or is not mounted", ownerName)
+	case found.ID == "" || found.Holder == own.Holder:
+	case found.Finishing && !own.Finishing:
 		return fatalError{errHandedOver}
-	case s.record.Finishing && !found.Finishing:
-		// "skerry mirror finish" has taken over, but the previous mirror wrote the state once more before it noticed. Keep the
-		// segments that it recorded.
-		for _, id := range found.Segments {
-			s.segments[id] = true
-		}
+	case own.Finishing && !found.Finishing:
+		// "skerry mirror finish" has taken over, but the previous mirror wrote the state once more before it noticed.
+		s.adopt(found.Segments)
 	default:
 		return fatalf("another mirror has taken over: run only one at a time")
+	}
+	if vanished {
+		if err := s.mirror.mayReclaim(ctx, own.ID); err != nil {
+			return err
+		}
+		s.mirror.notef("%s has vanished, and is written again: check the bucket's lifecycle rules", ownerName)
+	}
+	if vanished || owner.Incomplete != wanted.Incomplete {
+		return writeJSON(ctx, s.bucket, ownerName, &wanted)
 	}
 	return nil
 }
 
-// update changes the state and stores it.
-func (s *state) update(ctx context.Context, change func(*stateRecord)) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+// saveIf stores the state if that is still needed once other writes have ended. It first waits for the end of writeInterval.
+// The function needed runs under s.mu.
+func (s *state) saveIf(ctx context.Context, needed func() bool) error {
+	check := func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return needed()
+	}
+	if !check() {
+		return nil
+	}
+	if err := s.writing.acquire(ctx); err != nil {
+		return err
+	}
+	defer s.writing.release()
+	if !check() {
+		return nil
+	}
+	if err := sleep(ctx, writeInterval-time.Since(s.attempted)); err != nil {
+		return err
+	}
 	if err := s.checkHeld(ctx); err != nil {
 		return err
 	}
-	change(&s.record)
-	return s.write(ctx)
+	return s.claim(ctx)
 }
 
-// renew renews the lease, which shows other mirrors that this one is running.
+// update changes the state and stores it.
+func (s *state) update(ctx context.Context, change func(*stateRecord)) error {
+	s.set(change)
+	return s.saveIf(ctx, func() bool { return true })
+}
+
+// renew renews the lease if that is due, which shows other mirrors that this one is running.
 func (s *state) renew(ctx context.Context) error {
-	s.mu.Lock()
-	recent := time.Since(s.saved) < renewal/2
-	s.mu.Unlock()
-	if recent {
-		return nil
+	return s.saveIf(ctx, func() bool { return time.Since(s.saved) >= renewal-renewalPoll })
+}
+
+// renewalPoll is how often a running mirror calls renew.
+const renewalPoll = 500 * time.Millisecond
+
+// confirm fails unless the bucket shows that this process holds the lease.
+func (s *state) confirm(ctx context.Context) error {
+	if err := s.writing.acquire(ctx); err != nil {
+		return err
 	}
-	return s.update(ctx, func(*stateRecord) {})
+	defer s.writing.release()
+	return s.checkHeld(ctx)
+}
+
+// bucketTime converts a time of this machine to the clock of the bucket, by the time of the state's last write.
+func (s *state) bucketTime(ctx context.Context, t time.Time) (time.Time, error) {
+	if err := s.writing.acquire(ctx); err != nil {
+		return t, err
+	}
+	defer s.writing.release()
+	attributes, err := s.bucket.Attributes(ctx, stateName)
+	return t.Add(attributes.Modified.Sub(s.attempted)), err
 }
 
 // release gives up the lease, so that the next mirror can start without waiting. An error is harmless: the next mirror just
-// waits.
+// waits. The caller is the state's only user.
 func (s *state) release(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaseWatch)
 	defer cancel()
-	_ = s.update(ctx, func(r *stateRecord) { r.Holder = "" })
+	if sleep(ctx, writeInterval-time.Since(s.attempted)) == nil && s.confirm(ctx) == nil {
+		s.set(func(r *stateRecord) { r.Holder = "" })
+		_ = s.claim(ctx)
+	}
 }
 
-// remember stores the ids of segments that the source has. It must succeed before they are added to the target.
-func (s *state) remember(ctx context.Context, ids []string) error {
+// remember records that the source has a segment, and reports whether the state object has its id. The segment may be added to the
+// target only then.
+func (s *state) remember(id string) (saved bool) {
 	s.mu.Lock()
-	for _, id := range ids {
-		s.unsaved = s.unsaved || !s.segments[id]
-		s.segments[id] = true
+	defer s.mu.Unlock()
+	if _, remembered := s.segments[id]; !remembered {
+		s.segments[id] = false
 	}
-	unsaved := s.unsaved
-	s.mu.Unlock()
-	if !unsaved {
-		return nil
-	}
-	return s.update(ctx, func(*stateRecord) {})
+	return s.segments[id]
+}
+
+// saveSegments makes sure that the state object has the ids of the remembered segments among the given blocks.
+func (s *state) saveSegments(ctx context.Context, among suspects) error {
+	return s.saveIf(ctx, func() bool {
+		for _, ids := range among {
+			for _, id := range ids {
+				if saved, remembered := s.segments[id]; remembered && !saved {
+					return true
+				}
+			}
+		}
+		return false
+	})
 }
 
 func (s *state) remembers(id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.segments[id]
+	_, remembered := s.segments[id]
+	return remembered
 }
 
-// drop removes the ids of segments that neither side has any more. The change is saved with the next write of the state.
+func (s *state) remembered() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Keys(s.segments))
+}
+
+// drop removes blocks that neither side has any more. The change is saved with the next write of the state.
 func (s *state) drop(ids ...string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, id := range ids {
 		delete(s.segments, id)
 	}
+	s.record.Witnesses = slices.DeleteFunc(slices.Clone(s.record.Witnesses), func(w witness) bool { return slices.Contains(ids, w.ID) })
 }
 
-// commitIndex records a Raft index of Pyroscope's metastore, and returns the highest index seen so far.
-func (s *state) commitIndex(seen uint64) uint64 {
+// offerWitness makes a block that both sides have its tenant's witness, if it will probably last longer than the present one.
+func (s *state) offerWitness(block *metastorev1.BlockMeta) {
+	if block.GetCompactionLevel() == 0 {
+		return
+	}
+	offered := witness{block.TenantName(), block.GetShard(), block.GetCompactionLevel(), block.GetId()}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.record.CommitIndex = max(s.record.CommitIndex, seen)
-	return s.record.CommitIndex
-}
-
-func (s *state) verified() time.Time {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.record.Verified
+	all := s.record.Witnesses // Copies of the record share the list, so it is replaced, never modified.
+	switch i := slices.IndexFunc(all, func(w witness) bool { return w.Tenant == offered.Tenant }); {
+	case i < 0 && len(all) < witnessesMax:
+		s.record.Witnesses = append(slices.Clone(all), offered)
+	case i >= 0 && cmp.Or(cmp.Compare(offered.Level, all[i].Level), cmp.Compare(offered.ID, all[i].ID)) > 0:
+		s.record.Witnesses = slices.Replace(slices.Clone(all), i, i+1, offered)
+	}
 }

@@ -1,0 +1,126 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	"github.com/skerrydb/skerry/proto/blockobject"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// deletions knows the tenants that were deleted in Skerry. Pyroscope's metastore cannot delete a tenant, so it goes on listing their
+// data, and that difference must not stop the switch.
+type deletions struct {
+	mu sync.Mutex
+	// until maps a tenant to the time, in Unix milliseconds, up to which it was deleted.
+	until map[string]uint64
+}
+
+// refreshDeletions reads the deleted tenants from Skerry.
+func (m *Mirror) refreshDeletions(ctx context.Context) error {
+	response, err := m.skerry.admin.ListTombstones(ctx, &adminv1.ListTombstonesRequest{Limit: 1})
+	if err = errors.Join(err, groupError(response.GetGroups())); err != nil {
+		return err
+	}
+	m.deleted.mu.Lock()
+	defer m.deleted.mu.Unlock()
+	for _, group := range response.GetGroups() {
+		for tenant, until := range group.GetList().GetDeletedTenants() {
+			m.deleted.until[tenant] = max(until, m.deleted.until[tenant])
+		}
+	}
+	return nil
+}
+
+func (d *deletions) of(tenant string) (until uint64, deleted bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	until, deleted = d.until[tenant]
+	return until, deleted
+}
+
+func (d *deletions) tenants() []string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.Sorted(maps.Keys(d.until))
+}
+
+// cover reports whether a deletion applies to a tenant's data in a block. As in Skerry, the time in the block's id decides.
+func (d *deletions) cover(tenant, block string) bool {
+	until, deleted := d.of(tenant)
+	id, err := metastorev1.ParseID(block)
+	return deleted && err == nil && id.Time() <= until
+}
+
+// visible returns a block without the datasets that Skerry hides. Only segments have such datasets.
+func (d *deletions) visible(block *metastorev1.BlockMeta) *metastorev1.BlockMeta {
+	hidden := func(dataset *metastorev1.Dataset) bool {
+		return d.cover(block.StringAt(dataset.GetTenant()), block.GetId())
+	}
+	if block.GetCompactionLevel() > 0 || !slices.ContainsFunc(block.GetDatasets(), hidden) {
+		return block
+	}
+	block = proto.CloneOf(block)
+	block.Datasets = slices.DeleteFunc(block.Datasets, hidden)
+	return block
+}
+
+// agree reports whether two copies of a block have the same metadata, apart from deleted data.
+func (d *deletions) agree(a, b *metastorev1.BlockMeta) bool {
+	return sameBlock(a, b) || sameBlock(d.visible(a), d.visible(b))
+}
+
+// buryDeleted has the objects of deleted tenants deleted once Skerry owns the bucket. Skerry has tombstones only for the blocks
+// that it had at the time of a deletion. An object that also has newer data is kept.
+func (m *Mirror) buryDeleted(ctx context.Context) error {
+	if err := m.refreshDeletions(ctx); err != nil || len(m.deleted.tenants()) == 0 {
+		return err
+	}
+	covered, kept := suspects{}, 0
+	for entry, err := range m.options.Bucket.List(ctx, objects.ListOptions{Prefix: blockobject.BlockPrefix}) {
+		if err != nil {
+			return err
+		}
+		location, isBlock := blockobject.Parse(entry.Name)
+		at, id := placeOfObject(location), location.ID.String()
+		if !isBlock || !m.deleted.cover(at.tenant, id) {
+			continue
+		}
+		// An object that was written well before the deletion cannot have newer data, whatever the clocks of bucket and cluster say.
+		if until, _ := m.deleted.of(at.tenant); entry.Modified.Add(time.Hour).UnixMilli() > int64(until) {
+			block, err := m.footer(ctx, at, id)
+			if err != nil && !errors.Is(err, errNoFooter) {
+				return err
+			}
+			if block.GetMaxTime() > int64(until) {
+				if kept++; kept <= rejectionsNoted {
+					m.notef("%s has data from before and after its tenant's deletion: the object is kept, but Skerry does not list it", entry.Name)
+				}
+				continue
+			}
+		}
+		covered[at] = append(covered[at], id)
+	}
+	for at, all := range covered {
+		for ids := range slices.Chunk(all, lookupBlocks) {
+			tombstone := &metastorev1.Tombstones{Blocks: &metastorev1.BlockTombstones{
+				Name: "mirror " + metastorev1.JobName(ids, at.tenant, at.shard, 1), Tenant: at.tenant, Shard: at.shard, CompactionLevel: 1, Blocks: ids,
+			}}
+			if _, err := m.skerry.admin.ImportTombstones(ctx, &adminv1.ImportTombstonesRequest{Tombstones: []*metastorev1.Tombstones{tombstone}}); err != nil {
+				return fmt.Errorf("mark the objects of the deleted tenant %q for deletion: %w", at.tenant, err)
+			}
+		}
+	}
+	m.notef("deleted in Skerry: %.200q; the old metastore has compacted across that deletion, so delete again whatever must be gone for certain",
+		m.deleted.tenants())
+	return nil
+}

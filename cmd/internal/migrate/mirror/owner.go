@@ -1,0 +1,90 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// ownerName is the owner record that Skerry's nodes obey.
+const ownerName = "skerry-owner.json"
+
+// ownerRecord is the part of the owner record that a mirror reads and writes.
+type ownerRecord struct {
+	ClusterID string    `json:"cluster_id"`
+	Since     time.Time `json:"since"`
+	Reason    string    `json:"reason,omitempty"`
+	Mirror    bool      `json:"mirror,omitempty"`
+	// Incomplete is set until the target has all blocks, and again if the mirror needs an operator. skerry doctor shows it.
+	Incomplete bool `json:"incomplete,omitempty"`
+	// Released withdraws the record of a mirror that could not start. Nodes remember a record that merely vanishes.
+	Released bool `json:"released,omitempty"`
+}
+
+func newOwnerRecord(id string) ownerRecord {
+	return ownerRecord{ClusterID: id, Since: time.Now().UTC().Truncate(time.Second), Reason: "skerry mirror", Mirror: true, Incomplete: true}
+}
+
+// holders returns the nodes that take the mirror with the given id for the bucket's owner, and the live nodes that do not.
+func (m *Mirror) holders(ctx context.Context, id string) (holding, others []string, err error) {
+	response, err := m.skerry.admin.ClusterState(ctx, &adminv1.ClusterStateRequest{})
+	for _, node := range response.GetState().GetNodes() {
+		bucket := node.GetReport().GetBucket()
+		if bucket.GetMirror() && bucket.GetOwner() == id {
+			holding = append(holding, node.GetNodeId())
+		} else if node.GetAlive() {
+			others = append(others, node.GetNodeId())
+		}
+	}
+	return holding, others, err
+}
+
+// mayReclaim returns nil if a mirror may write its owner record again, which has vanished, as by a lifecycle rule. That is safe
+// while all nodes still take the mirror for the owner, because then nobody has taken the bucket over in between.
+func (m *Mirror) mayReclaim(ctx context.Context, id string) error {
+	holding, others, err := m.holders(ctx, id)
+	if err == nil && (len(holding) == 0 || len(others) > 0) {
+		err = fmt.Errorf("%s has vanished, and not all of Skerry's nodes confirm that it named this mirror; see: skerry doctor", ownerName)
+	}
+	return err
+}
+
+// Nodes read the owner record every 10 s, and report within reportDelay what they have read.
+const reportDelay, releaseTimeout = 3 * time.Second, 20 * time.Second
+
+// withdraw undoes the start of a mirror. earlier is the content of the owner record from before, or nil if there was none.
+func (m *Mirror) withdraw(ctx context.Context, id string, earlier []byte) error {
+	if earlier != nil {
+		return errors.Join(m.options.Bucket.Put(ctx, ownerName, earlier), m.remove(ctx, stateName))
+	}
+	released := newOwnerRecord(id)
+	released.Released = true
+	if err := errors.Join(writeJSON(ctx, m.options.Bucket, ownerName, &released), m.remove(ctx, stateName)); err != nil {
+		return err
+	}
+	// Delete the record once the nodes have read it. Nodes of older releases hold back for as long as it exists.
+	for started := time.Now(); time.Since(started) < releaseTimeout; {
+		if err := sleep(ctx, reportDelay); err != nil {
+			return err
+		}
+		if holding, _, err := m.holders(ctx, id); err == nil && len(holding) == 0 {
+			break
+		}
+	}
+	var now ownerRecord
+	if _, err := readJSON(ctx, m.options.Bucket, ownerName, &now); err != nil || now.ClusterID != id {
+		return err
+	}
+	return m.remove(ctx, ownerName)
+}
+
+func (m *Mirror) remove(ctx context.Context, name string) error {
+	if err := m.options.Bucket.Delete(ctx, name); !errors.Is(err, objects.ErrNotFound) {
+		return err
+	}
+	return nil
+}
