@@ -136,7 +136,7 @@ func (s *site) wantLeftoversDeleted() {
 	s.says(2, "check with -dry-run first", check...)
 	s.says(0, `\d\d leftovers .* can be deleted`, append(check, "-dry-run")...)
 	s.says(0, `\d\d leftovers .* can be deleted`, append(check, "-dry-run")...) // the first dry run changed nothing
-	s.says(1, `problems found: \d\d leftover`, slices.Concat([]string{"check", "objects", "-leftovers", "-min-age", "0"}, s.storage())...)
+	s.says(1, `problems found: \d\d+ leftover`, slices.Concat([]string{"check", "objects", "-leftovers", "-min-age", "0"}, s.storage())...)
 	s.says(0, "got tombstones|no leftovers", append(check, "-confirm", "remove")...)
 	var report struct{ Verdicts map[string]int }
 	soon(s.t, "only indexed objects are left", func() bool {
