@@ -40,9 +40,9 @@ type cluster struct {
 }
 
 // dial connects a client. Partitions do not cut clients off.
-func (s *simulation) dial(address string) (*grpc.ClientConn, error) {
+func (s *simulation) dial(address string, interceptors ...grpc.UnaryClientInterceptor) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///"+address, grpc.WithContextDialer(s.clients.Dial), grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithDefaultCallOptions(grpc.ForceCodecV2(wirecodec.Codec{})),
+		grpc.WithDefaultCallOptions(grpc.ForceCodecV2(wirecodec.Codec{})), grpc.WithChainUnaryInterceptor(interceptors...),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: time.Second, MaxDelay: time.Second}, MinConnectTimeout: time.Second}))
 }
 

@@ -175,7 +175,7 @@ func (o *operation) repeat(ctx context.Context, command func(*cluster) error) er
 // commands returns the commands of package recovery for a cluster.
 func (o *operation) commands(c *cluster) *recovery.Client {
 	log := recovery.Log(func(text string) { o.model.log("#%d prints: %s", o.number, text) })
-	return &recovery.Client{Dial: o.dial, Addr: c.router.address, Timeout: commandTimeout, Actor: o.name, Places: o.places, Progress: progress{log, o}}
+	return &recovery.Client{Dial: o.dialWithRoles, Addr: c.router.address, Timeout: commandTimeout, Actor: o.name, Places: o.places, Progress: progress{log, o}}
 }
 
 // progress writes all that a command reports to the history.

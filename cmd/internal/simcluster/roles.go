@@ -1,0 +1,27 @@
+package simcluster
+
+import (
+	"context"
+	"slices"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/skerrydb/skerry/cmd/internal/security/access"
+)
+
+// dialWithRoles connects as a caller with the roles that the manual names: operate, and node for operations that create a cluster.
+func (o *operation) dialWithRoles(address string) (*grpc.ClientConn, error) {
+	roles := access.Read | access.Operate
+	if slices.Contains([]string{"restore-copy", "restore", "take-over", "recover-cluster", ""}, o.name) { // A scripted scene has no name.
+		roles |= access.Node
+	}
+	return o.dial(address, func(ctx context.Context, method string, request, response any, conn *grpc.ClientConn,
+		invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
+		if role, known := access.MethodRole(method); !known || role&^roles != 0 {
+			return status.Errorf(codes.PermissionDenied, "%s needs the role %s", method, role)
+		}
+		return invoke(ctx, method, request, response, conn, options...)
+	})
+}
