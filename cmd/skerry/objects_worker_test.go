@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/binary"
 	"fmt"
 	"maps"
 	"slices"
@@ -67,13 +68,13 @@ func (w *objectWorker) write(tenant string, level uint32, id string, data map[st
 	for _, service := range slices.Sorted(maps.Keys(data)) {
 		of := data[service]
 		owner, name, _ := strings.Cut(service, "/")
-		start := uint64(len(content))
-		content = append(content, profileidstest.Section(of.ids...)...)
-		end := uint64(len(content))
-		block.Datasets = append(block.Datasets, &metastorev1.Dataset{
-			Tenant: ref(owner), Name: ref(name), MinTime: of.from, MaxTime: of.to, Size: end - start,
-			TableOfContents: []uint64{start, end, end}, Labels: []int32{1, ref("service_name"), ref(name)},
-		})
+		var rows []profileids.Row
+		for _, id := range of.ids {
+			rows = append(rows, profileids.Row{ID: id, Series: binary.BigEndian.Uint64(id[8:])})
+		}
+		dataset := &metastorev1.Dataset{Tenant: ref(owner), Name: ref(name), MinTime: of.from, MaxTime: of.to, Labels: []int32{1, ref("service_name"), ref(name)}}
+		content = profileidstest.Append(content, dataset, rows...)
+		block.Datasets = append(block.Datasets, dataset)
 		if block.MinTime == 0 || of.from < block.MinTime {
 			block.MinTime = of.from
 		}
@@ -100,7 +101,8 @@ func (w *objectWorker) name(block *metastorev1.BlockMeta) string {
 func (w *objectWorker) read(block *metastorev1.BlockMeta, data map[string]*pushed) {
 	w.t.Helper()
 	for _, dataset := range block.GetDatasets() {
-		ids, err := profileids.Read(w.t.Context(), w.bucket, w.name(block), dataset)
+		var ids []profileids.ID
+		err := profileids.Each(w.t.Context(), w.bucket, w.name(block), dataset, func(row profileids.Row) { ids = append(ids, row.ID) })
 		if err != nil {
 			w.t.Fatal(err)
 		}

@@ -86,7 +86,7 @@ type ScanReport struct {
 	Restore string `json:"restore,omitempty"`
 	// Warnings describe what the command could not determine.
 	Warnings []string `json:"warnings"`
-	// Findings lists the first few objects for each verdict, except for the verdict "indexed".
+	// Findings lists the first few objects for each verdict, except for the verdict "indexed", and the first few unproven ones.
 	Findings []rebuild.Finding `json:"findings"`
 
 	limit int
@@ -97,10 +97,14 @@ type ScanReport struct {
 
 func (r *ScanReport) found(finding rebuild.Finding) {
 	r.youngResults = r.youngResults || finding.Verdict == rebuild.Young && strings.HasPrefix(finding.Object, blockobject.BlockPrefix)
-	if finding.Verdict == rebuild.Indexed || r.kept[finding.Verdict] >= r.limit {
+	kind := finding.Verdict
+	if finding.Unproven {
+		kind = "unproven" // These findings have a limit of their own, so that the proven ones cannot hide them.
+	}
+	if kind == rebuild.Indexed || r.kept[kind] >= r.limit {
 		return
 	}
-	r.kept[finding.Verdict]++
+	r.kept[kind]++
 	r.Findings = append(r.Findings, finding)
 }
 

@@ -41,13 +41,18 @@ func (c content) of(block *metastorev1.BlockMeta, dataset *metastorev1.Dataset) 
 
 func (d *datum) batch() string { return strconv.Itoa(int(d.Serial) / batchSize) }
 
-func (d *datum) profileID() (id profileids.ID) {
-	binary.BigEndian.PutUint32(id[:], d.Lane+1)
-	binary.BigEndian.PutUint32(id[4:], d.Serial)
-	return id
+// row returns a datum's profile. The clients of every other tenant always send the same id, and round their timestamps, so that only the
+// series tells their profiles apart.
+func (d *datum) row() profileids.Row {
+	if d.Lane%2 == 0 {
+		return profileids.Row{Series: uint64(d.Serial), TimeNanos: uint64(d.made.Truncate(profileLength).UnixNano())}
+	}
+	row := profileids.Row{Series: uint64(d.Serial), TimeNanos: uint64(d.made.UnixNano())}
+	binary.BigEndian.PutUint32(row.ID[:], d.Serial)
+	return row
 }
 
-// encodeBlock returns a block's metadata and its object, which has a Parquet file of profile ids for each dataset, and a footer.
+// encodeBlock returns a block's metadata and its object, which has the profiles of each dataset, and a footer.
 func encodeBlock(id ulid.ULID, tenant string, shard, level uint32, data content) (*metastorev1.BlockMeta, []byte, error) {
 	block := &metastorev1.BlockMeta{FormatVersion: 1, Id: id.String(), Shard: shard, CompactionLevel: level, MinTime: math.MaxInt64, StringTable: []string{""}}
 	intern := func(text string) int32 {
@@ -61,10 +66,10 @@ func encodeBlock(id ulid.ULID, tenant string, shard, level uint32, data content)
 	for _, name := range slices.Sorted(maps.Keys(data)) {
 		owner, service, _ := strings.Cut(name, "/")
 		dataset := &metastorev1.Dataset{Tenant: intern(owner), Name: intern(service), MinTime: math.MaxInt64}
-		var ids []profileids.ID
+		var rows []profileids.Row
 		batches := map[string]bool{}
 		for _, d := range data[name] {
-			ids = append(ids, d.profileID())
+			rows = append(rows, d.row())
 			dataset.MinTime = min(dataset.MinTime, d.made.Add(-profileLength).UnixMilli())
 			dataset.MaxTime = max(dataset.MaxTime, d.made.UnixMilli())
 			if !batches[d.batch()] {
@@ -72,10 +77,7 @@ func encodeBlock(id ulid.ULID, tenant string, shard, level uint32, data content)
 				dataset.Labels = append(dataset.Labels, 2, intern("service_name"), dataset.Name, intern(batchLabel), intern(d.batch()))
 			}
 		}
-		start := uint64(len(object))
-		object = append(object, profileidstest.Section(ids...)...)
-		end := uint64(len(object))
-		dataset.TableOfContents, dataset.Size = []uint64{start, end, end}, end-start
+		object = profileidstest.Append(object, dataset, rows...)
 		block.MinTime, block.MaxTime = min(block.MinTime, dataset.MinTime), max(block.MaxTime, dataset.MaxTime)
 		block.Datasets = append(block.Datasets, dataset)
 	}

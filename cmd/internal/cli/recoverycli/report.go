@@ -106,6 +106,10 @@ func writeReport(w io.Writer, r *recovery.ScanReport) error {
 	for _, warning := range r.Warnings {
 		fmt.Fprintln(w, "warning:", output.OneLine(warning))
 	}
+	if r.Unproven > 0 {
+		fmt.Fprintf(w, "warning: the profiles do not prove the verdict of %s; such objects are not deleted, and WHY has the reasons\n",
+			output.Plural(r.Unproven, "object"))
+	}
 	counts := output.NewGrid("VERDICT", "OBJECTS")
 	for _, verdict := range []rebuild.Verdict{
 		rebuild.Indexed, rebuild.Added, rebuild.Missing, rebuild.Compacted, rebuild.Unfinished, rebuild.Repeated, rebuild.Overlapping,
@@ -121,7 +125,7 @@ func writeReport(w io.Writer, r *recovery.ScanReport) error {
 		return cmp.Or(strings.Compare(string(a.Verdict), string(b.Verdict)), strings.Compare(a.Object, b.Object))
 	})
 	for _, finding := range r.Findings {
-		if finding.Verdict != rebuild.Added && finding.Verdict != rebuild.Replaced {
+		if finding.Unproven || finding.Verdict != rebuild.Added && finding.Verdict != rebuild.Replaced {
 			named.Row(string(finding.Verdict), finding.Object, finding.Detail)
 		}
 	}

@@ -21,8 +21,7 @@ the bucket shard by shard, and gives each block object a verdict:
   indexed     the index has it, and nothing is wrong
   missing     the index lacks it
   added       it was missing, and has been added
-  compacted   the index lacks it, but for each of its datasets, blocks of higher levels
-              cover the times before and after: it was compacted, and is not needed
+  compacted   the index lacks it, but blocks of higher levels were made from it
   unfinished  the index lacks it, but has the blocks that it was made of
   repeated    the index lacks it, but all of its profiles are in other blocks
   overlapping some of its profiles are also in other blocks, but not all; for a block that
@@ -40,10 +39,9 @@ the bucket shard by shard, and gives each block object a verdict:
   leftover    the index lacks it, and each of its profiles is in an indexed block
               (check objects with -leftovers or -delete-leftovers only)
 
-Blocks do not record their sources, so compacted and unfinished are inferred from time ranges. A
-block that compaction skipped is therefore reported as compacted if its neighbours were
-compacted. Blocks that overlap in time are compared by the ids of their profiles, and the report
-names the blocks that hold those profiles.
+Blocks do not record their sources, so blocks that overlap in time are compared by their profiles.
+Two profiles are the same only if their id, series, time and total value are equal. If that does
+not prove a verdict, the report has a warning and the reason, and the object is not deleted.
 `
 
 // Commands returns all commands of this package.

@@ -9,7 +9,7 @@ import (
 // suspect is a block that shares profiles with others.
 type suspect struct {
 	*judged
-	// parts is nil if the block's profile ids cannot be read.
+	// parts is nil if the block's profiles cannot be read.
 	parts []part
 }
 

@@ -15,7 +15,7 @@ import (
 // So a block counts as covered if, for each of its datasets, there is a block of a higher level that spans the dataset's time
 // range. The id of that higher block must not be newer than the covered block's id, and at most coverMargin older.
 //
-// A block also looks covered if compaction skipped it but took the blocks around it. Only profile ids can tell the
+// A block also looks covered if compaction skipped it but took the blocks around it. Only the profiles can tell the
 // two cases apart.
 type cover struct {
 	spans map[datasetKey][]span
@@ -78,27 +78,24 @@ func (c cover) over(o *object, dataset *metastorev1.Dataset) iter.Seq[span] {
 	}
 }
 
-// sourceOf returns the block that appears to be the oldest compaction source of the given block, or nil. Such a source has the same
-// timestamp in its id as the given block, and is one level lower. It also has a dataset whose time range lies within the time range
-// of the same dataset in the given block.
-func (c cover) sourceOf(o *object) *object {
-	if o.block.CompactionLevel == 0 {
-		return nil
-	}
-	made := o.location.ID.Time()
-	for _, dataset := range o.block.Datasets {
-		spans := c.spans[datasetOf(o.block, dataset)]
-		first := sort.Search(len(spans), func(i int) bool { return spans[i].made >= made })
-		for _, s := range spans[first:] {
-			if s.made != made {
-				break
-			}
-			if s.level+1 == o.block.CompactionLevel && s.from >= dataset.MinTime && s.to <= dataset.MaxTime {
-				return s.of
+// sourcesOf yields the datasets that appear to be of a block's oldest compaction source, each with the block's own dataset. Such a source
+// has the same timestamp in its id as the given block, and is one level lower. Its dataset's time range lies within that of the block's.
+func (c cover) sourcesOf(o *object) iter.Seq2[span, *metastorev1.Dataset] {
+	return func(yield func(span, *metastorev1.Dataset) bool) {
+		made := o.location.ID.Time()
+		for _, dataset := range profileDatasets(o.block) {
+			spans := c.spans[datasetOf(o.block, dataset)]
+			first := sort.Search(len(spans), func(i int) bool { return spans[i].made >= made })
+			for _, s := range spans[first:] {
+				if s.made != made {
+					break
+				}
+				if s.level+1 == o.block.CompactionLevel && s.from >= dataset.MinTime && s.to <= dataset.MaxTime && !yield(s, dataset) {
+					return
+				}
 			}
 		}
 	}
-	return nil
 }
 
 func datasetOf(block *metastorev1.BlockMeta, dataset *metastorev1.Dataset) datasetKey {

@@ -30,7 +30,7 @@ func (r *run) judge(all []*object) []*judged {
 			j.verdict = Tombstoned
 		case o.pending:
 			j.verdict = Unfinished
-		case o.indexed && o.block.Size != 0 && o.block.Size != uint64(o.entry.Size):
+		case o.indexed && !o.intact():
 			j.verdict, j.detail = Resized, fmt.Sprintf("the object has %d bytes, but the index says %d", o.entry.Size, o.block.Size)
 		case o.indexed:
 			j.verdict = Indexed

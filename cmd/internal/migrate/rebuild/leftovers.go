@@ -7,7 +7,6 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -26,7 +25,7 @@ type Leftover struct {
 func (r *run) findLeftovers(ctx context.Context, all []*object, found []*judged) error {
 	p := &proof{run: r, indexed: newCover(filter(all, func(o *object) bool { return o.indexed })), keepReasons: map[*object]string{}}
 	var candidates []*judged
-	// Group the candidates' datasets by tenant and name. Each group is then compared in time order, so that the profile ids of each
+	// Group the candidates' datasets by tenant and name. Each group is then compared in time order, so that the profiles of each
 	// indexed block are read only once.
 	datasets := map[datasetKey][]span{}
 	for _, j := range found {
@@ -53,7 +52,7 @@ func (r *run) findLeftovers(ctx context.Context, all []*object, found []*judged)
 			j.detail = "not deleted: " + doubt
 			continue
 		}
-		j.verdict, j.detail = Superfluous, ""
+		j.verdict, j.detail, j.object.doubt = Superfluous, "", ""
 		r.options.Leftover(Leftover{
 			Tenant: blockobject.Tenant(j.block), Shard: j.block.Shard, Level: j.block.CompactionLevel, ID: j.block.Id, Bytes: uint64(j.entry.Size),
 		})
@@ -85,13 +84,13 @@ func (p *proof) mustKeep(o *object) bool {
 // examine checks whether the profiles of the given datasets are all in indexed blocks. The datasets must have the same tenant and
 // name, and be sorted oldest first.
 func (p *proof) examine(ctx context.Context, datasets []span) error {
-	known := map[*metastorev1.Dataset][]profileids.ID{}
+	known := map[*metastorev1.Dataset]profiles{}
 	for _, candidate := range datasets {
 		if p.mustKeep(candidate.of) {
 			continue
 		}
 		holders := (&comparison{cover: p.indexed}).beside(candidate.of, candidate.dataset)
-		maps.DeleteFunc(known, func(dataset *metastorev1.Dataset, _ []profileids.ID) bool {
+		maps.DeleteFunc(known, func(dataset *metastorev1.Dataset, _ profiles) bool {
 			return !slices.ContainsFunc(holders, func(s span) bool { return s.dataset == dataset })
 		})
 		doubt, err := p.compare(ctx, candidate, holders, known)
@@ -108,14 +107,14 @@ func (p *proof) examine(ctx context.Context, datasets []span) error {
 }
 
 // compare returns the reason why the object of a candidate dataset must stay. It returns "" if all of the dataset's profiles are in
-// the holders, which are the indexed datasets that overlap it in time. The parameter "known" caches the holders' profile ids.
-func (p *proof) compare(ctx context.Context, candidate span, holders []span, known map[*metastorev1.Dataset][]profileids.ID) (string, error) {
+// the holders, which are the indexed datasets that overlap it in time. The parameter "known" caches the holders' profiles.
+func (p *proof) compare(ctx context.Context, candidate span, holders []span, known map[*metastorev1.Dataset]profiles) (string, error) {
 	own, err := p.profiles(ctx, candidate.of, candidate.dataset)
 	if err != nil {
 		return "", err
 	}
-	if len(own) == 0 || own[0] == (profileids.ID{}) {
-		return "the object's profiles have no ids", nil
+	if len(own) == 0 {
+		return "the object has no profiles to compare", nil
 	}
 	lacking := slices.Clone(own)
 	for _, holder := range holders {
@@ -126,17 +125,13 @@ func (p *proof) compare(ctx context.Context, candidate span, holders []span, kno
 			}
 			known[holder.dataset] = theirs
 		}
-		held := func(id profileids.ID) bool {
-			_, found := slices.BinarySearchFunc(theirs, id, compareIDs)
-			return found
-		}
 		// A running or repeated job over the lower-level block may produce a result with exactly this object's name.
-		if holder.level < candidate.of.block.CompactionLevel && slices.ContainsFunc(own, held) {
+		if holder.level < candidate.of.block.CompactionLevel && slices.ContainsFunc(own, theirs.has) {
 			return fmt.Sprintf("a compaction job may still produce this object from block %s; run the command again once that block is compacted",
 				holder.of.block.Id), nil
 		}
-		if size := holder.of.block.Size; size == 0 || size == uint64(holder.of.entry.Size) {
-			lacking = slices.DeleteFunc(lacking, held)
+		if holder.of.intact() {
+			lacking = slices.DeleteFunc(lacking, theirs.has)
 		}
 	}
 	if len(lacking) > 0 {

@@ -42,7 +42,7 @@ func TestOnlyProvedLeftoversAreReported(t *testing.T) {
 		}},
 		"one of its services is in no other block": {blocks: []made{
 			{level: 2, job: killed, seconds: seconds(1, 3), indexed: true}, {level: 1, job: 1, seconds: []int{1, 3}, indexed: true},
-			{seconds: []int{2}, want: rebuild.Compacted},
+			{seconds: []int{2}, want: rebuild.Overlapping},
 		}},
 		"young": {minAge: time.Hour, blocks: []made{{level: 1, seconds: seconds(1, 3), indexed: true}, {seconds: []int{2}, want: rebuild.Compacted}}},
 	} {

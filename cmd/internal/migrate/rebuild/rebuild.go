@@ -6,7 +6,7 @@
 //
 // Not every unindexed object is a lost block. A compacted block stays in the bucket until a worker deletes it, and adding it
 // again would duplicate its data. Footers do not name a block's sources, so times select the blocks that may have been
-// compacted (see cover), and profile ids prove it (see succession). They also show if two jobs compacted the same segments (see compare).
+// compacted (see cover), and the profiles prove it (see succession). They also show if two jobs compacted the same segments (see compare).
 package rebuild
 
 import (
@@ -145,6 +145,8 @@ type Finding struct {
 	Verdict Verdict `json:"verdict"`
 	Object  string  `json:"object"`
 	Detail  string  `json:"detail,omitempty"`
+	// Unproven is set if the profiles do not prove the verdict. Such an object is never deleted.
+	Unproven bool `json:"unproven,omitempty"`
 }
 
 // Counts summarizes the findings of a run.
@@ -153,8 +155,9 @@ type Counts struct {
 	Objects uint64 `json:"objects"`
 	Strays  uint64 `json:"other_objects"`
 	Footers uint64 `json:"footers_read"`
-	// Compared counts the datasets whose profile ids were read.
+	// Compared counts the datasets whose profiles were read. Unproven counts the findings with that field set.
 	Compared uint64 `json:"datasets_compared"`
+	Unproven uint64 `json:"unproven,omitempty"`
 	// Entries counts the blocks listed from the index.
 	Entries uint64 `json:"entries_read,omitempty"`
 	// Verdicts counts the objects by verdict.
@@ -229,6 +232,8 @@ type object struct {
 	succeeded, unfinished, needed bool
 	// pending is set for an unindexed result whose oldest source is indexed, while compaction runs.
 	pending bool
+	// doubt says why the profiles do not prove the block's verdict. It is empty if they do.
+	doubt string
 	// judged is set once the object has a verdict.
 	judged bool
 }

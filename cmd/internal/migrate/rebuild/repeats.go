@@ -1,7 +1,6 @@
 package rebuild
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -14,13 +13,12 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
-	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// compare finds blocks whose profiles are also in other blocks. It uses profile ids, because time ranges cannot show this: the
+// compare finds blocks whose profiles are also in other blocks. It reads the profiles, because time ranges cannot show this: the
 // results of two jobs that share some segments overlap in time, but so do the results of consecutive jobs.
 //
-// It reads the ids only where the time ranges make a duplicate possible (see the method suspected). The function choose then
+// It reads them only where the time ranges make a duplicate possible (see the method suspected). The function choose then
 // decides which duplicates are dropped.
 func (r *run) compare(ctx context.Context, all []*object, found []*judged) error {
 	c := &comparison{run: r, gone: map[*object]bool{}}
@@ -44,7 +42,7 @@ func (r *run) compare(ctx context.Context, all []*object, found []*judged) error
 	return c.judge(ctx, lacking)
 }
 
-// comparedMax limits the datasets that are compared concurrently, because the ids of a large dataset take about 100 MB.
+// comparedMax limits the datasets that are compared concurrently, because the digests of a large dataset take about 100 MB.
 const comparedMax = 8
 
 // comparison holds the state of the search for duplicates in one shard.
@@ -95,9 +93,11 @@ func (c *comparison) judge(ctx context.Context, candidates []*judged) error {
 // conclude sets a block's verdict, based on the profiles that it shares with the remaining blocks.
 func (c *comparison) conclude(ctx context.Context, s *suspect) error {
 	if s.parts == nil {
-		if !s.indexed && c.within(s.object) {
-			s.verdict, s.detail = Repeated, "another block of the same level covers the same time range; this block's profiles cannot be compared"
-			c.gone[s.object] = true
+		if c.within(s.object) {
+			s.doubt = "another block of the same level covers the same time range; this block's profiles cannot be compared"
+			if !s.indexed {
+				s.verdict, c.gone[s.object] = Repeated, true
+			}
 		}
 		return nil
 	}
@@ -152,7 +152,7 @@ func names(of []*object) string {
 // real tenants had such a neighbour.) After a restore, any overlap in time counts as close, because only few blocks are missing and
 // need comparing.
 //
-// Only the block's largest dataset is tested. If that dataset has a close neighbour, its profile ids are read, and decide whether
+// Only the block's largest dataset is tested. If that dataset has a close neighbour, its profiles are read, and decide whether
 // the whole block is compared.
 func (c *comparison) suspected(ctx context.Context, o *object) (bool, error) {
 	datasets := profileDatasets(o.block)
@@ -182,7 +182,7 @@ func profileDatasets(block *metastorev1.BlockMeta) []*metastorev1.Dataset {
 }
 
 // beside returns the datasets of other blocks that have the same tenant and name, and overlap this dataset in time. It never
-// pairs two segments, because segments share no profiles.
+// pairs two segments, because segments share only what a client has sent twice, and compaction drops that.
 func (c *comparison) beside(o *object, dataset *metastorev1.Dataset) []span {
 	spans := c.cover.spans[datasetOf(o.block, dataset)]
 	made, margin := o.location.ID.Time(), uint64(coverMargin/time.Millisecond)
@@ -212,16 +212,19 @@ func (c *comparison) parts(ctx context.Context, o *object, datasets []*metastore
 		// because compaction takes whole segments.
 		sets, of := []part{{}}, make([]int, len(own))
 		for _, s := range c.beside(o, dataset) {
+			if o.indexed && !s.of.intact() {
+				continue
+			}
 			theirs, err := c.profiles(ctx, s.of, s.dataset)
-			if errors.Is(err, profileids.ErrUnreadable) || errors.Is(err, objects.ErrNotFound) {
+			if unreadable(err) {
 				continue // an unreadable block does not count as a holder
 			}
 			if err != nil {
 				return err
 			}
 			larger := map[int]int{}
-			for _, id := range theirs {
-				at, found := slices.BinarySearchFunc(own, id, compareIDs)
+			for _, p := range theirs {
+				at, found := slices.BinarySearchFunc(own, p, compareProfiles)
 				if !found {
 					continue
 				}
@@ -245,20 +248,7 @@ func (c *comparison) parts(ctx context.Context, o *object, datasets []*metastore
 	return all, err
 }
 
-func compareIDs(a, b profileids.ID) int { return bytes.Compare(a[:], b[:]) }
-
-// profiles returns the ids of a dataset's profiles, ascending, each once.
-func (r *run) profiles(ctx context.Context, o *object, dataset *metastorev1.Dataset) ([]profileids.ID, error) {
-	if err := r.pace.wait(ctx); err != nil {
-		return nil, err
-	}
-	ids, err := profileids.Read(ctx, r.bucket, o.entry.Name, dataset)
-	r.update(func(counts *Counts) { counts.Compared++ })
-	slices.SortFunc(ids, compareIDs)
-	return slices.Compact(ids), err
-}
-
-// within is the fallback for a block whose profile ids cannot be read. It reports whether each of the block's datasets lies
+// within is the fallback for a block whose profiles cannot be read. It reports whether each of the block's datasets lies
 // within the time range of another block that has the same level and is not newer.
 func (c *comparison) within(o *object) bool {
 	for _, dataset := range o.block.Datasets {

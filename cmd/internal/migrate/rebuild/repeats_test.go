@@ -2,7 +2,6 @@ package rebuild_test
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
 	"maps"
 	"slices"
@@ -25,11 +24,9 @@ var pushers = map[string]int{"a/x": 5, "a/y": 2}
 
 const measured = 10
 
-func profile(second int, dataset string, n int) (id profileids.ID) {
-	copy(id[:8], dataset)
-	binary.BigEndian.PutUint32(id[8:], uint32(second))
-	binary.BigEndian.PutUint32(id[12:], uint32(n))
-	return id
+// profile returns the nth profile that a segment has of a service. All profiles have the same id, as some clients send them.
+func profile(second, n int) profileids.Row {
+	return profileids.Row{ID: profileids.ID{1}, Series: uint64(n), TimeNanos: uint64(second)}
 }
 
 // made describes a block that a worker compacted from the segments of the given seconds.
@@ -82,17 +79,20 @@ func storeProfiles(t *testing.T, bucket objects.Bucket, m made) *metastorev1.Blo
 	var content []byte
 	for _, dataset := range b.Datasets {
 		name := b.StringTable[dataset.Tenant] + "/" + b.StringTable[dataset.Name]
-		var ids []profileids.ID
+		var rows []profileids.Row
 		for _, second := range m.seconds {
 			for n := range pushers[name] {
-				ids = append(ids, profile(second, name, n), profile(second, name, n)) // one row for each of two sample types
+				rows = append(rows, profile(second, 2*n), profile(second, 2*n+1)) // one row for each of two sample types
 			}
 		}
-		start := uint64(len(content))
-		content = append(content, profileidstest.Section(ids...)...)
-		end := uint64(len(content))
-		dataset.TableOfContents, dataset.Size = []uint64{start, end, end}, end-start
+		content = profileidstest.Append(content, dataset, rows...)
 	}
+	return storeContent(t, bucket, b, content)
+}
+
+// storeContent writes the object of a block with the given datasets.
+func storeContent(t *testing.T, bucket objects.Bucket, b *metastorev1.BlockMeta, content []byte) *metastorev1.BlockMeta {
+	t.Helper()
 	b.MetadataOffset = uint64(len(content))
 	footer, err := blockobject.Encode(b)
 	if err != nil {

@@ -42,11 +42,11 @@ func (r *run) catchUp(ctx context.Context, shard uint32, all, absent []*object) 
 		switch {
 		case o.indexed || o.judged || !r.asked(o):
 		case o.unfinished:
-			r.found(Unfinished, o.entry.Name, "")
+			r.found(Unfinished, o, "")
 		case o.succeeded:
-			r.found(Compacted, o.entry.Name, "")
+			r.found(Compacted, o, "")
 		default:
-			r.found(Tombstoned, o.entry.Name, "")
+			r.found(Tombstoned, o, "")
 		}
 	}
 	return r.replaceSources(ctx, shard, all, absent, before)
@@ -81,12 +81,12 @@ func (r *run) replaceSources(ctx context.Context, shard uint32, all, absent []*o
 		case gone && c.covers(o), held(o):
 			going[key] = append(going[key], o)
 		case !gone:
-			r.found(Overlapping, o.entry.Name, "the block stays in the index, because not all of its compaction results could be added")
+			r.found(Overlapping, o, "the block stays in the index, because not all of its compaction results could be added")
 		case r.options.Restored.DropAbsent:
 			key.verdict = Dropped
 			going[key] = append(going[key], o)
 		default:
-			r.found(Absent, o.entry.Name, "no compaction result replaces this block; if it expired or its tenant was deleted, remove it with -drop-absent")
+			r.found(Absent, o, "no compaction result replaces this block; if it expired or its tenant was deleted, remove it with -drop-absent")
 		}
 	}
 	for key, blocks := range going {
@@ -116,9 +116,9 @@ func (r *run) forget(ctx context.Context, of batch, shard uint32, blocks []*obje
 		switch {
 		case !o.indexed: // already reported as compacted
 		case slices.Contains(ids, o.block.Id):
-			r.found(of.verdict, o.entry.Name, "")
+			r.found(of.verdict, o, "")
 		default:
-			r.found(Busy, o.entry.Name, "the block could not be removed, because it was just compacted or is in a transfer between groups: repeat the command")
+			r.found(Busy, o, "the block could not be removed, because it was just compacted or is in a transfer between groups: repeat the command")
 		}
 	}
 	return nil

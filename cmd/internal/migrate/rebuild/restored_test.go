@@ -124,15 +124,13 @@ func (o *lived) object() (b *metastorev1.BlockMeta, content []byte) {
 	b = block(o.tenant, 1, o.level, o.second, o.second+1, names...)
 	b.Id = b.Id[:22] + fmt.Sprintf("%04d", o.number)
 	for i, dataset := range b.Datasets {
-		var ids []profileids.ID
+		var rows []profileids.Row
 		dataset.MinTime, dataset.MaxTime = 1<<60, 0
 		for _, p := range byDataset[names[i]] {
 			at := epoch.UnixMilli() + int64(p.measured)*1000
-			ids, dataset.MinTime, dataset.MaxTime = append(ids, profile(p.second, p.dataset, 0)), min(dataset.MinTime, at), max(dataset.MaxTime, at)
+			rows, dataset.MinTime, dataset.MaxTime = append(rows, profile(p.measured, p.second)), min(dataset.MinTime, at), max(dataset.MaxTime, at)
 		}
-		start := uint64(len(content))
-		content = append(content, profileidstest.Section(ids...)...)
-		dataset.TableOfContents, dataset.Size = []uint64{start, uint64(len(content)), uint64(len(content))}, uint64(len(content))-start
+		content = profileidstest.Append(content, dataset, rows...)
 	}
 	b.MetadataOffset = uint64(len(content))
 	footer, _ := blockobject.Encode(b)

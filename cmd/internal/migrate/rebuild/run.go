@@ -1,6 +1,7 @@
 package rebuild
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -57,12 +58,19 @@ func (r *run) update(change func(*Counts)) {
 	}
 }
 
-func (r *run) found(verdict Verdict, name, detail string) {
-	r.update(func(c *Counts) { c.Verdicts[verdict]++ })
+// found reports the verdict of an object.
+func (r *run) found(verdict Verdict, o *object, detail string) {
+	finding := Finding{verdict, o.entry.Name, cmp.Or(detail, o.doubt), o.doubt != ""}
+	r.update(func(c *Counts) {
+		c.Verdicts[verdict]++
+		if finding.Unproven {
+			c.Unproven++
+		}
+	})
 	if r.options.Found != nil {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.options.Found(Finding{verdict, name, detail})
+		r.options.Found(finding)
 	}
 }
 

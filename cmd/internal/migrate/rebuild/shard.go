@@ -32,16 +32,15 @@ func (r *run) shard(ctx context.Context, shard uint32) error {
 	}
 	if r.checks {
 		for _, o := range absent {
-			r.found(Absent, o.entry.Name, "")
+			r.found(Absent, o, "")
 		}
 	}
 	if !r.options.Doubtful {
 		// Results of unfinished jobs are left out, so that they do not make their sources look compacted.
-		indexed := newCover(filter(all, func(o *object) bool { return o.indexed }))
-		for _, o := range all {
-			o.pending = !o.indexed && indexed.sourceOf(o) != nil
+		s := r.newSuccession(all)
+		if err := s.leaveOutPending(ctx); err != nil {
+			return err
 		}
-		s := r.newSuccession(filter(all, func(o *object) bool { return !o.pending }))
 		if err := s.settle(ctx, filter(s.live, func(o *object) bool { return r.asked(o) && !o.counts() })); err != nil {
 			return err
 		}
@@ -74,7 +73,7 @@ func (r *run) bringBack(ctx context.Context, shard uint32, all []*object) error 
 			continue
 		}
 		j.indexed = j.indexed || j.verdict == Missing
-		r.found(j.verdict, j.entry.Name, j.detail)
+		r.found(j.verdict, j.object, j.detail)
 	}
 	if len(lacking) == 0 {
 		return ctx.Err()
@@ -194,7 +193,7 @@ func (r *run) readFooter(ctx context.Context, o *object) error {
 		return err
 	}
 	if asked {
-		r.found(verdict, o.entry.Name, err.Error())
+		r.found(verdict, o, err.Error())
 	}
 	return nil
 }
@@ -227,7 +226,7 @@ func (r *run) add(ctx context.Context, some []*object) error {
 	for _, o := range some {
 		if reason, refused := refusals[o.block]; refused {
 			o.block = nil
-			r.found(Refused, o.entry.Name, reason)
+			r.found(Refused, o, reason)
 		}
 	}
 	return err
@@ -248,9 +247,9 @@ func (r *run) confirm(ctx context.Context, shard uint32, added []*object) error 
 		}
 		for _, o := range some {
 			if o.indexed {
-				r.found(Added, o.entry.Name, "")
+				r.found(Added, o, "")
 			} else {
-				r.found(Tombstoned, o.entry.Name, "the block was submitted to the index, but is not listed there: "+
+				r.found(Tombstoned, o, "the block was submitted to the index, but is not listed there: "+
 					"the block is scheduled for deletion, is older than its tenant's deletion, or was compacted; "+
 					"the index accepts a compacted block again only 25 hours after its compaction, not counting downtime")
 			}

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
@@ -14,7 +16,7 @@ import (
 )
 
 // succession finds the blocks of a shard that were compacted into others. Time ranges only select candidates,
-// because a block with late data also lies within the time range of other blocks. Profile ids then prove that a block was
+// because a block with late data also lies within the time range of other blocks. The profiles then prove that a block was
 // compacted.
 type succession struct {
 	*run
@@ -26,15 +28,49 @@ type succession struct {
 	shared sync.Map
 	// unproven holds the results that could not be compared with a block that may be their source.
 	unproven sync.Map
-	// ids caches the profile ids of recently read datasets, because many sources share one result.
-	idsMu sync.Mutex
-	ids   map[*metastorev1.Dataset]func() ([]profileids.ID, error)
+	// segments returns the shard's segments, also those with a tombstone.
+	segments func() cover
+	// recent caches the profiles of recently read datasets, because many sources share one result.
+	recentMu    sync.Mutex
+	recent      map[*metastorev1.Dataset]func() (profiles, error)
+	recentBytes int
 }
+
+// recentBytesMax is the size at which the cache of profiles is emptied. Each dataset counts with recentEntryBytes more.
+const recentBytesMax, recentEntryBytes = 256 << 20, 4 << 10
 
 // newSuccession leaves out the objects that a tombstone names, because they are about to be deleted.
 func (r *run) newSuccession(all []*object) *succession {
 	live := filter(all, func(o *object) bool { return o.counts() || !r.options.Tombstones.cover(o.location) })
-	return &succession{run: r, live: live, parts: map[*object][]part{}}
+	segments := sync.OnceValue(func() cover {
+		return newCover(filter(all, func(o *object) bool { return o.block != nil && o.block.CompactionLevel == 0 }))
+	})
+	return &succession{run: r, live: live, parts: map[*object][]part{}, segments: segments}
+}
+
+// leaveOutPending marks the unindexed results whose oldest source is still indexed, and takes them out of s.live.
+func (s *succession) leaveOutPending(ctx context.Context) error {
+	indexed := newCover(filter(s.live, func(o *object) bool { return o.indexed }))
+	err := each(ctx, min(s.options.Concurrency, comparedMax), s.live, func(ctx context.Context, o *object) error {
+		if o.indexed {
+			return nil
+		}
+		for source, dataset := range indexed.sourcesOf(o) {
+			m, err := s.common(ctx, source.dataset, func() (profiles, error) { return s.remembered(ctx, source) }, span{of: o, dataset: dataset})
+			switch {
+			case unreadable(err):
+				o.pending, o.doubt = true, byTimes
+			case err != nil:
+				return err
+			case m.lacking == 0 && m.same > m.other:
+				o.pending, o.doubt = true, ""
+				return nil
+			}
+		}
+		return nil
+	})
+	s.live = slices.DeleteFunc(s.live, func(o *object) bool { return o.pending })
+	return err
 }
 
 // settle determines which of the given blocks were compacted into others. The blocks that were not compacted stay in the index, and
@@ -170,13 +206,13 @@ func (s *succession) rivals(ctx context.Context, open []*object) (found []*objec
 func (s *succession) sharers(ctx context.Context, c cover, o *object) (found []*object, err error) {
 	var mu sync.Mutex
 	err = each(ctx, min(s.options.Concurrency, comparedMax), profileDatasets(o.block), func(ctx context.Context, dataset *metastorev1.Dataset) error {
-		own := once.Values(func() ([]profileids.ID, error) { return s.profiles(ctx, o, dataset) })
+		own := once.Values(func() (profiles, error) { return s.profiles(ctx, o, dataset) })
 		for _, other := range (&comparison{cover: c}).beside(o, dataset) {
-			common, _, err := s.common(ctx, dataset, own, other)
+			m, err := s.common(ctx, dataset, own, other)
 			if err != nil && !unreadable(err) {
 				return err
 			}
-			if common > 0 {
+			if m.same > 0 {
 				mu.Lock()
 				found = append(found, other.of)
 				mu.Unlock()
@@ -190,98 +226,172 @@ func (s *succession) sharers(ctx context.Context, c cover, o *object) (found []*
 // completed reports whether the job that compacted a block's segments is known to have written all its results.
 func completed(o *object) bool { return o.indexed || o.needed || o.block.CompactionLevel > 1 }
 
-// trace finds the higher-level blocks that hold a block's profiles, and determines whether they hold all of its profiles. A job
-// compacts whole blocks, so checking one dataset per tenant is enough. For a segment whose compaction job completed, checking one
-// tenant is enough: if a completed job left no result for another tenant, that tenant has been deleted.
-func (s *succession) trace(ctx context.Context, c cover, o *object) error {
-	o.holders, o.succeeded = nil, false
-	whole, seen := c.covers(o), map[string]bool{}
+// byTimes is the doubt about a verdict that follows from time ranges alone.
+const byTimes = "judged by time ranges alone, because the profiles of this or another block cannot be read"
+
+// trace finds the higher-level blocks that hold a block's profiles, and determines whether they hold those of all its tenants. If a
+// completed job has compacted a segment, and has left no result for one of its tenants, that tenant is taken for deleted.
+func (s *succession) trace(ctx context.Context, c cover, o *object) (err error) {
+	o.holders, o.succeeded, o.doubt = nil, false, ""
+	byTenant := map[string][]*metastorev1.Dataset{}
 	for _, dataset := range profileDatasets(o.block) {
 		tenant := text(o.block, dataset.Tenant)
-		if seen[tenant] {
-			continue
-		}
-		holders, proven, err := s.holders(ctx, c, o, dataset)
+		byTenant[tenant] = append(byTenant[tenant], dataset)
+	}
+	var doubt string
+	var lacking []string
+	var compacted []*metastorev1.Dataset
+	whole := true
+	for _, tenant := range slices.Sorted(maps.Keys(byTenant)) {
+		h, err := s.holders(ctx, c, o, byTenant[tenant])
 		if err != nil {
 			return err
 		}
-		seen[tenant], o.holders, whole = true, append(o.holders, holders...), whole && len(holders) > 0
-		if proven && o.block.CompactionLevel == 0 && slices.ContainsFunc(holders, completed) {
-			whole = true
-			break
+		o.holders, whole = slices.Concat(o.holders, h.proven, h.guessed), whole && len(h.proven)+len(h.guessed) > 0
+		switch {
+		case o.block.CompactionLevel == 0 && slices.ContainsFunc(h.proven, completed):
+			compacted = append(compacted, byTenant[tenant]...)
+		case len(h.proven) > 0:
+		case len(h.guessed) > 0:
+			doubt = byTimes
+		case !h.displaced:
+			lacking = append(lacking, tenant)
 		}
 	}
-	o.succeeded = whole && len(o.holders) > 0
-	return nil
+	o.succeeded = len(o.holders) > 0
+	if !whole {
+		o.succeeded, err = s.sentOnce(ctx, o, compacted)
+	}
+	if len(lacking) > 0 {
+		doubt = "the segment was compacted, but no result has its profiles of " + strings.Join(lacking, ", ") + "; they are taken for deleted or expired"
+	}
+	if o.succeeded {
+		o.doubt = doubt
+	}
+	return err
 }
 
-// holders returns the higher-level blocks that have most of a dataset's profiles. It does not require all of the profiles, because
-// compaction drops identical ones.
-//
-// If the profile ids cannot be read, holders goes by time ranges alone, and returns proven == false. In that case it leaves out a
-// higher-level block that was in the backup's index together with the dataset's own block.
-func (s *succession) holders(ctx context.Context, c cover, o *object, dataset *metastorev1.Dataset) (found []*object, proven bool, err error) {
-	own := once.Values(func() ([]profileids.ID, error) { return s.profiles(ctx, o, dataset) })
-	proven = true
-	for over := range c.over(o, dataset) {
-		if over.of.expired && o.indexed && o.block.CompactionLevel > 0 {
-			continue // The tenant's group has both this block and the tombstone, so it never accepted that result.
+// sentOnce reports whether one of a segment's datasets shares no profile with another segment. Otherwise a client may have sent the
+// profiles twice, and a result that has them may have been made from the other segment.
+func (s *succession) sentOnce(ctx context.Context, o *object, datasets []*metastorev1.Dataset) (bool, error) {
+	for _, dataset := range datasets {
+		own, shared := once.Values(func() (profiles, error) { return s.profiles(ctx, o, dataset) }), false
+		for _, other := range s.segments().spans[datasetOf(o.block, dataset)] {
+			if shared || other.of == o || other.from > dataset.MaxTime || other.to < dataset.MinTime {
+				continue
+			}
+			m, err := s.common(ctx, dataset, own, other)
+			if err != nil && !unreadable(err) {
+				return false, err
+			}
+			shared = m.same > 0
 		}
-		common, of, err := s.common(ctx, dataset, own, over)
-		holds := 2*common > of
-		if unreadable(err) {
-			s.unproven.Store(over.of, true)
-			holds, proven = !o.indexed || !over.of.indexed || over.of.entry.Modified.After(s.options.Restored.At), false
-		} else if err != nil {
-			return nil, false, err
-		}
-		if holds {
-			found = append(found, over.of)
+		if !shared {
+			return true, nil
 		}
 	}
-	return found, proven, nil
+	return false, nil
+}
+
+// holding lists the higher-level blocks that have one tenant's profiles of a block.
+type holding struct {
+	proven, guessed []*object
+	// displaced is set if a block has mostly other profiles in the same slots. Compaction may have dropped the tenant's profiles for those.
+	displaced bool
+}
+
+// holders returns the higher-level blocks that can be made from a block's datasets of one tenant. Compaction keeps one profile for each
+// series and time. So such a block has a profile in every slot of every dataset, and in most slots the same one.
+//
+// If the profiles cannot be read, holders guesses by time ranges. It then leaves out a higher-level block that was in the backup's index
+// together with the given block.
+func (s *succession) holders(ctx context.Context, c cover, o *object, datasets []*metastorev1.Dataset) (h holding, err error) {
+	var candidates []*object
+	for over := range c.over(o, datasets[0]) {
+		// If the tenant's group has both an indexed result and the tombstone of its successor, it never accepted that successor.
+		if !(over.of.expired && o.indexed && o.block.CompactionLevel > 0) {
+			candidates = append(candidates, over.of)
+		}
+	}
+	lead, unread := map[*object]int{}, map[*object]bool{} // The lead counts the slots with the same profile, less those with another.
+	for _, dataset := range datasets {
+		own := once.Values(func() (profiles, error) { return s.profiles(ctx, o, dataset) })
+		var left []*object
+		for over := range c.over(o, dataset) {
+			if !slices.Contains(candidates, over.of) {
+				continue
+			}
+			m, err := s.common(ctx, dataset, own, over)
+			if err != nil && !unreadable(err) {
+				return h, err
+			}
+			if m.lacking == 0 {
+				left = append(left, over.of)
+				lead[over.of] += m.same - m.other
+				unread[over.of] = unread[over.of] || err != nil
+			}
+		}
+		candidates = left
+	}
+	for _, holder := range candidates {
+		switch {
+		case unread[holder]:
+			s.unproven.Store(holder, true)
+			if !o.indexed || !holder.indexed || holder.entry.Modified.After(s.options.Restored.At) {
+				h.guessed = append(h.guessed, holder)
+			}
+		case lead[holder] > 0:
+			h.proven = append(h.proven, holder)
+		default:
+			h.displaced = true
+		}
+	}
+	return h, nil
 }
 
 func unreadable(err error) bool {
 	return errors.Is(err, profileids.ErrUnreadable) || errors.Is(err, objects.ErrNotFound)
 }
 
-// common returns how many of one dataset's profiles are also in another dataset, and the total number of profiles in the first
-// dataset. The parameter "own" is a function that loads the profile ids of the first dataset.
-func (s *succession) common(ctx context.Context, dataset *metastorev1.Dataset, own func() ([]profileids.ID, error), other span) (common, of int, err error) {
+// common compares one dataset with another. The parameter "own" loads the profiles of the first. After an error all counts are zero.
+func (s *succession) common(ctx context.Context, dataset *metastorev1.Dataset, own func() (profiles, error), other span) (m match, err error) {
 	type outcome struct {
-		common, of int
-		err        error
+		match
+		err error
 	}
 	pair := [2]*metastorev1.Dataset{dataset, other.dataset}
 	if cached, found := s.shared.Load(pair); found {
 		known := cached.(outcome)
-		return known.common, known.of, known.err
+		return known.match, known.err
 	}
-	defer func() { s.shared.Store(pair, outcome{common, of, err}) }()
+	defer func() { s.shared.Store(pair, outcome{m, err}) }()
 	mine, err := own()
 	if err != nil {
-		return 0, 0, err
+		return match{}, err
 	}
 	theirs, err := s.remembered(ctx, other)
-	for _, id := range mine {
-		if _, is := slices.BinarySearchFunc(theirs, id, compareIDs); is {
-			common++
-		}
+	if err != nil {
+		return match{}, err
 	}
-	return common, len(mine), err
+	return mine.match(theirs), nil
 }
 
-func (s *succession) remembered(ctx context.Context, of span) ([]profileids.ID, error) {
-	s.idsMu.Lock()
-	read := s.ids[of.dataset]
+func (s *succession) remembered(ctx context.Context, of span) (profiles, error) {
+	s.recentMu.Lock()
+	read := s.recent[of.dataset]
 	if read == nil {
-		if s.ids == nil || len(s.ids) >= comparedMax {
-			s.ids = map[*metastorev1.Dataset]func() ([]profileids.ID, error){}
+		if s.recent == nil || s.recentBytes >= recentBytesMax {
+			s.recent, s.recentBytes = map[*metastorev1.Dataset]func() (profiles, error){}, 0
 		}
-		read = once.Values(func() ([]profileids.ID, error) { return s.profiles(ctx, of.of, of.dataset) })
-		s.ids[of.dataset] = read
+		read = once.Values(func() (profiles, error) {
+			all, err := s.profiles(ctx, of.of, of.dataset)
+			s.recentMu.Lock()
+			defer s.recentMu.Unlock()
+			s.recentBytes += recentEntryBytes + 16*cap(all)
+			return all, err
+		})
+		s.recent[of.dataset] = read
 	}
-	s.idsMu.Unlock()
+	s.recentMu.Unlock()
 	return read()
 }

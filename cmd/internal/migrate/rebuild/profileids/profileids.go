@@ -1,12 +1,12 @@
-// Package profileids reads the ids of the profiles in a block's object. Each pushed profile gets an id, which it keeps through
-// all compactions. So two blocks share a profile only if they were made from the same segment, or a client pushed the profile
-// twice.
+// Package profileids reads what identifies the profiles in a block's object. An id alone does not, because clients may choose ids, and
+// repeat them. So a profile is known by its id, series, time and total value. Compaction changes none of these.
 //
 //	dataset: │ profiles, a Parquet file │ index │ symbols │
-//	               └ column "ID": 16 bytes for each row
+//	               │                        └ the fingerprint of each series
+//	               └ columns ID, SeriesIndex, TotalValue and TimeNanos
 //
-// The package reads only that column, and only in the form that Pyroscope writes: plain encoding, without compression. Anything
-// else returns ErrUnreadable.
+// The package reads these only in the form that Pyroscope writes: without compression and dictionaries. Anything else returns
+// ErrUnreadable.
 package profileids
 
 import (
@@ -14,15 +14,25 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
 // ErrUnreadable is returned for a dataset whose profiles are not in the expected format.
-var ErrUnreadable = errors.New("the ids of the dataset's profiles cannot be read")
+var ErrUnreadable = errors.New("the dataset's profiles cannot be read")
 
-// ID identifies a pushed profile. It may occur in several rows, one for each sample type.
+// ID is the id of a pushed profile. A push has one row for each of its series.
 type ID [16]byte
+
+// Row describes one profile of one series.
+type Row struct {
+	ID ID
+	// Series is the fingerprint of the series' labels, which include the profile type.
+	Series uint64
+	// TimeNanos is the time that the client gave, and Total is the sum of the samples' values.
+	TimeNanos, Total uint64
+}
 
 // Ranger reads a part of an object, as objects.Bucket does.
 type Ranger interface {
@@ -32,9 +42,10 @@ type Ranger interface {
 const (
 	// A profiles section of up to wholeBytes is read in one request. For a larger section, the first request reads its last wholeBytes.
 	wholeBytes = 256 << 10
-	// These limit the memory used for one dataset: the Parquet footer, and the ID column of one row group.
+	// These limit the memory used for one dataset: the Parquet footer, one column of one row group, and the index.
 	footerBytesMax = 64 << 20
 	columnBytesMax = 256 << 20
+	indexBytesMax  = 256 << 20
 )
 
 // Has reports whether a dataset contains profiles. Other datasets are only indexes.
@@ -42,56 +53,85 @@ func Has(dataset *metastorev1.Dataset) bool {
 	return dataset.GetFormat() == 0 && len(dataset.GetTableOfContents()) == 3
 }
 
-// Read returns the ids in a dataset of an object, one for each row.
-func Read(ctx context.Context, bucket Ranger, name string, dataset *metastorev1.Dataset) ([]ID, error) {
-	if !Has(dataset) || dataset.TableOfContents[1] < dataset.TableOfContents[0] || int64(dataset.TableOfContents[1]) < 0 {
-		return nil, fmt.Errorf("%w: unsupported or invalid dataset (format %d, %d sections)",
-			ErrUnreadable, dataset.GetFormat(), len(dataset.GetTableOfContents()))
-	}
-	s := &section{ctx: ctx, bucket: bucket, name: name, start: int64(dataset.TableOfContents[0]), end: int64(dataset.TableOfContents[1])}
-	footer, err := s.footer()
-	if err != nil {
+// Read returns the rows of a dataset in an object.
+func Read(ctx context.Context, bucket Ranger, name string, dataset *metastorev1.Dataset) (rows []Row, err error) {
+	if err := Each(ctx, bucket, name, dataset, func(row Row) { rows = append(rows, row) }); err != nil {
 		return nil, err
 	}
-	var ids []ID
+	return rows, nil
+}
+
+// Each calls found for each row, so that the caller can keep less than the whole rows. After an error the rows so far are meaningless.
+func Each(ctx context.Context, bucket Ranger, name string, dataset *metastorev1.Dataset, found func(Row)) error {
+	toc := dataset.GetTableOfContents()
+	if !Has(dataset) || !slices.IsSorted(toc) || int64(toc[2]) < 0 || toc[2]-toc[1] > indexBytesMax {
+		return fmt.Errorf("%w: unsupported or invalid dataset (format %d, %d sections)", ErrUnreadable, dataset.GetFormat(), len(toc))
+	}
+	s := &section{ctx: ctx, bucket: bucket, name: name, start: int64(toc[0]), size: int64(toc[1] - toc[0])}
+	// The index follows the Parquet file, so one request gets both it and the file's footer.
+	tailBytes := min(s.size, wholeBytes)
+	tail, err := s.get(s.size-tailBytes, tailBytes+int64(toc[2]-toc[1]))
+	if err != nil {
+		return err
+	}
+	s.tail = tail[:tailBytes]
+	series, err := fingerprints(tail[tailBytes:])
+	if err != nil {
+		return err
+	}
+	footer, err := s.footer()
+	if err != nil {
+		return err
+	}
+	rows := int64(0)
 	for _, group := range footer.list(footerRowGroups) {
 		group, _ := group.(fields)
-		pages, err := s.column(group)
-		if err == nil {
-			ids, err = appendPages(ids, pages, group.number(groupRows))
+		n := group.number(groupRows)
+		if n < 0 || n > s.size/int64(len(ID{}))-rows {
+			return fmt.Errorf("%w: the Parquet row groups declare more rows than the file can hold", ErrUnreadable)
 		}
-		if err == nil && int64(len(ids)) > s.size()/int64(len(ID{})) {
-			err = fmt.Errorf("%w: Parquet row groups overlap", ErrUnreadable)
-		}
-		if err != nil {
-			return nil, err
+		rows += n
+		if err := s.readGroup(group, series, found); err != nil {
+			return err
 		}
 	}
-	if rows := footer.number(footerRows); int64(len(ids)) != rows {
-		return nil, fmt.Errorf("%w: found %d ids, but the footer declares %d rows", ErrUnreadable, len(ids), rows)
+	if declared := footer.number(footerRows); rows != declared {
+		return fmt.Errorf("%w: found %d rows, but the footer declares %d", ErrUnreadable, rows, declared)
 	}
-	return ids, nil
+	return nil
 }
 
 // section is the Parquet file within an object.
 type section struct {
-	ctx        context.Context
-	bucket     Ranger
-	name       string
-	start, end int64
-	// tail caches the end of the section.
-	tail []byte
+	ctx         context.Context
+	bucket      Ranger
+	name        string
+	start, size int64
+	// tail caches the end of the section, and ahead the bytes from the offset aheadAt on.
+	tail, ahead []byte
+	aheadAt     int64
 }
 
-func (s *section) size() int64 { return s.end - s.start }
-
-// read returns bytes of the section, counted from its start.
-func (s *section) read(offset, length int64) ([]byte, error) {
-	if offset < 0 || length <= 0 || offset > s.size() || length > s.size()-offset {
-		return nil, fmt.Errorf("%w: %d bytes at offset %d are not within the section of %d bytes", ErrUnreadable, length, offset, s.size())
+// read returns bytes of the section, counted from its start. It reads ahead, because the small columns follow the ID column.
+func (s *section) read(offset, length int64) (content []byte, err error) {
+	if offset < 0 || length <= 0 || offset > s.size || length > s.size-offset {
+		return nil, fmt.Errorf("%w: %d bytes at offset %d are not within the section of %d bytes", ErrUnreadable, length, offset, s.size)
 	}
-	if had := s.size() - int64(len(s.tail)); offset >= had {
-		return s.tail[offset-had:][:length], nil
+	if tailAt := s.size - int64(len(s.tail)); offset >= tailAt {
+		return s.tail[offset-tailAt:][:length], nil
+	}
+	if offset < s.aheadAt || offset+length > s.aheadAt+int64(len(s.ahead)) {
+		s.aheadAt = offset
+		if s.ahead, err = s.get(offset, min(length+length/2, s.size-offset)); err != nil {
+			return nil, err
+		}
+	}
+	return s.ahead[offset-s.aheadAt:][:length], nil
+}
+
+func (s *section) get(offset, length int64) ([]byte, error) {
+	if length == 0 {
+		return nil, fmt.Errorf("%w: the dataset is empty", ErrUnreadable)
 	}
 	content, _, err := s.bucket.GetRange(s.ctx, s.name, s.start+offset, length)
 	if err == nil && int64(len(content)) != length {
@@ -125,15 +165,12 @@ const (
 	magic = "PAR1"
 	// These are the page types of version 1 and version 2 data pages.
 	dataPage, dataPageV2 = 0, 3
+	// These are the encodings PLAIN and DELTA_BINARY_PACKED.
+	plain, deltas = 0, 5
 )
 
 func (s *section) footer() (fields, error) {
-	size := s.size()
-	tail, err := s.read(max(0, size-wholeBytes), min(size, wholeBytes))
-	if err != nil {
-		return nil, err
-	}
-	s.tail = tail
+	tail := s.tail
 	if len(tail) < 8 || string(tail[len(tail)-4:]) != magic {
 		return nil, fmt.Errorf("%w: the profile section is not a Parquet file", ErrUnreadable)
 	}
@@ -141,7 +178,7 @@ func (s *section) footer() (fields, error) {
 	if length > footerBytesMax {
 		return nil, fmt.Errorf("%w: the Parquet footer is too large (%d bytes)", ErrUnreadable, length)
 	}
-	encoded, err := s.read(size-8-length, length)
+	encoded, err := s.read(s.size-8-length, length)
 	if err != nil {
 		return nil, err
 	}
@@ -150,52 +187,4 @@ func (s *section) footer() (fields, error) {
 		return nil, fmt.Errorf("%w: its footer: %w", ErrUnreadable, err)
 	}
 	return footer, nil
-}
-
-// column reads the pages of the ID column in a row group.
-func (s *section) column(group fields) ([]byte, error) {
-	for _, chunk := range group.list(groupColumns) {
-		chunk, _ := chunk.(fields)
-		column := chunk.group(chunkMetadata)
-		path := column.list(columnPath)
-		if len(path) != 1 {
-			continue
-		}
-		if name, _ := path[0].([]byte); string(name) != "ID" {
-			continue
-		}
-		if codec, dictionary := column.number(columnCodec), column.number(columnDict); codec != 0 || dictionary != 0 {
-			return nil, fmt.Errorf("%w: the ID column is compressed (codec %d) or dictionary-encoded", ErrUnreadable, codec)
-		}
-		if n := column.number(columnBytes); n > columnBytesMax {
-			return nil, fmt.Errorf("%w: the ID column is too large (%d bytes)", ErrUnreadable, n)
-		}
-		return s.read(column.number(columnData), column.number(columnBytes))
-	}
-	return nil, fmt.Errorf("%w: there is no ID column", ErrUnreadable)
-}
-
-// appendPages appends the ids in the pages of one row group.
-func appendPages(ids []ID, pages []byte, rows int64) ([]ID, error) {
-	for rows > 0 {
-		header, rest, err := decodeStruct(pages)
-		if err != nil {
-			return nil, fmt.Errorf("%w: a page: %w", ErrUnreadable, err)
-		}
-		about, encoding := header.group(pageHeader), int16(pageEncoding)
-		if header.number(pageType) == dataPageV2 {
-			about, encoding = header.group(pageHeaderV2), pageEncodingV2
-		}
-		length, values := header.number(pageBytes), about.number(pageValues)
-		kind := header.number(pageType)
-		if kind != dataPage && kind != dataPageV2 || about.number(encoding) != 0 || values <= 0 || values > rows ||
-			length != values*int64(len(ID{})) || length > int64(len(rest)) {
-			return nil, fmt.Errorf("%w: unsupported or invalid page (type %d, %d values in %d bytes)", ErrUnreadable, kind, values, length)
-		}
-		for at := int64(0); at < length; at += int64(len(ID{})) {
-			ids = append(ids, ID(rest[at:]))
-		}
-		pages, rows = rest[length:], rows-values
-	}
-	return ids, nil
 }

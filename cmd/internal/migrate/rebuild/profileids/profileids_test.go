@@ -3,6 +3,7 @@ package profileids_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"slices"
 	"testing"
@@ -25,91 +26,114 @@ func (m *memory) GetRange(_ context.Context, _ string, offset, length int64) ([]
 	return m.content[offset:min(size, offset+length)], size, nil
 }
 
-// object places a section at a non-zero offset, like a dataset in the middle of an object.
-func object(section []byte) (*memory, *metastorev1.Dataset) {
-	content := append([]byte("before"), section...)
-	end := uint64(len(content))
-	return &memory{content: append(content, "behind"...)}, &metastorev1.Dataset{TableOfContents: []uint64{6, end, end + 3}, Size: end}
+// object places a dataset at a non-zero offset, as in the middle of an object.
+func object(file, index []byte) (*memory, *metastorev1.Dataset) {
+	end := uint64(6 + len(file))
+	return &memory{content: slices.Concat([]byte("before"), file, index, []byte("after"))},
+		&metastorev1.Dataset{TableOfContents: []uint64{6, end, end + uint64(len(index))}}
 }
 
-func counted(n int) []profileids.ID {
-	ids := make([]profileids.ID, n)
-	for i := range ids {
-		for k := range ids[i] {
-			ids[i][k] = byte(i >> (8 * (k % 3)))
+// series holds the fingerprints of the rows that counted returns.
+var series = []uint64{100, 101, 102, 103, 104, 105, 106}
+
+// counted returns n rows whose totals need from 0 to 64 bits.
+func counted(n int) []profileids.Row {
+	rows := make([]profileids.Row, n)
+	for i := range rows {
+		rows[i] = profileids.Row{
+			ID: profileids.ID{0: byte(i), 15: byte(i >> 8)}, Series: series[i*i%len(series)],
+			TimeNanos: 1e18 + uint64(i), Total: uint64(i) * 0x9e3779b97f4a7c15 >> (i / 8),
 		}
 	}
-	return ids
+	return rows
 }
 
-// The test file was written by the Parquet library that Pyroscope uses. Like real files, it has other columns (some nested),
-// several row groups, and several pages per group.
-func TestRead(t *testing.T) {
-	written, err := os.ReadFile("testdata/rows.parquet")
+// written returns the Parquet file and the index of a dataset with the given rows.
+func written(rows ...profileids.Row) (file, index []byte) {
+	dataset := &metastorev1.Dataset{}
+	content := profileidstest.Append(nil, dataset, rows...)
+	return content[:dataset.TableOfContents[1]:dataset.TableOfContents[1]], content[dataset.TableOfContents[1]:]
+}
+
+// library returns a file of counted(600) from the Parquet library that Pyroscope uses. Like real files, it has delta-encoded columns,
+// other columns (some nested), several row groups, and several pages per group.
+func library(t testing.TB) []byte {
+	file, err := os.ReadFile("testdata/rows.parquet")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, c := range map[string]struct {
-		section []byte
-		want    []profileids.ID
-	}{
-		"a library's": {written, counted(14)},
-		"none":        {profileidstest.Section(), nil},
-		"a few":       {profileidstest.Section(counted(3)...), counted(3)},
-		"many":        {profileidstest.Section(counted(50_000)...), counted(50_000)},
-	} {
-		bucket, dataset := object(c.section)
-		got, err := profileids.Read(t.Context(), bucket, "x", dataset)
-		if err != nil || !slices.Equal(got, c.want) {
-			t.Errorf("%s: %d ids, %v, want %d", name, len(got), err, len(c.want))
-		}
-		if bucket.reads > 2 {
-			t.Errorf("%s: it took %d reads", name, bucket.reads)
-		}
-	}
+	return file
 }
 
-// Every kind of unsupported or corrupt section returns ErrUnreadable.
-func TestUnreadable(t *testing.T) {
-	good := profileidstest.Section(counted(3)...)
-	for name, section := range map[string][]byte{
-		"empty": nil, "short": []byte("PAR1"), "no magic": append(slices.Clone(good), 0), "text": []byte("a text that is no Parquet file at all"),
-		"a long footer": []byte("PAR1\xff\xff\xff\xffPAR1"), "no footer": []byte("PAR1\x00\x00\x00\x00PAR1"),
-	} {
-		bucket, dataset := object(section)
-		if ids, err := profileids.Read(t.Context(), bucket, "x", dataset); !errors.Is(err, profileids.ErrUnreadable) {
-			t.Errorf("%s: %d ids, %v", name, len(ids), err)
+func TestRead(t *testing.T) {
+	check := func(name string, file, index []byte, want []profileids.Row, reads int) {
+		bucket, dataset := object(file, index)
+		got, err := profileids.Read(t.Context(), bucket, "x", dataset)
+		if err != nil || !slices.Equal(got, want) || bucket.reads > reads {
+			t.Errorf("%s: %d rows after %d reads, %v; want %d after at most %d", name, len(got), bucket.reads, err, len(want), reads)
 		}
 	}
-	bucket, dataset := object(good)
+	check("a library's", library(t), profileidstest.Index(series...), counted(600), 1)
+	for n, reads := range map[int]int{0: 1, 3: 1, 50_000: 4} {
+		file, index := written(counted(n)...)
+		check(fmt.Sprint(n, " rows"), file, index, counted(n), reads)
+	}
+	check("only ids and times", profileidstest.Parquet(1, column("ID", 16), column("TimeNanos", 8)), nil, []profileids.Row{{}}, 1)
+}
+
+func column(name string, width int) profileidstest.Column {
+	return profileidstest.Column{Name: name, Values: make([]byte, width)}
+}
+
+// Every kind of unsupported or corrupt dataset returns ErrUnreadable.
+func TestUnreadable(t *testing.T) {
+	good, index := written(counted(3)...)
+	want := func(name string, bucket *memory, dataset *metastorev1.Dataset) {
+		if rows, err := profileids.Read(t.Context(), bucket, "x", dataset); !errors.Is(err, profileids.ErrUnreadable) {
+			t.Errorf("%s: %d rows, %v", name, len(rows), err)
+		}
+	}
+	for name, file := range map[string][]byte{
+		"empty": nil, "short": []byte("PAR1"), "no magic": append(slices.Clone(good), 0), "text": []byte("a text that is no Parquet file at all"),
+		"a long footer": []byte("PAR1\xff\xff\xff\xffPAR1"), "no footer": []byte("PAR1\x00\x00\x00\x00PAR1"),
+		"no times":                    profileidstest.Parquet(1, column("ID", 16)),
+		"series under another name":   profileidstest.Parquet(1, column("ID", 16), column("Series", 4), column("TotalValue", 8), column("TimeNanos", 8)),
+		"times of an unexpected size": profileidstest.Parquet(1, column("ID", 16), column("TimeNanos", 12)),
+	} {
+		bucket, dataset := object(file, index)
+		want(name, bucket, dataset)
+	}
+	flipped := slices.Clone(index)
+	flipped[20]++
+	for name, index := range map[string][]byte{
+		"no index": nil, "too few series": profileidstest.Index(1), "a damaged series": flipped, "a truncated index": index[:len(index)-1],
+	} {
+		bucket, dataset := object(good, index)
+		want(name, bucket, dataset)
+	}
 	for name, spoil := range map[string]func(*metastorev1.Dataset){
 		"an index":     func(d *metastorev1.Dataset) { d.Format, d.TableOfContents = 1, d.TableOfContents[:1] },
 		"two sections": func(d *metastorev1.Dataset) { d.TableOfContents = d.TableOfContents[:2] },
 		"backwards":    func(d *metastorev1.Dataset) { d.TableOfContents[0] = 1 << 40 },
-		"beyond":       func(d *metastorev1.Dataset) { d.TableOfContents[0], d.TableOfContents[1] = 1<<40, 1<<40+100 },
-		"negative":     func(d *metastorev1.Dataset) { d.TableOfContents[1] = 1 << 63 },
+		"beyond":       func(d *metastorev1.Dataset) { d.TableOfContents = []uint64{1 << 40, 1<<40 + 100, 1<<40 + 200} },
+		"negative":     func(d *metastorev1.Dataset) { d.TableOfContents[1], d.TableOfContents[2] = 1<<63, 1<<63 },
 	} {
-		bad := &metastorev1.Dataset{TableOfContents: slices.Clone(dataset.TableOfContents), Size: dataset.Size}
-		spoil(bad)
-		if ids, err := profileids.Read(t.Context(), bucket, "x", bad); !errors.Is(err, profileids.ErrUnreadable) {
-			t.Errorf("%s: %d ids, %v", name, len(ids), err)
-		}
+		bucket, dataset := object(good, index)
+		spoil(dataset)
+		want(name, bucket, dataset)
 	}
 }
 
-// Objects are untrusted input. For any content, Read must return either ids or ErrUnreadable.
+// Objects are untrusted input. For any content, Read must return either rows or ErrUnreadable.
 func FuzzRead(f *testing.F) {
-	written, err := os.ReadFile("testdata/rows.parquet")
-	if err != nil {
-		f.Fatal(err)
-	}
-	f.Add(written)
-	f.Add(profileidstest.Section(counted(3)...))
-	f.Fuzz(func(t *testing.T, section []byte) {
-		bucket, dataset := object(section)
-		ids, err := profileids.Read(t.Context(), bucket, "x", dataset)
-		if err != nil && !errors.Is(err, profileids.ErrUnreadable) || 16*len(ids) > len(section) {
-			t.Errorf("%d ids, %v", len(ids), err)
+	f.Add(library(f), profileidstest.Index(series...))
+	file, index := written(counted(3)...)
+	f.Add(file, index)
+	f.Fuzz(func(t *testing.T, file, index []byte) {
+		bucket, dataset := object(file, index)
+		rows, err := profileids.Read(t.Context(), bucket, "x", dataset)
+		if err != nil && !errors.Is(err, profileids.ErrUnreadable) || 16*len(rows) > len(file) {
+			t.Errorf("%d rows, %v", len(rows), err)
 		}
 	})
 }

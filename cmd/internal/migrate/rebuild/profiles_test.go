@@ -1,0 +1,164 @@
+package rebuild_test
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids/profileidstest"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// rows holds the profiles of a block by "tenant/service".
+type rows map[string][]profileids.Row
+
+// storeRows writes a block that was created in the given second. All such blocks have the same time range.
+func storeRows(t *testing.T, bucket objects.Bucket, level uint32, second int, all rows) *metastorev1.BlockMeta {
+	t.Helper()
+	names, tenant := slices.Sorted(maps.Keys(all)), ""
+	if level > 0 {
+		tenant, _, _ = strings.Cut(names[0], "/")
+	}
+	b := block(tenant, 1, level, second, 100, names...)
+	var content []byte
+	for i, dataset := range b.Datasets {
+		dataset.MinTime = epoch.UnixMilli()
+		content = profileidstest.Append(content, dataset, all[names[i]]...)
+	}
+	return storeContent(t, bucket, b, content)
+}
+
+// Invariant duplicates-need-proof: the repair, the search for leftovers, the rebuild and the catch-up give up a block only if another one
+// has its profiles.
+func TestDuplicatesNeedProof(t *testing.T) {
+	p, more := profileids.Row{ID: profileids.ID{1}, Series: 1, TimeNanos: 1, Total: 1}, profile(7, 7)
+	changed := func(change func(*profileids.Row)) []profileids.Row {
+		other := p
+		change(&other)
+		return []profileids.Row{other}
+	}
+	for name, c := range map[string]struct {
+		own rows
+		// The field deleted says whether the block may be deleted, and compacted whether the other block can have been made from it.
+		deleted, compacted bool
+	}{
+		"the same profile":               {rows{"a/x": {p}}, true, true},
+		"another id":                     {own: rows{"a/x": changed(func(r *profileids.Row) { r.ID[0]++ })}},
+		"another time":                   {own: rows{"a/x": changed(func(r *profileids.Row) { r.TimeNanos++ })}},
+		"another series":                 {own: rows{"a/x": changed(func(r *profileids.Row) { r.Series++ })}},
+		"other values":                   {own: rows{"a/x": changed(func(r *profileids.Row) { r.Total++ })}},
+		"another service":                {own: rows{"a/y": {p}}},
+		"a retry beside another service": {own: rows{"a/x": {p, more}, "a/y": {p}}},
+		"retries beside a new profile":   {own: rows{"a/x": {p, more, profile(8, 8)}}},
+		"twice":                          {own: rows{"a/x": {p, p}}, compacted: true},
+		"compaction has dropped one":     {own: rows{"a/x": {p, more}, "a/y": {{Series: more.Series, TimeNanos: more.TimeNanos}}}, compacted: true},
+	} {
+		scene := func(t *testing.T, level uint32) (bucket objects.Bucket, own, other *metastorev1.BlockMeta) {
+			bucket = folder(t)
+			return bucket, storeRows(t, bucket, level, 2, c.own), storeRows(t, bucket, 1, 1, rows{"a/x": {p, more}, "a/y": {more}, "a/z": {p}})
+		}
+		t.Run(name, func(t *testing.T) {
+			for level := range uint32(2) {
+				bucket, own, other := scene(t, level)
+				if found, repeats := check(t, bucket, newFakeIndex(own, other)); (len(repeats) > 0) != c.deleted {
+					t.Errorf("level %d: the repair removes %v after %v", level, repeats, found)
+				}
+				found, leftover := findings{}, false
+				o := options(found)
+				o.Leftover = func(rebuild.Leftover) { leftover = true }
+				if _, err := rebuild.Check(t.Context(), bucket, newFakeIndex(other), o); err != nil || leftover != c.deleted {
+					t.Errorf("level %d: the search for leftovers gives %v, %v", level, found, err)
+				}
+				// A block that is mostly a duplicate is not added either, but its verdict makes the command fail.
+				found, _ = run(t, bucket, newFakeIndex(other), nil)
+				verdict := found[nameOf(own)]
+				if leftOut := verdict != added && verdict != overlapping; leftOut != (c.deleted || c.compacted && level == 0) {
+					t.Errorf("level %d: the rebuild gives %s", level, verdict)
+				}
+			}
+			bucket, own, other := scene(t, 0)
+			index := newFakeIndex(own, other)
+			if found := catchUp(t, bucket, index, false); (index.blocks[nameOf(own)] == nil) != c.compacted {
+				t.Errorf("the catch-up gives %v", found)
+			}
+		})
+	}
+}
+
+func TestDamagedCopyDoesNotAllowARepair(t *testing.T) {
+	bucket := folder(t)
+	own, other := storeRows(t, bucket, 1, 2, rows{"a/x": {profile(1, 1)}}), storeRows(t, bucket, 1, 1, rows{"a/x": {profile(1, 1), profile(2, 1)}})
+	other.Size++
+	if found, repeats := check(t, bucket, newFakeIndex(own, other)); len(repeats) > 0 || found[nameOf(other)] != rebuild.Resized {
+		t.Errorf("the repair removes %v after %v", repeats, found)
+	}
+}
+
+// A client has sent a profile twice, and only the first segment was compacted. The second one has the only copy of another tenant's data.
+func TestRetryDoesNotMakeASegmentCompacted(t *testing.T) {
+	bucket, retried := folder(t), []profileids.Row{profile(1, 1)}
+	first, result := storeRows(t, bucket, 0, 1, rows{"a/x": retried}), storeRows(t, bucket, 1, 1, rows{"a/x": retried})
+	second := storeRows(t, bucket, 0, 2, rows{"a/x": retried, "b/x": {profile(2, 1)}})
+	if found, counts := run(t, bucket, newFakeIndex(result), nil); found[nameOf(first)] != rebuild.Compacted || found[nameOf(second)] != added || counts.Unproven > 0 {
+		t.Errorf("the rebuild gives %v, %d of them unproven", found, counts.Unproven)
+	}
+	if found := catchUp(t, bucket, newFakeIndex(first, second, result), false); found[nameOf(first)] != rebuild.Replaced || found[nameOf(second)] != indexed {
+		t.Errorf("the catch-up gives %v", found)
+	}
+	// Without the first segment, the bucket looks the same as after the deletion of the other tenant.
+	if err := bucket.Delete(t.Context(), nameOf(first)); err != nil {
+		t.Fatal(err)
+	}
+	wantUnproven(t, bucket, newFakeIndex(result), second, rebuild.Compacted, "its profiles of b")
+}
+
+// Replicas without a label of their own send profiles with the same series and time, of which compaction keeps one.
+func TestDroppedProfilesRaiseNoDoubt(t *testing.T) {
+	bucket, kept, dropped := folder(t), profile(1, 1), profile(1, 1)
+	dropped.Total++
+	segment := storeRows(t, bucket, 0, 2, rows{"a/x": {kept}, "b/x": {dropped}})
+	index := newFakeIndex(storeRows(t, bucket, 1, 1, rows{"a/x": {kept}}), storeRows(t, bucket, 1, 1, rows{"b/x": {kept}}))
+	if found, counts := run(t, bucket, index, nil); found[nameOf(segment)] != rebuild.Compacted || counts.Unproven > 0 {
+		t.Errorf("the rebuild gives %v, %d of them unproven", found, counts.Unproven)
+	}
+}
+
+// Two segments may be created in the same millisecond. A result is not unfinished because the other one is indexed.
+func TestUnfinishedNeedsProof(t *testing.T) {
+	bucket := folder(t)
+	segment, result := storeRows(t, bucket, 0, 1, rows{"a/x": {profile(1, 1)}}), storeRows(t, bucket, 1, 1, rows{"a/x": {profile(1, 2)}})
+	if found, _ := run(t, bucket, newFakeIndex(segment), nil); found[nameOf(result)] != added {
+		t.Error(found)
+	}
+}
+
+func TestVerdictsByTimesAreReported(t *testing.T) {
+	for verdict, c := range map[rebuild.Verdict][2]*metastorev1.BlockMeta{
+		rebuild.Compacted:  {block("a", 1, 1, 5, 9, "a/x"), block("", 1, 0, 6, 7, "a/x")},
+		rebuild.Unfinished: {block("", 1, 0, 5, 6, "a/x"), block("a", 1, 1, 5, 9, "a/x")},
+		rebuild.Repeated:   {block("a", 1, 1, 5, 9, "a/x"), block("a", 1, 1, 6, 8, "a/x")},
+	} {
+		bucket := folder(t)
+		wantUnproven(t, bucket, newFakeIndex(store(t, bucket, c[0])), store(t, bucket, c[1]), verdict, "profiles")
+	}
+}
+
+// wantUnproven checks that a rebuild reports exactly one unproven verdict.
+func wantUnproven(t *testing.T, bucket objects.Bucket, index *fakeIndex, b *metastorev1.BlockMeta, verdict rebuild.Verdict, detail string) {
+	t.Helper()
+	var got rebuild.Finding
+	_, counts := run(t, bucket, index, func(o *rebuild.Options) {
+		o.Found = func(f rebuild.Finding) {
+			if f.Object == nameOf(b) {
+				got = f
+			}
+		}
+	})
+	if got.Verdict != verdict || !got.Unproven || !strings.Contains(got.Detail, detail) || counts.Unproven != 1 {
+		t.Errorf("got %+v and %d unproven verdicts, want %s", got, counts.Unproven, verdict)
+	}
+}
