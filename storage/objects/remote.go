@@ -86,7 +86,20 @@ func (r *remote) Put(ctx context.Context, name string, content []byte) error {
 }
 
 func (r *remote) PutIfAbsent(ctx context.Context, name string, content []byte) error {
-	return r.do(ctx, operationPut, name, func() error { return r.service.Write(ctx, name, content, true) })
+	err := r.do(ctx, operationPut, name, func() error { return r.service.Write(ctx, name, content, true) })
+	if answer, ok := errors.AsType[*Answer](err); ok {
+		return conditionRefused(err, answer.Status)
+	}
+	return err
+}
+
+// conditionRefused marks the lasting refusal of a conditional put with status 400 as ErrUnsupported. Some stores reject the condition
+// that way, each with an error code of its own. If the refusal has another cause, the caller's plain put fails with that cause.
+func conditionRefused(err error, status int) error {
+	if status == http.StatusBadRequest && errors.Is(err, ErrRefused) {
+		return fmt.Errorf("%w: %w", ErrUnsupported, err)
+	}
+	return err
 }
 
 // Delete returns nil for a missing object, because an earlier attempt may have deleted it and lost the response.

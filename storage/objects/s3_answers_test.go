@@ -36,6 +36,30 @@ func TestAnswersWithoutLength(t *testing.T) {
 	}
 }
 
+// Some services refuse a conditional put with status 400 instead of 501.
+func TestRefusedCondition(t *testing.T) {
+	for _, test := range []struct {
+		status      int
+		code        string
+		unsupported bool
+	}{{400, "NotImplemented", true}, {400, "InvalidArgument", true}, {400, "RequestTimeout", false}, {403, "AccessDenied", false}} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.WriteHeader(test.status)
+			fmt.Fprintf(w, "<Error><Code>%s</Code><Message>no</Message></Error>", test.code)
+		}))
+		t.Cleanup(server.Close)
+		bucket := openS3(t, objects.S3Options{
+			Endpoint: strings.TrimPrefix(server.URL, "http://"), Bucket: "bucket", Region: "r", Insecure: true, AccessKeyID: "k", SecretAccessKey: "s",
+		})
+		if err := bucket.PutIfAbsent(t.Context(), "a", nil); err == nil || errors.Is(err, objects.ErrUnsupported) != test.unsupported {
+			t.Errorf("%v: %v", test, err)
+		}
+		if err := bucket.Put(t.Context(), "a", nil); err == nil || errors.Is(err, objects.ErrUnsupported) {
+			t.Errorf("%v, without a condition: %v", test, err)
+		}
+	}
+}
+
 // A service that does not list in name order must be rejected, because a resumed listing would miss entries.
 func TestListsInAnotherOrder(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

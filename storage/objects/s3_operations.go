@@ -32,7 +32,12 @@ func (s *S3) put(ctx context.Context, name string, content []byte, options minio
 	options.DisableMultipart, options.SendContentMd5 = true, true
 	options.ContentType, options.ServerSideEncryption = "application/octet-stream", s.encryption
 	_, err := s.core.Client.PutObject(ctx, s.bucket, name, bytes.NewReader(content), int64(len(content)), options)
-	return s.s3Error(ctx, err, "put", name)
+	status := minio.ToErrorResponse(err).StatusCode
+	err = s.s3Error(ctx, err, "put", name)
+	if options.Header().Get("If-None-Match") != "" {
+		return conditionRefused(err, status)
+	}
+	return err
 }
 
 // Get implements Bucket.

@@ -28,6 +28,8 @@ const (
 	stepSlow    = "slow"
 	stepFailed  = "failed"
 	stepSkipped = "skipped"
+	// stepUnsupported is no failure: without conditional writes, nodes write the owner record with a plain write.
+	stepUnsupported = "unsupported"
 )
 
 // trial tests each bucket operation that Skerry uses, below a new prefix.
@@ -55,7 +57,7 @@ type trialStep struct {
 func runTrial(ctx context.Context, store objects.Bucket) *trial {
 	stem := "skerry-check-" + rand.Text()
 	t := &trial{Bucket: store.String(), Prefix: stem + "/", Left: []string{}, store: store}
-	a, b, content := t.Prefix+"a", t.Prefix+"b", []byte("written by skerry check bucket")
+	a, b, c, content := t.Prefix+"a", t.Prefix+"b", t.Prefix+"c", []byte("written by skerry check bucket")
 	step := func(operation string, possible bool, do func() error) bool {
 		return t.step(operation, possible && !t.aborted && ctx.Err() == nil, trialSlowAfter, do)
 	}
@@ -83,11 +85,22 @@ func runTrial(ctx context.Context, store objects.Bucket) *trial {
 	step("list from a name on", lists && both, func() error { return t.lists(ctx, objects.ListOptions{Prefix: t.Prefix, After: a}, b) })
 	step("list directories", lists && written, func() error { return t.lists(ctx, objects.ListOptions{Prefix: stem, Delimited: true}, t.Prefix) })
 	step("replace", written, func() error { return store.Put(ctx, a, content[:1]) })
+	unsupported := false
+	step("write if absent", written, func() error {
+		err := store.PutIfAbsent(ctx, c, content)
+		if unsupported = errors.Is(err, objects.ErrUnsupported); unsupported {
+			return nil
+		}
+		return t.wrote(c, err)
+	})
+	if unsupported {
+		t.Steps[len(t.Steps)-1].Result = stepUnsupported
+	}
 	// The delete step runs even after an interruption. It also runs if nothing was written, to detect a missing permission.
 	t.step("delete", len(t.Left) > 0 || !t.aborted && ctx.Err() == nil, 2*trialSlowAfter, func() error {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), trialCleanUpTimeout)
 		defer cancel()
-		return t.cleanUp(ctx, a, b)
+		return t.cleanUp(ctx, a, b, c)
 	})
 	return t
 }
