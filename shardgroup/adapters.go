@@ -75,4 +75,6 @@ func (m forMember) Reported(taken bool) { m.node.metrics.reported(taken) }
 
 func (m forMember) ClockCompared() { m.node.clock.tell() }
 
+func (m forMember) Remembered(leaders *nodev1.OwnerMemory) { m.node.bucket.LearnFromLeader(leaders) }
+
 func (m forMember) Fail(err error) { m.node.fail(err) }

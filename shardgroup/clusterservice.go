@@ -119,8 +119,10 @@ func (s service) Heartbeat(_ context.Context, request *nodev1.HeartbeatRequest) 
 	if err := c.Hear(request.GetReport()); err != nil {
 		return nil, fault.ToStatus(err, clusterv1.DirectoryGroup)
 	}
+	s.node.bucket.Learn(request.GetReport().GetOwnerMemory())
 	return &nodev1.HeartbeatResponse{
-		MapVersion: s.node.cluster.Maps.Version(), Clock: c.Compare(), Silent: c.Silent(), StopObstacle: c.StopObstacle(request.GetReport()),
+		OwnerMemory: s.node.bucket.State(),
+		MapVersion:  s.node.cluster.Maps.Version(), Clock: c.Compare(), Silent: c.Silent(), StopObstacle: c.StopObstacle(request.GetReport()),
 	}, nil
 }
 
@@ -137,6 +139,12 @@ func (s service) Operate(ctx context.Context, request *nodev1.OperateRequest) (*
 	c := s.node.controller.Load()
 	if c == nil {
 		return nil, groups.NotLeader(s.node.groups, clusterv1.DirectoryGroup)
+	}
+	if before := request.GetRecordRebuild(); before > 0 {
+		if !request.GetDryRun() {
+			s.node.bucket.MarkIndexed(time.Unix(0, min(before, time.Now().UnixNano())))
+		}
+		return &nodev1.OperateResponse{MapVersion: s.node.cluster.Maps.Version()}, nil
 	}
 	answer, err := c.Operate(ctx, request)
 	if err == nil && request.GetTakeOver() != nil {

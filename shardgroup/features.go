@@ -12,6 +12,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/deadletters"
 	"github.com/skerrydb/skerry/shardgroup/internal/deletions"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/gaps"
 	"github.com/skerrydb/skerry/shardgroup/internal/moves"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/shardgroup/internal/reads"
@@ -32,6 +33,7 @@ type features struct {
 	*moves.Moves
 	*deadletters.DeadLetters
 	*backups.Backups
+	gaps *gaps.Finder
 }
 
 // wireFeatures makes the features and registers their metrics. None of them runs before a replica starts.
@@ -63,6 +65,7 @@ func (n *Node) wireFeatures() {
 		TombstoneDelay: o.Compaction.Compaction.TombstoneDelay, ObjectsUnset: o.ObjectsUnset,
 		Groups: n.groups, Peers: n.peers, Writes: f.Writes, Cluster: n.cluster, Clock: clock, Disk: n.disk, Bucket: n.bucket, Registerer: n.metrics.registerer,
 	}, n.log)
+	f.gaps = gaps.New(gaps.Options{Bucket: n.bucket, Cluster: n.cluster, Peers: n.peers, Limits: f.Sweeper.RetentionOf}, n.log.Named("gaps"))
 	f.Backups = backups.New(backups.Options{Scans: n.scans, Groups: n.groups, Cluster: n.cluster, Disk: n.disk, Host: n.host, Engine: n.engine})
 	n.metrics.add(slices.Concat(
 		f.Reads.Collectors(), f.Deletions.Collectors(), f.Relays.Collectors(), f.Compactor.Collectors(), f.Sweeper.Collectors(),
@@ -87,6 +90,7 @@ func (n *Node) leadDirectory(ctx context.Context, epoch uint64) {
 	leading.Go(func() { n.control(ctx) })
 	leading.Go(func() { n.adaptive.run(ctx, epoch) })
 	leading.Go(func() { n.features.DeadLetters.Watch(ctx) })
+	leading.Go(func() { n.features.gaps.Lead(ctx) })
 	leading.Wait()
 }
 

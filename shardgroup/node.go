@@ -161,7 +161,7 @@ func (n *Node) openParts(id cluster.Identity, recordWork int64) error {
 		Clock: n.clock.Clock, Node: forMember{n}, Directory: n.service(), MapVersion: n.metrics.mapVersion,
 	}, n.cluster, n.host, n.log)
 	n.callers = cluster.NewCallers(n.cluster, n.metrics.misdirected, n.log)
-	n.bucket = owner.NewBucket(n.cluster, n.log.Named("owner"))
+	n.bucket = owner.NewBucket(n.cluster, n.options.DataDir, n.options.AwaitsBucket && !n.options.ObjectsUnset, n.log.Named("owner"))
 	n.groups = groups.New(n.host, n.member)
 	n.peers = peers.New(n.cluster, n.host, ownService{n.service()})
 	return nil

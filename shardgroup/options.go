@@ -67,6 +67,9 @@ type Options struct {
 	// ObjectsUnset is true if no object store is configured. The bucket passed to RecoverDeadLetters is then a local folder that no
 	// segment-writer uses. This field is used for diagnostics.
 	ObjectsUnset bool
+	// AwaitsBucket is true if RecoverDeadLetters will be called. The node then holds back from its start, as if it could not read the
+	// bucket's owner record. It has no effect with ObjectsUnset.
+	AwaitsBucket bool
 	// Disk has the thresholds at which the disk counts as slow, stalled, almost full and full.
 	Disk disk.Options
 	// HeartbeatInterval is the time between two reports to the directory's leader. Default 1 s.

@@ -22,6 +22,7 @@ func (n *Node) report(ctx context.Context) *nodev1.NodeReport {
 		Reads:           n.features.Reads.Usage(),
 		MoveRest:        n.features.Moves.Rest(),
 		Bucket:          n.bucket.Report(),
+		OwnerMemory:     n.bucket.State(), BucketClaimError: n.bucket.ClaimError(), UnindexedObject: n.features.gaps.Gap(),
 	}
 	if report.Retention != nil {
 		report.Retention.Undeleted = n.features.Deletions.Undeleted()

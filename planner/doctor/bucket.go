@@ -7,13 +7,16 @@ import (
 
 // bucket reports nodes that have suspended deletions because of the bucket's owner record.
 func (d *diagnosis) bucket() {
-	superseded, copying, mirrored, owned, unreadable := alike{}, alike{}, alike{}, alike{}, alike{}
+	var superseded, copying, mirrored, owned, missing, unreadable alike
 	for _, n := range d.Nodes {
 		report := n.Report.GetBucket()
 		if !n.Alive || report == nil {
 			continue
 		}
 		since := time.Unix(0, report.GetOwnerSince()).UTC().Format("2006-01-02 15:04 MST")
+		if report.GetMissing() {
+			since += " (its record has vanished from the bucket)"
+		}
 		switch {
 		case report.GetSuperseded():
 			superseded.add(n.ID, fmt.Sprintf("cluster %s has superseded this cluster, and has owned the bucket since %s", report.GetOwner(), since))
@@ -23,6 +26,8 @@ func (d *diagnosis) bucket() {
 			mirrored.add(n.ID, "skerry mirror has reserved the bucket for Pyroscope's metastore since "+since)
 		case report.GetOwner() != "":
 			owned.add(n.ID, fmt.Sprintf("cluster %s has owned the bucket since %s", report.GetOwner(), since))
+		case report.GetMissing():
+			missing.add(n.ID, "the bucket's owner record, skerry-owner.json, is missing, so another cluster may own the bucket")
 		default:
 			unreadable.add(n.ID, "the bucket's owner record, skerry-owner.json, cannot be read: "+report.GetError())
 		}
@@ -42,11 +47,40 @@ func (d *diagnosis) bucket() {
 	}
 	for _, same := range owned.all {
 		d.find(warning, "bucket-not-owned", same.subject(), same.text, held,
-			"nothing if this is a test copy; once the other cluster is stopped for good: skerry dlq take-over")
+			"nothing if this is a test copy; if this cluster replaces a lost one, restore a backup into new nodes, or run skerry rebuild; "+
+				"once the other cluster is stopped for good: skerry dlq take-over")
+	}
+	for _, same := range missing.all {
+		d.find(warning, "bucket-owner-missing", same.subject(), same.text, held+"; AddBlock calls and queries still work",
+			"check the node's -storage settings, that its folder is mounted, and that no lifecycle rule removes the record; "+
+				"then, if the bucket is this cluster's: skerry dlq take-over")
 	}
 	for _, same := range unreadable.all {
 		d.find(warning, "bucket-owner-unknown", same.subject(), same.text, held+"; AddBlock calls and queries still work",
 			"run skerry check bucket with the node's settings; if the record is damaged and the bucket is this cluster's: skerry dlq take-over")
+	}
+}
+
+// claims reports an owner record that cannot be written, and a takeover of blocks that the index lacks.
+func (d *diagnosis) claims() {
+	var failing alike
+	for _, n := range d.Nodes {
+		if !n.Alive {
+			continue
+		}
+		if why := n.Report.GetBucketClaimError(); why != "" {
+			failing.add(n.ID, "the bucket's owner record, skerry-owner.json, cannot be written: "+why)
+		}
+		if object := n.Report.GetUnindexedObject(); object != "" {
+			d.find(warning, "bucket-not-indexed", "cluster", "this cluster has taken over a bucket with blocks that its index lacks, such as "+object,
+				"queries do not find their profiles, and retention never deletes them",
+				"add them with the nodes' -storage settings: skerry rebuild; or restore a backup into new nodes; "+
+					"if the cluster starts without them on purpose: skerry dlq take-over -afresh")
+		}
+	}
+	for _, same := range failing.all {
+		d.find(warning, "bucket-claim-fails", same.subject(), same.text, "without the record, a second cluster on this bucket may delete objects too",
+			"run skerry check bucket with the node's settings; to write the record without a condition: skerry dlq take-over")
 	}
 }
 

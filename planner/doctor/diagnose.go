@@ -35,6 +35,7 @@ func Diagnose(p placement.Picture, operations []*clusterv1.Operation, c placemen
 	d.certificates()
 	d.openPorts()
 	d.bucket()
+	d.claims()
 	d.retention()
 	d.groups()
 	d.operations(operations)

@@ -12,6 +12,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/operation"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	"github.com/skerrydb/skerry/proto/blockobject"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -165,7 +166,16 @@ func (c *Client) Rebuild(ctx context.Context, s Scan, o RebuildOptions) (*ScanRe
 				return err
 			}
 		}
-		return report.failure(index.notRebuilt()...)
+		if err := report.failure(index.notRebuilt()...); err != nil {
+			return err
+		}
+		if !o.DryRun && options.Since.IsZero() && options.Tenant == "" && report.Counts.Objects+uint64(report.Resumed) > 0 {
+			// The record ends doctor's warning about unindexed blocks. An error is harmless, because the cluster also compares by itself.
+			// The call fails with Pyroscope's metastore, with older nodes, and without the role operate.
+			judged := &nodev1.OperateRequest_RecordRebuild{RecordRebuild: options.Now.Add(-options.MinAge).UnixNano()}
+			_, _ = index.operator.Operate(ctx, &nodev1.OperateRequest{Action: judged})
+		}
+		return nil
 	})
 }
 

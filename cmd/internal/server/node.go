@@ -96,7 +96,7 @@ func (s *server) nodeOptions() (shardgroup.Options, error) {
 		APIAddress: s.ports.nodeAdvertised, IP: s.settings.AdvertiseIP, Zone: s.settings.Zone, Version: build.Read().Version,
 		Found: s.settings.Command == config.CommandServe, Join: s.settings.Join, Resolve: s.pool.Resolve, Transport: raft,
 		Peers: s.pool.Client, NamedPeers: s.pool.NamedClient,
-		Disk: diskOptions(s.settings.Disk), ObjectsUnset: !s.settings.ObjectsChosen(),
+		Disk: diskOptions(s.settings.Disk), ObjectsUnset: !s.settings.ObjectsChosen(), AwaitsBucket: true,
 		Groups: s.settings.Groups, StreamGroups: s.settings.StreamGroupCount(),
 		RTT: s.settings.RaftRTT, CacheBytes: s.settings.CacheBytes, MemTableBytes: s.settings.MemtableBytes, TableFiles: s.files.Tables,
 		MaxReads: s.settings.ReadsMax, MaxQueuedReads: 16 * s.settings.ReadsMax,

@@ -1,6 +1,7 @@
 package drawing
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -172,6 +173,13 @@ func (d *Drawing) node(id string, words []string) error {
 			if value == "unreadable" {
 				view.Report.Bucket = &nodev1.BucketReport{Error: "access denied"}
 			}
+		case "vanished": // the owner record
+			view.Report.Bucket = cmp.Or(view.Report.Bucket, &nodev1.BucketReport{})
+			view.Report.Bucket.Missing = true
+		case "claim":
+			view.Report.BucketClaimError = value
+		case "unindexed":
+			view.Report.UnindexedObject = value
 		case "stopping":
 			view.Report.Stopping = true
 		case "asking": // the node wants to stop

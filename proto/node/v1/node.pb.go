@@ -189,7 +189,7 @@ func (x DiskReport_Level) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DiskReport_Level.Descriptor instead.
 func (DiskReport_Level) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{44, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{45, 0}
 }
 
 type DiskReport_Health int32
@@ -243,7 +243,7 @@ func (x DiskReport_Health) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DiskReport_Health.Descriptor instead.
 func (DiskReport_Health) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{44, 1}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{45, 1}
 }
 
 type Finding_Severity int32
@@ -298,7 +298,7 @@ func (x Finding_Severity) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Finding_Severity.Descriptor instead.
 func (Finding_Severity) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{48, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{49, 0}
 }
 
 type ControlOperationAction_Action int32
@@ -351,7 +351,7 @@ func (x ControlOperationAction_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlOperationAction_Action.Descriptor instead.
 func (ControlOperationAction_Action) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{55, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{56, 0}
 }
 
 type ChangeMembershipRequest_Change int32
@@ -404,7 +404,7 @@ func (x ChangeMembershipRequest_Change) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeMembershipRequest_Change.Descriptor instead.
 func (ChangeMembershipRequest_Change) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{64, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{65, 0}
 }
 
 type ControlCompactionRequest_Action int32
@@ -462,7 +462,7 @@ func (x ControlCompactionRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlCompactionRequest_Action.Descriptor instead.
 func (ControlCompactionRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{93, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{94, 0}
 }
 
 type AddBlockRequest struct {
@@ -2717,7 +2717,8 @@ type HeartbeatResponse struct {
 	// For each node that has stopped sending heartbeats, the nanoseconds since its last one, by node id.
 	Silent map[string]int64 `protobuf:"bytes,3,rep,name=silent,proto3" json:"silent,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Why a node that wants to stop should wait. It is empty if the node may stop.
-	StopObstacle  string `protobuf:"bytes,4,opt,name=stop_obstacle,json=stopObstacle,proto3" json:"stop_obstacle,omitempty"`
+	StopObstacle  string       `protobuf:"bytes,4,opt,name=stop_obstacle,json=stopObstacle,proto3" json:"stop_obstacle,omitempty"`
+	OwnerMemory   *OwnerMemory `protobuf:"bytes,5,opt,name=owner_memory,json=ownerMemory,proto3" json:"owner_memory,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2778,6 +2779,13 @@ func (x *HeartbeatResponse) GetStopObstacle() string {
 		return x.StopObstacle
 	}
 	return ""
+}
+
+func (x *HeartbeatResponse) GetOwnerMemory() *OwnerMemory {
+	if x != nil {
+		return x.OwnerMemory
+	}
+	return nil
 }
 
 // ClockReference lets nodes compare their clocks. The directory's leader picks a reference moment, and measures the time since then
@@ -2994,9 +3002,14 @@ type NodeReport struct {
 	// The settings, such as grpc.address, of the ports that other machines can use without authentication.
 	OpenPorts []string `protobuf:"bytes,20,rep,name=open_ports,json=openPorts,proto3" json:"open_ports,omitempty"`
 	// The node was asked to stop, and is waiting until it can do so without any group losing its quorum.
-	WantsToStop   bool `protobuf:"varint,21,opt,name=wants_to_stop,json=wantsToStop,proto3" json:"wants_to_stop,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	WantsToStop bool         `protobuf:"varint,21,opt,name=wants_to_stop,json=wantsToStop,proto3" json:"wants_to_stop,omitempty"`
+	OwnerMemory *OwnerMemory `protobuf:"bytes,22,opt,name=owner_memory,json=ownerMemory,proto3" json:"owner_memory,omitempty"`
+	// Why the node has failed to write the owner record into a bucket that has no owner.
+	BucketClaimError string `protobuf:"bytes,23,opt,name=bucket_claim_error,json=bucketClaimError,proto3" json:"bucket_claim_error,omitempty"`
+	// An object in the bucket whose data the index lacks. Only the directory's leader looks for one, after a takeover.
+	UnindexedObject string `protobuf:"bytes,24,opt,name=unindexed_object,json=unindexedObject,proto3" json:"unindexed_object,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *NodeReport) Reset() {
@@ -3148,6 +3161,90 @@ func (x *NodeReport) GetWantsToStop() bool {
 	return false
 }
 
+func (x *NodeReport) GetOwnerMemory() *OwnerMemory {
+	if x != nil {
+		return x.OwnerMemory
+	}
+	return nil
+}
+
+func (x *NodeReport) GetBucketClaimError() string {
+	if x != nil {
+		return x.BucketClaimError
+	}
+	return ""
+}
+
+func (x *NodeReport) GetUnindexedObject() string {
+	if x != nil {
+		return x.UnindexedObject
+	}
+	return ""
+}
+
+// OwnerMemory is what a cluster remembers about its bucket. Each node stores a copy, and heartbeats spread the newest values.
+type OwnerMemory struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The content of the last owner record that a node has read, and when it first read that, in Unix nanoseconds.
+	Record []byte `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`
+	SeenAt int64  `protobuf:"varint,2,opt,name=seen_at,json=seenAt,proto3" json:"seen_at,omitempty"`
+	// Objects that were written before this time are in the index, or an operator does not want them. Unix nanoseconds.
+	IndexedBefore int64 `protobuf:"varint,3,opt,name=indexed_before,json=indexedBefore,proto3" json:"indexed_before,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OwnerMemory) Reset() {
+	*x = OwnerMemory{}
+	mi := &file_node_v1_node_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OwnerMemory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OwnerMemory) ProtoMessage() {}
+
+func (x *OwnerMemory) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_node_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OwnerMemory.ProtoReflect.Descriptor instead.
+func (*OwnerMemory) Descriptor() ([]byte, []int) {
+	return file_node_v1_node_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *OwnerMemory) GetRecord() []byte {
+	if x != nil {
+		return x.Record
+	}
+	return nil
+}
+
+func (x *OwnerMemory) GetSeenAt() int64 {
+	if x != nil {
+		return x.SeenAt
+	}
+	return 0
+}
+
+func (x *OwnerMemory) GetIndexedBefore() int64 {
+	if x != nil {
+		return x.IndexedBefore
+	}
+	return 0
+}
+
 // BucketReport says why a node is not using its bucket: it assigns no deletions, recovers no dead letters and writes no placement rules.
 type BucketReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3163,13 +3260,15 @@ type BucketReport struct {
 	Mirror bool `protobuf:"varint,5,opt,name=mirror,proto3" json:"mirror,omitempty"`
 	// The mirror has not completed its first copy, or has stopped for an operator.
 	MirrorIncomplete bool `protobuf:"varint,6,opt,name=mirror_incomplete,json=mirrorIncomplete,proto3" json:"mirror_incomplete,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The owner record has vanished. The other fields describe the last one that the cluster saw, if that named another owner.
+	Missing       bool `protobuf:"varint,7,opt,name=missing,proto3" json:"missing,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BucketReport) Reset() {
 	*x = BucketReport{}
-	mi := &file_node_v1_node_proto_msgTypes[38]
+	mi := &file_node_v1_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3181,7 +3280,7 @@ func (x *BucketReport) String() string {
 func (*BucketReport) ProtoMessage() {}
 
 func (x *BucketReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[38]
+	mi := &file_node_v1_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3194,7 +3293,7 @@ func (x *BucketReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketReport.ProtoReflect.Descriptor instead.
 func (*BucketReport) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{38}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *BucketReport) GetOwner() string {
@@ -3239,6 +3338,13 @@ func (x *BucketReport) GetMirrorIncomplete() bool {
 	return false
 }
 
+func (x *BucketReport) GetMissing() bool {
+	if x != nil {
+		return x.Missing
+	}
+	return false
+}
+
 // ReadReport names the tenant that caused most of the node's read load in the last minute.
 type ReadReport struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -3257,7 +3363,7 @@ type ReadReport struct {
 
 func (x *ReadReport) Reset() {
 	*x = ReadReport{}
-	mi := &file_node_v1_node_proto_msgTypes[39]
+	mi := &file_node_v1_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3269,7 +3375,7 @@ func (x *ReadReport) String() string {
 func (*ReadReport) ProtoMessage() {}
 
 func (x *ReadReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[39]
+	mi := &file_node_v1_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3282,7 +3388,7 @@ func (x *ReadReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadReport.ProtoReflect.Descriptor instead.
 func (*ReadReport) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{39}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ReadReport) GetTenant() string {
@@ -3342,7 +3448,7 @@ type CertificateReport struct {
 
 func (x *CertificateReport) Reset() {
 	*x = CertificateReport{}
-	mi := &file_node_v1_node_proto_msgTypes[40]
+	mi := &file_node_v1_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3354,7 +3460,7 @@ func (x *CertificateReport) String() string {
 func (*CertificateReport) ProtoMessage() {}
 
 func (x *CertificateReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[40]
+	mi := &file_node_v1_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3367,7 +3473,7 @@ func (x *CertificateReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateReport.ProtoReflect.Descriptor instead.
 func (*CertificateReport) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{40}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CertificateReport) GetFile() string {
@@ -3425,7 +3531,7 @@ type RetentionReport struct {
 
 func (x *RetentionReport) Reset() {
 	*x = RetentionReport{}
-	mi := &file_node_v1_node_proto_msgTypes[41]
+	mi := &file_node_v1_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3437,7 +3543,7 @@ func (x *RetentionReport) String() string {
 func (*RetentionReport) ProtoMessage() {}
 
 func (x *RetentionReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[41]
+	mi := &file_node_v1_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3450,7 +3556,7 @@ func (x *RetentionReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionReport.ProtoReflect.Descriptor instead.
 func (*RetentionReport) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{41}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RetentionReport) GetDefaultPeriod() int64 {
@@ -3537,7 +3643,7 @@ type UndeletedObjects struct {
 
 func (x *UndeletedObjects) Reset() {
 	*x = UndeletedObjects{}
-	mi := &file_node_v1_node_proto_msgTypes[42]
+	mi := &file_node_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3549,7 +3655,7 @@ func (x *UndeletedObjects) String() string {
 func (*UndeletedObjects) ProtoMessage() {}
 
 func (x *UndeletedObjects) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[42]
+	mi := &file_node_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3562,7 +3668,7 @@ func (x *UndeletedObjects) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeletedObjects.ProtoReflect.Descriptor instead.
 func (*UndeletedObjects) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{42}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *UndeletedObjects) GetGroupId() uint64 {
@@ -3610,7 +3716,7 @@ type RetentionQuestion struct {
 
 func (x *RetentionQuestion) Reset() {
 	*x = RetentionQuestion{}
-	mi := &file_node_v1_node_proto_msgTypes[43]
+	mi := &file_node_v1_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3622,7 +3728,7 @@ func (x *RetentionQuestion) String() string {
 func (*RetentionQuestion) ProtoMessage() {}
 
 func (x *RetentionQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[43]
+	mi := &file_node_v1_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3635,7 +3741,7 @@ func (x *RetentionQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionQuestion.ProtoReflect.Descriptor instead.
 func (*RetentionQuestion) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{43}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RetentionQuestion) GetGroupId() uint64 {
@@ -3719,7 +3825,7 @@ type DiskReport struct {
 
 func (x *DiskReport) Reset() {
 	*x = DiskReport{}
-	mi := &file_node_v1_node_proto_msgTypes[44]
+	mi := &file_node_v1_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3731,7 +3837,7 @@ func (x *DiskReport) String() string {
 func (*DiskReport) ProtoMessage() {}
 
 func (x *DiskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[44]
+	mi := &file_node_v1_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3744,7 +3850,7 @@ func (x *DiskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskReport.ProtoReflect.Descriptor instead.
 func (*DiskReport) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{44}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *DiskReport) GetFreeBytes() uint64 {
@@ -3804,7 +3910,7 @@ type ClusterStateRequest struct {
 
 func (x *ClusterStateRequest) Reset() {
 	*x = ClusterStateRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[45]
+	mi := &file_node_v1_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3816,7 +3922,7 @@ func (x *ClusterStateRequest) String() string {
 func (*ClusterStateRequest) ProtoMessage() {}
 
 func (x *ClusterStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[45]
+	mi := &file_node_v1_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3829,7 +3935,7 @@ func (x *ClusterStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStateRequest.ProtoReflect.Descriptor instead.
 func (*ClusterStateRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{45}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{46}
 }
 
 type ClusterStateResponse struct {
@@ -3850,7 +3956,7 @@ type ClusterStateResponse struct {
 
 func (x *ClusterStateResponse) Reset() {
 	*x = ClusterStateResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[46]
+	mi := &file_node_v1_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3862,7 +3968,7 @@ func (x *ClusterStateResponse) String() string {
 func (*ClusterStateResponse) ProtoMessage() {}
 
 func (x *ClusterStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[46]
+	mi := &file_node_v1_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3875,7 +3981,7 @@ func (x *ClusterStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStateResponse.ProtoReflect.Descriptor instead.
 func (*ClusterStateResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{46}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ClusterStateResponse) GetMap() *v1.RangeMap {
@@ -3946,7 +4052,7 @@ type NodeLiveness struct {
 
 func (x *NodeLiveness) Reset() {
 	*x = NodeLiveness{}
-	mi := &file_node_v1_node_proto_msgTypes[47]
+	mi := &file_node_v1_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3958,7 +4064,7 @@ func (x *NodeLiveness) String() string {
 func (*NodeLiveness) ProtoMessage() {}
 
 func (x *NodeLiveness) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[47]
+	mi := &file_node_v1_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3971,7 +4077,7 @@ func (x *NodeLiveness) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLiveness.ProtoReflect.Descriptor instead.
 func (*NodeLiveness) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{47}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *NodeLiveness) GetNodeId() string {
@@ -4034,7 +4140,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_node_v1_node_proto_msgTypes[48]
+	mi := &file_node_v1_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4046,7 +4152,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[48]
+	mi := &file_node_v1_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4059,7 +4165,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{48}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Finding) GetSeverity() Finding_Severity {
@@ -4115,6 +4221,8 @@ type OperateRequest struct {
 	RequestId []byte `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Skip the safety checks. Impossible operations are still refused.
 	Force bool `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"`
+	// With take_over: the cluster starts afresh, so its index need not have the blocks that are in the bucket now.
+	Afresh bool `protobuf:"varint,6,opt,name=afresh,proto3" json:"afresh,omitempty"`
 	// Types that are valid to be assigned to Action:
 	//
 	//	*OperateRequest_SetNodeState
@@ -4133,6 +4241,7 @@ type OperateRequest struct {
 	//	*OperateRequest_RecoverGroups
 	//	*OperateRequest_AdvanceRestoration
 	//	*OperateRequest_AskComparisons
+	//	*OperateRequest_RecordRebuild
 	Action        isOperateRequest_Action `protobuf_oneof:"action"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4140,7 +4249,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[49]
+	mi := &file_node_v1_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4152,7 +4261,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[49]
+	mi := &file_node_v1_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4165,7 +4274,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{49}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *OperateRequest) GetDryRun() bool {
@@ -4199,6 +4308,13 @@ func (x *OperateRequest) GetRequestId() []byte {
 func (x *OperateRequest) GetForce() bool {
 	if x != nil {
 		return x.Force
+	}
+	return false
+}
+
+func (x *OperateRequest) GetAfresh() bool {
+	if x != nil {
+		return x.Afresh
 	}
 	return false
 }
@@ -4354,6 +4470,15 @@ func (x *OperateRequest) GetAskComparisons() uint64 {
 	return 0
 }
 
+func (x *OperateRequest) GetRecordRebuild() int64 {
+	if x != nil {
+		if x, ok := x.Action.(*OperateRequest_RecordRebuild); ok {
+			return x.RecordRebuild
+		}
+	}
+	return 0
+}
+
 type isOperateRequest_Action interface {
 	isOperateRequest_Action()
 }
@@ -4424,6 +4549,11 @@ type OperateRequest_AskComparisons struct {
 	AskComparisons uint64 `protobuf:"varint,28,opt,name=ask_comparisons,json=askComparisons,proto3,oneof"`
 }
 
+type OperateRequest_RecordRebuild struct {
+	// A rebuild has judged all objects that were written before this time, in Unix nanoseconds.
+	RecordRebuild int64 `protobuf:"varint,29,opt,name=record_rebuild,json=recordRebuild,proto3,oneof"`
+}
+
 func (*OperateRequest_SetNodeState) isOperateRequest_Action() {}
 
 func (*OperateRequest_CreateGroups) isOperateRequest_Action() {}
@@ -4456,6 +4586,8 @@ func (*OperateRequest_AdvanceRestoration) isOperateRequest_Action() {}
 
 func (*OperateRequest_AskComparisons) isOperateRequest_Action() {}
 
+func (*OperateRequest_RecordRebuild) isOperateRequest_Action() {}
+
 // CreateGroupsAction creates empty groups. The directory chooses their nodes.
 type CreateGroupsAction struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4468,7 +4600,7 @@ type CreateGroupsAction struct {
 
 func (x *CreateGroupsAction) Reset() {
 	*x = CreateGroupsAction{}
-	mi := &file_node_v1_node_proto_msgTypes[50]
+	mi := &file_node_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4480,7 +4612,7 @@ func (x *CreateGroupsAction) String() string {
 func (*CreateGroupsAction) ProtoMessage() {}
 
 func (x *CreateGroupsAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[50]
+	mi := &file_node_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4493,7 +4625,7 @@ func (x *CreateGroupsAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGroupsAction.ProtoReflect.Descriptor instead.
 func (*CreateGroupsAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *CreateGroupsAction) GetCount() uint32 {
@@ -4522,7 +4654,7 @@ type SplitAction struct {
 
 func (x *SplitAction) Reset() {
 	*x = SplitAction{}
-	mi := &file_node_v1_node_proto_msgTypes[51]
+	mi := &file_node_v1_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4534,7 +4666,7 @@ func (x *SplitAction) String() string {
 func (*SplitAction) ProtoMessage() {}
 
 func (x *SplitAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[51]
+	mi := &file_node_v1_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4547,7 +4679,7 @@ func (x *SplitAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitAction.ProtoReflect.Descriptor instead.
 func (*SplitAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *SplitAction) GetRangeId() uint64 {
@@ -4574,7 +4706,7 @@ type MergeAction struct {
 
 func (x *MergeAction) Reset() {
 	*x = MergeAction{}
-	mi := &file_node_v1_node_proto_msgTypes[52]
+	mi := &file_node_v1_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4586,7 +4718,7 @@ func (x *MergeAction) String() string {
 func (*MergeAction) ProtoMessage() {}
 
 func (x *MergeAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[52]
+	mi := &file_node_v1_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4599,7 +4731,7 @@ func (x *MergeAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeAction.ProtoReflect.Descriptor instead.
 func (*MergeAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{52}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *MergeAction) GetRangeId() uint64 {
@@ -4620,7 +4752,7 @@ type MoveAction struct {
 
 func (x *MoveAction) Reset() {
 	*x = MoveAction{}
-	mi := &file_node_v1_node_proto_msgTypes[53]
+	mi := &file_node_v1_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4632,7 +4764,7 @@ func (x *MoveAction) String() string {
 func (*MoveAction) ProtoMessage() {}
 
 func (x *MoveAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[53]
+	mi := &file_node_v1_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4645,7 +4777,7 @@ func (x *MoveAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveAction.ProtoReflect.Descriptor instead.
 func (*MoveAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{53}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *MoveAction) GetRangeId() uint64 {
@@ -4674,7 +4806,7 @@ type RemoveGroupAction struct {
 
 func (x *RemoveGroupAction) Reset() {
 	*x = RemoveGroupAction{}
-	mi := &file_node_v1_node_proto_msgTypes[54]
+	mi := &file_node_v1_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4686,7 +4818,7 @@ func (x *RemoveGroupAction) String() string {
 func (*RemoveGroupAction) ProtoMessage() {}
 
 func (x *RemoveGroupAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[54]
+	mi := &file_node_v1_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4699,7 +4831,7 @@ func (x *RemoveGroupAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveGroupAction.ProtoReflect.Descriptor instead.
 func (*RemoveGroupAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{54}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RemoveGroupAction) GetGroupId() uint64 {
@@ -4727,7 +4859,7 @@ type ControlOperationAction struct {
 
 func (x *ControlOperationAction) Reset() {
 	*x = ControlOperationAction{}
-	mi := &file_node_v1_node_proto_msgTypes[55]
+	mi := &file_node_v1_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4739,7 +4871,7 @@ func (x *ControlOperationAction) String() string {
 func (*ControlOperationAction) ProtoMessage() {}
 
 func (x *ControlOperationAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[55]
+	mi := &file_node_v1_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4752,7 +4884,7 @@ func (x *ControlOperationAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlOperationAction.ProtoReflect.Descriptor instead.
 func (*ControlOperationAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{55}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ControlOperationAction) GetOperationId() uint64 {
@@ -4779,7 +4911,7 @@ type StepMoveRequest struct {
 
 func (x *StepMoveRequest) Reset() {
 	*x = StepMoveRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[56]
+	mi := &file_node_v1_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4791,7 +4923,7 @@ func (x *StepMoveRequest) String() string {
 func (*StepMoveRequest) ProtoMessage() {}
 
 func (x *StepMoveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[56]
+	mi := &file_node_v1_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4804,7 +4936,7 @@ func (x *StepMoveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMoveRequest.ProtoReflect.Descriptor instead.
 func (*StepMoveRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{56}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *StepMoveRequest) GetGroupId() uint64 {
@@ -4834,7 +4966,7 @@ type StepMoveResponse struct {
 
 func (x *StepMoveResponse) Reset() {
 	*x = StepMoveResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[57]
+	mi := &file_node_v1_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4846,7 +4978,7 @@ func (x *StepMoveResponse) String() string {
 func (*StepMoveResponse) ProtoMessage() {}
 
 func (x *StepMoveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[57]
+	mi := &file_node_v1_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4859,7 +4991,7 @@ func (x *StepMoveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMoveResponse.ProtoReflect.Descriptor instead.
 func (*StepMoveResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{57}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *StepMoveResponse) GetOutcome() *v13.MoveOutcome {
@@ -4898,7 +5030,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[58]
+	mi := &file_node_v1_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4910,7 +5042,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[58]
+	mi := &file_node_v1_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4923,7 +5055,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{58}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *CopyRangeRequest) GetOperation() *v1.Operation {
@@ -4969,7 +5101,7 @@ type CopyRangeResponse struct {
 
 func (x *CopyRangeResponse) Reset() {
 	*x = CopyRangeResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[59]
+	mi := &file_node_v1_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4981,7 +5113,7 @@ func (x *CopyRangeResponse) String() string {
 func (*CopyRangeResponse) ProtoMessage() {}
 
 func (x *CopyRangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[59]
+	mi := &file_node_v1_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4994,7 +5126,7 @@ func (x *CopyRangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeResponse.ProtoReflect.Descriptor instead.
 func (*CopyRangeResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{59}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *CopyRangeResponse) GetProgress() *v1.MoveProgress {
@@ -5036,7 +5168,7 @@ type DigestMoveRequest struct {
 
 func (x *DigestMoveRequest) Reset() {
 	*x = DigestMoveRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[60]
+	mi := &file_node_v1_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5048,7 +5180,7 @@ func (x *DigestMoveRequest) String() string {
 func (*DigestMoveRequest) ProtoMessage() {}
 
 func (x *DigestMoveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[60]
+	mi := &file_node_v1_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5061,7 +5193,7 @@ func (x *DigestMoveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestMoveRequest.ProtoReflect.Descriptor instead.
 func (*DigestMoveRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{60}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *DigestMoveRequest) GetGroupId() uint64 {
@@ -5096,7 +5228,7 @@ type DigestMoveResponse struct {
 
 func (x *DigestMoveResponse) Reset() {
 	*x = DigestMoveResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[61]
+	mi := &file_node_v1_node_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5108,7 +5240,7 @@ func (x *DigestMoveResponse) String() string {
 func (*DigestMoveResponse) ProtoMessage() {}
 
 func (x *DigestMoveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[61]
+	mi := &file_node_v1_node_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5121,7 +5253,7 @@ func (x *DigestMoveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestMoveResponse.ProtoReflect.Descriptor instead.
 func (*DigestMoveResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{61}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *DigestMoveResponse) GetDigest() []byte {
@@ -5150,7 +5282,7 @@ type TransferLeaderAction struct {
 
 func (x *TransferLeaderAction) Reset() {
 	*x = TransferLeaderAction{}
-	mi := &file_node_v1_node_proto_msgTypes[62]
+	mi := &file_node_v1_node_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5162,7 +5294,7 @@ func (x *TransferLeaderAction) String() string {
 func (*TransferLeaderAction) ProtoMessage() {}
 
 func (x *TransferLeaderAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[62]
+	mi := &file_node_v1_node_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5175,7 +5307,7 @@ func (x *TransferLeaderAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderAction.ProtoReflect.Descriptor instead.
 func (*TransferLeaderAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{62}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *TransferLeaderAction) GetGroupId() uint64 {
@@ -5208,7 +5340,7 @@ type OperateResponse struct {
 
 func (x *OperateResponse) Reset() {
 	*x = OperateResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[63]
+	mi := &file_node_v1_node_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5220,7 +5352,7 @@ func (x *OperateResponse) String() string {
 func (*OperateResponse) ProtoMessage() {}
 
 func (x *OperateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[63]
+	mi := &file_node_v1_node_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5233,7 +5365,7 @@ func (x *OperateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateResponse.ProtoReflect.Descriptor instead.
 func (*OperateResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{63}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *OperateResponse) GetChanged() bool {
@@ -5293,7 +5425,7 @@ type ChangeMembershipRequest struct {
 
 func (x *ChangeMembershipRequest) Reset() {
 	*x = ChangeMembershipRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[64]
+	mi := &file_node_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5305,7 +5437,7 @@ func (x *ChangeMembershipRequest) String() string {
 func (*ChangeMembershipRequest) ProtoMessage() {}
 
 func (x *ChangeMembershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[64]
+	mi := &file_node_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5318,7 +5450,7 @@ func (x *ChangeMembershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembershipRequest.ProtoReflect.Descriptor instead.
 func (*ChangeMembershipRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{64}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ChangeMembershipRequest) GetGroupId() uint64 {
@@ -5364,7 +5496,7 @@ type ChangeMembershipResponse struct {
 
 func (x *ChangeMembershipResponse) Reset() {
 	*x = ChangeMembershipResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[65]
+	mi := &file_node_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5376,7 +5508,7 @@ func (x *ChangeMembershipResponse) String() string {
 func (*ChangeMembershipResponse) ProtoMessage() {}
 
 func (x *ChangeMembershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[65]
+	mi := &file_node_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5389,7 +5521,7 @@ func (x *ChangeMembershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembershipResponse.ProtoReflect.Descriptor instead.
 func (*ChangeMembershipResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{65}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
 type GroupMembershipRequest struct {
@@ -5401,7 +5533,7 @@ type GroupMembershipRequest struct {
 
 func (x *GroupMembershipRequest) Reset() {
 	*x = GroupMembershipRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[66]
+	mi := &file_node_v1_node_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5413,7 +5545,7 @@ func (x *GroupMembershipRequest) String() string {
 func (*GroupMembershipRequest) ProtoMessage() {}
 
 func (x *GroupMembershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[66]
+	mi := &file_node_v1_node_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5426,7 +5558,7 @@ func (x *GroupMembershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupMembershipRequest.ProtoReflect.Descriptor instead.
 func (*GroupMembershipRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{66}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *GroupMembershipRequest) GetGroupId() uint64 {
@@ -5445,7 +5577,7 @@ type GroupMembershipResponse struct {
 
 func (x *GroupMembershipResponse) Reset() {
 	*x = GroupMembershipResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[67]
+	mi := &file_node_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5457,7 +5589,7 @@ func (x *GroupMembershipResponse) String() string {
 func (*GroupMembershipResponse) ProtoMessage() {}
 
 func (x *GroupMembershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[67]
+	mi := &file_node_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5470,7 +5602,7 @@ func (x *GroupMembershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupMembershipResponse.ProtoReflect.Descriptor instead.
 func (*GroupMembershipResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{67}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *GroupMembershipResponse) GetMembership() *Membership {
@@ -5490,7 +5622,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[68]
+	mi := &file_node_v1_node_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5502,7 +5634,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[68]
+	mi := &file_node_v1_node_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5515,7 +5647,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{68}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *TransferLeaderRequest) GetGroupId() uint64 {
@@ -5540,7 +5672,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[69]
+	mi := &file_node_v1_node_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5552,7 +5684,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[69]
+	mi := &file_node_v1_node_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5565,7 +5697,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{69}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{70}
 }
 
 type ReplaceRangesRequest struct {
@@ -5578,7 +5710,7 @@ type ReplaceRangesRequest struct {
 
 func (x *ReplaceRangesRequest) Reset() {
 	*x = ReplaceRangesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[70]
+	mi := &file_node_v1_node_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5590,7 +5722,7 @@ func (x *ReplaceRangesRequest) String() string {
 func (*ReplaceRangesRequest) ProtoMessage() {}
 
 func (x *ReplaceRangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[70]
+	mi := &file_node_v1_node_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5603,7 +5735,7 @@ func (x *ReplaceRangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceRangesRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceRangesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{70}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ReplaceRangesRequest) GetGroupId() uint64 {
@@ -5632,7 +5764,7 @@ type ReplaceRangesResponse struct {
 
 func (x *ReplaceRangesResponse) Reset() {
 	*x = ReplaceRangesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[71]
+	mi := &file_node_v1_node_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5644,7 +5776,7 @@ func (x *ReplaceRangesResponse) String() string {
 func (*ReplaceRangesResponse) ProtoMessage() {}
 
 func (x *ReplaceRangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[71]
+	mi := &file_node_v1_node_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5657,7 +5789,7 @@ func (x *ReplaceRangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceRangesResponse.ProtoReflect.Descriptor instead.
 func (*ReplaceRangesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{71}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ReplaceRangesResponse) GetRefusal() string {
@@ -5694,7 +5826,7 @@ type PollCompactionRequest struct {
 
 func (x *PollCompactionRequest) Reset() {
 	*x = PollCompactionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[72]
+	mi := &file_node_v1_node_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5706,7 +5838,7 @@ func (x *PollCompactionRequest) String() string {
 func (*PollCompactionRequest) ProtoMessage() {}
 
 func (x *PollCompactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[72]
+	mi := &file_node_v1_node_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5719,7 +5851,7 @@ func (x *PollCompactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollCompactionRequest.ProtoReflect.Descriptor instead.
 func (*PollCompactionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{72}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *PollCompactionRequest) GetGroupId() uint64 {
@@ -5781,7 +5913,7 @@ type PollCompactionResponse struct {
 
 func (x *PollCompactionResponse) Reset() {
 	*x = PollCompactionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[73]
+	mi := &file_node_v1_node_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5793,7 +5925,7 @@ func (x *PollCompactionResponse) String() string {
 func (*PollCompactionResponse) ProtoMessage() {}
 
 func (x *PollCompactionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[73]
+	mi := &file_node_v1_node_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5806,7 +5938,7 @@ func (x *PollCompactionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollCompactionResponse.ProtoReflect.Descriptor instead.
 func (*PollCompactionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{73}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *PollCompactionResponse) GetPoll() *v12.PollCompactionJobsResponse {
@@ -5858,7 +5990,7 @@ type DueWork struct {
 
 func (x *DueWork) Reset() {
 	*x = DueWork{}
-	mi := &file_node_v1_node_proto_msgTypes[74]
+	mi := &file_node_v1_node_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5870,7 +6002,7 @@ func (x *DueWork) String() string {
 func (*DueWork) ProtoMessage() {}
 
 func (x *DueWork) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[74]
+	mi := &file_node_v1_node_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5883,7 +6015,7 @@ func (x *DueWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DueWork.ProtoReflect.Descriptor instead.
 func (*DueWork) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{74}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *DueWork) GetLevels() []*DueLevel {
@@ -5914,7 +6046,7 @@ type DueLevel struct {
 
 func (x *DueLevel) Reset() {
 	*x = DueLevel{}
-	mi := &file_node_v1_node_proto_msgTypes[75]
+	mi := &file_node_v1_node_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5926,7 +6058,7 @@ func (x *DueLevel) String() string {
 func (*DueLevel) ProtoMessage() {}
 
 func (x *DueLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[75]
+	mi := &file_node_v1_node_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5939,7 +6071,7 @@ func (x *DueLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DueLevel.ProtoReflect.Descriptor instead.
 func (*DueLevel) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{75}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *DueLevel) GetLevel() uint32 {
@@ -5985,7 +6117,7 @@ type LevelBacklog struct {
 
 func (x *LevelBacklog) Reset() {
 	*x = LevelBacklog{}
-	mi := &file_node_v1_node_proto_msgTypes[76]
+	mi := &file_node_v1_node_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5997,7 +6129,7 @@ func (x *LevelBacklog) String() string {
 func (*LevelBacklog) ProtoMessage() {}
 
 func (x *LevelBacklog) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[76]
+	mi := &file_node_v1_node_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6010,7 +6142,7 @@ func (x *LevelBacklog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LevelBacklog.ProtoReflect.Descriptor instead.
 func (*LevelBacklog) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{76}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *LevelBacklog) GetLevel() uint32 {
@@ -6073,7 +6205,7 @@ type CompactionStatusRequest struct {
 
 func (x *CompactionStatusRequest) Reset() {
 	*x = CompactionStatusRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[77]
+	mi := &file_node_v1_node_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6085,7 +6217,7 @@ func (x *CompactionStatusRequest) String() string {
 func (*CompactionStatusRequest) ProtoMessage() {}
 
 func (x *CompactionStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[77]
+	mi := &file_node_v1_node_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6098,7 +6230,7 @@ func (x *CompactionStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactionStatusRequest.ProtoReflect.Descriptor instead.
 func (*CompactionStatusRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{77}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *CompactionStatusRequest) GetGroupId() uint64 {
@@ -6135,7 +6267,7 @@ type CompactionStatusResponse struct {
 
 func (x *CompactionStatusResponse) Reset() {
 	*x = CompactionStatusResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[78]
+	mi := &file_node_v1_node_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6147,7 +6279,7 @@ func (x *CompactionStatusResponse) String() string {
 func (*CompactionStatusResponse) ProtoMessage() {}
 
 func (x *CompactionStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[78]
+	mi := &file_node_v1_node_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6160,7 +6292,7 @@ func (x *CompactionStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactionStatusResponse.ProtoReflect.Descriptor instead.
 func (*CompactionStatusResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{78}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *CompactionStatusResponse) GetLevels() []*LevelBacklog {
@@ -6236,7 +6368,7 @@ type QueueKey struct {
 
 func (x *QueueKey) Reset() {
 	*x = QueueKey{}
-	mi := &file_node_v1_node_proto_msgTypes[79]
+	mi := &file_node_v1_node_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6248,7 +6380,7 @@ func (x *QueueKey) String() string {
 func (*QueueKey) ProtoMessage() {}
 
 func (x *QueueKey) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[79]
+	mi := &file_node_v1_node_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6261,7 +6393,7 @@ func (x *QueueKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueKey.ProtoReflect.Descriptor instead.
 func (*QueueKey) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{79}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *QueueKey) GetTenant() string {
@@ -6330,7 +6462,7 @@ type JobInfo struct {
 
 func (x *JobInfo) Reset() {
 	*x = JobInfo{}
-	mi := &file_node_v1_node_proto_msgTypes[80]
+	mi := &file_node_v1_node_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6342,7 +6474,7 @@ func (x *JobInfo) String() string {
 func (*JobInfo) ProtoMessage() {}
 
 func (x *JobInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[80]
+	mi := &file_node_v1_node_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6355,7 +6487,7 @@ func (x *JobInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobInfo.ProtoReflect.Descriptor instead.
 func (*JobInfo) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{80}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *JobInfo) GetName() string {
@@ -6453,7 +6585,7 @@ type ListTombstonesRequest struct {
 
 func (x *ListTombstonesRequest) Reset() {
 	*x = ListTombstonesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[81]
+	mi := &file_node_v1_node_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6465,7 +6597,7 @@ func (x *ListTombstonesRequest) String() string {
 func (*ListTombstonesRequest) ProtoMessage() {}
 
 func (x *ListTombstonesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[81]
+	mi := &file_node_v1_node_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6478,7 +6610,7 @@ func (x *ListTombstonesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTombstonesRequest.ProtoReflect.Descriptor instead.
 func (*ListTombstonesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{81}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListTombstonesRequest) GetGroupId() uint64 {
@@ -6510,7 +6642,7 @@ type ListTombstonesResponse struct {
 
 func (x *ListTombstonesResponse) Reset() {
 	*x = ListTombstonesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[82]
+	mi := &file_node_v1_node_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6522,7 +6654,7 @@ func (x *ListTombstonesResponse) String() string {
 func (*ListTombstonesResponse) ProtoMessage() {}
 
 func (x *ListTombstonesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[82]
+	mi := &file_node_v1_node_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6535,7 +6667,7 @@ func (x *ListTombstonesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTombstonesResponse.ProtoReflect.Descriptor instead.
 func (*ListTombstonesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{82}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ListTombstonesResponse) GetTombstones() []*TombstoneInfo {
@@ -6581,7 +6713,7 @@ type TombstoneInfo struct {
 
 func (x *TombstoneInfo) Reset() {
 	*x = TombstoneInfo{}
-	mi := &file_node_v1_node_proto_msgTypes[83]
+	mi := &file_node_v1_node_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6593,7 +6725,7 @@ func (x *TombstoneInfo) String() string {
 func (*TombstoneInfo) ProtoMessage() {}
 
 func (x *TombstoneInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[83]
+	mi := &file_node_v1_node_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6606,7 +6738,7 @@ func (x *TombstoneInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TombstoneInfo.ProtoReflect.Descriptor instead.
 func (*TombstoneInfo) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{83}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *TombstoneInfo) GetTombstone() *v12.Tombstones {
@@ -6648,7 +6780,7 @@ type PlanRetentionRequest struct {
 
 func (x *PlanRetentionRequest) Reset() {
 	*x = PlanRetentionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[84]
+	mi := &file_node_v1_node_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6660,7 +6792,7 @@ func (x *PlanRetentionRequest) String() string {
 func (*PlanRetentionRequest) ProtoMessage() {}
 
 func (x *PlanRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[84]
+	mi := &file_node_v1_node_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6673,7 +6805,7 @@ func (x *PlanRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRetentionRequest.ProtoReflect.Descriptor instead.
 func (*PlanRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{84}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *PlanRetentionRequest) GetGroupId() uint64 {
@@ -6710,7 +6842,7 @@ type PlanRetentionResponse struct {
 
 func (x *PlanRetentionResponse) Reset() {
 	*x = PlanRetentionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[85]
+	mi := &file_node_v1_node_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6722,7 +6854,7 @@ func (x *PlanRetentionResponse) String() string {
 func (*PlanRetentionResponse) ProtoMessage() {}
 
 func (x *PlanRetentionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[85]
+	mi := &file_node_v1_node_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6735,7 +6867,7 @@ func (x *PlanRetentionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRetentionResponse.ProtoReflect.Descriptor instead.
 func (*PlanRetentionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{85}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *PlanRetentionResponse) GetNow() int64 {
@@ -6803,7 +6935,7 @@ type RetentionPeriods struct {
 
 func (x *RetentionPeriods) Reset() {
 	*x = RetentionPeriods{}
-	mi := &file_node_v1_node_proto_msgTypes[86]
+	mi := &file_node_v1_node_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6815,7 +6947,7 @@ func (x *RetentionPeriods) String() string {
 func (*RetentionPeriods) ProtoMessage() {}
 
 func (x *RetentionPeriods) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[86]
+	mi := &file_node_v1_node_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6828,7 +6960,7 @@ func (x *RetentionPeriods) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionPeriods.ProtoReflect.Descriptor instead.
 func (*RetentionPeriods) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{86}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *RetentionPeriods) GetDefaultPeriod() int64 {
@@ -6869,7 +7001,7 @@ type TenantPeriod struct {
 
 func (x *TenantPeriod) Reset() {
 	*x = TenantPeriod{}
-	mi := &file_node_v1_node_proto_msgTypes[87]
+	mi := &file_node_v1_node_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6881,7 +7013,7 @@ func (x *TenantPeriod) String() string {
 func (*TenantPeriod) ProtoMessage() {}
 
 func (x *TenantPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[87]
+	mi := &file_node_v1_node_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6894,7 +7026,7 @@ func (x *TenantPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantPeriod.ProtoReflect.Descriptor instead.
 func (*TenantPeriod) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{87}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *TenantPeriod) GetTenant() string {
@@ -6923,7 +7055,7 @@ type ApproveRetentionRequest struct {
 
 func (x *ApproveRetentionRequest) Reset() {
 	*x = ApproveRetentionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[88]
+	mi := &file_node_v1_node_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6935,7 +7067,7 @@ func (x *ApproveRetentionRequest) String() string {
 func (*ApproveRetentionRequest) ProtoMessage() {}
 
 func (x *ApproveRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[88]
+	mi := &file_node_v1_node_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6948,7 +7080,7 @@ func (x *ApproveRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApproveRetentionRequest.ProtoReflect.Descriptor instead.
 func (*ApproveRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{88}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ApproveRetentionRequest) GetGroupId() uint64 {
@@ -6985,7 +7117,7 @@ type UndoRetentionRequest struct {
 
 func (x *UndoRetentionRequest) Reset() {
 	*x = UndoRetentionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[89]
+	mi := &file_node_v1_node_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6997,7 +7129,7 @@ func (x *UndoRetentionRequest) String() string {
 func (*UndoRetentionRequest) ProtoMessage() {}
 
 func (x *UndoRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[89]
+	mi := &file_node_v1_node_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7010,7 +7142,7 @@ func (x *UndoRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoRetentionRequest.ProtoReflect.Descriptor instead.
 func (*UndoRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{89}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *UndoRetentionRequest) GetGroupId() uint64 {
@@ -7044,7 +7176,7 @@ type UndoRetentionResponse struct {
 
 func (x *UndoRetentionResponse) Reset() {
 	*x = UndoRetentionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[90]
+	mi := &file_node_v1_node_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7056,7 +7188,7 @@ func (x *UndoRetentionResponse) String() string {
 func (*UndoRetentionResponse) ProtoMessage() {}
 
 func (x *UndoRetentionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[90]
+	mi := &file_node_v1_node_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7069,7 +7201,7 @@ func (x *UndoRetentionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoRetentionResponse.ProtoReflect.Descriptor instead.
 func (*UndoRetentionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{90}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *UndoRetentionResponse) GetOutcome() *v13.RetentionUndone {
@@ -7089,7 +7221,7 @@ type ApproveRetentionResponse struct {
 
 func (x *ApproveRetentionResponse) Reset() {
 	*x = ApproveRetentionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[91]
+	mi := &file_node_v1_node_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7101,7 +7233,7 @@ func (x *ApproveRetentionResponse) String() string {
 func (*ApproveRetentionResponse) ProtoMessage() {}
 
 func (x *ApproveRetentionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[91]
+	mi := &file_node_v1_node_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7114,7 +7246,7 @@ func (x *ApproveRetentionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApproveRetentionResponse.ProtoReflect.Descriptor instead.
 func (*ApproveRetentionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{91}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ApproveRetentionResponse) GetApproved() []*RetentionQuestion {
@@ -7140,7 +7272,7 @@ type RetentionVerdict struct {
 
 func (x *RetentionVerdict) Reset() {
 	*x = RetentionVerdict{}
-	mi := &file_node_v1_node_proto_msgTypes[92]
+	mi := &file_node_v1_node_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7152,7 +7284,7 @@ func (x *RetentionVerdict) String() string {
 func (*RetentionVerdict) ProtoMessage() {}
 
 func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[92]
+	mi := &file_node_v1_node_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7165,7 +7297,7 @@ func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionVerdict.ProtoReflect.Descriptor instead.
 func (*RetentionVerdict) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{92}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *RetentionVerdict) GetPartition() uint64 {
@@ -7222,7 +7354,7 @@ type ControlCompactionRequest struct {
 
 func (x *ControlCompactionRequest) Reset() {
 	*x = ControlCompactionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[93]
+	mi := &file_node_v1_node_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7234,7 +7366,7 @@ func (x *ControlCompactionRequest) String() string {
 func (*ControlCompactionRequest) ProtoMessage() {}
 
 func (x *ControlCompactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[93]
+	mi := &file_node_v1_node_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7247,7 +7379,7 @@ func (x *ControlCompactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlCompactionRequest.ProtoReflect.Descriptor instead.
 func (*ControlCompactionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{93}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ControlCompactionRequest) GetGroupId() uint64 {
@@ -7281,7 +7413,7 @@ type ControlCompactionResponse struct {
 
 func (x *ControlCompactionResponse) Reset() {
 	*x = ControlCompactionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[94]
+	mi := &file_node_v1_node_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7293,7 +7425,7 @@ func (x *ControlCompactionResponse) String() string {
 func (*ControlCompactionResponse) ProtoMessage() {}
 
 func (x *ControlCompactionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[94]
+	mi := &file_node_v1_node_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7306,7 +7438,7 @@ func (x *ControlCompactionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlCompactionResponse.ProtoReflect.Descriptor instead.
 func (*ControlCompactionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{94}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ControlCompactionResponse) GetChanged() bool {
@@ -7327,7 +7459,7 @@ type AcceptTransfersRequest struct {
 
 func (x *AcceptTransfersRequest) Reset() {
 	*x = AcceptTransfersRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[95]
+	mi := &file_node_v1_node_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7339,7 +7471,7 @@ func (x *AcceptTransfersRequest) String() string {
 func (*AcceptTransfersRequest) ProtoMessage() {}
 
 func (x *AcceptTransfersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[95]
+	mi := &file_node_v1_node_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7352,7 +7484,7 @@ func (x *AcceptTransfersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptTransfersRequest.ProtoReflect.Descriptor instead.
 func (*AcceptTransfersRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{95}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *AcceptTransfersRequest) GetGroupId() uint64 {
@@ -7385,7 +7517,7 @@ type AcceptTransfersResponse struct {
 
 func (x *AcceptTransfersResponse) Reset() {
 	*x = AcceptTransfersResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[96]
+	mi := &file_node_v1_node_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7397,7 +7529,7 @@ func (x *AcceptTransfersResponse) String() string {
 func (*AcceptTransfersResponse) ProtoMessage() {}
 
 func (x *AcceptTransfersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[96]
+	mi := &file_node_v1_node_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7410,7 +7542,7 @@ func (x *AcceptTransfersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptTransfersResponse.ProtoReflect.Descriptor instead.
 func (*AcceptTransfersResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{96}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *AcceptTransfersResponse) GetOutcomes() *v13.AcceptOutcomes {
@@ -7433,7 +7565,7 @@ type TransferStatusRequest struct {
 
 func (x *TransferStatusRequest) Reset() {
 	*x = TransferStatusRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[97]
+	mi := &file_node_v1_node_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7445,7 +7577,7 @@ func (x *TransferStatusRequest) String() string {
 func (*TransferStatusRequest) ProtoMessage() {}
 
 func (x *TransferStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[97]
+	mi := &file_node_v1_node_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7458,7 +7590,7 @@ func (x *TransferStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferStatusRequest.ProtoReflect.Descriptor instead.
 func (*TransferStatusRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{97}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *TransferStatusRequest) GetGroupId() uint64 {
@@ -7498,7 +7630,7 @@ type TransferStatusResponse struct {
 
 func (x *TransferStatusResponse) Reset() {
 	*x = TransferStatusResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[98]
+	mi := &file_node_v1_node_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7510,7 +7642,7 @@ func (x *TransferStatusResponse) String() string {
 func (*TransferStatusResponse) ProtoMessage() {}
 
 func (x *TransferStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[98]
+	mi := &file_node_v1_node_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7523,7 +7655,7 @@ func (x *TransferStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferStatusResponse.ProtoReflect.Descriptor instead.
 func (*TransferStatusResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{98}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *TransferStatusResponse) GetTransfers() uint64 {
@@ -7577,7 +7709,7 @@ type OutboxInfo struct {
 
 func (x *OutboxInfo) Reset() {
 	*x = OutboxInfo{}
-	mi := &file_node_v1_node_proto_msgTypes[99]
+	mi := &file_node_v1_node_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7589,7 +7721,7 @@ func (x *OutboxInfo) String() string {
 func (*OutboxInfo) ProtoMessage() {}
 
 func (x *OutboxInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[99]
+	mi := &file_node_v1_node_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7602,7 +7734,7 @@ func (x *OutboxInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutboxInfo.ProtoReflect.Descriptor instead.
 func (*OutboxInfo) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{99}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *OutboxInfo) GetStream() uint32 {
@@ -7659,7 +7791,7 @@ type ImportTombstonesRequest struct {
 
 func (x *ImportTombstonesRequest) Reset() {
 	*x = ImportTombstonesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[100]
+	mi := &file_node_v1_node_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7671,7 +7803,7 @@ func (x *ImportTombstonesRequest) String() string {
 func (*ImportTombstonesRequest) ProtoMessage() {}
 
 func (x *ImportTombstonesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[100]
+	mi := &file_node_v1_node_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7684,7 +7816,7 @@ func (x *ImportTombstonesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTombstonesRequest.ProtoReflect.Descriptor instead.
 func (*ImportTombstonesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{100}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ImportTombstonesRequest) GetGroupId() uint64 {
@@ -7718,7 +7850,7 @@ type ImportTombstonesResponse struct {
 
 func (x *ImportTombstonesResponse) Reset() {
 	*x = ImportTombstonesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[101]
+	mi := &file_node_v1_node_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7730,7 +7862,7 @@ func (x *ImportTombstonesResponse) String() string {
 func (*ImportTombstonesResponse) ProtoMessage() {}
 
 func (x *ImportTombstonesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[101]
+	mi := &file_node_v1_node_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7743,7 +7875,7 @@ func (x *ImportTombstonesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTombstonesResponse.ProtoReflect.Descriptor instead.
 func (*ImportTombstonesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{101}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ImportTombstonesResponse) GetOutcomes() []v13.ImportOutcome {
@@ -7765,7 +7897,7 @@ type RemoveBlocksRequest struct {
 
 func (x *RemoveBlocksRequest) Reset() {
 	*x = RemoveBlocksRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[102]
+	mi := &file_node_v1_node_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7777,7 +7909,7 @@ func (x *RemoveBlocksRequest) String() string {
 func (*RemoveBlocksRequest) ProtoMessage() {}
 
 func (x *RemoveBlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[102]
+	mi := &file_node_v1_node_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7790,7 +7922,7 @@ func (x *RemoveBlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBlocksRequest.ProtoReflect.Descriptor instead.
 func (*RemoveBlocksRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{102}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *RemoveBlocksRequest) GetGroupId() uint64 {
@@ -7823,7 +7955,7 @@ type RemoveBlocksResponse struct {
 
 func (x *RemoveBlocksResponse) Reset() {
 	*x = RemoveBlocksResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[103]
+	mi := &file_node_v1_node_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7835,7 +7967,7 @@ func (x *RemoveBlocksResponse) String() string {
 func (*RemoveBlocksResponse) ProtoMessage() {}
 
 func (x *RemoveBlocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[103]
+	mi := &file_node_v1_node_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7848,7 +7980,7 @@ func (x *RemoveBlocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBlocksResponse.ProtoReflect.Descriptor instead.
 func (*RemoveBlocksResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{103}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *RemoveBlocksResponse) GetOutcome() *v13.RemovalOutcome {
@@ -7871,7 +8003,7 @@ type DeleteTenantRequest struct {
 
 func (x *DeleteTenantRequest) Reset() {
 	*x = DeleteTenantRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[104]
+	mi := &file_node_v1_node_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7883,7 +8015,7 @@ func (x *DeleteTenantRequest) String() string {
 func (*DeleteTenantRequest) ProtoMessage() {}
 
 func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[104]
+	mi := &file_node_v1_node_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7896,7 +8028,7 @@ func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantRequest.ProtoReflect.Descriptor instead.
 func (*DeleteTenantRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{104}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *DeleteTenantRequest) GetGroupId() uint64 {
@@ -7938,7 +8070,7 @@ type DeleteTenantResponse struct {
 
 func (x *DeleteTenantResponse) Reset() {
 	*x = DeleteTenantResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[105]
+	mi := &file_node_v1_node_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7950,7 +8082,7 @@ func (x *DeleteTenantResponse) String() string {
 func (*DeleteTenantResponse) ProtoMessage() {}
 
 func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[105]
+	mi := &file_node_v1_node_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7963,7 +8095,7 @@ func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantResponse.ProtoReflect.Descriptor instead.
 func (*DeleteTenantResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{105}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *DeleteTenantResponse) GetBlocks() uint64 {
@@ -7988,7 +8120,7 @@ type GetDLQStatusRequest struct {
 
 func (x *GetDLQStatusRequest) Reset() {
 	*x = GetDLQStatusRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[106]
+	mi := &file_node_v1_node_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8000,7 +8132,7 @@ func (x *GetDLQStatusRequest) String() string {
 func (*GetDLQStatusRequest) ProtoMessage() {}
 
 func (x *GetDLQStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[106]
+	mi := &file_node_v1_node_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8013,7 +8145,7 @@ func (x *GetDLQStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetDLQStatusRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{106}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{107}
 }
 
 type GetDLQStatusResponse struct {
@@ -8046,7 +8178,7 @@ type GetDLQStatusResponse struct {
 
 func (x *GetDLQStatusResponse) Reset() {
 	*x = GetDLQStatusResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[107]
+	mi := &file_node_v1_node_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8058,7 +8190,7 @@ func (x *GetDLQStatusResponse) String() string {
 func (*GetDLQStatusResponse) ProtoMessage() {}
 
 func (x *GetDLQStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[107]
+	mi := &file_node_v1_node_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8071,7 +8203,7 @@ func (x *GetDLQStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetDLQStatusResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{107}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *GetDLQStatusResponse) GetObjects() string {
@@ -8184,7 +8316,7 @@ type DLQSweep struct {
 
 func (x *DLQSweep) Reset() {
 	*x = DLQSweep{}
-	mi := &file_node_v1_node_proto_msgTypes[108]
+	mi := &file_node_v1_node_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8196,7 +8328,7 @@ func (x *DLQSweep) String() string {
 func (*DLQSweep) ProtoMessage() {}
 
 func (x *DLQSweep) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[108]
+	mi := &file_node_v1_node_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8209,7 +8341,7 @@ func (x *DLQSweep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQSweep.ProtoReflect.Descriptor instead.
 func (*DLQSweep) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{108}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *DLQSweep) GetGroupId() uint64 {
@@ -8303,7 +8435,7 @@ type DLQFailure struct {
 
 func (x *DLQFailure) Reset() {
 	*x = DLQFailure{}
-	mi := &file_node_v1_node_proto_msgTypes[109]
+	mi := &file_node_v1_node_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8315,7 +8447,7 @@ func (x *DLQFailure) String() string {
 func (*DLQFailure) ProtoMessage() {}
 
 func (x *DLQFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[109]
+	mi := &file_node_v1_node_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8328,7 +8460,7 @@ func (x *DLQFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQFailure.ProtoReflect.Descriptor instead.
 func (*DLQFailure) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{109}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *DLQFailure) GetKey() string {
@@ -8371,7 +8503,7 @@ type DLQEntry struct {
 
 func (x *DLQEntry) Reset() {
 	*x = DLQEntry{}
-	mi := &file_node_v1_node_proto_msgTypes[110]
+	mi := &file_node_v1_node_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8383,7 +8515,7 @@ func (x *DLQEntry) String() string {
 func (*DLQEntry) ProtoMessage() {}
 
 func (x *DLQEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[110]
+	mi := &file_node_v1_node_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8396,7 +8528,7 @@ func (x *DLQEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQEntry.ProtoReflect.Descriptor instead.
 func (*DLQEntry) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{110}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *DLQEntry) GetKey() string {
@@ -8434,7 +8566,7 @@ type ListDLQRequest struct {
 
 func (x *ListDLQRequest) Reset() {
 	*x = ListDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[111]
+	mi := &file_node_v1_node_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8446,7 +8578,7 @@ func (x *ListDLQRequest) String() string {
 func (*ListDLQRequest) ProtoMessage() {}
 
 func (x *ListDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[111]
+	mi := &file_node_v1_node_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8459,7 +8591,7 @@ func (x *ListDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDLQRequest.ProtoReflect.Descriptor instead.
 func (*ListDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{111}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ListDLQRequest) GetRejected() bool {
@@ -8497,7 +8629,7 @@ type ListDLQResponse struct {
 
 func (x *ListDLQResponse) Reset() {
 	*x = ListDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[112]
+	mi := &file_node_v1_node_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8509,7 +8641,7 @@ func (x *ListDLQResponse) String() string {
 func (*ListDLQResponse) ProtoMessage() {}
 
 func (x *ListDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[112]
+	mi := &file_node_v1_node_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8522,7 +8654,7 @@ func (x *ListDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDLQResponse.ProtoReflect.Descriptor instead.
 func (*ListDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{112}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ListDLQResponse) GetEntries() []*DLQEntry {
@@ -8555,7 +8687,7 @@ type GetDLQEntryRequest struct {
 
 func (x *GetDLQEntryRequest) Reset() {
 	*x = GetDLQEntryRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[113]
+	mi := &file_node_v1_node_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8567,7 +8699,7 @@ func (x *GetDLQEntryRequest) String() string {
 func (*GetDLQEntryRequest) ProtoMessage() {}
 
 func (x *GetDLQEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[113]
+	mi := &file_node_v1_node_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8580,7 +8712,7 @@ func (x *GetDLQEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetDLQEntryRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{113}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *GetDLQEntryRequest) GetKey() string {
@@ -8608,7 +8740,7 @@ type GetDLQEntryResponse struct {
 
 func (x *GetDLQEntryResponse) Reset() {
 	*x = GetDLQEntryResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[114]
+	mi := &file_node_v1_node_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8620,7 +8752,7 @@ func (x *GetDLQEntryResponse) String() string {
 func (*GetDLQEntryResponse) ProtoMessage() {}
 
 func (x *GetDLQEntryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[114]
+	mi := &file_node_v1_node_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8633,7 +8765,7 @@ func (x *GetDLQEntryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQEntryResponse.ProtoReflect.Descriptor instead.
 func (*GetDLQEntryResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{114}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *GetDLQEntryResponse) GetEntry() *DLQEntry {
@@ -8691,7 +8823,7 @@ type RetryDLQRequest struct {
 
 func (x *RetryDLQRequest) Reset() {
 	*x = RetryDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[115]
+	mi := &file_node_v1_node_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8703,7 +8835,7 @@ func (x *RetryDLQRequest) String() string {
 func (*RetryDLQRequest) ProtoMessage() {}
 
 func (x *RetryDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[115]
+	mi := &file_node_v1_node_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8716,7 +8848,7 @@ func (x *RetryDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryDLQRequest.ProtoReflect.Descriptor instead.
 func (*RetryDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{115}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *RetryDLQRequest) GetKeys() []string {
@@ -8760,7 +8892,7 @@ type RetryDLQResponse struct {
 
 func (x *RetryDLQResponse) Reset() {
 	*x = RetryDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[116]
+	mi := &file_node_v1_node_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8772,7 +8904,7 @@ func (x *RetryDLQResponse) String() string {
 func (*RetryDLQResponse) ProtoMessage() {}
 
 func (x *RetryDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[116]
+	mi := &file_node_v1_node_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8785,7 +8917,7 @@ func (x *RetryDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryDLQResponse.ProtoReflect.Descriptor instead.
 func (*RetryDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{116}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *RetryDLQResponse) GetMoved() uint64 {
@@ -8822,7 +8954,7 @@ type PurgeDLQRequest struct {
 
 func (x *PurgeDLQRequest) Reset() {
 	*x = PurgeDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[117]
+	mi := &file_node_v1_node_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8834,7 +8966,7 @@ func (x *PurgeDLQRequest) String() string {
 func (*PurgeDLQRequest) ProtoMessage() {}
 
 func (x *PurgeDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[117]
+	mi := &file_node_v1_node_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8847,7 +8979,7 @@ func (x *PurgeDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDLQRequest.ProtoReflect.Descriptor instead.
 func (*PurgeDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{117}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *PurgeDLQRequest) GetKeys() []string {
@@ -8892,7 +9024,7 @@ type PurgeDLQResponse struct {
 
 func (x *PurgeDLQResponse) Reset() {
 	*x = PurgeDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[118]
+	mi := &file_node_v1_node_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8904,7 +9036,7 @@ func (x *PurgeDLQResponse) String() string {
 func (*PurgeDLQResponse) ProtoMessage() {}
 
 func (x *PurgeDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[118]
+	mi := &file_node_v1_node_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8917,7 +9049,7 @@ func (x *PurgeDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDLQResponse.ProtoReflect.Descriptor instead.
 func (*PurgeDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{118}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *PurgeDLQResponse) GetDeleted() uint64 {
@@ -8959,7 +9091,7 @@ type DLQFault struct {
 
 func (x *DLQFault) Reset() {
 	*x = DLQFault{}
-	mi := &file_node_v1_node_proto_msgTypes[119]
+	mi := &file_node_v1_node_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8971,7 +9103,7 @@ func (x *DLQFault) String() string {
 func (*DLQFault) ProtoMessage() {}
 
 func (x *DLQFault) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[119]
+	mi := &file_node_v1_node_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8984,7 +9116,7 @@ func (x *DLQFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQFault.ProtoReflect.Descriptor instead.
 func (*DLQFault) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{119}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *DLQFault) GetKey() string {
@@ -9009,7 +9141,7 @@ type SweepDLQRequest struct {
 
 func (x *SweepDLQRequest) Reset() {
 	*x = SweepDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[120]
+	mi := &file_node_v1_node_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9021,7 +9153,7 @@ func (x *SweepDLQRequest) String() string {
 func (*SweepDLQRequest) ProtoMessage() {}
 
 func (x *SweepDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[120]
+	mi := &file_node_v1_node_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9034,7 +9166,7 @@ func (x *SweepDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SweepDLQRequest.ProtoReflect.Descriptor instead.
 func (*SweepDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{120}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{121}
 }
 
 type SweepDLQResponse struct {
@@ -9047,7 +9179,7 @@ type SweepDLQResponse struct {
 
 func (x *SweepDLQResponse) Reset() {
 	*x = SweepDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[121]
+	mi := &file_node_v1_node_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9059,7 +9191,7 @@ func (x *SweepDLQResponse) String() string {
 func (*SweepDLQResponse) ProtoMessage() {}
 
 func (x *SweepDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[121]
+	mi := &file_node_v1_node_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9072,7 +9204,7 @@ func (x *SweepDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SweepDLQResponse.ProtoReflect.Descriptor instead.
 func (*SweepDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{121}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *SweepDLQResponse) GetGroups() uint32 {
@@ -9094,7 +9226,7 @@ type PlacementSamplesRequest struct {
 
 func (x *PlacementSamplesRequest) Reset() {
 	*x = PlacementSamplesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[122]
+	mi := &file_node_v1_node_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9106,7 +9238,7 @@ func (x *PlacementSamplesRequest) String() string {
 func (*PlacementSamplesRequest) ProtoMessage() {}
 
 func (x *PlacementSamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[122]
+	mi := &file_node_v1_node_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9119,7 +9251,7 @@ func (x *PlacementSamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementSamplesRequest.ProtoReflect.Descriptor instead.
 func (*PlacementSamplesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{122}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *PlacementSamplesRequest) GetAfter() uint64 {
@@ -9151,7 +9283,7 @@ type PlacementSamplesResponse struct {
 
 func (x *PlacementSamplesResponse) Reset() {
 	*x = PlacementSamplesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[123]
+	mi := &file_node_v1_node_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9163,7 +9295,7 @@ func (x *PlacementSamplesResponse) String() string {
 func (*PlacementSamplesResponse) ProtoMessage() {}
 
 func (x *PlacementSamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[123]
+	mi := &file_node_v1_node_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9176,7 +9308,7 @@ func (x *PlacementSamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementSamplesResponse.ProtoReflect.Descriptor instead.
 func (*PlacementSamplesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{123}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *PlacementSamplesResponse) GetProcessId() string {
@@ -9224,7 +9356,7 @@ type PlacementCounter struct {
 
 func (x *PlacementCounter) Reset() {
 	*x = PlacementCounter{}
-	mi := &file_node_v1_node_proto_msgTypes[124]
+	mi := &file_node_v1_node_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9236,7 +9368,7 @@ func (x *PlacementCounter) String() string {
 func (*PlacementCounter) ProtoMessage() {}
 
 func (x *PlacementCounter) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[124]
+	mi := &file_node_v1_node_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9249,7 +9381,7 @@ func (x *PlacementCounter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementCounter.ProtoReflect.Descriptor instead.
 func (*PlacementCounter) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{124}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *PlacementCounter) GetNumber() uint64 {
@@ -9309,7 +9441,7 @@ type DescribePlacementRequest struct {
 
 func (x *DescribePlacementRequest) Reset() {
 	*x = DescribePlacementRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[125]
+	mi := &file_node_v1_node_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9321,7 +9453,7 @@ func (x *DescribePlacementRequest) String() string {
 func (*DescribePlacementRequest) ProtoMessage() {}
 
 func (x *DescribePlacementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[125]
+	mi := &file_node_v1_node_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9334,7 +9466,7 @@ func (x *DescribePlacementRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribePlacementRequest.ProtoReflect.Descriptor instead.
 func (*DescribePlacementRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{125}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *DescribePlacementRequest) GetTenant() string {
@@ -9391,7 +9523,7 @@ type DescribePlacementResponse struct {
 
 func (x *DescribePlacementResponse) Reset() {
 	*x = DescribePlacementResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[126]
+	mi := &file_node_v1_node_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9403,7 +9535,7 @@ func (x *DescribePlacementResponse) String() string {
 func (*DescribePlacementResponse) ProtoMessage() {}
 
 func (x *DescribePlacementResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[126]
+	mi := &file_node_v1_node_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9416,7 +9548,7 @@ func (x *DescribePlacementResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribePlacementResponse.ProtoReflect.Descriptor instead.
 func (*DescribePlacementResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{126}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *DescribePlacementResponse) GetNodeId() string {
@@ -9513,7 +9645,7 @@ type PlacedDataset struct {
 
 func (x *PlacedDataset) Reset() {
 	*x = PlacedDataset{}
-	mi := &file_node_v1_node_proto_msgTypes[127]
+	mi := &file_node_v1_node_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9525,7 +9657,7 @@ func (x *PlacedDataset) String() string {
 func (*PlacedDataset) ProtoMessage() {}
 
 func (x *PlacedDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[127]
+	mi := &file_node_v1_node_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9538,7 +9670,7 @@ func (x *PlacedDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedDataset.ProtoReflect.Descriptor instead.
 func (*PlacedDataset) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{127}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *PlacedDataset) GetTenant() string {
@@ -9595,7 +9727,7 @@ type PlacedShard struct {
 
 func (x *PlacedShard) Reset() {
 	*x = PlacedShard{}
-	mi := &file_node_v1_node_proto_msgTypes[128]
+	mi := &file_node_v1_node_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9607,7 +9739,7 @@ func (x *PlacedShard) String() string {
 func (*PlacedShard) ProtoMessage() {}
 
 func (x *PlacedShard) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[128]
+	mi := &file_node_v1_node_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9620,7 +9752,7 @@ func (x *PlacedShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedShard.ProtoReflect.Descriptor instead.
 func (*PlacedShard) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{128}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *PlacedShard) GetId() uint32 {
@@ -9833,13 +9965,14 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x0fWatchMapRequest\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\"F\n" +
 	"\x10HeartbeatRequest\x122\n" +
-	"\x06report\x18\x01 \x01(\v2\x1a.skerry.node.v1.NodeReportR\x06report\"\x91\x02\n" +
+	"\x06report\x18\x01 \x01(\v2\x1a.skerry.node.v1.NodeReportR\x06report\"\xd1\x02\n" +
 	"\x11HeartbeatResponse\x12\x1f\n" +
 	"\vmap_version\x18\x01 \x01(\x04R\n" +
 	"mapVersion\x124\n" +
 	"\x05clock\x18\x02 \x01(\v2\x1e.skerry.node.v1.ClockReferenceR\x05clock\x12E\n" +
 	"\x06silent\x18\x03 \x03(\v2-.skerry.node.v1.HeartbeatResponse.SilentEntryR\x06silent\x12#\n" +
-	"\rstop_obstacle\x18\x04 \x01(\tR\fstopObstacle\x1a9\n" +
+	"\rstop_obstacle\x18\x04 \x01(\tR\fstopObstacle\x12>\n" +
+	"\fowner_memory\x18\x05 \x01(\v2\x1b.skerry.node.v1.OwnerMemoryR\vownerMemory\x1a9\n" +
 	"\vSilentEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x9e\x01\n" +
@@ -9861,7 +9994,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eVERDICT_AGREES\x10\x01\x12\x11\n" +
 	"\rVERDICT_WRONG\x10\x02\x12\x11\n" +
-	"\rVERDICT_SPLIT\x10\x03\"\x82\x06\n" +
+	"\rVERDICT_SPLIT\x10\x03\"\x9b\a\n" +
 	"\n" +
 	"NodeReport\x12+\n" +
 	"\x04node\x18\x01 \x01(\v2\x17.skerry.cluster.v1.NodeR\x04node\x12\x1d\n" +
@@ -9884,7 +10017,14 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x13backup_folder_error\x18\x0f \x01(\tR\x11backupFolderError\x12\x1d\n" +
 	"\n" +
 	"open_ports\x18\x14 \x03(\tR\topenPorts\x12\"\n" +
-	"\rwants_to_stop\x18\x15 \x01(\bR\vwantsToStop\"\xc0\x01\n" +
+	"\rwants_to_stop\x18\x15 \x01(\bR\vwantsToStop\x12>\n" +
+	"\fowner_memory\x18\x16 \x01(\v2\x1b.skerry.node.v1.OwnerMemoryR\vownerMemory\x12,\n" +
+	"\x12bucket_claim_error\x18\x17 \x01(\tR\x10bucketClaimError\x12)\n" +
+	"\x10unindexed_object\x18\x18 \x01(\tR\x0funindexedObject\"e\n" +
+	"\vOwnerMemory\x12\x16\n" +
+	"\x06record\x18\x01 \x01(\fR\x06record\x12\x17\n" +
+	"\aseen_at\x18\x02 \x01(\x03R\x06seenAt\x12%\n" +
+	"\x0eindexed_before\x18\x03 \x01(\x03R\rindexedBefore\"\xda\x01\n" +
 	"\fBucketReport\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x1f\n" +
 	"\vowner_since\x18\x02 \x01(\x03R\n" +
@@ -9894,7 +10034,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"superseded\x12\x14\n" +
 	"\x05error\x18\x04 \x01(\tR\x05error\x12\x16\n" +
 	"\x06mirror\x18\x05 \x01(\bR\x06mirror\x12+\n" +
-	"\x11mirror_incomplete\x18\x06 \x01(\bR\x10mirrorIncomplete\"\xc2\x01\n" +
+	"\x11mirror_incomplete\x18\x06 \x01(\bR\x10mirrorIncomplete\x12\x18\n" +
+	"\amissing\x18\a \x01(\bR\amissing\"\xc2\x01\n" +
 	"\n" +
 	"ReadReport\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
@@ -9990,14 +10131,16 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSEVERITY_INFO\x10\x01\x12\x14\n" +
 	"\x10SEVERITY_WARNING\x10\x02\x12\x15\n" +
-	"\x11SEVERITY_CRITICAL\x10\x03\"\xde\t\n" +
+	"\x11SEVERITY_CRITICAL\x10\x03\"\x9f\n" +
+	"\n" +
 	"\x0eOperateRequest\x12\x17\n" +
 	"\adry_run\x18\x01 \x01(\bR\x06dryRun\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\fR\trequestId\x12\x14\n" +
-	"\x05force\x18\x05 \x01(\bR\x05force\x12G\n" +
+	"\x05force\x18\x05 \x01(\bR\x05force\x12\x16\n" +
+	"\x06afresh\x18\x06 \x01(\bR\x06afresh\x12G\n" +
 	"\x0eset_node_state\x18\n" +
 	" \x01(\v2\x1f.skerry.raftlog.v1.SetNodeStateH\x00R\fsetNodeState\x12I\n" +
 	"\rcreate_groups\x18\v \x01(\v2\".skerry.node.v1.CreateGroupsActionH\x00R\fcreateGroups\x123\n" +
@@ -10014,7 +10157,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\rrecord_backup\x18\x19 \x01(\v2\x1f.skerry.cluster.v1.BackupRecordH\x00R\frecordBackup\x12G\n" +
 	"\x0erecover_groups\x18\x1a \x01(\v2\x1e.skerry.cluster.v1.RestorationH\x00R\rrecoverGroups\x12Q\n" +
 	"\x13advance_restoration\x18\x1b \x01(\v2\x1e.skerry.cluster.v1.RestorationH\x00R\x12advanceRestoration\x12)\n" +
-	"\x0fask_comparisons\x18\x1c \x01(\x04H\x00R\x0easkComparisonsB\b\n" +
+	"\x0fask_comparisons\x18\x1c \x01(\x04H\x00R\x0easkComparisons\x12'\n" +
+	"\x0erecord_rebuild\x18\x1d \x01(\x03H\x00R\rrecordRebuildB\b\n" +
 	"\x06action\"`\n" +
 	"\x12CreateGroupsAction\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x124\n" +
@@ -10493,7 +10637,7 @@ func file_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 134)
+var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 135)
 var file_node_v1_node_proto_goTypes = []any{
 	(ReplicaState)(0),                          // 0: skerry.node.v1.ReplicaState
 	(ClockReport_Verdict)(0),                   // 1: skerry.node.v1.ClockReport.Verdict
@@ -10541,395 +10685,398 @@ var file_node_v1_node_proto_goTypes = []any{
 	(*ClockReference)(nil),                     // 43: skerry.node.v1.ClockReference
 	(*ClockReport)(nil),                        // 44: skerry.node.v1.ClockReport
 	(*NodeReport)(nil),                         // 45: skerry.node.v1.NodeReport
-	(*BucketReport)(nil),                       // 46: skerry.node.v1.BucketReport
-	(*ReadReport)(nil),                         // 47: skerry.node.v1.ReadReport
-	(*CertificateReport)(nil),                  // 48: skerry.node.v1.CertificateReport
-	(*RetentionReport)(nil),                    // 49: skerry.node.v1.RetentionReport
-	(*UndeletedObjects)(nil),                   // 50: skerry.node.v1.UndeletedObjects
-	(*RetentionQuestion)(nil),                  // 51: skerry.node.v1.RetentionQuestion
-	(*DiskReport)(nil),                         // 52: skerry.node.v1.DiskReport
-	(*ClusterStateRequest)(nil),                // 53: skerry.node.v1.ClusterStateRequest
-	(*ClusterStateResponse)(nil),               // 54: skerry.node.v1.ClusterStateResponse
-	(*NodeLiveness)(nil),                       // 55: skerry.node.v1.NodeLiveness
-	(*Finding)(nil),                            // 56: skerry.node.v1.Finding
-	(*OperateRequest)(nil),                     // 57: skerry.node.v1.OperateRequest
-	(*CreateGroupsAction)(nil),                 // 58: skerry.node.v1.CreateGroupsAction
-	(*SplitAction)(nil),                        // 59: skerry.node.v1.SplitAction
-	(*MergeAction)(nil),                        // 60: skerry.node.v1.MergeAction
-	(*MoveAction)(nil),                         // 61: skerry.node.v1.MoveAction
-	(*RemoveGroupAction)(nil),                  // 62: skerry.node.v1.RemoveGroupAction
-	(*ControlOperationAction)(nil),             // 63: skerry.node.v1.ControlOperationAction
-	(*StepMoveRequest)(nil),                    // 64: skerry.node.v1.StepMoveRequest
-	(*StepMoveResponse)(nil),                   // 65: skerry.node.v1.StepMoveResponse
-	(*CopyRangeRequest)(nil),                   // 66: skerry.node.v1.CopyRangeRequest
-	(*CopyRangeResponse)(nil),                  // 67: skerry.node.v1.CopyRangeResponse
-	(*DigestMoveRequest)(nil),                  // 68: skerry.node.v1.DigestMoveRequest
-	(*DigestMoveResponse)(nil),                 // 69: skerry.node.v1.DigestMoveResponse
-	(*TransferLeaderAction)(nil),               // 70: skerry.node.v1.TransferLeaderAction
-	(*OperateResponse)(nil),                    // 71: skerry.node.v1.OperateResponse
-	(*ChangeMembershipRequest)(nil),            // 72: skerry.node.v1.ChangeMembershipRequest
-	(*ChangeMembershipResponse)(nil),           // 73: skerry.node.v1.ChangeMembershipResponse
-	(*GroupMembershipRequest)(nil),             // 74: skerry.node.v1.GroupMembershipRequest
-	(*GroupMembershipResponse)(nil),            // 75: skerry.node.v1.GroupMembershipResponse
-	(*TransferLeaderRequest)(nil),              // 76: skerry.node.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil),             // 77: skerry.node.v1.TransferLeaderResponse
-	(*ReplaceRangesRequest)(nil),               // 78: skerry.node.v1.ReplaceRangesRequest
-	(*ReplaceRangesResponse)(nil),              // 79: skerry.node.v1.ReplaceRangesResponse
-	(*PollCompactionRequest)(nil),              // 80: skerry.node.v1.PollCompactionRequest
-	(*PollCompactionResponse)(nil),             // 81: skerry.node.v1.PollCompactionResponse
-	(*DueWork)(nil),                            // 82: skerry.node.v1.DueWork
-	(*DueLevel)(nil),                           // 83: skerry.node.v1.DueLevel
-	(*LevelBacklog)(nil),                       // 84: skerry.node.v1.LevelBacklog
-	(*CompactionStatusRequest)(nil),            // 85: skerry.node.v1.CompactionStatusRequest
-	(*CompactionStatusResponse)(nil),           // 86: skerry.node.v1.CompactionStatusResponse
-	(*QueueKey)(nil),                           // 87: skerry.node.v1.QueueKey
-	(*JobInfo)(nil),                            // 88: skerry.node.v1.JobInfo
-	(*ListTombstonesRequest)(nil),              // 89: skerry.node.v1.ListTombstonesRequest
-	(*ListTombstonesResponse)(nil),             // 90: skerry.node.v1.ListTombstonesResponse
-	(*TombstoneInfo)(nil),                      // 91: skerry.node.v1.TombstoneInfo
-	(*PlanRetentionRequest)(nil),               // 92: skerry.node.v1.PlanRetentionRequest
-	(*PlanRetentionResponse)(nil),              // 93: skerry.node.v1.PlanRetentionResponse
-	(*RetentionPeriods)(nil),                   // 94: skerry.node.v1.RetentionPeriods
-	(*TenantPeriod)(nil),                       // 95: skerry.node.v1.TenantPeriod
-	(*ApproveRetentionRequest)(nil),            // 96: skerry.node.v1.ApproveRetentionRequest
-	(*UndoRetentionRequest)(nil),               // 97: skerry.node.v1.UndoRetentionRequest
-	(*UndoRetentionResponse)(nil),              // 98: skerry.node.v1.UndoRetentionResponse
-	(*ApproveRetentionResponse)(nil),           // 99: skerry.node.v1.ApproveRetentionResponse
-	(*RetentionVerdict)(nil),                   // 100: skerry.node.v1.RetentionVerdict
-	(*ControlCompactionRequest)(nil),           // 101: skerry.node.v1.ControlCompactionRequest
-	(*ControlCompactionResponse)(nil),          // 102: skerry.node.v1.ControlCompactionResponse
-	(*AcceptTransfersRequest)(nil),             // 103: skerry.node.v1.AcceptTransfersRequest
-	(*AcceptTransfersResponse)(nil),            // 104: skerry.node.v1.AcceptTransfersResponse
-	(*TransferStatusRequest)(nil),              // 105: skerry.node.v1.TransferStatusRequest
-	(*TransferStatusResponse)(nil),             // 106: skerry.node.v1.TransferStatusResponse
-	(*OutboxInfo)(nil),                         // 107: skerry.node.v1.OutboxInfo
-	(*ImportTombstonesRequest)(nil),            // 108: skerry.node.v1.ImportTombstonesRequest
-	(*ImportTombstonesResponse)(nil),           // 109: skerry.node.v1.ImportTombstonesResponse
-	(*RemoveBlocksRequest)(nil),                // 110: skerry.node.v1.RemoveBlocksRequest
-	(*RemoveBlocksResponse)(nil),               // 111: skerry.node.v1.RemoveBlocksResponse
-	(*DeleteTenantRequest)(nil),                // 112: skerry.node.v1.DeleteTenantRequest
-	(*DeleteTenantResponse)(nil),               // 113: skerry.node.v1.DeleteTenantResponse
-	(*GetDLQStatusRequest)(nil),                // 114: skerry.node.v1.GetDLQStatusRequest
-	(*GetDLQStatusResponse)(nil),               // 115: skerry.node.v1.GetDLQStatusResponse
-	(*DLQSweep)(nil),                           // 116: skerry.node.v1.DLQSweep
-	(*DLQFailure)(nil),                         // 117: skerry.node.v1.DLQFailure
-	(*DLQEntry)(nil),                           // 118: skerry.node.v1.DLQEntry
-	(*ListDLQRequest)(nil),                     // 119: skerry.node.v1.ListDLQRequest
-	(*ListDLQResponse)(nil),                    // 120: skerry.node.v1.ListDLQResponse
-	(*GetDLQEntryRequest)(nil),                 // 121: skerry.node.v1.GetDLQEntryRequest
-	(*GetDLQEntryResponse)(nil),                // 122: skerry.node.v1.GetDLQEntryResponse
-	(*RetryDLQRequest)(nil),                    // 123: skerry.node.v1.RetryDLQRequest
-	(*RetryDLQResponse)(nil),                   // 124: skerry.node.v1.RetryDLQResponse
-	(*PurgeDLQRequest)(nil),                    // 125: skerry.node.v1.PurgeDLQRequest
-	(*PurgeDLQResponse)(nil),                   // 126: skerry.node.v1.PurgeDLQResponse
-	(*DLQFault)(nil),                           // 127: skerry.node.v1.DLQFault
-	(*SweepDLQRequest)(nil),                    // 128: skerry.node.v1.SweepDLQRequest
-	(*SweepDLQResponse)(nil),                   // 129: skerry.node.v1.SweepDLQResponse
-	(*PlacementSamplesRequest)(nil),            // 130: skerry.node.v1.PlacementSamplesRequest
-	(*PlacementSamplesResponse)(nil),           // 131: skerry.node.v1.PlacementSamplesResponse
-	(*PlacementCounter)(nil),                   // 132: skerry.node.v1.PlacementCounter
-	(*DescribePlacementRequest)(nil),           // 133: skerry.node.v1.DescribePlacementRequest
-	(*DescribePlacementResponse)(nil),          // 134: skerry.node.v1.DescribePlacementResponse
-	(*PlacedDataset)(nil),                      // 135: skerry.node.v1.PlacedDataset
-	(*PlacedShard)(nil),                        // 136: skerry.node.v1.PlacedShard
-	nil,                                        // 137: skerry.node.v1.GroupReplica.SilentFollowersEntry
-	nil,                                        // 138: skerry.node.v1.Membership.VotersEntry
-	nil,                                        // 139: skerry.node.v1.Membership.LearnersEntry
-	nil,                                        // 140: skerry.node.v1.HeartbeatResponse.SilentEntry
-	nil,                                        // 141: skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	(*v1.RangeRef)(nil),                        // 142: skerry.cluster.v1.RangeRef
-	(*v11.Labels)(nil),                         // 143: types.v1.Labels
-	(*v12.TenantStats)(nil),                    // 144: metastore.v1.TenantStats
-	(*v1.RangeMap)(nil),                        // 145: skerry.cluster.v1.RangeMap
-	(*v1.Range)(nil),                           // 146: skerry.cluster.v1.Range
-	(*v13.Move)(nil),                           // 147: skerry.raftlog.v1.Move
-	(*v1.Node)(nil),                            // 148: skerry.cluster.v1.Node
-	(*v1.Operation)(nil),                       // 149: skerry.cluster.v1.Operation
-	(*RebalanceStatus)(nil),                    // 150: skerry.node.v1.RebalanceStatus
-	(*v13.SetNodeState)(nil),                   // 151: skerry.raftlog.v1.SetNodeState
-	(*v13.ChangeSettings)(nil),                 // 152: skerry.raftlog.v1.ChangeSettings
-	(*v13.ActivateFormat)(nil),                 // 153: skerry.raftlog.v1.ActivateFormat
-	(*v13.TakeOver)(nil),                       // 154: skerry.raftlog.v1.TakeOver
-	(*RebalanceAction)(nil),                    // 155: skerry.node.v1.RebalanceAction
-	(*v1.BackupRecord)(nil),                    // 156: skerry.cluster.v1.BackupRecord
-	(*v1.Restoration)(nil),                     // 157: skerry.cluster.v1.Restoration
-	(*v1.RebalanceGoal)(nil),                   // 158: skerry.cluster.v1.RebalanceGoal
-	(*v13.MoveStep)(nil),                       // 159: skerry.raftlog.v1.MoveStep
-	(*v13.MoveOutcome)(nil),                    // 160: skerry.raftlog.v1.MoveOutcome
-	(*v1.MoveProgress)(nil),                    // 161: skerry.cluster.v1.MoveProgress
-	(*v13.MovedSpan)(nil),                      // 162: skerry.raftlog.v1.MovedSpan
-	(*v13.ReplaceRanges)(nil),                  // 163: skerry.raftlog.v1.ReplaceRanges
-	(*v12.PollCompactionJobsRequest)(nil),      // 164: metastore.v1.PollCompactionJobsRequest
-	(*v12.PollCompactionJobsResponse)(nil),     // 165: metastore.v1.PollCompactionJobsResponse
-	(*v12.Tombstones)(nil),                     // 166: metastore.v1.Tombstones
-	(*v13.RetentionApproval)(nil),              // 167: skerry.raftlog.v1.RetentionApproval
-	(*v13.RetentionUndone)(nil),                // 168: skerry.raftlog.v1.RetentionUndone
-	(*v13.AcceptTransfers)(nil),                // 169: skerry.raftlog.v1.AcceptTransfers
-	(*v13.AcceptOutcomes)(nil),                 // 170: skerry.raftlog.v1.AcceptOutcomes
-	(v13.ImportOutcome)(0),                     // 171: skerry.raftlog.v1.ImportOutcome
-	(*v13.RemoveBlocks)(nil),                   // 172: skerry.raftlog.v1.RemoveBlocks
-	(*v13.RemovalOutcome)(nil),                 // 173: skerry.raftlog.v1.RemovalOutcome
-	(*adaptiveplacement.DatasetPlacement)(nil), // 174: adaptive_placement.DatasetPlacement
-	(*MeasureLoadRequest)(nil),                 // 175: skerry.node.v1.MeasureLoadRequest
-	(*ActivityRequest)(nil),                    // 176: skerry.node.v1.ActivityRequest
-	(*TenantSizesRequest)(nil),                 // 177: skerry.node.v1.TenantSizesRequest
-	(*PlanRebalanceRequest)(nil),               // 178: skerry.node.v1.PlanRebalanceRequest
-	(*PinRequest)(nil),                         // 179: skerry.node.v1.PinRequest
-	(*ReadTableRequest)(nil),                   // 180: skerry.node.v1.ReadTableRequest
-	(*RestoreGroupRequest)(nil),                // 181: skerry.node.v1.RestoreGroupRequest
-	(*RetireRequest)(nil),                      // 182: skerry.node.v1.RetireRequest
-	(*DigestReplicaRequest)(nil),               // 183: skerry.node.v1.DigestReplicaRequest
-	(*v1.MapUpdate)(nil),                       // 184: skerry.cluster.v1.MapUpdate
-	(*MeasureLoadResponse)(nil),                // 185: skerry.node.v1.MeasureLoadResponse
-	(*ActivityResponse)(nil),                   // 186: skerry.node.v1.ActivityResponse
-	(*TenantSizesResponse)(nil),                // 187: skerry.node.v1.TenantSizesResponse
-	(*PlanRebalanceResponse)(nil),              // 188: skerry.node.v1.PlanRebalanceResponse
-	(*PinResponse)(nil),                        // 189: skerry.node.v1.PinResponse
-	(*ReadTableResponse)(nil),                  // 190: skerry.node.v1.ReadTableResponse
-	(*RestoreGroupResponse)(nil),               // 191: skerry.node.v1.RestoreGroupResponse
-	(*RetireResponse)(nil),                     // 192: skerry.node.v1.RetireResponse
-	(*DigestReplicaResponse)(nil),              // 193: skerry.node.v1.DigestReplicaResponse
+	(*OwnerMemory)(nil),                        // 46: skerry.node.v1.OwnerMemory
+	(*BucketReport)(nil),                       // 47: skerry.node.v1.BucketReport
+	(*ReadReport)(nil),                         // 48: skerry.node.v1.ReadReport
+	(*CertificateReport)(nil),                  // 49: skerry.node.v1.CertificateReport
+	(*RetentionReport)(nil),                    // 50: skerry.node.v1.RetentionReport
+	(*UndeletedObjects)(nil),                   // 51: skerry.node.v1.UndeletedObjects
+	(*RetentionQuestion)(nil),                  // 52: skerry.node.v1.RetentionQuestion
+	(*DiskReport)(nil),                         // 53: skerry.node.v1.DiskReport
+	(*ClusterStateRequest)(nil),                // 54: skerry.node.v1.ClusterStateRequest
+	(*ClusterStateResponse)(nil),               // 55: skerry.node.v1.ClusterStateResponse
+	(*NodeLiveness)(nil),                       // 56: skerry.node.v1.NodeLiveness
+	(*Finding)(nil),                            // 57: skerry.node.v1.Finding
+	(*OperateRequest)(nil),                     // 58: skerry.node.v1.OperateRequest
+	(*CreateGroupsAction)(nil),                 // 59: skerry.node.v1.CreateGroupsAction
+	(*SplitAction)(nil),                        // 60: skerry.node.v1.SplitAction
+	(*MergeAction)(nil),                        // 61: skerry.node.v1.MergeAction
+	(*MoveAction)(nil),                         // 62: skerry.node.v1.MoveAction
+	(*RemoveGroupAction)(nil),                  // 63: skerry.node.v1.RemoveGroupAction
+	(*ControlOperationAction)(nil),             // 64: skerry.node.v1.ControlOperationAction
+	(*StepMoveRequest)(nil),                    // 65: skerry.node.v1.StepMoveRequest
+	(*StepMoveResponse)(nil),                   // 66: skerry.node.v1.StepMoveResponse
+	(*CopyRangeRequest)(nil),                   // 67: skerry.node.v1.CopyRangeRequest
+	(*CopyRangeResponse)(nil),                  // 68: skerry.node.v1.CopyRangeResponse
+	(*DigestMoveRequest)(nil),                  // 69: skerry.node.v1.DigestMoveRequest
+	(*DigestMoveResponse)(nil),                 // 70: skerry.node.v1.DigestMoveResponse
+	(*TransferLeaderAction)(nil),               // 71: skerry.node.v1.TransferLeaderAction
+	(*OperateResponse)(nil),                    // 72: skerry.node.v1.OperateResponse
+	(*ChangeMembershipRequest)(nil),            // 73: skerry.node.v1.ChangeMembershipRequest
+	(*ChangeMembershipResponse)(nil),           // 74: skerry.node.v1.ChangeMembershipResponse
+	(*GroupMembershipRequest)(nil),             // 75: skerry.node.v1.GroupMembershipRequest
+	(*GroupMembershipResponse)(nil),            // 76: skerry.node.v1.GroupMembershipResponse
+	(*TransferLeaderRequest)(nil),              // 77: skerry.node.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil),             // 78: skerry.node.v1.TransferLeaderResponse
+	(*ReplaceRangesRequest)(nil),               // 79: skerry.node.v1.ReplaceRangesRequest
+	(*ReplaceRangesResponse)(nil),              // 80: skerry.node.v1.ReplaceRangesResponse
+	(*PollCompactionRequest)(nil),              // 81: skerry.node.v1.PollCompactionRequest
+	(*PollCompactionResponse)(nil),             // 82: skerry.node.v1.PollCompactionResponse
+	(*DueWork)(nil),                            // 83: skerry.node.v1.DueWork
+	(*DueLevel)(nil),                           // 84: skerry.node.v1.DueLevel
+	(*LevelBacklog)(nil),                       // 85: skerry.node.v1.LevelBacklog
+	(*CompactionStatusRequest)(nil),            // 86: skerry.node.v1.CompactionStatusRequest
+	(*CompactionStatusResponse)(nil),           // 87: skerry.node.v1.CompactionStatusResponse
+	(*QueueKey)(nil),                           // 88: skerry.node.v1.QueueKey
+	(*JobInfo)(nil),                            // 89: skerry.node.v1.JobInfo
+	(*ListTombstonesRequest)(nil),              // 90: skerry.node.v1.ListTombstonesRequest
+	(*ListTombstonesResponse)(nil),             // 91: skerry.node.v1.ListTombstonesResponse
+	(*TombstoneInfo)(nil),                      // 92: skerry.node.v1.TombstoneInfo
+	(*PlanRetentionRequest)(nil),               // 93: skerry.node.v1.PlanRetentionRequest
+	(*PlanRetentionResponse)(nil),              // 94: skerry.node.v1.PlanRetentionResponse
+	(*RetentionPeriods)(nil),                   // 95: skerry.node.v1.RetentionPeriods
+	(*TenantPeriod)(nil),                       // 96: skerry.node.v1.TenantPeriod
+	(*ApproveRetentionRequest)(nil),            // 97: skerry.node.v1.ApproveRetentionRequest
+	(*UndoRetentionRequest)(nil),               // 98: skerry.node.v1.UndoRetentionRequest
+	(*UndoRetentionResponse)(nil),              // 99: skerry.node.v1.UndoRetentionResponse
+	(*ApproveRetentionResponse)(nil),           // 100: skerry.node.v1.ApproveRetentionResponse
+	(*RetentionVerdict)(nil),                   // 101: skerry.node.v1.RetentionVerdict
+	(*ControlCompactionRequest)(nil),           // 102: skerry.node.v1.ControlCompactionRequest
+	(*ControlCompactionResponse)(nil),          // 103: skerry.node.v1.ControlCompactionResponse
+	(*AcceptTransfersRequest)(nil),             // 104: skerry.node.v1.AcceptTransfersRequest
+	(*AcceptTransfersResponse)(nil),            // 105: skerry.node.v1.AcceptTransfersResponse
+	(*TransferStatusRequest)(nil),              // 106: skerry.node.v1.TransferStatusRequest
+	(*TransferStatusResponse)(nil),             // 107: skerry.node.v1.TransferStatusResponse
+	(*OutboxInfo)(nil),                         // 108: skerry.node.v1.OutboxInfo
+	(*ImportTombstonesRequest)(nil),            // 109: skerry.node.v1.ImportTombstonesRequest
+	(*ImportTombstonesResponse)(nil),           // 110: skerry.node.v1.ImportTombstonesResponse
+	(*RemoveBlocksRequest)(nil),                // 111: skerry.node.v1.RemoveBlocksRequest
+	(*RemoveBlocksResponse)(nil),               // 112: skerry.node.v1.RemoveBlocksResponse
+	(*DeleteTenantRequest)(nil),                // 113: skerry.node.v1.DeleteTenantRequest
+	(*DeleteTenantResponse)(nil),               // 114: skerry.node.v1.DeleteTenantResponse
+	(*GetDLQStatusRequest)(nil),                // 115: skerry.node.v1.GetDLQStatusRequest
+	(*GetDLQStatusResponse)(nil),               // 116: skerry.node.v1.GetDLQStatusResponse
+	(*DLQSweep)(nil),                           // 117: skerry.node.v1.DLQSweep
+	(*DLQFailure)(nil),                         // 118: skerry.node.v1.DLQFailure
+	(*DLQEntry)(nil),                           // 119: skerry.node.v1.DLQEntry
+	(*ListDLQRequest)(nil),                     // 120: skerry.node.v1.ListDLQRequest
+	(*ListDLQResponse)(nil),                    // 121: skerry.node.v1.ListDLQResponse
+	(*GetDLQEntryRequest)(nil),                 // 122: skerry.node.v1.GetDLQEntryRequest
+	(*GetDLQEntryResponse)(nil),                // 123: skerry.node.v1.GetDLQEntryResponse
+	(*RetryDLQRequest)(nil),                    // 124: skerry.node.v1.RetryDLQRequest
+	(*RetryDLQResponse)(nil),                   // 125: skerry.node.v1.RetryDLQResponse
+	(*PurgeDLQRequest)(nil),                    // 126: skerry.node.v1.PurgeDLQRequest
+	(*PurgeDLQResponse)(nil),                   // 127: skerry.node.v1.PurgeDLQResponse
+	(*DLQFault)(nil),                           // 128: skerry.node.v1.DLQFault
+	(*SweepDLQRequest)(nil),                    // 129: skerry.node.v1.SweepDLQRequest
+	(*SweepDLQResponse)(nil),                   // 130: skerry.node.v1.SweepDLQResponse
+	(*PlacementSamplesRequest)(nil),            // 131: skerry.node.v1.PlacementSamplesRequest
+	(*PlacementSamplesResponse)(nil),           // 132: skerry.node.v1.PlacementSamplesResponse
+	(*PlacementCounter)(nil),                   // 133: skerry.node.v1.PlacementCounter
+	(*DescribePlacementRequest)(nil),           // 134: skerry.node.v1.DescribePlacementRequest
+	(*DescribePlacementResponse)(nil),          // 135: skerry.node.v1.DescribePlacementResponse
+	(*PlacedDataset)(nil),                      // 136: skerry.node.v1.PlacedDataset
+	(*PlacedShard)(nil),                        // 137: skerry.node.v1.PlacedShard
+	nil,                                        // 138: skerry.node.v1.GroupReplica.SilentFollowersEntry
+	nil,                                        // 139: skerry.node.v1.Membership.VotersEntry
+	nil,                                        // 140: skerry.node.v1.Membership.LearnersEntry
+	nil,                                        // 141: skerry.node.v1.HeartbeatResponse.SilentEntry
+	nil,                                        // 142: skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	(*v1.RangeRef)(nil),                        // 143: skerry.cluster.v1.RangeRef
+	(*v11.Labels)(nil),                         // 144: types.v1.Labels
+	(*v12.TenantStats)(nil),                    // 145: metastore.v1.TenantStats
+	(*v1.RangeMap)(nil),                        // 146: skerry.cluster.v1.RangeMap
+	(*v1.Range)(nil),                           // 147: skerry.cluster.v1.Range
+	(*v13.Move)(nil),                           // 148: skerry.raftlog.v1.Move
+	(*v1.Node)(nil),                            // 149: skerry.cluster.v1.Node
+	(*v1.Operation)(nil),                       // 150: skerry.cluster.v1.Operation
+	(*RebalanceStatus)(nil),                    // 151: skerry.node.v1.RebalanceStatus
+	(*v13.SetNodeState)(nil),                   // 152: skerry.raftlog.v1.SetNodeState
+	(*v13.ChangeSettings)(nil),                 // 153: skerry.raftlog.v1.ChangeSettings
+	(*v13.ActivateFormat)(nil),                 // 154: skerry.raftlog.v1.ActivateFormat
+	(*v13.TakeOver)(nil),                       // 155: skerry.raftlog.v1.TakeOver
+	(*RebalanceAction)(nil),                    // 156: skerry.node.v1.RebalanceAction
+	(*v1.BackupRecord)(nil),                    // 157: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),                     // 158: skerry.cluster.v1.Restoration
+	(*v1.RebalanceGoal)(nil),                   // 159: skerry.cluster.v1.RebalanceGoal
+	(*v13.MoveStep)(nil),                       // 160: skerry.raftlog.v1.MoveStep
+	(*v13.MoveOutcome)(nil),                    // 161: skerry.raftlog.v1.MoveOutcome
+	(*v1.MoveProgress)(nil),                    // 162: skerry.cluster.v1.MoveProgress
+	(*v13.MovedSpan)(nil),                      // 163: skerry.raftlog.v1.MovedSpan
+	(*v13.ReplaceRanges)(nil),                  // 164: skerry.raftlog.v1.ReplaceRanges
+	(*v12.PollCompactionJobsRequest)(nil),      // 165: metastore.v1.PollCompactionJobsRequest
+	(*v12.PollCompactionJobsResponse)(nil),     // 166: metastore.v1.PollCompactionJobsResponse
+	(*v12.Tombstones)(nil),                     // 167: metastore.v1.Tombstones
+	(*v13.RetentionApproval)(nil),              // 168: skerry.raftlog.v1.RetentionApproval
+	(*v13.RetentionUndone)(nil),                // 169: skerry.raftlog.v1.RetentionUndone
+	(*v13.AcceptTransfers)(nil),                // 170: skerry.raftlog.v1.AcceptTransfers
+	(*v13.AcceptOutcomes)(nil),                 // 171: skerry.raftlog.v1.AcceptOutcomes
+	(v13.ImportOutcome)(0),                     // 172: skerry.raftlog.v1.ImportOutcome
+	(*v13.RemoveBlocks)(nil),                   // 173: skerry.raftlog.v1.RemoveBlocks
+	(*v13.RemovalOutcome)(nil),                 // 174: skerry.raftlog.v1.RemovalOutcome
+	(*adaptiveplacement.DatasetPlacement)(nil), // 175: adaptive_placement.DatasetPlacement
+	(*MeasureLoadRequest)(nil),                 // 176: skerry.node.v1.MeasureLoadRequest
+	(*ActivityRequest)(nil),                    // 177: skerry.node.v1.ActivityRequest
+	(*TenantSizesRequest)(nil),                 // 178: skerry.node.v1.TenantSizesRequest
+	(*PlanRebalanceRequest)(nil),               // 179: skerry.node.v1.PlanRebalanceRequest
+	(*PinRequest)(nil),                         // 180: skerry.node.v1.PinRequest
+	(*ReadTableRequest)(nil),                   // 181: skerry.node.v1.ReadTableRequest
+	(*RestoreGroupRequest)(nil),                // 182: skerry.node.v1.RestoreGroupRequest
+	(*RetireRequest)(nil),                      // 183: skerry.node.v1.RetireRequest
+	(*DigestReplicaRequest)(nil),               // 184: skerry.node.v1.DigestReplicaRequest
+	(*v1.MapUpdate)(nil),                       // 185: skerry.cluster.v1.MapUpdate
+	(*MeasureLoadResponse)(nil),                // 186: skerry.node.v1.MeasureLoadResponse
+	(*ActivityResponse)(nil),                   // 187: skerry.node.v1.ActivityResponse
+	(*TenantSizesResponse)(nil),                // 188: skerry.node.v1.TenantSizesResponse
+	(*PlanRebalanceResponse)(nil),              // 189: skerry.node.v1.PlanRebalanceResponse
+	(*PinResponse)(nil),                        // 190: skerry.node.v1.PinResponse
+	(*ReadTableResponse)(nil),                  // 191: skerry.node.v1.ReadTableResponse
+	(*RestoreGroupResponse)(nil),               // 192: skerry.node.v1.RestoreGroupResponse
+	(*RetireResponse)(nil),                     // 193: skerry.node.v1.RetireResponse
+	(*DigestReplicaResponse)(nil),              // 194: skerry.node.v1.DigestReplicaResponse
 }
 var file_node_v1_node_proto_depIdxs = []int32{
-	142, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	142, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	142, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	143, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	143, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	143, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
 	13,  // 3: skerry.node.v1.QueryBlocksResponse.blocks:type_name -> skerry.node.v1.EncodedBlock
 	19,  // 4: skerry.node.v1.QueryBlocksResponse.cost:type_name -> skerry.node.v1.QueryCost
 	16,  // 5: skerry.node.v1.QueryBlocksResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	143, // 6: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
+	144, // 6: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
 	19,  // 7: skerry.node.v1.QueryLabelsResponse.cost:type_name -> skerry.node.v1.QueryCost
 	16,  // 8: skerry.node.v1.QueryLabelsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
 	17,  // 9: skerry.node.v1.Watermarks.issued:type_name -> skerry.node.v1.IssuedWatermark
 	18,  // 10: skerry.node.v1.Watermarks.accepted:type_name -> skerry.node.v1.AcceptedWatermark
-	142, // 11: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	142, // 12: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	144, // 13: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	143, // 11: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	143, // 12: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	145, // 13: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
 	16,  // 14: skerry.node.v1.TenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	142, // 15: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	144, // 16: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	143, // 15: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	145, // 16: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
 	16,  // 17: skerry.node.v1.ListTenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	145, // 18: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	146, // 18: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
 	30,  // 19: skerry.node.v1.GroupStatusResponse.replicas:type_name -> skerry.node.v1.GroupReplica
-	52,  // 20: skerry.node.v1.GroupStatusResponse.disk:type_name -> skerry.node.v1.DiskReport
-	146, // 21: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
+	53,  // 20: skerry.node.v1.GroupStatusResponse.disk:type_name -> skerry.node.v1.DiskReport
+	147, // 21: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
 	32,  // 22: skerry.node.v1.GroupReplica.membership:type_name -> skerry.node.v1.Membership
 	0,   // 23: skerry.node.v1.GroupReplica.state:type_name -> skerry.node.v1.ReplicaState
-	147, // 24: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
+	148, // 24: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
 	31,  // 25: skerry.node.v1.GroupReplica.failure:type_name -> skerry.node.v1.ReplicaFailure
-	137, // 26: skerry.node.v1.GroupReplica.silent_followers:type_name -> skerry.node.v1.GroupReplica.SilentFollowersEntry
-	138, // 27: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
-	139, // 28: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
-	148, // 29: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
-	148, // 30: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
-	148, // 31: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
-	145, // 32: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
+	138, // 26: skerry.node.v1.GroupReplica.silent_followers:type_name -> skerry.node.v1.GroupReplica.SilentFollowersEntry
+	139, // 27: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
+	140, // 28: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
+	149, // 29: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
+	149, // 30: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
+	149, // 31: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
+	146, // 32: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
 	35,  // 33: skerry.node.v1.HelloResponse.clock:type_name -> skerry.node.v1.WallClock
-	145, // 34: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
-	148, // 35: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
-	145, // 36: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	146, // 34: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
+	149, // 35: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
+	146, // 36: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
 	45,  // 37: skerry.node.v1.HeartbeatRequest.report:type_name -> skerry.node.v1.NodeReport
 	43,  // 38: skerry.node.v1.HeartbeatResponse.clock:type_name -> skerry.node.v1.ClockReference
-	140, // 39: skerry.node.v1.HeartbeatResponse.silent:type_name -> skerry.node.v1.HeartbeatResponse.SilentEntry
-	1,   // 40: skerry.node.v1.ClockReport.verdict:type_name -> skerry.node.v1.ClockReport.Verdict
-	148, // 41: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
-	30,  // 42: skerry.node.v1.NodeReport.replicas:type_name -> skerry.node.v1.GroupReplica
-	52,  // 43: skerry.node.v1.NodeReport.disk:type_name -> skerry.node.v1.DiskReport
-	49,  // 44: skerry.node.v1.NodeReport.retention:type_name -> skerry.node.v1.RetentionReport
-	44,  // 45: skerry.node.v1.NodeReport.clock:type_name -> skerry.node.v1.ClockReport
-	48,  // 46: skerry.node.v1.NodeReport.certificates:type_name -> skerry.node.v1.CertificateReport
-	47,  // 47: skerry.node.v1.NodeReport.reads:type_name -> skerry.node.v1.ReadReport
-	46,  // 48: skerry.node.v1.NodeReport.bucket:type_name -> skerry.node.v1.BucketReport
-	51,  // 49: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
-	50,  // 50: skerry.node.v1.RetentionReport.undeleted:type_name -> skerry.node.v1.UndeletedObjects
-	2,   // 51: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
-	3,   // 52: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
-	145, // 53: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	149, // 54: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
-	55,  // 55: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
-	56,  // 56: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
-	150, // 57: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
-	45,  // 58: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
-	4,   // 59: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
-	151, // 60: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
-	58,  // 61: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
-	59,  // 62: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
-	60,  // 63: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
-	70,  // 64: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
-	152, // 65: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
-	153, // 66: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
-	154, // 67: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
-	61,  // 68: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
-	63,  // 69: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
-	62,  // 70: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
-	155, // 71: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
-	156, // 72: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
-	157, // 73: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
-	157, // 74: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
-	158, // 75: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
-	5,   // 76: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
-	159, // 77: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
-	160, // 78: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
-	149, // 79: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
-	161, // 80: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
-	147, // 81: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
-	162, // 82: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
-	6,   // 83: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
-	32,  // 84: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
-	163, // 85: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
-	146, // 86: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
-	164, // 87: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
-	165, // 88: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
-	84,  // 89: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
-	82,  // 90: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
-	83,  // 91: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
-	84,  // 92: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
-	87,  // 93: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
-	88,  // 94: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
-	91,  // 95: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
-	141, // 96: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	166, // 97: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
-	100, // 98: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
-	100, // 99: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
-	51,  // 100: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
-	94,  // 101: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
-	95,  // 102: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
-	167, // 103: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
-	168, // 104: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
-	51,  // 105: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
-	7,   // 106: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	142, // 107: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	169, // 108: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
-	170, // 109: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
-	107, // 110: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
-	142, // 111: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	166, // 112: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
-	171, // 113: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	142, // 114: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	172, // 115: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
-	173, // 116: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
-	142, // 117: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	116, // 118: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
-	117, // 119: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
-	118, // 120: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
-	118, // 121: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
-	127, // 122: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	127, // 123: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	132, // 124: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
-	135, // 125: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
-	174, // 126: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
-	136, // 127: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
-	8,   // 128: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
-	10,  // 129: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
-	12,  // 130: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
-	12,  // 131: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
-	20,  // 132: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
-	22,  // 133: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
-	24,  // 134: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
-	26,  // 135: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
-	28,  // 136: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
-	80,  // 137: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
-	85,  // 138: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
-	89,  // 139: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
-	92,  // 140: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
-	96,  // 141: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
-	97,  // 142: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
-	112, // 143: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
-	101, // 144: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
-	103, // 145: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
-	108, // 146: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
-	110, // 147: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	105, // 148: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
-	114, // 149: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
-	119, // 150: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
-	121, // 151: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
-	123, // 152: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
-	125, // 153: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
-	128, // 154: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
-	33,  // 155: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
-	36,  // 156: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
-	38,  // 157: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
-	40,  // 158: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
-	41,  // 159: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
-	53,  // 160: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
-	57,  // 161: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
-	72,  // 162: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
-	74,  // 163: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
-	76,  // 164: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
-	78,  // 165: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
-	64,  // 166: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
-	66,  // 167: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
-	68,  // 168: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
-	175, // 169: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
-	176, // 170: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
-	177, // 171: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
-	178, // 172: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	179, // 173: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
-	180, // 174: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	181, // 175: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	110, // 176: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	182, // 177: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
-	183, // 178: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
-	130, // 179: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
-	133, // 180: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
-	9,   // 181: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
-	11,  // 182: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
-	14,  // 183: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
-	15,  // 184: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
-	21,  // 185: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
-	23,  // 186: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
-	25,  // 187: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
-	27,  // 188: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
-	29,  // 189: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
-	81,  // 190: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
-	86,  // 191: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
-	90,  // 192: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
-	93,  // 193: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
-	99,  // 194: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
-	98,  // 195: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
-	113, // 196: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
-	102, // 197: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
-	104, // 198: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
-	109, // 199: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
-	111, // 200: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	106, // 201: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
-	115, // 202: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
-	120, // 203: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
-	122, // 204: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
-	124, // 205: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
-	126, // 206: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
-	129, // 207: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
-	34,  // 208: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
-	37,  // 209: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
-	39,  // 210: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
-	184, // 211: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
-	42,  // 212: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
-	54,  // 213: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
-	71,  // 214: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
-	73,  // 215: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
-	75,  // 216: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
-	77,  // 217: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
-	79,  // 218: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
-	65,  // 219: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
-	67,  // 220: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
-	69,  // 221: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
-	185, // 222: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
-	186, // 223: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
-	187, // 224: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
-	188, // 225: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	189, // 226: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
-	190, // 227: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	191, // 228: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	111, // 229: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	192, // 230: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
-	193, // 231: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
-	131, // 232: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
-	134, // 233: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
-	181, // [181:234] is the sub-list for method output_type
-	128, // [128:181] is the sub-list for method input_type
-	128, // [128:128] is the sub-list for extension type_name
-	128, // [128:128] is the sub-list for extension extendee
-	0,   // [0:128] is the sub-list for field type_name
+	141, // 39: skerry.node.v1.HeartbeatResponse.silent:type_name -> skerry.node.v1.HeartbeatResponse.SilentEntry
+	46,  // 40: skerry.node.v1.HeartbeatResponse.owner_memory:type_name -> skerry.node.v1.OwnerMemory
+	1,   // 41: skerry.node.v1.ClockReport.verdict:type_name -> skerry.node.v1.ClockReport.Verdict
+	149, // 42: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
+	30,  // 43: skerry.node.v1.NodeReport.replicas:type_name -> skerry.node.v1.GroupReplica
+	53,  // 44: skerry.node.v1.NodeReport.disk:type_name -> skerry.node.v1.DiskReport
+	50,  // 45: skerry.node.v1.NodeReport.retention:type_name -> skerry.node.v1.RetentionReport
+	44,  // 46: skerry.node.v1.NodeReport.clock:type_name -> skerry.node.v1.ClockReport
+	49,  // 47: skerry.node.v1.NodeReport.certificates:type_name -> skerry.node.v1.CertificateReport
+	48,  // 48: skerry.node.v1.NodeReport.reads:type_name -> skerry.node.v1.ReadReport
+	47,  // 49: skerry.node.v1.NodeReport.bucket:type_name -> skerry.node.v1.BucketReport
+	46,  // 50: skerry.node.v1.NodeReport.owner_memory:type_name -> skerry.node.v1.OwnerMemory
+	52,  // 51: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
+	51,  // 52: skerry.node.v1.RetentionReport.undeleted:type_name -> skerry.node.v1.UndeletedObjects
+	2,   // 53: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
+	3,   // 54: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
+	146, // 55: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	150, // 56: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
+	56,  // 57: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
+	57,  // 58: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
+	151, // 59: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
+	45,  // 60: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
+	4,   // 61: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
+	152, // 62: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
+	59,  // 63: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
+	60,  // 64: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
+	61,  // 65: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
+	71,  // 66: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
+	153, // 67: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
+	154, // 68: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
+	155, // 69: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
+	62,  // 70: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
+	64,  // 71: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
+	63,  // 72: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
+	156, // 73: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
+	157, // 74: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	158, // 75: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
+	158, // 76: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	159, // 77: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
+	5,   // 78: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
+	160, // 79: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
+	161, // 80: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
+	150, // 81: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
+	162, // 82: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
+	148, // 83: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
+	163, // 84: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
+	6,   // 85: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
+	32,  // 86: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
+	164, // 87: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
+	147, // 88: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
+	165, // 89: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
+	166, // 90: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
+	85,  // 91: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
+	83,  // 92: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
+	84,  // 93: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
+	85,  // 94: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
+	88,  // 95: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
+	89,  // 96: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
+	92,  // 97: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
+	142, // 98: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	167, // 99: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
+	101, // 100: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
+	101, // 101: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
+	52,  // 102: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
+	95,  // 103: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
+	96,  // 104: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
+	168, // 105: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	169, // 106: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	52,  // 107: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
+	7,   // 108: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
+	143, // 109: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	170, // 110: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
+	171, // 111: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
+	108, // 112: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
+	143, // 113: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	167, // 114: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
+	172, // 115: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	143, // 116: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	173, // 117: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
+	174, // 118: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
+	143, // 119: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	117, // 120: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
+	118, // 121: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
+	119, // 122: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
+	119, // 123: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
+	128, // 124: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	128, // 125: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	133, // 126: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
+	136, // 127: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
+	175, // 128: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
+	137, // 129: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
+	8,   // 130: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
+	10,  // 131: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
+	12,  // 132: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
+	12,  // 133: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
+	20,  // 134: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
+	22,  // 135: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
+	24,  // 136: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
+	26,  // 137: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
+	28,  // 138: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
+	81,  // 139: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
+	86,  // 140: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
+	90,  // 141: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
+	93,  // 142: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
+	97,  // 143: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
+	98,  // 144: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
+	113, // 145: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
+	102, // 146: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
+	104, // 147: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
+	109, // 148: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
+	111, // 149: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	106, // 150: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
+	115, // 151: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
+	120, // 152: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
+	122, // 153: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
+	124, // 154: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
+	126, // 155: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
+	129, // 156: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
+	33,  // 157: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
+	36,  // 158: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
+	38,  // 159: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
+	40,  // 160: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
+	41,  // 161: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
+	54,  // 162: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
+	58,  // 163: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
+	73,  // 164: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
+	75,  // 165: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
+	77,  // 166: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
+	79,  // 167: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
+	65,  // 168: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
+	67,  // 169: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
+	69,  // 170: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
+	176, // 171: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
+	177, // 172: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
+	178, // 173: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	179, // 174: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	180, // 175: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
+	181, // 176: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	182, // 177: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	111, // 178: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	183, // 179: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
+	184, // 180: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
+	131, // 181: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
+	134, // 182: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
+	9,   // 183: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
+	11,  // 184: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
+	14,  // 185: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
+	15,  // 186: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
+	21,  // 187: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
+	23,  // 188: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
+	25,  // 189: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
+	27,  // 190: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
+	29,  // 191: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
+	82,  // 192: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
+	87,  // 193: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
+	91,  // 194: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
+	94,  // 195: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
+	100, // 196: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
+	99,  // 197: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
+	114, // 198: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
+	103, // 199: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
+	105, // 200: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
+	110, // 201: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
+	112, // 202: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	107, // 203: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
+	116, // 204: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
+	121, // 205: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
+	123, // 206: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
+	125, // 207: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
+	127, // 208: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
+	130, // 209: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
+	34,  // 210: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
+	37,  // 211: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
+	39,  // 212: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
+	185, // 213: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
+	42,  // 214: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
+	55,  // 215: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
+	72,  // 216: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
+	74,  // 217: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
+	76,  // 218: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
+	78,  // 219: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
+	80,  // 220: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
+	66,  // 221: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
+	68,  // 222: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
+	70,  // 223: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
+	186, // 224: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
+	187, // 225: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
+	188, // 226: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	189, // 227: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	190, // 228: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
+	191, // 229: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	192, // 230: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	112, // 231: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	193, // 232: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
+	194, // 233: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
+	132, // 234: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
+	135, // 235: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
+	183, // [183:236] is the sub-list for method output_type
+	130, // [130:183] is the sub-list for method input_type
+	130, // [130:130] is the sub-list for extension type_name
+	130, // [130:130] is the sub-list for extension extendee
+	0,   // [0:130] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_node_proto_init() }
@@ -10940,7 +11087,7 @@ func file_node_v1_node_proto_init() {
 	file_node_v1_activity_proto_init()
 	file_node_v1_backup_proto_init()
 	file_node_v1_rebalance_proto_init()
-	file_node_v1_node_proto_msgTypes[49].OneofWrappers = []any{
+	file_node_v1_node_proto_msgTypes[50].OneofWrappers = []any{
 		(*OperateRequest_SetNodeState)(nil),
 		(*OperateRequest_CreateGroups)(nil),
 		(*OperateRequest_Split)(nil),
@@ -10957,6 +11104,7 @@ func file_node_v1_node_proto_init() {
 		(*OperateRequest_RecoverGroups)(nil),
 		(*OperateRequest_AdvanceRestoration)(nil),
 		(*OperateRequest_AskComparisons)(nil),
+		(*OperateRequest_RecordRebuild)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -10964,7 +11112,7 @@ func file_node_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_node_proto_rawDesc), len(file_node_v1_node_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   134,
+			NumMessages:   135,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

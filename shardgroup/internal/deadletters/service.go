@@ -219,7 +219,7 @@ func letterFaults(faults []dlq.Fault) []*nodev1.DLQFault {
 func (l *DeadLetters) RetryDLQ(ctx context.Context, request *nodev1.RetryDLQRequest) (*nodev1.RetryDLQResponse, error) {
 	d, err := l.attached()
 	if err == nil {
-		err = cmp.Or(checkKeys(request.GetKeys(), request.GetAll()), l.options.Bucket.CheckOwner())
+		err = cmp.Or(checkKeys(request.GetKeys(), request.GetAll()), l.options.Bucket.CheckOwner(ctx))
 	}
 	if err != nil {
 		return nil, err
@@ -234,7 +234,7 @@ func (l *DeadLetters) RetryDLQ(ctx context.Context, request *nodev1.RetryDLQRequ
 func (l *DeadLetters) PurgeDLQ(ctx context.Context, request *nodev1.PurgeDLQRequest) (*nodev1.PurgeDLQResponse, error) {
 	d, err := l.attached()
 	if err == nil {
-		err = cmp.Or(checkKeys(request.GetKeys(), request.GetAll()), l.options.Bucket.CheckOwner())
+		err = cmp.Or(checkKeys(request.GetKeys(), request.GetAll()), l.options.Bucket.CheckOwner(ctx))
 	}
 	if err != nil {
 		return nil, err

@@ -143,6 +143,7 @@ func (r *reporter) sendHeartbeat(ctx context.Context) bool {
 		if err == nil {
 			r.options.Clock.Compare(sent, answer.GetClock())
 			r.options.Node.ClockCompared()
+			r.options.Node.Remembered(answer.GetOwnerMemory())
 			if request.GetReport().GetWantsToStop() {
 				r.answeredStop(answer.GetStopObstacle())
 			}

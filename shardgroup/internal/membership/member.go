@@ -48,6 +48,8 @@ type Node interface {
 	Reported(taken bool)
 	// ClockCompared is called after the node's clock has been compared with the other nodes' clocks.
 	ClockCompared()
+	// Remembered is called with what the directory's leader remembers about the bucket's owner.
+	Remembered(*nodev1.OwnerMemory)
 	// Fail is called with the reason why the process must end.
 	Fail(error)
 }

@@ -103,6 +103,7 @@ func nodeWith(t *testing.T, life context.Context, peers func(address string) (no
 type quietNode struct{ t *testing.T }
 
 func (quietNode) Report(context.Context) *nodev1.NodeReport { return &nodev1.NodeReport{} }
+func (quietNode) Remembered(*nodev1.OwnerMemory)            {}
 func (quietNode) Reported(bool)                             {}
 func (quietNode) ClockCompared()                            {}
 func (n quietNode) Fail(err error)                          { n.t.Error(err) }

@@ -15,19 +15,35 @@ import (
 )
 
 // Bucket tells the node's components what they may do in Pyroscope's bucket. The bucket is attached after the node has started, or
-// never. Until then everything is allowed.
+// never. Until then everything is allowed, unless the node awaits a bucket.
 type Bucket struct {
+	*Memory
 	cluster *cluster.Cluster
 	log     *zap.Logger
 	guard   atomic.Pointer[Guard]
 }
 
 // NewBucket returns a bucket that is not attached yet.
-func NewBucket(c *cluster.Cluster, log *zap.Logger) *Bucket { return &Bucket{cluster: c, log: log} }
+func NewBucket(c *cluster.Cluster, dataDir string, awaited bool, log *zap.Logger) *Bucket {
+	b := &Bucket{Memory: OpenMemory(dataDir, log), cluster: c, log: log}
+	if awaited {
+		b.Attach(nil) // This guard never runs, so it allows nothing.
+	}
+	return b
+}
+
+// errStarting is returned while the node awaits its bucket.
+var errStarting = status.Error(codes.Unavailable, "the node is starting, and has not opened its bucket yet")
+
+// awaited reports whether the node's bucket is still to be attached.
+func (b *Bucket) awaited() bool {
+	guard := b.guard.Load()
+	return guard != nil && guard.bucket == nil
+}
 
 // Attach makes the node obey the owner record in a store. The caller must run the returned Guard.
 func (b *Bucket) Attach(store objects.Bucket) *Guard {
-	guard := NewGuard(store, b.cluster, b.log)
+	guard := NewGuard(store, b.cluster, b.Memory, b.log)
 	b.guard.Store(guard)
 	return guard
 }
@@ -55,6 +71,12 @@ func (b *Bucket) Unread() bool { return b.guard.Load().Unread() }
 // Report calls Guard.Report on the current guard.
 func (b *Bucket) Report() *nodev1.BucketReport { return b.guard.Load().Report() }
 
+// ClaimError calls Guard.ClaimError on the current guard.
+func (b *Bucket) ClaimError() string { return b.guard.Load().ClaimError() }
+
+// Unchecked calls Guard.Unchecked on the current guard.
+func (b *Bucket) Unchecked() Period { return b.guard.Load().Unchecked() }
+
 // Collectors returns the metrics of the guard.
 func (b *Bucket) Collectors() []prometheus.Collector { return Collectors(b.guard.Load) }
 
@@ -70,11 +92,19 @@ func (b *Bucket) LeftAlone() bool {
 	return cluster == nil || !cluster.TakenOver() || b.guard.Load().Report().GetOwner() != ""
 }
 
-// CheckOwner returns an error if another cluster owns the bucket, so that an operator cannot change that cluster's dead letters from here.
-func (b *Bucket) CheckOwner() error {
-	if other := b.guard.Load().Report().GetOwner(); other != "" {
+// CheckOwner returns an error if another cluster may own the bucket, so that an operator cannot change that cluster's dead letters
+// from here.
+func (b *Bucket) CheckOwner(ctx context.Context) error {
+	guard := b.guard.Load()
+	if guard.Unread() && !b.awaited() {
+		guard.Check(ctx)
+	}
+	switch report := guard.Report(); {
+	case report.GetOwner() != "":
 		return status.Errorf(codes.FailedPrecondition,
-			"cluster %s owns the bucket and its dead letters: send the command to that cluster, or see skerry doctor", other)
+			"cluster %s owns the bucket and its dead letters: send the command to that cluster, or see skerry doctor", report.GetOwner())
+	case report != nil:
+		return status.Errorf(codes.FailedPrecondition, "the owner of the bucket and its dead letters is not known: %s; see skerry doctor", report.GetError())
 	}
 	return nil
 }
@@ -82,6 +112,9 @@ func (b *Bucket) CheckOwner() error {
 // CheckFree returns an error if the bucket has an owner, or if the owner record cannot be read. A new cluster must not use such a
 // bucket.
 func (b *Bucket) CheckFree(ctx context.Context) error {
+	if b.awaited() {
+		return errStarting
+	}
 	store := b.Store()
 	if store == nil {
 		return nil
@@ -107,19 +140,22 @@ func (b *Bucket) CheckFree(ctx context.Context) error {
 
 // CompleteTakeOver writes the owner record after the directory has accepted an operator's takeover.
 func (b *Bucket) CompleteTakeOver(ctx context.Context, request *nodev1.OperateRequest, response *nodev1.OperateResponse) (*nodev1.OperateResponse, error) {
+	if b.awaited() {
+		return nil, errStarting
+	}
 	guard := b.guard.Load()
 	if guard == nil {
 		response.Steps = append(response.Steps, "no owner record is written, because node "+b.cluster.ID()+", which leads the directory, has no bucket settings")
 		return response, nil
 	}
-	step, err := guard.TakeOver(ctx, request.GetActor(), request.GetReason(), request.GetDryRun())
+	steps, err := guard.TakeOver(ctx, request)
 	if err != nil {
 		return nil, status.Errorf(codes.FailedPrecondition,
 			"node %s cannot record this cluster as the bucket's owner in %s: %v; run skerry check bucket with the node's settings, then repeat the command",
 			b.cluster.ID(), RecordName, err)
 	}
-	if step != "" {
-		response.Steps = append(response.Steps, step)
+	if len(steps) > 0 {
+		response.Steps = append(response.Steps, steps...)
 		response.Changed = !request.GetDryRun()
 	}
 	return response, nil

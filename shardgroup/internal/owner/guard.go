@@ -1,8 +1,8 @@
 package owner
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -39,24 +39,31 @@ type Cluster interface {
 type Guard struct {
 	bucket  objects.Bucket
 	cluster Cluster
+	memory  *Memory
 	log     *zap.Logger
 	// turn is a lock that is held while the record is read or written, so that an older read cannot overwrite the result of a
 	// takeover.
 	turn chan struct{}
+	// ownSeen is when this process last found the cluster's own record, and lastContent is the last record that it gave to the memory.
+	// The turn guards both.
+	ownSeen     time.Time
+	lastContent []byte
 	// successor is the id of the owner if that has superseded this cluster. Every add reads it, so it is not behind the mutex.
 	successor atomic.Pointer[string]
 
 	mu sync.Mutex
-	// owner is the last record that was read, or nil if the bucket had none. readAt is when that read started.
+	// owner is the owner's record according to the last read, or nil if there is no owner. readAt is when that read started.
 	owner  *record
 	readAt time.Time
-	// err is the error of the last read.
-	err error
+	// missing is set if the bucket lacks a record that it must have had. The field owner then comes from the memory.
+	missing bool
+	// err is the error of the last read, and claimErr is the error of the write that followed it.
+	err, claimErr error
 }
 
 // NewGuard returns a guard that allows nothing until Check has read the record.
-func NewGuard(bucket objects.Bucket, cluster Cluster, log *zap.Logger) *Guard {
-	return &Guard{bucket: bucket, cluster: cluster, log: log, turn: make(chan struct{}, 1)}
+func NewGuard(bucket objects.Bucket, cluster Cluster, memory *Memory, log *zap.Logger) *Guard {
+	return &Guard{bucket: bucket, cluster: cluster, memory: memory, log: log, turn: make(chan struct{}, 1)}
 }
 
 // Allows reports whether the node may hand out deletions, recover dead letters and write placement rules.
@@ -67,7 +74,7 @@ func (g *Guard) Allows() bool {
 	cluster, _ := g.cluster.Watch()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.fresh() && (g.owner == nil || g.owner.ClusterID == cluster.GetClusterId())
+	return g.fresh() && !g.missing && (g.owner == nil || g.owner.isOf(cluster))
 }
 
 // Mirrored reports whether the last record that was read belongs to a mirror. The result does not expire with the lease, because a
@@ -93,7 +100,7 @@ func (g *Guard) CheckAdds() error {
 	return nil
 }
 
-// Unread reports whether the node does not know the owner record. Either no read has succeeded yet, or the record is damaged.
+// Unread reports whether the node does not know the owner record. Either no read has been conclusive yet, or the record is damaged.
 func (g *Guard) Unread() bool {
 	if g == nil {
 		return false
@@ -122,28 +129,73 @@ func (g *Guard) Report() *nodev1.BucketReport {
 	case g.owner != nil && g.owner.ClusterID != id:
 		return &nodev1.BucketReport{
 			Owner: g.owner.ClusterID, OwnerSince: g.owner.Since.UnixNano(), Superseded: slices.Contains(g.owner.Predecessors, id),
-			Mirror: g.owner.Mirror, MirrorIncomplete: g.owner.Incomplete,
+			Mirror: g.owner.Mirror, MirrorIncomplete: g.owner.Incomplete, Missing: g.missing,
 		}
 	case g.err != nil && !g.fresh():
 		return &nodev1.BucketReport{Error: fault.Reportable(g.err.Error())}
+	case g.missing:
+		return &nodev1.BucketReport{Missing: true, Error: "the record is missing"} // A leader of an older release shows only the error.
 	}
 	return nil
 }
 
-// Run checks the record once per interval until the context ends. It also checks as soon as the cluster may claim the bucket.
+// ClaimError returns why the record could not be written at the last check, or "".
+func (g *Guard) ClaimError() string {
+	if g == nil {
+		return ""
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.claimErr == nil {
+		return ""
+	}
+	return fault.Reportable(g.claimErr.Error())
+}
+
+// Period is a span of the times at which objects were written.
+type Period struct{ From, Before time.Time }
+
+// Empty reports whether no time is in the period.
+func (p Period) Empty() bool { return !p.From.Before(p.Before) }
+
+// Has reports whether a time is in the period.
+func (p Period) Has(t time.Time) bool { return !t.Before(p.From) && t.Before(p.Before) }
+
+// Unchecked returns the period of the objects that the cluster has taken over, and has not compared with its index yet.
+func (g *Guard) Unchecked() Period {
+	if g == nil {
+		return Period{}
+	}
+	cluster, _ := g.cluster.Watch()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !g.owner.isOf(cluster) || g.missing || cluster.GetRestoration().Open() {
+		return Period{}
+	}
+	from := g.memory.State().GetIndexedBefore()
+	if r := cluster.GetRestoration(); r.GetClusterId() != cluster.GetClusterId() {
+		from = max(from, r.GetTakenAt()) // The backup decides about older objects.
+	}
+	return Period{time.Unix(0, from), g.owner.CheckBefore}
+}
+
+// Run checks the record once per interval until the context ends. It also checks as soon as the node has a cluster, the cluster may
+// claim the bucket, or the memory has news.
 func (g *Guard) Run(ctx context.Context, interval time.Duration) {
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
-	for claimed, logged := false, ""; ctx.Err() == nil; {
+	for joined, claiming, logged := false, false, ""; ctx.Err() == nil; {
 		cluster, changed := g.cluster.Watch()
-		if mayClaim(cluster) && !claimed {
-			claimed = true
+		if joined != (cluster != nil) || claiming != mayClaim(cluster) {
+			joined, claiming = cluster != nil, mayClaim(cluster)
 			g.Check(ctx)
 		}
 		logged = g.logChange(logged)
 		select {
 		case <-ctx.Done():
 		case <-changed:
+		case <-g.memory.learned:
+			g.Check(ctx)
 		case <-ticker.C:
 			g.Check(ctx)
 		}
@@ -154,10 +206,7 @@ func (g *Guard) Run(ctx context.Context, interval time.Duration) {
 func (g *Guard) logChange(last string) string {
 	const held = "deletions, dead letters and placement rules are held back; see: skerry doctor"
 	report := g.Report()
-	state := report.GetOwner()
-	if report.GetError() != "" {
-		state = "unreadable"
-	}
+	state := cmp.Or(report.GetOwner(), heldFor(report))
 	switch {
 	case state == last:
 	case report == nil:
@@ -166,137 +215,12 @@ func (g *Guard) logChange(last string) string {
 		g.log.Info("a mirror has reserved the bucket for Pyroscope's metastore: compaction, retention, "+held, zap.Stringer("objects", g.bucket))
 	case report.GetOwner() != "":
 		g.log.Warn("another cluster owns the bucket: "+held, zap.String("owner", report.GetOwner()), zap.Stringer("objects", g.bucket))
+	case report.GetMissing():
+		g.log.Warn("the bucket's owner record is missing: "+held, zap.Stringer("objects", g.bucket))
 	default:
 		g.log.Warn("the bucket's owner record cannot be read: "+held, zap.String("error", report.GetError()), zap.Stringer("objects", g.bucket))
 	}
 	return state
-}
-
-// mayClaim reports whether a cluster may claim a bucket that has no owner. A restored cluster may be a test copy, so it may claim the
-// bucket only if it has superseded the original. A cluster in data format 1 never claims, because that format does not record whether
-// clients have added blocks.
-func mayClaim(c *clusterv1.Cluster) bool {
-	source := c.GetRestoration().GetClusterId()
-	return c.GetTakenOverAt() != 0 && (source == "" || source == c.GetClusterId() || len(c.GetPredecessors()) > 0)
-}
-
-// Check reads the record. If the bucket has none, Check claims the bucket when mayClaim allows it.
-func (g *Guard) Check(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
-	defer cancel()
-	if g.enter(ctx) != nil {
-		return
-	}
-	defer g.leave()
-	found, err := g.refresh(ctx)
-	cluster, _ := g.cluster.Watch()
-	if err != nil || found.owns() || !mayClaim(cluster) {
-		return
-	}
-	err = g.claim(ctx, newRecord(cluster, "", "clients add blocks"), found != nil)
-	if err != nil && !errors.Is(err, objects.ErrExists) {
-		// A failed claim is not an error, because a bucket without an owner blocks nothing. The bucket's metrics count the failure.
-		g.log.Debug("claiming the bucket failed", zap.Error(err))
-		return
-	}
-	// Read the record back, because another cluster may have claimed the bucket at the same time. If this read fails, the next check
-	// repeats it.
-	_, _ = g.refresh(ctx)
-}
-
-// claim writes the record only if none exists. Over a released record, and on a store without conditional writes, it writes
-// unconditionally.
-func (g *Guard) claim(ctx context.Context, r *record, released bool) error {
-	content, err := r.encode()
-	if err != nil {
-		return err
-	}
-	if !released {
-		if err := g.bucket.PutIfAbsent(ctx, RecordName, content); !errors.Is(err, objects.ErrUnsupported) {
-			return err
-		}
-	}
-	return g.bucket.Put(ctx, RecordName, content)
-}
-
-// TakeOver makes this cluster the bucket's owner, replacing any other owner. It returns a description of the change for the operator,
-// or "" if the cluster already owns the bucket.
-func (g *Guard) TakeOver(ctx context.Context, actor, reason string, dryRun bool) (step string, err error) {
-	if err := g.enter(ctx); err != nil {
-		return "", err
-	}
-	defer g.leave()
-	cluster, _ := g.cluster.Watch()
-	found, err := g.refresh(ctx)
-	step = fmt.Sprintf("%s names this cluster as the owner of %s", RecordName, g.bucket)
-	switch {
-	case err != nil && !errors.Is(err, errDamaged):
-		return "", err
-	case cluster == nil:
-		return "", errors.New("the node does not know its cluster yet")
-	case found != nil && found.ClusterID == cluster.GetClusterId():
-		return "", nil
-	case found.owns() && found.Mirror:
-		step += ", in place of Pyroscope's metastore, which must be stopped"
-	case found.owns():
-		step += fmt.Sprintf(", in place of cluster %s, which stops deleting objects and must receive no more blocks", found.ClusterID)
-	}
-	if dryRun {
-		return step, nil
-	}
-	next := newRecord(cluster, actor, reason)
-	if r := cluster.GetRestoration(); r.Open() && cluster.Supersedes(r.GetClusterId()) && found != nil && !found.Mirror {
-		next.supersede(found) // the command that created the cluster may not have seen this owner
-	}
-	content, err := next.encode()
-	if err == nil {
-		err = g.bucket.Put(ctx, RecordName, content)
-	}
-	if err == nil {
-		found, err = g.refresh(ctx)
-	}
-	if err == nil && (found == nil || found.ClusterID != cluster.GetClusterId()) {
-		err = errors.New("the owner record was written, but reads back differently")
-	}
-	return step, err
-}
-
-func newRecord(c *clusterv1.Cluster, actor, reason string) *record {
-	return &record{
-		ClusterID: c.GetClusterId(), Since: time.Now().UTC().Truncate(time.Second),
-		Actor: fault.Reportable(actor), Reason: fault.Reportable(reason), Predecessors: c.GetPredecessors(),
-	}
-}
-
-// refresh reads the record and caches the result. The caller holds g.turn.
-func (g *Guard) refresh(ctx context.Context) (*record, error) {
-	started := time.Now()
-	found, err := read(ctx, g.bucket)
-	cluster, _ := g.cluster.Watch()
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if err == nil && found == nil && g.owner != nil && slices.Contains(g.owner.Predecessors, cluster.GetClusterId()) {
-		// Keep the cached record, which says that this cluster was superseded. Deleting the record from the bucket must not give the
-		// bucket back to this cluster. The successor will write the record again.
-		found = g.owner
-	}
-	g.err = err
-	switch {
-	case err == nil:
-		g.owner, g.readAt = found, started
-		if !found.owns() {
-			g.owner = nil
-		}
-		var successor *string
-		if found != nil && slices.Contains(found.Predecessors, cluster.GetClusterId()) {
-			successor = &found.ClusterID
-		}
-		g.successor.Store(successor)
-	case errors.Is(err, errDamaged):
-		// The record in the bucket is damaged, so it has changed since it was cached, and the cached copy is outdated.
-		g.owner, g.readAt = nil, time.Time{}
-	}
-	return found, err
 }
 
 func (g *Guard) enter(ctx context.Context) error {
@@ -310,22 +234,35 @@ func (g *Guard) enter(ctx context.Context) error {
 
 func (g *Guard) leave() { <-g.turn }
 
+// These are the values of the label "reason".
+const otherOwner, unreadable, missing = "other_owner", "unreadable", "missing"
+
+// heldFor returns the reason in a report, or "" if the report is nil.
+func heldFor(report *nodev1.BucketReport) string {
+	switch {
+	case report == nil:
+		return ""
+	case report.GetOwner() != "":
+		return otherOwner
+	case report.GetMissing():
+		return missing
+	}
+	return unreadable
+}
+
 // Collectors returns the metrics of the guard that the given function returns at scrape time.
-func Collectors(guard func() *Guard) []prometheus.Collector {
-	gauge := func(reason string, holds func(*nodev1.BucketReport) bool) prometheus.Collector {
-		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+func Collectors(guard func() *Guard) (all []prometheus.Collector) {
+	for _, reason := range []string{otherOwner, unreadable, missing} {
+		all = append(all, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "skerry_bucket_held", ConstLabels: prometheus.Labels{"reason": reason},
 			Help: "1 while the node holds back deletions, dead letters and placement rules: another cluster owns the bucket (other_owner), " +
-				"or the owner record cannot be read (unreadable).",
+				"or the owner record cannot be read (unreadable) or has vanished (missing).",
 		}, func() float64 {
-			if holds(guard().Report()) {
+			if heldFor(guard().Report()) == reason {
 				return 1
 			}
 			return 0
-		})
+		}))
 	}
-	return []prometheus.Collector{
-		gauge("other_owner", func(r *nodev1.BucketReport) bool { return r.GetOwner() != "" }),
-		gauge("unreadable", func(r *nodev1.BucketReport) bool { return r.GetError() != "" }),
-	}
+	return all
 }

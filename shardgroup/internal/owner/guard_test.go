@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap/zaptest"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -25,6 +26,15 @@ func (c fixedCluster) Watch() (*clusterv1.Cluster, <-chan struct{}) { return c.C
 type flakyBucket struct {
 	objects.Bucket
 	down atomic.Bool
+	// refusal is the error of conditional writes, if it is set.
+	refusal error
+}
+
+func (b *flakyBucket) PutIfAbsent(ctx context.Context, name string, content []byte) error {
+	if b.refusal != nil {
+		return b.refusal
+	}
+	return b.Bucket.PutIfAbsent(ctx, name, content)
 }
 
 func (b *flakyBucket) Get(ctx context.Context, name string, limit int64) ([]byte, error) {
@@ -48,7 +58,13 @@ func serving() *clusterv1.Cluster {
 }
 
 func checked(t *testing.T, bucket objects.Bucket, c *clusterv1.Cluster) *Guard {
-	g := NewGuard(bucket, fixedCluster{c}, zaptest.NewLogger(t))
+	return started(t, bucket, c, t.TempDir())
+}
+
+// started returns the guard of a process that has heard from the directory's leader, and has read the record.
+func started(t *testing.T, bucket objects.Bucket, c *clusterv1.Cluster, dataDir string) *Guard {
+	g := NewGuard(bucket, fixedCluster{c}, OpenMemory(dataDir, zaptest.NewLogger(t)), zaptest.NewLogger(t))
+	g.memory.LearnFromLeader(nil)
 	g.Check(t.Context())
 	return g
 }
@@ -62,7 +78,6 @@ func TestWhoClaimsAnUnownedBucket(t *testing.T) {
 		"still in format 1":         {func(c *clusterv1.Cluster) { c.ActiveVersion, c.TakenOverAt = 0, 0 }, false},
 		"a group was recovered":     {func(c *clusterv1.Cluster) { c.Restoration = &clusterv1.Restoration{ClusterId: c.ClusterId} }, true},
 		"no client has come yet":    {func(c *clusterv1.Cluster) { c.TakenOverAt = 0 }, false},
-		"a restored copy with adds": {func(c *clusterv1.Cluster) { c.Restoration = &clusterv1.Restoration{ClusterId: uuid.NewString()} }, false},
 	} {
 		bucket, c := newBucket(t), serving()
 		test.change(c)
@@ -79,15 +94,15 @@ func TestOnlyAnOperatorReplacesTheOwner(t *testing.T) {
 	successor.Supersede(old)
 	successor.Restoration = &clusterv1.Restoration{ClusterId: old.ClusterId}
 	first, second := checked(t, bucket, old), checked(t, bucket, successor)
-	step, err := second.TakeOver(t.Context(), "me", "a drill", true)
-	if err != nil || !strings.Contains(step, "in place of cluster "+old.ClusterId) {
+	step, err := second.TakeOver(t.Context(), &nodev1.OperateRequest{DryRun: true})
+	if err != nil || !strings.Contains(step[0], "in place of cluster "+old.ClusterId) {
 		t.Fatalf("dry run: %q, %v", step, err)
 	}
 	first.Check(t.Context())
 	if report := second.Report(); !first.Allows() || second.Allows() || report.GetOwner() != old.ClusterId || report.GetSuperseded() {
 		t.Fatalf("the owner has changed without a takeover: %v", report)
 	}
-	if _, err := second.TakeOver(t.Context(), "me", "a drill", false); err != nil || !second.Allows() {
+	if _, err := second.TakeOver(t.Context(), &nodev1.OperateRequest{}); err != nil || !second.Allows() {
 		t.Fatalf("after the takeover: allows %t, %v", second.Allows(), err)
 	}
 	for range 2 {
@@ -96,13 +111,12 @@ func TestOnlyAnOperatorReplacesTheOwner(t *testing.T) {
 			t.Fatalf("the old owner goes on: %v", report)
 		}
 	}
-	if step, err := second.TakeOver(t.Context(), "me", "again", false); step != "" || err != nil {
+	if step, err := second.TakeOver(t.Context(), &nodev1.OperateRequest{}); step != nil || err != nil {
 		t.Errorf("a repeat: %q, %v", step, err)
 	}
 
-	if err := bucket.Delete(t.Context(), RecordName); err != nil {
-		t.Fatal(err)
-	}
+	addBlock(t, bucket)
+	expire(t, bucket)
 	first.Check(t.Context())
 	second.Check(t.Context())
 	if found, err := read(t.Context(), bucket); err != nil || found == nil || found.ClusterID != successor.ClusterId || first.Allows() {
@@ -122,7 +136,7 @@ func TestUnreadableRecordHoldsBack(t *testing.T) {
 			}
 		}
 		want("never read", false)
-		if _, err := g.TakeOver(t.Context(), "", "", false); err == nil {
+		if _, err := g.TakeOver(t.Context(), &nodev1.OperateRequest{}); err == nil {
 			t.Error("a bucket that cannot be read was taken over")
 		}
 		go g.Run(t.Context(), MaxInterval)
@@ -142,7 +156,7 @@ func TestUnreadableRecordHoldsBack(t *testing.T) {
 			}
 			time.Sleep(MaxInterval)
 			want("damaged", false)
-			if _, err := g.TakeOver(t.Context(), "", "", false); err != nil {
+			if _, err := g.TakeOver(t.Context(), &nodev1.OperateRequest{}); err != nil {
 				t.Fatal(err)
 			}
 			want("written anew", true)
@@ -161,7 +175,7 @@ func TestSupersededClustersRefuseAdds(t *testing.T) {
 	}
 	// The last step undoes both restores.
 	for _, step := range []struct{ owner, refusing int }{{1, 1}, {2, 2}, {0, 0}} {
-		if _, err := guards[step.owner].TakeOver(t.Context(), "me", "", false); err != nil {
+		if _, err := guards[step.owner].TakeOver(t.Context(), &nodev1.OperateRequest{}); err != nil {
 			t.Fatal(err)
 		}
 		for i, g := range guards {

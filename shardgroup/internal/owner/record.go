@@ -7,6 +7,9 @@
 // keep acting for that long after an operator has replaced it. That is harmless: a tombstone waits much longer than a lease before it
 // is handed to a worker. So by the time the old owner deletes a job's source blocks, the job's results are already in the bucket,
 // where the new owner finds them when it catches up with the bucket.
+//
+// Invariant only-an-operator-changes-the-owner: a record can vanish, by a lifecycle rule or because a folder is not mounted yet. So a
+// cluster remembers the last record that it has seen (see Memory), and claims only a bucket in which it has never seen an owner.
 package owner
 
 import (
@@ -45,7 +48,15 @@ type record struct {
 	Incomplete bool `json:"incomplete,omitempty"`
 	// Released is set by a mirror that failed to start in a bucket without an owner. The bucket then has no owner again.
 	Released bool `json:"released,omitempty"`
+	// CheckBefore is set if the owner's index may lack objects that were written before this time. See package gaps.
+	CheckBefore time.Time `json:"check_before,omitzero"`
+
+	// content is the object from which the record was decoded, if any.
+	content []byte
 }
+
+// isOf reports whether the record names the given cluster as the owner. Both may be nil.
+func (r *record) isOf(c *clusterv1.Cluster) bool { return r.owns() && r.ClusterID == c.GetClusterId() }
 
 // owns reports whether the record names an owner. A nil record names none.
 func (r *record) owns() bool { return r != nil && !r.Released }
@@ -64,7 +75,11 @@ func read(ctx context.Context, bucket objects.Bucket) (*record, error) {
 	case err != nil:
 		return nil, err
 	}
-	r := &record{}
+	return decode(content)
+}
+
+func decode(content []byte) (*record, error) {
+	r := &record{content: content}
 	if err := json.Unmarshal(content, r); err != nil {
 		return nil, fmt.Errorf("%w: %w", errDamaged, err)
 	}
@@ -82,7 +97,11 @@ func (r *record) supersede(old *record) {
 	r.Predecessors = slices.Concat(r.Predecessors, more[max(0, len(more)-clusterv1.MaxPredecessors):])
 }
 
+// encode returns the object's content. A record that was read is written back unchanged, with the fields of later releases.
 func (r *record) encode() ([]byte, error) {
+	if r.content != nil {
+		return r.content, nil
+	}
 	content, err := json.MarshalIndent(r, "", "  ")
 	return append(content, '\n'), err
 }

@@ -26,6 +26,7 @@ type Node interface {
 	MeasureLoad(context.Context, *nodev1.MeasureLoadRequest) (*nodev1.MeasureLoadResponse, error)
 	DigestReplica(context.Context, *nodev1.DigestReplicaRequest) (*nodev1.DigestReplicaResponse, error)
 	AddBlock(context.Context, *nodev1.AddBlockRequest) (*nodev1.AddBlockResponse, error)
+	QueryBlocks(context.Context, *nodev1.QueryRequest) (*nodev1.QueryBlocksResponse, error)
 	AcceptTransfers(context.Context, *nodev1.AcceptTransfersRequest) (*nodev1.AcceptTransfersResponse, error)
 	ImportTombstones(context.Context, *nodev1.ImportTombstonesRequest) (*nodev1.ImportTombstonesResponse, error)
 	ControlCompaction(context.Context, *nodev1.ControlCompactionRequest) (*nodev1.ControlCompactionResponse, error)

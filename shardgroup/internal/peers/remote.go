@@ -45,6 +45,10 @@ func (c remoteClient) AddBlock(ctx context.Context, in *nodev1.AddBlockRequest) 
 	return c.NodeServiceClient.AddBlock(ctx, in)
 }
 
+func (c remoteClient) QueryBlocks(ctx context.Context, in *nodev1.QueryRequest) (*nodev1.QueryBlocksResponse, error) {
+	return c.NodeServiceClient.QueryBlocks(ctx, in)
+}
+
 func (c remoteClient) AcceptTransfers(ctx context.Context, in *nodev1.AcceptTransfersRequest) (*nodev1.AcceptTransfersResponse, error) {
 	return c.NodeServiceClient.AcceptTransfers(ctx, in)
 }

@@ -135,6 +135,7 @@ func setUpDLQRetry(set *flag.FlagSet) cli.Action {
 
 func setUpDLQTakeOver(set *flag.FlagSet) cli.Action {
 	ch := change.Flags(set)
+	afresh := set.Bool("afresh", false, "start without the blocks that are in the bucket but not in the index, and end doctor's warning about them")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) > 0 {
 			return flags.Usagef("unexpected argument %q", args[0])
@@ -151,6 +152,7 @@ func setUpDLQTakeOver(set *flag.FlagSet) cli.Action {
 				return &change.Plan{Nothing: "the cluster has taken over its bucket already"}, nil
 			}
 			return &change.Plan{Action: func(request *nodev1.OperateRequest) {
+				request.Afresh = *afresh
 				request.Action = &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}
 			}}, nil
 		})

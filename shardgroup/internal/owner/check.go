@@ -1,0 +1,241 @@
+package owner
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/proto/blockobject"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// sighting is the result of one read of the record.
+type sighting struct {
+	started time.Time
+	// found is nil if the bucket has no record, or if the read has failed.
+	found *record
+	err   error
+	// The other fields are from before the read. So a record that another node writes during the read does not seem to have vanished.
+	cluster    *clusterv1.Cluster
+	remembered *record
+	informed   bool
+}
+
+func (g *Guard) look(ctx context.Context) sighting {
+	s := sighting{started: time.Now(), informed: g.memory.informed.Load()}
+	s.remembered = g.memory.record()
+	s.cluster, _ = g.cluster.Watch()
+	s.found, s.err = read(ctx, g.bucket)
+	return s
+}
+
+// owner returns the record of the bucket's owner, or nil if there is none. An owner stays the owner when its record vanishes.
+func (s sighting) owner() *record {
+	r := s.found
+	if r == nil {
+		r = s.remembered
+	}
+	if !r.owns() {
+		return nil
+	}
+	return r
+}
+
+// missing reports whether the bucket lacks a record that it must have had. A restored copy assumes that the original was the owner.
+func (s sighting) missing() bool {
+	return s.err == nil && !s.found.owns() && (s.owner() != nil || isCopy(s.cluster))
+}
+
+// undecided reports whether the bucket has no record, and the node has not learned yet whether its cluster has seen one.
+func (s sighting) undecided() bool {
+	return s.err == nil && s.found == nil && !s.missing() && !s.informed
+}
+
+// isCopy reports whether a cluster was restored from another one without superseding it. Such a cluster may be a test copy.
+func isCopy(c *clusterv1.Cluster) bool {
+	source := c.GetRestoration().GetClusterId()
+	return source != "" && source != c.GetClusterId() && len(c.GetPredecessors()) == 0
+}
+
+// mayClaim reports whether a cluster may claim a bucket that has no owner. A cluster in data format 1 never claims, because that
+// format does not record whether clients have added blocks.
+func mayClaim(c *clusterv1.Cluster) bool { return c.GetTakenOverAt() != 0 && !isCopy(c) }
+
+// Check reads the record. It claims a bucket that has never had an owner, and writes the owner's own record again if that has just
+// vanished.
+func (g *Guard) Check(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	if g.enter(ctx) != nil {
+		return
+	}
+	defer g.leave()
+	s := g.look(ctx)
+	var err error
+	switch {
+	case s.err != nil || s.found.owns() || s.undecided():
+	case s.owner().isOf(s.cluster):
+		if time.Since(g.ownSeen) < lease && g.seesBlocks(ctx) {
+			g.log.Warn("the bucket's owner record has vanished, and is written again: exempt " + RecordName + " from the bucket's lifecycle rules")
+			s, err = g.claim(ctx, s, s.owner())
+		}
+	case s.owner() == nil && mayClaim(s.cluster):
+		first := newRecord(s.cluster, "", "clients add blocks")
+		if s.cluster.GetRestoration() == nil {
+			first.CheckBefore = time.Unix(0, s.cluster.GetCreatedAt()).UTC()
+		}
+		s, err = g.claim(ctx, s, first)
+	}
+	g.adopt(s, err)
+}
+
+// seesBlocks reports whether the bucket shows any block. An empty store may be a mount point, or a bucket that was created anew.
+func (g *Guard) seesBlocks(ctx context.Context) bool {
+	for _, prefix := range []string{blockobject.SegmentPrefix, blockobject.BlockPrefix} {
+		for _, err := range g.bucket.List(ctx, objects.ListOptions{Prefix: prefix}) {
+			return err == nil
+		}
+	}
+	return false
+}
+
+// claim writes a record only if none exists. Over a released record, and on a store without conditional writes, it writes
+// unconditionally. It then reads the record back, because another cluster may have claimed the bucket at the same time.
+func (g *Guard) claim(ctx context.Context, before sighting, r *record) (sighting, error) {
+	content, err := r.encode()
+	if err == nil && before.found == nil {
+		err = g.bucket.PutIfAbsent(ctx, RecordName, content)
+	}
+	if err == nil && before.found != nil || errors.Is(err, objects.ErrUnsupported) {
+		err = g.bucket.Put(ctx, RecordName, content)
+	}
+	if err != nil && !errors.Is(err, objects.ErrExists) {
+		return before, err
+	}
+	return g.look(ctx), nil
+}
+
+// adopt makes the guard act on a read, and on the error of the claim that followed it. The caller holds g.turn.
+func (g *Guard) adopt(s sighting, claimErr error) {
+	if s.found != nil {
+		g.ownSeen = time.Time{}
+		if s.found.isOf(s.cluster) {
+			g.ownSeen = s.started
+		}
+		// A node without a cluster remembers nothing, so that an operator can still free the bucket for a new cluster. A record that
+		// this node has read before is no news. Otherwise nodes with different buckets would keep replacing each other's memory.
+		if s.cluster != nil && !bytes.Equal(s.found.content, g.lastContent) {
+			g.memory.remember(s.found, s.started)
+			g.lastContent = s.found.content
+		}
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if claimErr != nil && g.claimErr == nil {
+		g.log.Warn("the bucket's owner record cannot be written; see: skerry doctor", zap.Error(claimErr))
+	}
+	g.err, g.claimErr = s.err, claimErr
+	switch {
+	case errors.Is(s.err, errDamaged), s.undecided():
+		g.owner, g.missing, g.readAt = nil, false, time.Time{}
+		return
+	case s.err == nil:
+		g.owner, g.missing, g.readAt = s.owner(), s.missing(), s.started
+	case g.readAt.IsZero():
+		g.owner = s.owner() // A node that starts during an outage still obeys the mirror or the successor that it remembers.
+	}
+	var successor *string
+	if g.owner != nil && slices.Contains(g.owner.Predecessors, s.cluster.GetClusterId()) {
+		successor = &g.owner.ClusterID
+	}
+	g.successor.Store(successor)
+}
+
+// TakeOver makes this cluster the bucket's owner, replacing any other owner. It returns descriptions of the changes for the operator,
+// and none if there is nothing to change.
+func (g *Guard) TakeOver(ctx context.Context, request *nodev1.OperateRequest) (steps []string, err error) {
+	if err := g.enter(ctx); err != nil {
+		return nil, err
+	}
+	defer g.leave()
+	s := g.look(ctx)
+	g.adopt(s, nil)
+	switch {
+	case s.err != nil && !errors.Is(s.err, errDamaged):
+		return nil, s.err
+	case s.cluster == nil:
+		return nil, errors.New("the node does not know its cluster yet")
+	}
+	next, steps := g.succeed(s, request)
+	if request.GetAfresh() {
+		steps = append(steps, "the cluster starts afresh: blocks in the bucket that its index lacks are not reported, and stay in the bucket")
+	}
+	if request.GetDryRun() {
+		return steps, nil
+	}
+	if next != nil {
+		content, err := next.encode()
+		if err == nil {
+			err = g.bucket.Put(ctx, RecordName, content)
+		}
+		if err != nil {
+			return nil, err
+		}
+		s = g.look(ctx)
+		g.adopt(s, nil)
+	}
+	if s.err == nil && !s.found.isOf(s.cluster) {
+		return nil, errors.New("the owner record was written, but reads back differently")
+	}
+	if s.err == nil && request.GetAfresh() {
+		g.memory.MarkIndexed(time.Now())
+		g.memory.MarkIndexed(s.found.CheckBefore) // Another node may have written the record, with a clock that is ahead.
+	}
+	return steps, s.err
+}
+
+// succeed returns the record that a takeover must write, and the steps for the operator. The record is nil if it is in place already.
+func (g *Guard) succeed(s sighting, request *nodev1.OperateRequest) (*record, []string) {
+	old, step := s.owner(), fmt.Sprintf("%s names this cluster as the owner of %s", RecordName, g.bucket)
+	switch {
+	case s.found.isOf(s.cluster):
+		return nil, nil
+	case old.isOf(s.cluster):
+		return old, []string{step}
+	case old != nil && old.Mirror:
+		step += ", in place of Pyroscope's metastore, which must be stopped"
+	case old != nil:
+		step += fmt.Sprintf(", in place of cluster %s, which stops deleting objects and must receive no more blocks", old.ClusterID)
+	}
+	next, restore := newRecord(s.cluster, request.GetActor(), request.GetReason()), s.cluster.GetRestoration()
+	if restore.Open() && s.cluster.Supersedes(restore.GetClusterId()) && old != nil && !old.Mirror {
+		next.supersede(old) // the command that created the cluster may not have seen this owner
+	}
+	// An open restore ends with a catch-up, and the end of a mirror has verified the index.
+	if restore.Open() || request.GetAfresh() || old != nil && old.Mirror && endsMirror(request) {
+		return next, []string{step}
+	}
+	next.CheckBefore = time.Now().UTC()
+	return next, []string{step, "skerry doctor warns if the bucket holds blocks that the index lacks; to add them: skerry rebuild"}
+}
+
+// endsMirror reports whether a takeover comes from `skerry mirror finish`. The reason counts too, because a router with access control
+// replaces the actor by the caller's name.
+func endsMirror(request *nodev1.OperateRequest) bool {
+	return request.GetActor() == "skerry mirror finish" || request.GetReason() == "the switch from Pyroscope's metastore is complete"
+}
+
+func newRecord(c *clusterv1.Cluster, actor, reason string) *record {
+	return &record{
+		ClusterID: c.GetClusterId(), Since: time.Now().UTC().Truncate(time.Second),
+		Actor: fault.Reportable(actor), Reason: fault.Reportable(reason), Predecessors: c.GetPredecessors(),
+	}
+}
