@@ -63,6 +63,7 @@ var kinds = []kind{
 	{name: "recover-group", run: (*operation).recoverGroups, changes: machines, replacesIndex: true},
 	{name: "recover-cluster", run: (*operation).recoverCluster, changes: machines, replacesIndex: true},
 	{name: "old-nodes", run: (*operation).returnOldNodes, changes: machines},
+	{name: "owner-record", run: (*operation).loseOwnerRecord, changes: machines},
 }
 
 // Operations returns the names of all operations.
