@@ -120,16 +120,22 @@ func (t *TakeOver) checkBackup(ctx context.Context, b backup.Backup) error {
 		return err
 	}
 	if len(samples) > 0 {
-		return t.checkSamples(ctx, samples, "backup "+b.GetId())
+		if err := t.checkSamples(ctx, samples, "backup "+b.GetId()); err != nil || t.recognised {
+			return err
+		}
 	}
 	record, err := t.owner(ctx)
-	if err != nil || record.ClusterID == "" {
+	switch {
+	case err != nil || record.ClusterID == "":
 		return err
+	case record.isOf(b.GetMap().GetCluster()) || slices.Contains(record.Predecessors, b.Cluster()):
+		t.recognised = true
+	case !t.DropAbsent || t.Supersede != record.ClusterID:
+		// With the wrong bucket, the takeover would stop a live cluster. So the operator must name that cluster.
+		return fmt.Errorf("%s belongs to cluster %.64q, but backup %s is of cluster %s; nothing was changed: check the -storage settings; "+
+			"if they are right and the owner is stopped permanently, add -drop-absent -supersede %.64q",
+			t.Bucket, record.ClusterID, b.GetId(), b.Cluster(), record.ClusterID)
 	}
-	if !record.isOf(b.GetMap().GetCluster()) && !slices.Contains(record.Predecessors, b.Cluster()) {
-		return t.wrongBucket(fmt.Sprintf("belongs to cluster %.64q, but backup %s is of cluster %s", record.ClusterID, b.GetId(), b.Cluster()))
-	}
-	t.recognised = true
 	return nil
 }
 

@@ -31,6 +31,8 @@ type TakeOver struct {
 	Bucket objects.Bucket
 	// DropAbsent removes all blocks whose objects are gone, and accepts a bucket without any of the index's blocks.
 	DropAbsent bool
+	// Supersede is the id of the bucket's owner. It is required with DropAbsent if nothing links the bucket or that owner to the backup.
+	Supersede string
 	// recognised is set once a check has confirmed that the bucket is the right one.
 	recognised bool
 }

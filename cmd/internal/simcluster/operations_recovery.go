@@ -76,6 +76,9 @@ func (o *operation) catchUp(ctx context.Context, command func(*recovery.Client, 
 	return o.repeat(ctx, func(c *cluster) error {
 		err := command(o.commands(c), takeOver)
 		takeOver.DropAbsent = takeOver.DropAbsent || err != nil && strings.Contains(err.Error(), "absent")
+		if err != nil && strings.Contains(err.Error(), "-supersede") {
+			takeOver.Supersede = o.model.bucket.recordedOwner(false)
+		}
 		return err
 	})
 }

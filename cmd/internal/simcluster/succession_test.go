@@ -49,3 +49,26 @@ func TestSupersededClusterDoesNotTakeOverAgain(t *testing.T) {
 		}
 	})
 }
+
+// With the settings of another cluster's bucket, -drop-absent alone must not stop that cluster.
+func TestUnrelatedOwnerMustBeNamed(t *testing.T) {
+	play(t, clusterv1.MaxFormat, func(s scene, live *cluster) {
+		s.must(s.addBlock(live, "", 0))
+		owner, err := s.awaitOwnerRecord(s.life)
+		s.must(err)
+		other, err := s.secondCluster(s.life)
+		s.must(err)
+		b, takeOver := s.saved(other), recovery.TakeOver{Bucket: s.objects, DropAbsent: true}
+		c, err := s.newCluster(1)
+		s.must(err)
+		c.start()
+		_, err = s.commands(c).Init(s.life, recovery.InitOptions{Nodes: c.addresses(), Restore: b.Name(), TakeOver: takeOver})
+		if !strings.Contains(fmt.Sprint(err), fmt.Sprintf("-supersede %q", owner)) || s.model.bucket.recordedOwner(false) != owner {
+			s.t.Fatalf("the restore returned %v", err)
+		}
+		takeOver.Supersede = owner
+		if !s.layout(s.restored(b, takeOver)).GetCluster().Supersedes(owner) {
+			s.t.Error("the named owner is not superseded")
+		}
+	})
+}

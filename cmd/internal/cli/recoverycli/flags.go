@@ -40,14 +40,18 @@ nodes' -storage settings or -config.file, and the role operate. The bucket and t
 are checked before anything is changed.
 `
 
-// TakeOverFlags declares -take-over, -drop-absent and the storage flags. The returned function opens the cluster's bucket if
+// TakeOverFlags declares -take-over, its options and the storage flags. The returned function opens the cluster's bucket if
 // -take-over was given. Call it before opening one of the Places, which overwrites the bucket name in the same storage flags.
 func TakeOverFlags(set *flag.FlagSet) (func() (recovery.TakeOver, error), backup.Places) {
 	settings := config.ObjectFlags(set)
 	wanted := set.Bool("take-over", false, "take over the bucket, catch up with it, and resume compaction; do not use while the original cluster is running")
 	dropAbsent := set.Bool("drop-absent", false,
 		"with -take-over: remove all blocks whose objects are gone, such as those that expired, and accept a bucket without any of the index's blocks")
+	supersede := set.String("supersede", "", "`ID` with -drop-absent: the cluster that owns the bucket, if that cluster is unrelated to the backup")
 	return func() (t recovery.TakeOver, err error) {
+		if *supersede != "" && !*dropAbsent {
+			return t, flags.Usagef("-supersede needs -take-over and -drop-absent")
+		}
 		if !*wanted {
 			if *dropAbsent {
 				err = flags.Usagef("-drop-absent needs -take-over")
@@ -62,7 +66,7 @@ func TakeOverFlags(set *flag.FlagSet) (func() (recovery.TakeOver, error), backup
 		if err != nil {
 			return t, fmt.Errorf("-take-over needs the bucket: %w; nothing was changed", err)
 		}
-		return recovery.TakeOver{Bucket: bucket, DropAbsent: *dropAbsent}, nil
+		return recovery.TakeOver{Bucket: bucket, DropAbsent: *dropAbsent, Supersede: *supersede}, nil
 	}, config.PlacesOf(set, settings)
 }
 
