@@ -115,7 +115,7 @@ func (w *writing) index(tenant int) {
 		TableOfContents: []uint64{w.offset},
 	}
 	name := w.ref(LabelIndex)
-	d.Labels = []int32{1, name, w.ref(valueIndex)}
+	d.Labels = []int32{1, name, w.ref(ValueIndex)}
 	w.block.Datasets = append(w.block.Datasets, d)
 	w.offset += indexDatasetBytes
 }

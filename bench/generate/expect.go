@@ -36,9 +36,16 @@ func (g *Generator) candidates(q *check.Query, first, last uint64) iter.Seq2[uin
 		}
 		// Only blocks created near the query's time range can match. A block's profiles start at most lateMax before the block is
 		// created, and end at most spanMax after it is created.
-		first = max(first, g.search(q.From-spanMax, last))
-		last = min(last, g.search(q.To+lateMax+1, last))
+		span, late := spanMax, lateMax
+		if g.deployment != nil {
+			span, late = max(g.deployment.period, youngSpan), 0
+		}
+		first = max(first, g.search(q.From-span, last))
+		last = min(last, g.search(q.To+late+1, last))
 		for i := first; i < last; i++ {
+			if g.excludes(i, tenants) {
+				continue
+			}
 			p := g.plan(i)
 			if p.min > q.To || p.max < q.From {
 				continue

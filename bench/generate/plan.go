@@ -40,6 +40,9 @@ func (g *Generator) At(i uint64) int64 {
 	if i >= g.settings.Blocks {
 		return g.settings.End + int64(i-g.settings.Blocks)
 	}
+	if g.deployment != nil {
+		return g.deploymentAt(i)
+	}
 	return g.Begin() + int64(i*g.span/g.settings.Blocks)
 }
 
@@ -52,6 +55,10 @@ func (g *Generator) plan(i uint64) plan {
 	}
 	p.shard = 1 + uint32(d.below(uint64(g.settings.Shards)))
 	p.writer = d.below(writers)
+	if g.deployment != nil {
+		g.planDeployment(&p, i, &d)
+		return p
+	}
 	p.min = p.at
 	if d.below(g.form.lateEach) == 0 {
 		p.min -= 1 + int64(d.below(uint64(lateMax)))

@@ -20,7 +20,8 @@ import (
 type Settings struct {
 	Seed  uint64 `json:"seed"`
 	Shape Shape  `json:"shape"`
-	// Blocks is the number of initial blocks, from 1 to 10^9. Blocks with higher indexes represent fresh writes.
+	// Blocks is the number of initial blocks, from 1 to 10^9. Blocks with higher indexes represent fresh writes. For a deployment,
+	// WithDefaults replaces 0 with the number that the days and the tenants need.
 	Blocks uint64 `json:"blocks"`
 	// Days is the time span of the initial blocks, from 0.001 to 200.
 	Days float64 `json:"days"`
@@ -55,10 +56,7 @@ func (s Settings) WithDefaults(now time.Time) Settings {
 	}
 	f, _ := s.Shape.form()
 	if s.Days == 0 {
-		s.Days = 7
-		if s.Shape == Real {
-			s.Days = 30
-		}
+		s.Days = f.days
 	}
 	if s.End == 0 {
 		s.End = DefaultEnd(now)
@@ -68,6 +66,9 @@ func (s Settings) WithDefaults(now time.Time) Settings {
 	}
 	if s.Shards == 0 {
 		s.Shards = f.shards
+	}
+	if s.Shape.Deployment() {
+		return s.withDeploymentDefaults(&f)
 	}
 	return s
 }
@@ -80,8 +81,8 @@ func (s Settings) Validate() error {
 			faults = append(faults, fmt.Errorf(format, args...))
 		}
 	}
-	_, known := s.Shape.form()
-	demand(known, "shape is %q: want %s or %s", s.Shape, Standard, Real)
+	f, known := s.Shape.form()
+	demand(known, "shape is %q: want %s, %s, %s or %s", s.Shape, Standard, Real, Dense, Sparse)
 	demand(s.Blocks >= 1 && s.Blocks <= blocksMax, "blocks is %d: want 1 to %d", s.Blocks, blocksMax)
 	demand(s.Days >= 0.001 && s.Days <= daysMax, "days is %g: want 0.001 to %d", s.Days, daysMax)
 	demand(s.Tenants >= 1 && s.Tenants <= tenantsMax, "tenants is %d: want 1 to %d", s.Tenants, tenantsMax)
@@ -95,6 +96,9 @@ func (s Settings) Validate() error {
 		s.Tenants, s.TenantShards, s.Shards)
 	demand(s.TenantShards == 0 || s.LargeTenant == 0, "cannot combine large-tenant with tenant-shards, because the large tenant writes to all shards")
 	demand(s.End >= daysMax*24*3600*1000 && s.End < 1<<47, "end is %d: want Unix milliseconds", s.End)
+	if len(faults) == 0 && s.Shape.Deployment() {
+		return s.validateDeployment(&f)
+	}
 	return errors.Join(faults...)
 }
 
@@ -110,6 +114,8 @@ type Generator struct {
 	datasets                            [3]weights
 	// residents lists, for each shard, the tenants that write to that shard. The list is not set if every tenant writes to all shards.
 	residents []residents
+	// deployment is set only if the shape is a deployment.
+	deployment *deployment
 }
 
 // residents are the tenants that write to a shard, the most frequent first.
@@ -145,6 +151,9 @@ func New(settings Settings) (*Generator, error) {
 	}
 	if settings.TenantShards > 0 {
 		g.residents = placeTenants(settings, f.tenantSkew)
+	}
+	if settings.Shape.Deployment() {
+		g.deployment = newDeployment(settings, g.Begin())
 	}
 	for level := range f.levels {
 		g.datasets[level] = newWeights(f.datasets[level])

@@ -13,6 +13,10 @@ const (
 	// capture had only 5 tenants and 17 services. So these values are assumptions: the Zipf exponents, the span of 30 days, and the
 	// fractions of late and unsymbolized blocks.
 	Real Shape = "real"
+	// Dense is a running deployment of 36 busy tenants, with 7 days of compacted blocks: 83 a day for each tenant and shard.
+	Dense Shape = "dense"
+	// Sparse is a running deployment of 200 quiet tenants, with 28 days of compacted blocks: 15 a day for each tenant and shard.
+	Sparse Shape = "sparse"
 )
 
 // Label names and values that Pyroscope uses.
@@ -21,7 +25,7 @@ const (
 	LabelType         = "__profile_type__"
 	LabelUnsymbolized = "__unsymbolized__"
 	LabelIndex        = "__tenant_dataset__"
-	valueIndex        = "dataset_tsdb_index"
+	ValueIndex        = "dataset_tsdb_index"
 )
 
 // ProfileTypes are the profile types of a Go program: two for CPU, four for the heap, and one for goroutines.
@@ -42,6 +46,10 @@ type profiles struct {
 type form struct {
 	tenants, shards, services int
 	tenantSkew, serviceSkew   float64
+	days                      float64
+	// These fields are set only for a deployment: the shards of a tenant, and the blocks of level 3 that each of them gets in a day.
+	tenantShards int
+	blocksPerDay float64
 	// serviceFormat is the format string for service names. It takes two arguments: a word from the variable trades, and a number.
 	serviceFormat string
 	// inTurn, if set, assigns consecutive services to the datasets of a block, so that no service occurs twice in the block.
@@ -76,14 +84,14 @@ func (s Shape) form() (form, bool) {
 	switch s {
 	case Standard:
 		return form{
-			tenants: 20, shards: 16, services: 10, serviceFormat: "shop-production-europe/%s-service-%02d", inTurn: true, levels: fixed(1),
+			days: 7, tenants: 20, shards: 16, services: 10, serviceFormat: "shop-production-europe/%s-service-%02d", inTurn: true, levels: fixed(1),
 			datasets: [3][]float64{fixed(10)}, members: fixed(8),
 			profiles: [3][]profiles{{{0, all, 8_000}}}, span: [3]spread{{272, 272}},
 			lateEach: 100, unsymbolizedEach: 2_000,
 		}, true
 	case Real:
 		return form{
-			tenants: 100, shards: 16, services: 40, tenantSkew: 1.1, serviceSkew: 0.8, serviceFormat: "%s-%02d",
+			days: 30, tenants: 100, shards: 16, services: 40, tenantSkew: 1.1, serviceSkew: 0.8, serviceFormat: "%s-%02d",
 			levels: []float64{2647, 662, 60},
 			datasets: [3][]float64{
 				{428, 127, 153, 414, 486, 317, 287, 116, 57, 262}, {165, 1, 1, 330, 0, 0, 165}, {15, 0, 0, 30, 0, 0, 15},
@@ -97,6 +105,10 @@ func (s Shape) form() (form, bool) {
 			},
 			index: true, lateEach: 50, unsymbolizedEach: 5_000,
 		}, true
+	case Dense:
+		return deploymentForm(36, 7, 83), true
+	case Sparse:
+		return deploymentForm(200, 28, 15), true
 	}
-	return form{}, false
+	return form{days: 7}, false
 }

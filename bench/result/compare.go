@@ -96,6 +96,17 @@ func Metrics() []Metric {
 	}
 }
 
+// HasCPU reports whether the target's CPU time was measured for the run.
+func (r Run) HasCPU() bool { return r.CPUSecondsPerAnswer > 0 }
+
+// cpuMetric is compared only for the scenarios that measure it.
+var cpuMetric = Metric{"cpu", "ms", func(r *Run) float64 {
+	if !r.HasCPU() {
+		return math.NaN()
+	}
+	return 1000 * r.CPUSecondsPerAnswer
+}}
+
 // Row compares one metric of one scenario. For each Side it holds the median, and the ratio to the first Side.
 type Row struct {
 	Key    Key
@@ -136,7 +147,11 @@ func Compare(sides []Side) ([]Row, error) {
 	}
 	var rows []Row
 	for _, key := range Keys(sides) {
-		for _, metric := range Metrics() {
+		metrics := Metrics()
+		if slices.ContainsFunc(bySide, func(runs map[Key][]Run) bool { return slices.ContainsFunc(runs[key], Run.HasCPU) }) {
+			metrics = slices.Insert(metrics, 0, cpuMetric)
+		}
+		for _, metric := range metrics {
 			row := Row{Key: key, Metric: metric}
 			var first []float64
 			for i := range sides {

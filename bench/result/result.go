@@ -69,6 +69,8 @@ type Run struct {
 	ItemsPerAnswer float64 `json:"items_per_answer,omitempty"`
 	// BytesPerAnswer is the mean encoded size of a response to a block query.
 	BytesPerAnswer float64 `json:"bytes_per_answer,omitempty"`
+	// CPUSecondsPerAnswer is all CPU time that the target used during the run, divided by the number of responses.
+	CPUSecondsPerAnswer float64 `json:"cpu_seconds_per_answer,omitempty"`
 	// Digest is the count and the hash of the expected responses.
 	Digest string `json:"digest,omitempty"`
 	// Beside names the background load during the run. Baseline names the same scenario without that load.

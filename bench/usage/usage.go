@@ -62,6 +62,9 @@ func statusBytes(pid int, key string) float64 {
 
 // CPUSeconds returns the CPU time that a process has used.
 func CPUSeconds(pid int) float64 {
+	if seconds, ok := cpuClock(pid); ok {
+		return seconds
+	}
 	content, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0

@@ -170,7 +170,11 @@ func writeBench(w io.Writer, f *result.File) error {
 	if len(f.Scaling) > 0 {
 		return errors.Join(writeScaling(w, f.Scaling), writeFailures(w, f.Runs))
 	}
-	runs := output.NewGrid("SCENARIO", "TARGET", "CALLERS", "BLOCKS", "ANSWERED", "FAILED", "WRONG", "RATE", "ITEMS", "SIZE", "P50", "P99", "P99.9", "MAX")
+	columns := []any{"SCENARIO", "TARGET", "CALLERS", "BLOCKS", "ANSWERED", "FAILED", "WRONG", "RATE", "ITEMS", "SIZE", "P50", "P99", "P99.9", "MAX"}
+	if slices.ContainsFunc(f.Runs, result.Run.HasCPU) {
+		columns = append(columns, "CPU")
+	}
+	runs := output.NewGrid(columns...)
 	for i := range f.Runs {
 		r := &f.Runs[i]
 		callers := fmt.Sprint(r.Callers)
@@ -185,10 +189,17 @@ func writeBench(w io.Writer, f *result.File) error {
 		if r.BytesPerAnswer > 0 {
 			size = output.Size(uint64(r.BytesPerAnswer))
 		}
-		runs.Row(r.Scenario, r.Target, callers, output.Thousands(r.Blocks), output.Thousands(r.Answered), failed,
+		cpu := "-"
+		if r.HasCPU() {
+			cpu = benchNumber(1000*r.CPUSecondsPerAnswer) + " ms"
+		}
+		cells := []any{
+			r.Scenario, r.Target, callers, output.Thousands(r.Blocks), output.Thousands(r.Answered), failed,
 			output.Thousands(r.Wrong), fmt.Sprintf("%.1f/s", r.Throughput),
 			fmt.Sprintf("%.1f", r.ItemsPerAnswer), size, milliseconds(&r.Latency, 0.5), milliseconds(&r.Latency, 0.99),
-			milliseconds(&r.Latency, 0.999), milliseconds(&r.Latency, 1))
+			milliseconds(&r.Latency, 0.999), milliseconds(&r.Latency, 1), cpu,
+		}
+		runs.Row(cells[:len(columns)]...)
 	}
 	if err := errors.Join(runs.Write(w), writeFailures(w, f.Runs), writeEffects(w, f.Effects)); err != nil || len(f.Steps) == 0 {
 		return err

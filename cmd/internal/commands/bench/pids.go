@@ -60,6 +60,16 @@ func took(pid int) usage.Usage {
 // has reports whether -pid names any process of the target.
 func (p benchPids) has(target string) bool { return len(p[target])+len(p[""]) > 0 }
 
+// cpu returns a function that reads the CPU seconds of the target's processes.
+func (p benchPids) cpu(target string) func() float64 {
+	return func() (seconds float64) {
+		for _, pid := range slices.Concat(p[target], p[""]) {
+			seconds += usage.CPUSeconds(pid)
+		}
+		return seconds
+	}
+}
+
 // watch starts measuring a step. The returned function ends the step, and fills in the resource usage of the target's processes if
 // they are known.
 func (p benchPids) watch(step result.Step) (done func() *result.Step) {

@@ -47,9 +47,14 @@ type benchRun struct {
 func (r *benchRun) declareAll(set *flag.FlagSet) {
 	r.declare(set)
 	set.StringVar(&r.addr, "addr", "127.0.0.1:9095", "`HOST:PORT` gRPC address of the metastore, if there is no -target. Or set SKERRY_ADDR")
-	set.Uint64Var(&r.blocks, "blocks", 100_000, "`N` initial blocks in the workload, not counting those added during measurements")
+	set.Uint64Var(&r.blocks, "blocks", 100_000, "`N` initial blocks in the workload, not counting those added during measurements; "+
+		"for -shape dense and sparse the default follows from -days and -tenants")
 	set.StringVar(&r.data, "data", "", "`FILE` an earlier result file for the same targets, which records their workload and blocks")
-	set.IntVar(&r.callers, "callers", 16, "`N` number of concurrent calls; with -rate, this is only an upper limit")
+	callers := 16
+	if r.name == "frontend" {
+		callers = 1
+	}
+	set.IntVar(&r.callers, "callers", callers, "`N` number of concurrent calls; with -rate, this is only an upper limit")
 	r.pids = benchPids{}
 	set.Var(r.pids, "pid", "`[NAME=]PID[,PID...]` local processes of the named target, whose memory and CPU time are reported")
 	if r.name != "load" {
@@ -57,7 +62,9 @@ func (r *benchRun) declareAll(set *flag.FlagSet) {
 		set.IntVar(&r.repeat, "repeat", 1, "`N` repetitions; confidence intervals need at least 6")
 	}
 	if r.name != "load" && r.name != "poll" {
-		set.DurationVar(&r.duration, "duration", 10*time.Second, "`DURATION` length of each repetition")
+		if r.name != "frontend" {
+			set.DurationVar(&r.duration, "duration", 10*time.Second, "`DURATION` length of each repetition")
+		}
 		set.Float64Var(&r.rate, "rate", 0, "`N` calls per second, regardless of responses (open loop); 0 for as fast as possible")
 	}
 }
@@ -171,6 +178,9 @@ func (r *benchRun) check() error {
 // that file's content.
 func (r *benchRun) known() (generate.Settings, *result.File, error) {
 	if r.data == "" {
+		if r.deployment() && !slices.ContainsFunc(r.args, func(arg string) bool { return strings.HasPrefix(arg, "-blocks=") }) {
+			r.blocks = 0
+		}
 		settings, err := r.settings(r.blocks)
 		return settings, nil, err
 	}
@@ -198,7 +208,7 @@ func (r *benchRun) connect(g *generate.Generator, given benchTarget, earlier *re
 	if r.name != "load" && r.added >= 0 {
 		added = uint64(r.added)
 	}
-	if m.target.Compacted && r.name != "write" && r.name != "poll" {
+	if m.target.Compacted && !slices.Contains([]string{"write", "poll", "frontend"}, r.name) {
 		return nil, nil, flags.Usagef("%s: blocks were compacted, so query responses can no longer be checked", given.name)
 	}
 	conns, hangUp, err := r.dialAll(given.addresses)

@@ -1,0 +1,170 @@
+package generate
+
+import (
+	"fmt"
+	"math"
+	"slices"
+)
+
+// The shapes Dense and Sparse model a running deployment. A slot is one shard of one tenant, and holds the same services at all times.
+// Blocks come in rounds, which have one block for each slot:
+//
+//	rounds of level 3         the history, from Begin until ten minutes before End
+//	rounds of levels 2 and 1  youngRounds
+//	segments                  the last seconds before End, and all fresh writes
+const (
+	youngSpan = 600_000 // milliseconds
+	// segmentsFrom is the time at which the segments start, in milliseconds after the end of the history.
+	segmentsFrom = 580_000
+	// waitingSegments is the number of initial segments for each shard: half of a compaction job.
+	waitingSegments = 10
+	// SegmentSpan is the length of a segment's time range in a deployment, in milliseconds.
+	SegmentSpan = 500
+)
+
+// youngRounds lists the blocks of a slot that wait for compaction. Their times are milliseconds after the end of the history.
+var youngRounds = [...]struct {
+	level    uint32
+	from, to int64
+}{
+	{2, 0, 120_000}, {2, 120_000, 240_000}, {2, 240_000, 360_000}, {2, 360_000, 480_000},
+	{1, 480_000, 505_000}, {1, 505_000, 530_000}, {1, 530_000, 555_000}, {1, 555_000, segmentsFrom},
+}
+
+// Deployment reports whether the shape models a running deployment, whose blocks are mostly compacted.
+func (s Shape) Deployment() bool { return s == Dense || s == Sparse }
+
+func deploymentForm(tenants int, days, blocksPerDay float64) form {
+	return form{
+		tenants: tenants, shards: 16, tenantShards: 12, services: 20, serviceFormat: "%s-%02d", days: days, blocksPerDay: blocksPerDay,
+		levels: fixed(1), members: fixed(5), datasets: [3][]float64{fixed(datasetsMax)}, index: true, unsymbolizedEach: 5_000,
+	}
+}
+
+// datasetBytes is the size of a deployment's dataset, by level. The size at level 3 is an assumption, and the others are from a capture.
+var datasetBytes = [...]uint64{20_567, 32_444, 43_731, 150_000}
+
+func (s Settings) slots() uint64 { return uint64(s.Tenants * s.TenantShards) }
+
+// youngBlocks returns the least number of initial blocks that follow the history of a deployment.
+func (s Settings) youngBlocks() uint64 {
+	return uint64(len(youngRounds))*s.slots() + waitingSegments*uint64(s.Shards)
+}
+
+// withDeploymentDefaults derives the number of blocks from the days and the tenants, so that scaling either keeps the shape's density.
+func (s Settings) withDeploymentDefaults(f *form) Settings {
+	if s.TenantShards == 0 {
+		s.TenantShards = min(f.tenantShards, s.Shards)
+	}
+	if s.Blocks == 0 {
+		s.Blocks = uint64(max(1, math.Round(s.Days*f.blocksPerDay)))*s.slots() + s.youngBlocks()
+	}
+	return s
+}
+
+func (s Settings) validateDeployment(f *form) error {
+	const daysMin = 0.05
+	switch least := s.slots() + s.youngBlocks(); {
+	case s.Days < daysMin:
+		return fmt.Errorf("days is %g: the shape %s needs at least %g", s.Days, s.Shape, daysMin)
+	case s.TenantShards*datasetsMax < f.services || s.TenantShards > f.services:
+		return fmt.Errorf("tenant-shards is %d: the shape %s needs %d to %d", s.TenantShards, s.Shape, f.services/datasetsMax, f.services)
+	case s.Blocks < least:
+		return fmt.Errorf("blocks is %d: the shape %s needs at least %d for %d tenants", s.Blocks, s.Shape, least, s.Tenants)
+	}
+	return nil
+}
+
+// deployment holds the layout of a deployment's blocks.
+type deployment struct {
+	// The blocks below history are of level 3, and the blocks from segments on are of level 0.
+	slots, history, segments uint64
+	// youngFrom is the end of the history in Unix milliseconds, and period is the length of a history block's time range.
+	youngFrom, period int64
+}
+
+func newDeployment(s Settings, begin int64) *deployment {
+	rounds := (s.Blocks - s.youngBlocks()) / s.slots()
+	d := &deployment{slots: s.slots(), history: rounds * s.slots(), youngFrom: s.End - youngSpan}
+	d.segments = d.history + uint64(len(youngRounds))*d.slots
+	d.period = max(1, (d.youngFrom-begin)/int64(rounds))
+	return d
+}
+
+// History returns the number of a deployment's blocks that compaction never changes, and the time before which all their profiles lie.
+// No other block has a profile before that time. For other shapes, History returns zeros.
+func (g *Generator) History() (blocks uint64, end int64) {
+	if g.deployment == nil {
+		return 0, 0
+	}
+	return g.deployment.history, g.deployment.youngFrom
+}
+
+// Lifetime returns two times for the tenant with the given index in a deployment: the time of its oldest profile, and a time that its
+// newest profile is not before.
+func (g *Generator) Lifetime(tenant int) (oldest, newest int64) {
+	_, end := g.History()
+	return g.At(uint64(tenant * g.settings.TenantShards)), end + segmentsFrom - 1
+}
+
+// deploymentAt is At for the initial blocks of a deployment.
+func (g *Generator) deploymentAt(i uint64) int64 {
+	switch d := g.deployment; {
+	case i < d.history:
+		return g.Begin() + int64(i*(g.span-youngSpan)/d.history)
+	case i < d.segments:
+		return d.youngFrom + youngRounds[(i-d.history)/d.slots].from
+	default:
+		return d.youngFrom + segmentsFrom + int64((i-d.segments)*(youngSpan-segmentsFrom)/(g.settings.Blocks-d.segments))
+	}
+}
+
+// excludes reports, without planning block i, that the block has no data of the given tenants.
+func (g *Generator) excludes(i uint64, tenants []int) bool {
+	d := g.deployment
+	return d != nil && i < d.segments && !slices.Contains(tenants, int(i%d.slots)/g.settings.TenantShards)
+}
+
+// planDeployment fills in a plan whose ID and creation time are set.
+func (g *Generator) planDeployment(p *plan, i uint64, random *draw) {
+	d, s := g.deployment, &g.settings
+	p.min = p.at
+	switch {
+	case i < d.history:
+		p.level, p.max = 3, min(p.at+d.period, d.youngFrom)-1
+	case i < d.segments:
+		round := youngRounds[(i-d.history)/d.slots]
+		p.level, p.max = round.level, d.youngFrom+round.to-1
+	default:
+		p.level, p.max = 0, p.at+SegmentSpan-1
+	}
+	if p.level > 0 {
+		slot := int(i % d.slots)
+		p.shard = uint32(1 + slot%s.Shards)
+		g.planSlot(p, slot/s.TenantShards, random)
+		return
+	}
+	residents := &g.residents[p.shard-1]
+	var members []int
+	for range min(1+g.members.pick(random), len(residents.tenants)) {
+		members = append(members, residents.weights.another(random, members))
+	}
+	slices.Sort(members)
+	for _, member := range members {
+		g.planSlot(p, residents.tenants[member], random)
+	}
+}
+
+// planSlot adds a dataset for each service that the tenant has in the plan's shard, as far as the plan has room. Only the history has
+// unsymbolized datasets, so adds never change the response to a label query.
+func (g *Generator) planSlot(p *plan, tenant int, random *draw) {
+	s := &g.settings
+	first := (int(p.shard-1) + s.Shards - tenant*s.TenantShards%s.Shards) % s.Shards
+	for service := first; service < len(g.services) && p.count < datasetsMax; service += s.TenantShards {
+		p.datasets[p.count] = planned{
+			tenant: tenant, service: service, profiles: profiles{last: all}, min: p.min, max: p.max,
+			size: datasetBytes[p.level] + random.below(97), unsymbolized: p.level == 3 && random.below(g.form.unsymbolizedEach) == 0,
+		}
+		p.count++
+	}
+}

@@ -1,0 +1,80 @@
+package bench
+
+import (
+	"context"
+	"flag"
+	"slices"
+	"strings"
+
+	"github.com/skerrydb/skerry/bench/scenario"
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+)
+
+// benchFrontend holds the flags of bench frontend.
+type benchFrontend struct {
+	*benchRun
+	queries   int
+	writeRate float64
+}
+
+const frontendQueriesMax, frontendWriteRateMax = 1_000_000, 100_000
+
+func benchFrontendCommand() cli.Command {
+	f := &benchFrontend{benchRun: &benchRun{name: "frontend"}}
+	f.validate = f.checkFrontend
+	return f.command("measure the queries that query-frontends send, on the blocks of a running deployment",
+		`The target needs the blocks of skerry bench load -shape dense or sparse. Queries vary in tenant,
+service and time. With -pid, CPU is the target's CPU time for each query or page load. With
+-write-rate the target gets new blocks, so pass the result of that run to the next one as -data.
+`, f.declareFrontend, f.measure)
+}
+
+func (f *benchFrontend) declareFrontend(set *flag.FlagSet) {
+	set.Var(&f.kinds, "kind", "`NAME` kind of query; repeat the flag or separate several with commas; default "+
+		strings.Join(scenario.FrontendKinds(), ",")+". "+scenario.FrontendFirst+" waits for a starting target, and measures its first 100 queries")
+	set.IntVar(&f.queries, "queries", 1000, "`N` random queries of each kind in each repetition; a page load counts as five")
+	set.DurationVar(&f.duration, "duration", 0, "`DURATION` repeat the queries of each kind for this long; 0 sends each query once")
+	set.Float64Var(&f.writeRate, "write-rate", 0,
+		"`N` segments added per second, while workers compact without writing objects; 0 for no adds and no workers")
+}
+
+func (f *benchFrontend) checkFrontend() error {
+	if f.queries < 1 || f.queries > frontendQueriesMax {
+		return flags.Usagef("-queries is %d: want 1 to %d", f.queries, frontendQueriesMax)
+	}
+	if f.writeRate != 0 && !(f.writeRate >= 1 && f.writeRate <= frontendWriteRateMax) {
+		return flags.Usagef("-write-rate is %g: want 1 to %d, or 0 for no adds", f.writeRate, frontendWriteRateMax)
+	}
+	if len(f.kinds) == 0 {
+		f.kinds = scenario.FrontendKinds()
+	}
+	for at, kind := range f.kinds {
+		if kind == scenario.FrontendFirst && (at > 0 || f.repeat > 1 || f.writeRate > 0) {
+			return flags.Usagef("-kind %s measures a target that has just started: list it first, and leave out -repeat and -write-rate", kind)
+		}
+		if kind != scenario.FrontendFirst && !slices.Contains(scenario.FrontendKinds(), kind) {
+			return flags.Usagef("-kind is %s: want %s or %s", kind, strings.Join(scenario.FrontendKinds(), ", "), scenario.FrontendFirst)
+		}
+	}
+	return nil
+}
+
+func (f *benchFrontend) measure(ctx context.Context, m *benchMeasured) error {
+	if shape := m.g.Settings().Shape; !shape.Deployment() {
+		return flags.Usagef("the workload has the shape %s: load the target with -shape dense or sparse, and pass that result file as -data", shape)
+	}
+	m.target.Compacted = m.target.Compacted || f.writeRate > 0
+	return m.watch("frontend", func() error {
+		runs, err := m.session.Frontend(ctx, scenario.FrontendOptions{
+			Kinds: f.kinds, Queries: f.queries, Repetition: m.repetition, Pace: m.paced(m.progress), AddRate: f.writeRate, CPU: m.pids.cpu(m.target.Name),
+		})
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		for _, run := range runs {
+			run.Target, run.Repetition = m.target.Name, m.repetition
+			m.file.Runs = append(m.file.Runs, run)
+		}
+		return err
+	})
+}
