@@ -30,7 +30,7 @@ const benchMessageBytesMax = 512 << 20
 // Commands returns all bench commands.
 func Commands() []cli.Command {
 	return []cli.Command{
-		benchLoadCommand(), benchFrontendCommand(), benchWriteCommand(), benchQueryCommand(), benchLabelsCommand(), benchPollCommand(), benchMixedCommand(),
+		benchLoadCommand(), benchWriteCommand(), benchQueryCommand(), benchLabelsCommand(), benchPollCommand(), benchMixedCommand(), benchFrontendCommand(),
 		benchSuiteCommand(), benchRestartCommand(), benchFailoverCommand(), benchMoveCommand(), benchBackupCommand(), benchScaleCommand(), benchCompareCommand(),
 	}
 }
