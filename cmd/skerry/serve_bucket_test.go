@@ -125,5 +125,5 @@ func TestCheckBucket(t *testing.T) {
 	})
 	check(interrupted, 1, 0, "interrupted")
 	faults.Inject(s3Says("DELETE", 403, "AccessDenied"))
-	check(t.Context(), 1, 2, "s3:DeleteObject")
+	check(t.Context(), 1, 3, "s3:DeleteObject")
 }
