@@ -13,6 +13,26 @@ import (
 // bucket (recovery.md).
 func (m *model) incomplete(call time.Time) bool { return m.restores.since(call) }
 
+// mayLag reports whether a query may have gone to a mirror's target before the datum was copied there (switching.md).
+func (m *model) mayLag(d *datum, call time.Time) bool {
+	return m.rollovers.since(call) && !d.stored.Before(m.synced)
+}
+
+// forgetDeletions records that a switch of metastores does not carry deletions over. It returns the tenants that must be deleted
+// again (switching.md).
+func (m *model) forgetDeletions() (again []*tenant) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, t := range m.tenants {
+		for _, x := range t.deletions {
+			if !x.done.IsZero() {
+				x.forgotten, again = true, append(again, t)
+			}
+		}
+	}
+	return slices.Compact(again)
+}
+
 // mayBeDeleted reports whether a datum was sent before a deletion of its tenant had succeeded. Only data that arrives after the
 // deletion is sure to be kept (compaction.md).
 func (d *datum) mayBeDeleted() bool {
@@ -60,14 +80,16 @@ func withoutSkipped(backups []backup.Backup, saved, lost time.Time) []backup.Bac
 }
 
 // undoable reports whether an undo of the removals since the given time must bring a datum back. Backups do not hold the removals
-// that can still be undone (recovery.md).
+// that can still be undone (recovery.md), and a mirror does not copy them (switching.md).
 func (m *model) undoable(d *datum, since time.Time) bool {
-	return d.due.After(since) && !m.restores.since(d.due)
+	return d.due.After(since) && !m.restores.since(d.due) && !m.switches.since(d.due)
 }
 
 // mayBeLeftOver reports whether an object may stay in the bucket without being listed. That holds if the cluster has not known it since
-// the last restore, and so also for the results of failed jobs (recovery.md).
-func (m *model) mayBeLeftOver(o *object) bool { return m.restores.since(o.owed) }
+// the last restore or switch of metastores, and so also for the results of failed jobs (recovery.md, switching.md).
+func (m *model) mayBeLeftOver(o *object) bool {
+	return m.restores.since(o.owed) || m.switches.since(o.owed)
+}
 
 // abandon records that a worker has failed to delete an object, although it reports success (compaction.md).
 func (o *object) abandon() { o.owed = time.Time{} }

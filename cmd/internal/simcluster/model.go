@@ -94,6 +94,10 @@ type model struct {
 	objects map[string]*object
 	// restores spans the time from a loss to the end of the catch-up. readds spans the commands that add blocks from the bucket.
 	restores, readds activity
+	// switches spans a switch of metastores, and rollovers the part of it in which queries use the mirror's target. synced is a time
+	// before which that target has everything.
+	switches, rollovers activity
+	synced              time.Time
 	// paused is when a pause was acknowledged. It is zero once an operator has started to end the pause.
 	paused time.Time
 }
@@ -186,7 +190,7 @@ func (m *model) expect(d *datum, call time.Time) expectation {
 		return either
 	case !d.expired.IsZero() && d.expired.Before(call) && !m.mayReturn(d):
 		return absent
-	case d.due.IsZero() && !d.stored.IsZero() && d.stored.Before(call):
+	case d.due.IsZero() && !d.stored.IsZero() && d.stored.Before(call) && !m.mayLag(d, call):
 		return present
 	}
 	return either
@@ -249,7 +253,7 @@ func (m *model) judgeDatum(d *datum, call time.Time, in *object) {
 
 // recordQuery gives the history checker a response's newest data. Older data would make a long history too large.
 func (m *model) recordQuery(t *tenant, call time.Time, in []*object) {
-	if t.lane >= steadyTenants || len(in) == 0 {
+	if t.lane >= steadyTenants || len(in) == 0 || m.rollovers.since(call) {
 		return
 	}
 	query := history.Query{Lane: t.lane, Call: m.offset(call), Return: m.offset(time.Now()), First: uint32(max(0, len(in)-100)), Last: uint32(len(in) - 1)}

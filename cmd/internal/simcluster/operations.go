@@ -39,20 +39,22 @@ type kind struct {
 	run     func(*operation, context.Context) error
 	// replacesIndex is set for restores and recoveries.
 	replacesIndex bool
+	// besideMirror is set if the operation may overlap a switch of metastores. The others need Skerry's compaction or its bucket.
+	besideMirror bool
 }
 
 var kinds = []kind{
-	{name: "move", run: (*operation).move},
-	{name: "groups", run: (*operation).changeGroups},
-	{name: "rebalance", run: (*operation).rebalance},
-	{name: "finalize", run: (*operation).finalize},
+	{name: "move", run: (*operation).move, besideMirror: true},
+	{name: "groups", run: (*operation).changeGroups, besideMirror: true},
+	{name: "rebalance", run: (*operation).rebalance, besideMirror: true},
+	{name: "finalize", run: (*operation).finalize, besideMirror: true},
 	{name: "join", run: (*operation).join, changes: machines},
 	{name: "leave", run: (*operation).leave, changes: machines},
 	{name: "pause", run: (*operation).pause, changes: thePause},
 	{name: "retention", run: (*operation).expire, changes: periods},
 	{name: "undo", run: (*operation).undo, changes: periods},
-	{name: "delete-tenant", run: (*operation).deleteTenant},
-	{name: "dead-letters", run: (*operation).deadLetters},
+	{name: "delete-tenant", run: (*operation).deleteTenant, besideMirror: true},
+	{name: "dead-letters", run: (*operation).deadLetters, besideMirror: true},
 	{name: "rebuild", run: (*operation).rebuild},
 	{name: "repair", run: (*operation).repair},
 	{name: "leftovers", run: (*operation).deleteLeftovers},
@@ -64,6 +66,7 @@ var kinds = []kind{
 	{name: "recover-cluster", run: (*operation).recoverCluster, changes: machines, replacesIndex: true},
 	{name: "old-nodes", run: (*operation).returnOldNodes, changes: machines},
 	{name: "owner-record", run: (*operation).loseOwnerRecord, changes: machines},
+	{name: switchName, run: (*operation).switchTwice, changes: machines, replacesIndex: true},
 }
 
 // Operations returns the names of all operations.
@@ -104,6 +107,8 @@ func (s *simulation) followSteps(ctx context.Context) {
 	defer running.Wait()
 	free, previous := make(chan struct{}, operatorsMax), func() {}
 	last := map[subject]func(){}
+	var apart sync.WaitGroup // This counts the running operations that must not overlap a switch, and the switch itself.
+	switching := false
 	for number, step := range s.plan.Steps {
 		k := kinds[slices.Index(Operations(), step.Operation)]
 		if s.skips(k) {
@@ -114,6 +119,10 @@ func (s *simulation) followSteps(ctx context.Context) {
 		}
 		if awaitTurn := last[k.changes]; awaitTurn != nil && k.changes != nothing {
 			awaitTurn()
+		}
+		if !k.besideMirror && (switching || k.name == switchName) {
+			apart.Wait()
+			switching = k.name == switchName
 		}
 		free <- struct{}{}
 		if !sleep(ctx, step.Pause) {
@@ -127,6 +136,9 @@ func (s *simulation) followSteps(ctx context.Context) {
 		done := make(chan struct{})
 		previous = func() { <-done }
 		last[k.changes] = previous
+		if !k.besideMirror {
+			apart.Go(previous)
+		}
 		running.Go(func() {
 			defer close(done)
 			o.carryOut()

@@ -140,12 +140,25 @@ func (o *operation) delete(ctx context.Context, t *tenant) error {
 	x := &deletion{started: time.Now().Truncate(time.Millisecond)}
 	o.model.locked(func() { t.deletions = append(t.deletions, x) })
 	return o.repeat(ctx, func(c *cluster) error {
+		call := time.Now()
 		_, err := ask(ctx, c.tenants.DeleteTenant, &metastorev1.DeleteTenantRequest{TenantId: t.name})
-		if err == nil {
-			o.model.locked(func() { x.done = time.Now() })
-			o.say("has deleted %s", t.name)
+		if err != nil {
+			return err
 		}
-		return err
+		// A deletion during a switch of metastores is certain only once it has been repeated afterwards (switching.md).
+		o.model.locked(func() {
+			if o.model.switches.since(call) {
+				err = errors.New("a switch of metastores is under way")
+			} else {
+				x.done = time.Now()
+			}
+		})
+		if err != nil {
+			o.awaitSwitch(ctx)
+			return err
+		}
+		o.say("has deleted %s", t.name)
+		return nil
 	})
 }
 

@@ -31,6 +31,8 @@ type machine struct {
 	// address is also the machine's name in the network.
 	address string
 	hasNode bool
+	// playsPyroscope is set if the node stands in for Pyroscope's metastore, which knows no owner record and applies no retention here.
+	playsPyroscope bool
 	// join returns the addresses that the process's -join resolves to.
 	join func() []string
 	// founding and founderID are set until the first start of a node that bootstraps a cluster.
@@ -106,14 +108,18 @@ func (m *machine) serve(ctx context.Context) (err error) {
 		return m.serveRouter(ctx, host, pool)
 	}
 	log := m.log.Named(m.address)
-	node, err := shardgroup.Open(ctx, m.nodeOptions(host, pool), log, prometheus.NewRegistry())
+	settings := m.nodeOptions(host, pool)
+	if m.playsPyroscope {
+		settings.Periods = nil
+	}
+	node, err := shardgroup.Open(ctx, settings, log, prometheus.NewRegistry())
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, node.Close()) }()
 	m.founding, m.founderID = nil, ""
 	m.node.Store(node)
-	if err := node.RecoverDeadLetters(m.objects, 15*time.Second); err != nil {
+	if err := node.RecoverDeadLetters(m.bucket(), 15*time.Second); err != nil {
 		return err
 	}
 	direct := router.Direct(node.Service())

@@ -17,12 +17,12 @@ const (
 	recoveryTime, failuresMax = 15 * time.Second, 3
 )
 
-// call makes a client's call to the live cluster, and checks that such calls do not keep failing without a fault.
-func (s *simulation) call(ctx context.Context, kind string, timeout time.Duration, send func(context.Context, *cluster) error) error {
+// call makes a client's call, and checks that such calls do not keep failing without a fault.
+func (s *simulation) call(ctx context.Context, by client, kind string, timeout time.Duration, send func(context.Context, *cluster) error) error {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	calm := time.Now().Add(-recoveryTime)
-	err := send(limited, s.live.Load())
+	err := send(limited, s.metastoreOf(by))
 	s.model.locked(func() {
 		switch {
 		case s.faults.since(calm) || s.model.restores.since(calm):
@@ -45,7 +45,7 @@ func (s *simulation) read(ctx context.Context, t *tenant) {
 			continue
 		}
 		if i := rand.N(3 * len(summaries)); i < len(summaries) {
-			_ = s.call(ctx, fmt.Sprint("summaries of kind ", i), queryTimeout, func(ctx context.Context, c *cluster) error { return summaries[i](ctx, c, t) })
+			_ = s.call(ctx, readers, fmt.Sprint("summaries of kind ", i), queryTimeout, func(ctx context.Context, c *cluster) error { return summaries[i](ctx, c, t) })
 		}
 	}
 }
@@ -58,7 +58,7 @@ func (s *simulation) everything(t *tenant) *metastorev1.QueryMetadataRequest {
 }
 
 func (s *simulation) queryBlocks(ctx context.Context, t *tenant) (blocks []*metastorev1.BlockMeta, err error) {
-	err = s.call(ctx, "queries of "+t.name, queryTimeout, func(ctx context.Context, c *cluster) error {
+	err = s.call(ctx, readers, "queries of "+t.name, queryTimeout, func(ctx context.Context, c *cluster) error {
 		call := time.Now()
 		response, err := c.query.QueryMetadata(ctx, s.everything(t))
 		if blocks = response.GetBlocks(); err == nil {

@@ -41,6 +41,9 @@ type simulation struct {
 	places       places
 	// live is the cluster that clients use.
 	live atomic.Pointer[cluster]
+	// diverted has the metastore that a kind of client uses instead of the live cluster, during a switch of metastores.
+	diverted       [clientKinds]atomic.Pointer[cluster]
+	workersStopped atomic.Bool
 	// While lettersOnly is above 0, writers cannot reach the cluster.
 	lettersOnly atomic.Int32
 
@@ -111,9 +114,9 @@ func (s *simulation) open() (err error) {
 
 func (s *simulation) run() {
 	writing, stopWriting := context.WithCancel(s.life)
-	var writers, faults sync.WaitGroup
+	var flushing, faults sync.WaitGroup
 	for shard := range uint32(shards) {
-		writers.Go(func() { s.write(writing, shard+1) })
+		flushing.Go(func() { s.write(writing, shard+1) })
 	}
 	for _, t := range s.model.tenants {
 		s.processes.Go(func() { s.read(s.life, t) })
@@ -130,7 +133,7 @@ func (s *simulation) run() {
 	faults.Wait()
 	sleep(s.life, recoveryTime+5*s.scale.query)
 	stopWriting()
-	writers.Wait()
+	flushing.Wait()
 	s.finalCheck()
 }
 

@@ -48,8 +48,12 @@ type job struct {
 func (w *worker) run(ctx context.Context) {
 	defer w.running.Wait()
 	for pause := rand.N(pollInterval); sleep(ctx, pause); pause = pollInterval {
+		if w.workersStopped.Load() {
+			w.follow(ctx, &metastorev1.PollCompactionJobsResponse{}, time.Now())
+			continue
+		}
 		request, call := w.reports(), time.Now()
-		_ = w.call(ctx, "polls", workerTimeout, func(limited context.Context, c *cluster) error { // After an error the worker reports again.
+		_ = w.call(ctx, workers, "polls", workerTimeout, func(limited context.Context, c *cluster) error { // After an error the worker reports again.
 			response, err := c.compaction.PollCompactionJobs(limited, request)
 			if err == nil {
 				w.reported(request)
@@ -203,7 +207,7 @@ func (w *worker) sources(ctx context.Context, j *metastorev1.CompactionJob) (sou
 	defer cancel()
 	if !w.readsFooters {
 		list := &metastorev1.BlockList{Tenant: j.Tenant, Shard: j.Shard, Blocks: j.SourceBlocks}
-		response, err := w.live.Load().index.GetBlockMetadata(ctx, &metastorev1.GetBlockMetadataRequest{Blocks: list})
+		response, err := w.metastoreOf(workers).index.GetBlockMetadata(ctx, &metastorev1.GetBlockMetadataRequest{Blocks: list})
 		return response.GetBlocks(), err
 	}
 	for _, id := range j.SourceBlocks {

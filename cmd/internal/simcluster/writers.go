@@ -97,7 +97,7 @@ func (s *simulation) flush(ctx context.Context, id ulid.ULID, shard uint32, data
 }
 
 func (s *simulation) add(ctx context.Context, block *metastorev1.BlockMeta) error {
-	return s.call(ctx, fmt.Sprint("adds to shard ", block.Shard), addTimeout, func(ctx context.Context, c *cluster) error {
+	return s.call(ctx, writers, fmt.Sprint("adds to shard ", block.Shard), addTimeout, func(ctx context.Context, c *cluster) error {
 		_, err := c.index.AddBlock(ctx, &metastorev1.AddBlockRequest{Block: block})
 		return err
 	})

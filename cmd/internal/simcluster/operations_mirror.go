@@ -1,0 +1,298 @@
+package simcluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/skerrydb/skerry/cmd/internal/migrate/mirror"
+	"github.com/skerrydb/skerry/proto/blockobject"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// This file has the switch of metastores. A Skerry node that offers only Pyroscope's API stands in for Pyroscope's metastore.
+
+const switchName = "mirror"
+
+// client is a kind of Pyroscope's components.
+type client int
+
+const (
+	readers client = iota
+	writers
+	workers
+	clientKinds
+)
+
+func (s *simulation) metastoreOf(c client) *cluster {
+	if diverted := s.diverted[c].Load(); diverted != nil {
+		return diverted
+	}
+	return s.live.Load()
+}
+
+// bucket returns the bucket as the machine's node sees it.
+func (m *machine) bucket() objects.Bucket {
+	if m.playsPyroscope {
+		return ownerless{m.objects, m.address}
+	}
+	return m.objects
+}
+
+// ownerless gives one node an owner record of its own, so that it ignores the real one.
+type ownerless struct {
+	objects.Bucket
+	node string
+}
+
+func (b ownerless) rename(name string) string {
+	return strings.Replace(name, ownerObject, "owner-"+b.node, 1)
+}
+
+func (b ownerless) Get(ctx context.Context, name string, limit int64) ([]byte, error) {
+	return b.Bucket.Get(ctx, b.rename(name), limit)
+}
+
+func (b ownerless) Put(ctx context.Context, name string, content []byte) error {
+	return b.Bucket.Put(ctx, b.rename(name), content)
+}
+
+func (b ownerless) PutIfAbsent(ctx context.Context, name string, content []byte) error {
+	return b.Bucket.PutIfAbsent(ctx, b.rename(name), content)
+}
+
+// install starts an empty cluster, and waits until it serves. With one node, it plays Pyroscope's metastore.
+func (o *operation) install(ctx context.Context, nodes int, p Plan) (*cluster, error) {
+	c, err := o.newCluster(nodes)
+	if err != nil {
+		return nil, err
+	}
+	c.members()[0].playsPyroscope = nodes == 1
+	if err := c.bootstrap(p); err != nil {
+		return nil, err
+	}
+	return c, await(ctx, operationTimeout, func() error {
+		_, err := ask(ctx, c.query.QueryMetadata, o.everything(o.model.tenants[0]))
+		return err
+	})
+}
+
+func (c *cluster) uninstall() error { return c.scrap(append(c.members(), c.router)...) }
+
+// withoutAdmin makes a server look like Pyroscope's metastore.
+func withoutAdmin(ctx context.Context, method string, request, response any, c *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
+	if strings.HasPrefix(method, "/skerry.") {
+		return status.Error(codes.Unimplemented, "unknown service")
+	}
+	return invoke(ctx, method, request, response, c, options...)
+}
+
+// switchover has what the commands of one switch share.
+type switchover struct {
+	*operation
+	from, to *cluster
+	// options has the flags, and intercept sees the calls to Pyroscope's metastore.
+	options   mirror.Options
+	intercept []grpc.UnaryClientInterceptor
+
+	mu    sync.Mutex
+	notes []string
+}
+
+func (o *operation) newSwitchover(from, to *cluster) *switchover {
+	s := &switchover{operation: o, from: from, to: to, intercept: []grpc.UnaryClientInterceptor{withoutAdmin}}
+	s.options = mirror.Options{Bucket: o.objects, Interval: 2 * time.Second, FullInterval: 10 * time.Second, Quiet: 30 * time.Second, Note: func(line string) {
+		o.model.log("#%d prints: %s", o.number, line)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.notes = append(s.notes, line)
+	}}
+	return s
+}
+
+// command runs skerry mirror or skerry mirror finish.
+func (s *switchover) command(ctx context.Context, run func(*mirror.Mirror, context.Context) (string, error)) error {
+	var sides []*mirror.Side
+	for _, c := range []*cluster{s.from, s.to} {
+		var intercept []grpc.UnaryClientInterceptor
+		if c != s.live.Load() {
+			intercept = s.intercept
+		}
+		dial := func() (*grpc.ClientConn, error) { return s.dial(c.router.address, intercept...) }
+		side, err := mirror.NewSide(c.router.address, []mirror.Dial{dial}, commandTimeout)
+		if err != nil {
+			return err
+		}
+		defer side.Close()
+		sides = append(sides, side)
+	}
+	options := s.options
+	options.Registerer = prometheus.NewRegistry()
+	_, err := run(mirror.New(sides[0], sides[1], options), ctx)
+	return err
+}
+
+// start runs a function in the background. The returned function ends it, and waits for it.
+func (s *switchover) start(ctx context.Context, run func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() { run(ctx) })
+	return func() {
+		cancel()
+		running.Wait()
+	}
+}
+
+// follow runs the mirror under a supervisor, which restarts it after a failure.
+func (s *switchover) follow(ctx context.Context) (stop func()) {
+	return s.start(ctx, func(ctx context.Context) {
+		_ = s.repeat(ctx, func(*cluster) error { return s.command(ctx, (*mirror.Mirror).Follow) }) // The operator misses the mirror's output.
+	})
+}
+
+// printed returns how many of the commands' lines have a text.
+func (s *switchover) printed(text string) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(slices.DeleteFunc(slices.Clone(s.notes), func(line string) bool { return !strings.Contains(line, text) }))
+}
+
+// prints waits until a command prints a text from now on.
+func (s *switchover) prints(ctx context.Context, text string) error {
+	before := s.printed(text)
+	return await(ctx, operationTimeout, func() error {
+		if s.printed(text) == before {
+			return fmt.Errorf("the mirror does not print %q", text)
+		}
+		return nil
+	})
+}
+
+// stopWorkers stops the workers, and waits until no dead letter from before is left. Its segment may have been compacted already.
+func (o *operation) stopWorkers(ctx context.Context) error {
+	o.workersStopped.Store(true)
+	sleep(ctx, pollInterval+cleanupTimeout)
+	stopped := time.Now()
+	return await(ctx, operationTimeout, func() error {
+		for entry, err := range o.objects.List(ctx, objects.ListOptions{Prefix: blockobject.DeadLetterPrefix}) {
+			if err != nil || entry.Modified.Before(stopped) {
+				return errors.Join(err, errors.New("a dead letter waits: "+entry.Name))
+			}
+		}
+		return nil
+	})
+}
+
+// carryOver takes the steps from the one that waits for "in sync" to the end of skerry mirror finish.
+func (s *switchover) carryOver(ctx context.Context, stopMirror func()) error {
+	defer stopMirror()
+	synced := time.Now()
+	if err := errors.Join(s.prints(ctx, "full pass in"), s.prints(ctx, "the target is in sync")); err != nil {
+		return err
+	}
+	if s.random.IntN(2) == 0 {
+		s.say("loses the owner record")
+		_ = s.objects.Delete(ctx, ownerObject) // If that fails, the record merely stays.
+	}
+	s.model.locked(func() { s.model.synced = synced })
+	defer s.model.begin(&s.model.rollovers)()
+	for _, c := range []client{readers, writers} {
+		s.diverted[c].Store(s.to)
+		s.linger(ctx, 10*time.Second)
+	}
+	if s.to == s.live.Load() {
+		defer s.start(ctx, func(ctx context.Context) {
+			if s.prints(ctx, "verified:") == nil {
+				s.from.lose(append(s.from.members(), s.from.router)...)
+			}
+		})()
+	}
+	interrupted, cancel := context.WithTimeout(ctx, time.Duration(s.random.Int64N(int64(4*s.options.Quiet))))
+	defer cancel()
+	if s.command(interrupted, (*mirror.Mirror).Finish) == nil {
+		return nil
+	}
+	return s.repeat(ctx, func(*cluster) error { return s.command(ctx, (*mirror.Mirror).Finish) })
+}
+
+// switchTwice takes the way back to Pyroscope's metastore, lets that work for a while, and then switches to a new Skerry cluster.
+func (o *operation) switchTwice(ctx context.Context) error {
+	defer o.model.begin(&o.model.readds)()
+	end := o.model.begin(&o.model.switches)
+	again := o.model.forgetDeletions()
+	o.model.locked(func() { o.backups = nil })
+	if err := errors.Join(o.keep(nil), o.switchBack(ctx)); err != nil {
+		return errors.Join(errStuck, err)
+	}
+	if err := o.switchToSkerry(ctx); err != nil {
+		return errors.Join(errStuck, err)
+	}
+	end()
+	var err error
+	for _, t := range again {
+		err = errors.Join(err, o.delete(ctx, t))
+	}
+	return err
+}
+
+func (o *operation) switchBack(ctx context.Context) error {
+	if err := o.stopWorkers(ctx); err != nil {
+		return err
+	}
+	stock, err := o.install(ctx, 1, Plan{Format: clusterv1.MaxFormat, Groups: 1})
+	if err != nil {
+		return err
+	}
+	s := o.newSwitchover(o.live.Load(), stock)
+	if err := s.carryOver(ctx, s.follow(ctx)); err != nil {
+		return err
+	}
+	o.say("has switched back")
+	o.diverted[workers].Store(stock)
+	o.workersStopped.Store(false)
+	return nil
+}
+
+func (o *operation) switchToSkerry(ctx context.Context) error {
+	old, stock := o.live.Load(), o.metastoreOf(workers)
+	c, err := o.install(ctx, nodesMin, o.plan)
+	if err != nil {
+		return err
+	}
+	o.live.Store(c)
+	if err := old.uninstall(); err != nil {
+		return err
+	}
+	s := o.newSwitchover(stock, c)
+	stop := s.follow(ctx)
+	o.linger(ctx, 2*time.Minute)
+	stop()
+	o.linger(ctx, time.Minute) // The source compacts, and deletes objects, while no mirror runs.
+	stop = s.follow(ctx)
+	o.linger(ctx, time.Minute)
+	if err := errors.Join(o.stopWorkers(ctx), s.carryOver(ctx, stop)); err != nil {
+		return err
+	}
+	for kind := range clientKinds {
+		o.diverted[kind].Store(nil)
+	}
+	o.workersStopped.Store(false)
+	return stock.uninstall()
+}
+
+// awaitSwitch waits until no switch of metastores runs.
+func (o *operation) awaitSwitch(ctx context.Context) {
+	for running := true; running && sleep(ctx, time.Second); {
+		o.model.locked(func() { running = o.model.switches.running > 0 })
+	}
+}
