@@ -44,7 +44,7 @@ type Config struct {
 	BackoffMin, BackoffMax time.Duration
 	// AttemptsMax is the number of failed jobs after which a block is not retried until an operator intervenes. 0 means no limit.
 	AttemptsMax uint32
-	// PollJobsMax limits both the jobs assigned and the jobs created in one poll, whatever the worker requests. It is at least 1.
+	// PollJobsMax limits both the jobs assigned and the jobs created in one decision, whatever the workers request. It is at least 1.
 	PollJobsMax int
 	// Paused stops assigning and creating jobs. Workers' reports are still accepted.
 	Paused bool

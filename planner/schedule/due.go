@@ -56,7 +56,7 @@ func (p poll) countExisting(due *compaction.Due, limit int) error {
 	if int(due.Level) >= len(p.config.Compaction.Levels) {
 		return nil
 	}
-	p.Slots, p.touched = limit-due.Jobs, map[string]bool{}
+	p.offered, p.touched = limit-due.Jobs, map[string]bool{}
 	p.granted = func(job Job) {
 		if job.Status == InProgress {
 			due.Add(1, job.LeaseExpiresAt)

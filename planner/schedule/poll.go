@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"iter"
 	"math"
+	"slices"
 
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/compaction"
@@ -49,37 +50,72 @@ func FromPoll(request *metastorev1.PollCompactionJobsRequest) Request {
 // The cost does not depend on the number of queued blocks: about 30 seeks and up to 200 rows for 8 slots. TestCost in package sim
 // has the details.
 func Poll(view View, config Config, now planner.Time, request Request) (Decision, error) {
+	d, _, err := PollTogether(view, config, now, []Request{request})
+	return d, err
+}
+
+// PollTogether decides several polls in one decision. It also returns each poll's share of that decision, of which only Renew,
+// Assign and Slots are set. The assigned jobs are dealt out in turn, so that a scarcity hits all workers alike.
+//
+// No two of the polls may report on the same job, because only the first report would count.
+func PollTogether(view View, config Config, now planner.Time, requests []Request) (Decision, []Decision, error) {
 	lastToken, err := view.LastToken()
 	if err != nil {
-		return Decision{}, fmt.Errorf("read last token: %w", err)
+		return Decision{}, nil, fmt.Errorf("read last token: %w", err)
 	}
-	p := poll{
-		view: view, config: config, reportsOnly: request.ReportsOnly, touched: map[string]bool{},
-		Decision: Decision{Now: now, LastToken: lastToken, Slots: slots(request.Capacity)},
-	}
+	p := poll{view: view, config: config, touched: map[string]bool{}, Decision: Decision{Now: now, LastToken: lastToken}}
+	shares := make([]Decision, len(requests))
 	for _, step := range []struct {
 		what string
 		do   func() error
 	}{
-		{"take reports", func() error { return p.reports(request.Updates) }},
+		{"take reports", func() error { return p.reportsOfAll(requests, shares) }},
 		{"assign jobs", p.assign},
 		{"give up jobs", p.giveUp},
 		{"create jobs", p.create},
 	} {
 		if err := step.do(); err != nil {
-			return Decision{}, fmt.Errorf("%s: %w", step.what, err)
+			return Decision{}, nil, fmt.Errorf("%s: %w", step.what, err)
 		}
 	}
-	return p.Decision, nil
+	next := 0
+	for _, grant := range p.Assign {
+		for requests[next].ReportsOnly || len(shares[next].Assign) >= shares[next].Slots {
+			next = (next + 1) % len(shares)
+		}
+		shares[next].Assign = append(shares[next].Assign, grant)
+		next = (next + 1) % len(shares)
+	}
+	return p.Decision, shares, nil
+}
+
+// reportsOfAll handles the reports of all polls, and counts their slots.
+func (p *poll) reportsOfAll(requests []Request, shares []Decision) error {
+	total := 0
+	for i, request := range requests {
+		renewed := len(p.Renew)
+		p.Slots = slots(request.Capacity)
+		if err := p.reports(request.Updates); err != nil {
+			return err
+		}
+		shares[i].Renew, shares[i].Slots = slices.Clip(p.Renew[renewed:]), p.Slots
+		total += p.Slots
+		if !request.ReportsOnly {
+			p.offered += p.Slots
+		}
+	}
+	p.Slots = total
+	return nil
 }
 
 func slots(capacity uint32) int { return int(min(capacity, math.MaxInt32/2)) }
 
 type poll struct {
-	view        View
-	config      Config
-	reportsOnly bool
+	view   View
+	config Config
 	Decision
+	// offered is the number of slots that the decision may fill.
+	offered int
 	// touched holds the names of the jobs that the decision already changes.
 	touched map[string]bool
 	// granted, if not nil, is called for each job that is assigned or regrouped.
@@ -89,10 +125,10 @@ type poll struct {
 }
 
 func (p *poll) room() int {
-	if p.config.Paused || p.reportsOnly {
+	if p.config.Paused {
 		return 0
 	}
-	return min(p.Slots, p.config.PollJobsMax)
+	return min(p.offered, p.config.PollJobsMax)
 }
 
 func (p *poll) create() error {

@@ -86,7 +86,9 @@ func New(options Options, log *zap.Logger) *Compactor {
 // ReplicaStarts prepares for the polls of a data group. Whether the replica leads is checked at each poll.
 func (c *Compactor) ReplicaStarts(g *raft.Replica) {
 	log := c.log.With(zap.Uint64("group", g.GroupID))
-	c.polls.Store(g.GroupID, &polls{group: g, options: c.options, metrics: c.metrics, failures: &c.failures, log: log, turn: make(chan struct{}, 1)})
+	p := &polls{group: g, options: c.options, metrics: c.metrics, failures: &c.failures, log: log}
+	p.queue.turn, p.queue.slotsMax = make(chan struct{}, 1), c.options.Config.PollJobsMax
+	c.polls.Store(g.GroupID, p)
 }
 
 // ReplicaEnded forgets a group whose replica was stopped.
@@ -109,7 +111,7 @@ func (c *Compactor) WaitingPolls(groupID uint64) int {
 	if !runs {
 		return 0
 	}
-	return int(found.(*polls).waiting.Load())
+	return found.(*polls).queue.length()
 }
 
 // countResults records the result blocks of a successful poll in the node's load meter.

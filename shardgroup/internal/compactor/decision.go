@@ -10,28 +10,29 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/planview"
 )
 
-// decidePoll calls schedule.Poll, and reports whether the decision fills the worker's free slots.
+// decidePolls calls schedule.PollTogether, and reports whether the decision fills the free slots that the polls offer.
 //
 // It leaves the slots empty in one case: the decision would attach a tombstone to a new job, and also complete a job that may remove
 // or renew the same tombstone. Replicas of earlier releases cannot apply such a decision.
-func decidePoll(view planview.View, config schedule.Config, now planner.Time, asked schedule.Request) (d schedule.Decision, filled bool, err error) {
-	if d, err = schedule.Poll(view, config, now, asked); err != nil || len(d.Complete) == 0 {
-		return d, !asked.ReportsOnly, err
+func decidePolls(view planview.View, config schedule.Config, now planner.Time, asked []schedule.Request) (d decision, err error) {
+	d.filled = true
+	if d.Decision, d.shares, err = schedule.PollTogether(view, config, now, asked); err != nil || len(d.Complete) == 0 {
+		return d, err
 	}
 	for _, job := range d.Create {
 		for _, name := range job.Tombstones {
 			held, err := view.View.Tombstones.Get(name)
 			if err != nil {
-				return d, false, err
+				return d, err
 			}
 			if held.GetYields() || slices.ContainsFunc(d.Complete, func(c schedule.Completion) bool { return c.Was.Name == name }) {
-				asked.ReportsOnly = true
-				d, err = schedule.Poll(view, config, now, asked)
-				return d, false, err
+				config.Paused, d.filled = true, false
+				d.Decision, d.shares, err = schedule.PollTogether(view, config, now, asked)
+				return d, err
 			}
 		}
 	}
-	return d, !asked.ReportsOnly, nil
+	return d, nil
 }
 
 // CompactionDecision converts the planner's decision into a Raft command for the given leader epoch. The planner's reasons are not

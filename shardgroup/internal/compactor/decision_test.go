@@ -21,7 +21,9 @@ func (g *tableGroup) poll(asked schedule.Request) (d schedule.Decision, filled b
 	var epoch uint64
 	if _, err := g.machine.Lookup(statemachine.Inspect{Fn: func(v statemachine.View) (err error) {
 		epoch = v.LeaderEpoch
-		d, filled, err = decidePoll(planview.Of(v), schedule.Defaults(), planner.Time(100*time.Hour), asked)
+		var decided decision
+		decided, err = decidePolls(planview.Of(v), schedule.Defaults(), planner.Time(100*time.Hour), []schedule.Request{asked})
+		d, filled = decided.Decision, decided.filled && !asked.ReportsOnly
 		return err
 	}}); err != nil {
 		g.t.Fatal(err)

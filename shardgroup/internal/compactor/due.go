@@ -40,18 +40,21 @@ func (c dueCount) describes(d schedule.Decision, now time.Time) bool {
 		!slices.ContainsFunc(d.Create, func(job compaction.Job) bool { return job.Level != level })
 }
 
-// addRemainingWork adds the group's remaining work to the response of a decision. The caller must have the turn. The remaining work is
-// only a hint, so an error is not returned: the worker must get its jobs even without the hint.
-func (p *polls) addRemainingWork(request *nodev1.PollCompactionRequest, d decision) {
+// addRemainingWork adds the group's remaining work to the responses of a decision. The caller must have the turn. The remaining work is
+// only a hint, so an error is not returned: the workers must get their jobs even without the hint.
+func (p *polls) addRemainingWork(d decision) {
 	now := time.Now()
-	if request.GetCountDue() && p.counted.describes(d.Decision, now) {
-		d.response.Due = p.counted.due
-		return
+	current := p.counted.describes(d.Decision, now)
+	for _, w := range d.polls {
+		if w.request.GetCountDue() && current {
+			w.response.Due = p.counted.due
+			continue
+		}
+		if err := p.group.Inspect(func(v statemachine.View) error { return p.describe(v, w.request, w.response) }); err != nil {
+			p.log.Debug("counting the remaining compaction work failed", zap.Error(err))
+		}
+		p.counted, current = dueCount{w.response.GetDue(), now}, w.response.GetDue() != nil
 	}
-	if err := p.group.Inspect(func(v statemachine.View) error { return p.describe(v, request, d.response) }); err != nil {
-		p.log.Debug("counting the remaining compaction work failed", zap.Error(err))
-	}
-	p.counted = dueCount{d.response.GetDue(), now}
 }
 
 // describe adds the group's remaining work to a response, in the form that the request asks for.

@@ -44,7 +44,7 @@ func newMetrics() *metrics {
 		}, []string{"outcome"}),
 		planning: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "skerry_compaction_planning_duration_seconds",
-			Help:    "Time to decide on a worker's poll, excluding replication of the decision. This time limits a group's poll rate.",
+			Help:    "Time to decide on the polls that wait in a group, excluding replication of the decision.",
 			Buckets: prometheus.ExponentialBuckets(0.00005, 3, 10),
 		}),
 		reports: prometheus.NewCounterVec(prometheus.CounterOpts{

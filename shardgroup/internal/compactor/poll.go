@@ -1,11 +1,11 @@
 package compactor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math"
-	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -23,9 +23,6 @@ import (
 )
 
 const (
-	// maxWaitingPolls limits the polls of one group that wait for their turn; further polls are refused. A poll takes a few
-	// milliseconds, so a full queue drains before the workers time out.
-	maxWaitingPolls = 512
 	// maxPollUpdates limits the number of job reports in a poll, and MaxPollBytes the poll's size, because a poll must fit into one
 	// Raft entry. A worker typically reports a few dozen jobs, with a few kilobytes of metadata for each result.
 	maxPollUpdates = 16 << 10
@@ -38,12 +35,12 @@ const (
 	assignWithin, assignWithinMax = 300 * time.Millisecond, time.Second
 )
 
-// polls serves the workers' polls of one group. Polls are decided one at a time, because each decision depends on the state that the
-// previous decision produced.
+// polls serves the workers' polls of one group. Each decision depends on the state that the previous one produced, so the group makes
+// one at a time. A decision covers all polls that have arrived during the previous one.
 //
-//	turn ─► read the state, decide ─► nothing changes ─► confirm leadership ─► answer
-//	             ▲                └► propose: one entry ─► applied ───────────► answer
-//	             └────────────────────── refused ◄┘
+//	queue ─► turn ─► read the state, decide ─► nothing changes ─► confirm leadership ─► responses
+//	                     ▲                └► propose: one entry ─► applied ───────────► responses
+//	                     └────────────────────── refused ◄┘
 type polls struct {
 	group    *raft.Replica
 	options  Options
@@ -51,8 +48,7 @@ type polls struct {
 	failures *failures
 	log      *zap.Logger
 
-	turn    chan struct{} // holds a value while a poll is being decided
-	waiting atomic.Int64
+	queue pollQueue
 	// lastProposal is how long the last decision took to be applied. Only the poll that has the turn may access it.
 	lastProposal time.Duration
 	// counted is the last count of due jobs. Only the poll that has the turn may access it.
@@ -66,7 +62,8 @@ func (p *polls) poll(ctx context.Context, request *nodev1.PollCompactionRequest)
 	if updates := len(request.GetPoll().GetStatusUpdates()); updates > maxPollUpdates {
 		return nil, fmt.Errorf("%w: %d reports in a poll, at most %d are allowed: report fewer jobs at a time", fault.ErrBadRequest, updates, maxPollUpdates)
 	}
-	if size := request.SizeVT(); size > MaxPollBytes {
+	size := request.SizeVT()
+	if size > MaxPollBytes {
 		return nil, fmt.Errorf("%w: the poll has %d bytes, at most %d are allowed: report fewer results at a time", fault.ErrBadRequest, size, MaxPollBytes)
 	}
 	if p.group.Epoch() == 0 {
@@ -75,30 +72,44 @@ func (p *polls) poll(ctx context.Context, request *nodev1.PollCompactionRequest)
 	if isProbe(request) {
 		return p.probe(request)
 	}
-	if err := p.enter(ctx); err != nil {
-		return nil, err
-	}
-	defer p.leave()
 	asked := schedule.FromPoll(request.GetPoll())
 	asked.ReportsOnly = request.GetReportsOnly() && !request.GetAlsoFill()
-	d, err := p.carryOut(ctx, asked)
-	if err != nil {
+	w := &waiter{ctx: ctx, request: request, bytes: size, asked: asked, response: &nodev1.PollCompactionResponse{}, done: make(chan struct{})}
+	if err := p.queue.await(w, p.serve); err != nil {
 		return nil, err
 	}
-	if request.GetAssignCreated() {
-		p.assignCreated(ctx, d)
-	}
-	d.response.Filled = d.response.Filled && request.GetAlsoFill()
-	p.addRemainingWork(request, d)
-	return d.response, nil
+	return w.response, nil
 }
 
-// carryOut decides a poll and applies the decision, and decides again if the state machine refuses it.
-func (p *polls) carryOut(ctx context.Context, asked schedule.Request) (decision, error) {
+// serve sets the response or the error of each poll.
+func (p *polls) serve(batch []*waiter) {
+	ctx, cancel := whileAnyWaits(batch)
+	defer cancel()
+	d, err := p.carryOut(ctx, batch)
+	if errors.Is(err, fault.ErrRefused) && len(batch) > 1 {
+		// One poll may have made the decision invalid, which must not stop the other workers.
+		for i := range batch {
+			p.serve(batch[i : i+1])
+		}
+		return
+	}
+	for _, w := range batch {
+		w.err = cmp.Or(w.err, err)
+	}
+	if err != nil {
+		return
+	}
+	p.assignCreated(ctx, d)
+	p.addRemainingWork(d)
+}
+
+// carryOut decides polls and applies the decision, and decides again if the state machine refuses it. It sets the error of a poll
+// that fails alone.
+func (p *polls) carryOut(ctx context.Context, batch []*waiter) (decision, error) {
 	var err error
 	for range maxDecisions {
 		var d decision
-		d, err = p.once(ctx, asked)
+		d, err = p.once(ctx, batch)
 		if !errors.Is(err, errStale) {
 			return d, err
 		}
@@ -109,72 +120,64 @@ func (p *polls) carryOut(ctx context.Context, asked schedule.Request) (decision,
 	return decision{}, fmt.Errorf("%w: all %d decisions for the poll were refused: %w", fault.ErrNotReady, maxDecisions, err)
 }
 
-// assignCreated fills the worker's remaining slots with the jobs that the first decision created, and adds them to the response. That
-// needs a second decision, because a decision cannot assign the jobs that it creates. If the second decision fails, the first response
-// is still valid.
+// assignCreated fills the workers' remaining slots with the jobs that the first decision created, and adds them to the responses. That
+// needs a second decision, because a decision cannot assign the jobs that it creates. If the second decision fails, the first responses
+// are still valid.
 func (p *polls) assignCreated(ctx context.Context, first decision) {
-	left := min(first.Slots, p.options.Config.PollJobsMax) - len(first.Assign)
-	if left <= 0 || len(first.Create) == 0 {
+	var again, served []*waiter
+	for i, w := range first.polls {
+		left := min(first.shares[i].Slots, p.options.Config.PollJobsMax) - len(first.shares[i].Assign)
+		// The reports of other polls may have kept the first decision from filling any slots.
+		wanted := len(first.Create) > 0 && !w.asked.ReportsOnly || !first.filled && !w.request.GetReportsOnly()
+		if w.request.GetAssignCreated() && left > 0 && wanted {
+			again = append(again, &waiter{ctx: w.ctx, asked: schedule.Request{Capacity: uint32(left)}, response: &nodev1.PollCompactionResponse{}})
+			served = append(served, w)
+		}
+	}
+	if len(again) == 0 {
 		return
 	}
-	if deadline, limited := ctx.Deadline(); limited {
-		// Stop before the caller's deadline, so that the response with the first decision arrives even if the second proposal hangs.
+	if deadline, limited := earliestDeadline(first.polls); limited {
+		// Stop before the callers' deadlines, so that the responses with the first decision arrive even if the second proposal hangs.
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-assignWithin))
 		defer cancel()
 	}
-	second, err := p.carryOut(ctx, schedule.Request{Capacity: uint32(left)})
-	if err != nil {
+	if _, err := p.carryOut(ctx, again); err != nil {
 		p.log.Debug("assigning new compaction jobs failed, will try again at the next poll", zap.Error(err))
 		return
 	}
-	jobs, more := first.response.GetPoll(), second.response.GetPoll()
-	jobs.CompactionJobs = append(jobs.CompactionJobs, more.GetCompactionJobs()...)
-	jobs.Assignments = append(jobs.Assignments, more.GetAssignments()...)
-}
-
-// enter waits for the poll's turn. If it returns nil, the caller must call leave.
-func (p *polls) enter(ctx context.Context) error {
-	if p.waiting.Add(1) > maxWaitingPolls {
-		p.waiting.Add(-1)
-		return fmt.Errorf("%w: %d polls are already waiting: run fewer workers, or increase their poll interval", fault.ErrOverloaded, maxWaitingPolls)
-	}
-	defer p.waiting.Add(-1)
-	select {
-	case p.turn <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
+	for i, second := range again {
+		if jobs, more := served[i].response.GetPoll(), second.response.GetPoll(); second.err == nil {
+			jobs.CompactionJobs = append(jobs.CompactionJobs, more.GetCompactionJobs()...)
+			jobs.Assignments = append(jobs.Assignments, more.GetAssignments()...)
+		}
 	}
 }
 
-func (p *polls) leave() { <-p.turn }
-
-// decision is the result of planning one poll, with the leader epoch in which it was planned.
+// decision is the result of planning polls, with the leader epoch in which it was planned.
 type decision struct {
 	schedule.Decision
-	epoch    uint64
-	response *nodev1.PollCompactionResponse
+	epoch uint64
+	// polls are the polls that have not failed, and shares has the part of the decision for each of them.
+	polls  []*waiter
+	shares []schedule.Decision
+	filled bool
 }
 
-// once decides a poll and applies the decision. errStale means that the caller should try again.
-func (p *polls) once(ctx context.Context, asked schedule.Request) (decision, error) {
+// once decides polls and applies the decision. errStale means that the caller should try again.
+func (p *polls) once(ctx context.Context, batch []*waiter) (decision, error) {
 	if err := ctx.Err(); err != nil {
 		return decision{}, err
 	}
-	// If the deadline is too close to assign jobs, still process the worker's reports.
-	asked.ReportsOnly = asked.ReportsOnly || len(asked.Updates) > 0 && p.tooLateToAssign(ctx)
-	d, err := p.decide(asked)
-	if err != nil {
+	d, err := p.decide(batch)
+	if err != nil || len(d.polls) == 0 {
 		return decision{}, err
-	}
-	if len(d.Assign) > 0 && p.tooLateToAssign(ctx) {
-		return decision{}, fmt.Errorf("%w: too little time is left before the poll's deadline to hand out jobs", context.DeadlineExceeded)
 	}
 	if d.Empty() {
 		// Confirm the leadership first. A deposed leader does not know the jobs that its successor has assigned, and its response
 		// would make the worker discard the results of those jobs.
-		if len(asked.Updates) > 0 {
+		if len(d.Reports) > 0 {
 			if err := p.confirm(ctx, d.epoch); err != nil {
 				return decision{}, err
 			}
@@ -207,43 +210,78 @@ func (p *polls) tooLateToAssign(ctx context.Context) bool {
 	return limited && time.Until(deadline) < min(max(assignWithin, 2*p.lastProposal), assignWithinMax)
 }
 
-// decide plans a poll from the replica's current state.
-func (p *polls) decide(asked schedule.Request) (decision, error) {
+// decide plans polls from the replica's current state, and sets their responses.
+func (p *polls) decide(batch []*waiter) (d decision, err error) {
 	// The leader epoch is non-zero only after this replica has applied the entry with which it claimed the leadership. By then it has
 	// also applied all decisions of earlier leaders.
-	d := decision{epoch: p.group.Epoch(), response: &nodev1.PollCompactionResponse{}}
-	if d.epoch == 0 {
+	epoch := p.group.Epoch()
+	if epoch == 0 {
 		return d, groups.ErrNotLeading
 	}
 	started := time.Now()
-	err := p.group.Inspect(func(v statemachine.View) error {
-		if v.LeaderEpoch != d.epoch {
+	err = p.group.Inspect(func(v statemachine.View) (err error) {
+		if v.LeaderEpoch != epoch {
 			return groups.ErrNotLeading
 		}
-		if err := OwnsJobs(v, asked.Updates); err != nil {
+		for _, w := range batch {
+			w.err = cmp.Or(w.err, w.ctx.Err(), OwnsJobs(v, w.asked.Updates))
+			// If the deadline is too close to assign jobs, still process the worker's reports.
+			w.asked.ReportsOnly = w.asked.ReportsOnly || len(w.asked.Updates) > 0 && p.tooLateToAssign(w.ctx)
+		}
+		if d, err = p.plan(v, batch); err != nil {
 			return err
 		}
-		view, config := planview.Of(v), p.rules()
-		config.Paused = config.Paused || v.Paused
-		var err error
-		if d.Decision, d.response.Filled, err = decidePoll(view, config, p.group.LogTime(v), asked); err != nil {
-			return err
+		lag := int64(p.options.Clock.Lag())
+		for i, w := range d.polls {
+			if w.response.Poll, err = d.shares[i].Answer(planview.Of(v).WorkerJob); err != nil {
+				return err
+			}
+			for _, assignment := range w.response.GetPoll().GetAssignments() {
+				assignment.LeaseExpiresAt += lag // convert log time to wall-clock time, which workers use
+			}
+			w.response.Freed = uint32(d.shares[i].Slots - int(min(w.asked.Capacity, math.MaxInt32/2)))
+			w.response.Filled = d.filled && !w.asked.ReportsOnly && w.request.GetAlsoFill()
 		}
-		d.response.Poll, err = d.Answer(view.WorkerJob)
-		return err
+		return nil
 	})
-	if err != nil {
-		return d, err
+	d.epoch = epoch
+	if err == nil {
+		p.metrics.planning.Observe(time.Since(started).Seconds())
 	}
-	if assignments := d.response.GetPoll().GetAssignments(); len(assignments) > 0 {
-		lag := int64(p.options.Clock.Lag()) // convert log time to wall-clock time, which workers use
-		for _, assignment := range assignments {
-			assignment.LeaseExpiresAt += lag
+	return d, err
+}
+
+// plan decides the polls that have not failed. A poll fails if it would get jobs too late, and the others are then decided without it.
+func (p *polls) plan(v statemachine.View, batch []*waiter) (decision, error) {
+	view, config, now := planview.Of(v), p.rules(), p.group.LogTime(v)
+	config.Paused = config.Paused || v.Paused
+	for {
+		var asked []schedule.Request
+		var polls []*waiter
+		for _, w := range batch {
+			if w.err == nil {
+				asked, polls = append(asked, w.asked), append(polls, w)
+			}
+		}
+		d, err := decidePolls(view, config, now, asked)
+		if err != nil {
+			return d, err
+		}
+		d.polls = polls
+		late := func(i int) bool { return !asked[i].ReportsOnly && p.tooLateToAssign(polls[i].ctx) }
+		again := false
+		for i := range polls {
+			again = again || len(d.shares[i].Assign) > 0 && late(i)
+		}
+		if !again {
+			return d, nil
+		}
+		for i, w := range polls {
+			if late(i) {
+				w.err = fmt.Errorf("%w: too little time is left before the poll's deadline to hand out jobs", context.DeadlineExceeded)
+			}
 		}
 	}
-	p.metrics.planning.Observe(time.Since(started).Seconds())
-	d.response.Freed = uint32(d.Slots - int(min(asked.Capacity, math.MaxInt32/2)))
-	return d, nil
 }
 
 // OwnsJobs returns a routing error if a poll reports on a job whose range the group does not own. Treating such a job as unknown would

@@ -1,0 +1,111 @@
+package shardgroup_test
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
+)
+
+// Decided one by one, the polls of 24 workers would need twice their timeout.
+func TestPollsDoNotQueueForSlowCommits(t *testing.T) {
+	simulated(t, func(t *testing.T, cl *cluster) {
+		const workers, rounds, commit, timeout = 24, 3, 105 * time.Millisecond, 1250 * time.Millisecond
+		cl.foundByOptions(3, 1, peerless)
+		m := rangeMapSoon(t, cl.node("a"))
+		leader, _ := cl.leader(dataGroup)
+		node := cl.node(leader)
+		for serial := range workers * rounds {
+			add(t, node, m, testBlock(serial, "", uint32(1+serial), 0, "anna"))
+		}
+		time.Sleep(time.Minute) // All blocks become due.
+		var entries, jobs atomic.Int64
+		node.OnDecision(dataGroup, func() {
+			entries.Add(1)
+			time.Sleep(commit)
+		})
+		var all sync.WaitGroup
+		for range workers {
+			all.Go(func() {
+				for range rounds {
+					request := pollRequest(1)
+					request.AssignCreated = true
+					ctx, cancel := context.WithTimeout(t.Context(), timeout)
+					response, err := node.Service().PollCompaction(ctx, request)
+					if cancel(); err != nil {
+						t.Error(err)
+					}
+					jobs.Add(int64(len(response.GetPoll().GetCompactionJobs())))
+				}
+			})
+		}
+		all.Wait()
+		if jobs.Load() != workers*rounds || entries.Load() > 4*rounds {
+			t.Errorf("%d polls got %d jobs in %d entries", workers*rounds, jobs.Load(), entries.Load())
+		}
+	})
+}
+
+// Each poll of a shared decision gets its own response, or its own error.
+func TestPollsShareADecision(t *testing.T) {
+	t.Parallel()
+	node, m, clock := openAt(t, nil)
+	for serial := range 7 {
+		add(t, node, m, testBlock(serial, "", uint32(1+serial), 0, "anna"))
+	}
+	clock.advance(time.Minute)
+	poll(t, node, 7)
+	held := poll(t, node, 3).GetPoll().GetAssignments()
+	stale := &metastorev1.CompactionJobAssignment{Name: held[0].GetName(), Token: held[0].GetToken() + 100}
+	onlyReports := pollRequest(5, inProgress(held[1]))
+	onlyReports.ReportsOnly = true
+
+	begun, gate := make(chan struct{}), make(chan struct{})
+	node.OnDecision(dataGroup, sync.OnceFunc(func() { close(begun); <-gate }))
+	var all sync.WaitGroup
+	all.Go(func() { poll(t, node, 0, inProgress(held[2])) })
+	<-begun
+	before := applied(t, node)
+	late, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	for i, c := range []struct {
+		ctx                  context.Context
+		request              *nodev1.PollCompactionRequest
+		renewed, jobs, freed int
+		code                 codes.Code
+	}{
+		{t.Context(), pollRequest(0, inProgress(stale)), 0, 1, 1, codes.OK},
+		{t.Context(), pollRequest(0, inProgress(held[0])), 1, 0, 0, codes.OK}, // It waits for the next decision.
+		{t.Context(), onlyReports, 1, 0, 0, codes.OK},
+		{nearDeadline{late}, pollRequest(4), 0, 0, 0, codes.DeadlineExceeded},
+		{t.Context(), pollRequest(4), 0, 2, 0, codes.OK},
+		{t.Context(), pollRequest(4), 0, 1, 0, codes.OK},
+	} {
+		all.Go(func() {
+			response, err := node.Service().PollCompaction(c.ctx, c.request)
+			jobs, leases := len(response.GetPoll().GetCompactionJobs()), len(response.GetPoll().GetAssignments())
+			if status.Code(err) != c.code || jobs != c.jobs || leases != c.jobs+c.renewed || int(response.GetFreed()) != c.freed {
+				t.Errorf("poll %d: %v, %v", i, response, err)
+			}
+		})
+		wait.For(t, "the poll in the queue", func() bool { return node.WaitingPolls(dataGroup) == i+1 })
+	}
+	close(gate)
+	all.Wait()
+	if entries := applied(t, node) - before; entries != 3 {
+		t.Errorf("%d entries, want one for the first poll, one for the repeated job, and one for all others", entries)
+	}
+}
+
+// nearDeadline is a context whose deadline is always a moment away.
+type nearDeadline struct{ context.Context }
+
+func (nearDeadline) Deadline() (time.Time, bool) { return time.Now().Add(100 * time.Millisecond), true }
