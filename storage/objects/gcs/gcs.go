@@ -110,13 +110,14 @@ func failure(response *http.Response) error {
 
 // resource is the JSON form of an object or a listing in the GCS API.
 type resource struct {
-	Kind          string
-	Name          string
-	Size          int64 `json:",string"`
-	Updated       time.Time
-	Items         []resource
-	Prefixes      []string
-	NextPageToken string
+	Kind string
+	Name string
+	Size int64 `json:",string"`
+	// TimeCreated is when the content was written. Updated also changes with the storage class.
+	TimeCreated, Updated time.Time
+	Items                []resource
+	Prefixes             []string
+	NextPageToken        string
 }
 
 func (s *service) fetch(ctx context.Context, kind string, call rest.Call) (found resource, err error) {
@@ -132,7 +133,7 @@ func (s *service) fetch(ctx context.Context, kind string, call rest.Call) (found
 
 func (s *service) Stat(ctx context.Context, name string) (objects.Attributes, error) {
 	found, err := s.fetch(ctx, "storage#object", rest.Call{Method: http.MethodGet, Path: s.objects() + rest.Segment(name)})
-	return objects.Attributes{Size: found.Size, Modified: found.Updated}, rest.Missing(ctx, s, name, err)
+	return objects.Attributes{Size: found.Size, Modified: cmp.Or(found.TimeCreated, found.Updated)}, rest.Missing(ctx, s, name, err)
 }
 
 func (s *service) Read(ctx context.Context, name string, wanted objects.Span) (*http.Response, error) {
@@ -185,10 +186,10 @@ func (s *service) Remove(ctx context.Context, name string) error {
 
 func (s *service) Page(ctx context.Context, options objects.ListOptions, token string, entries int) (page []objects.Entry, next string, err error) {
 	list, err := s.fetch(ctx, "storage#objects", rest.Call{Method: http.MethodGet, Path: s.objects(), Query: rest.ListQuery(options, map[string]string{
-		"startOffset": options.After, "pageToken": token, "maxResults": strconv.Itoa(entries), "fields": "kind,nextPageToken,prefixes,items(name,size,updated)",
+		"startOffset": options.After, "pageToken": token, "maxResults": strconv.Itoa(entries), "fields": "kind,nextPageToken,prefixes,items(name,size,timeCreated,updated)",
 	})})
 	for _, item := range list.Items {
-		page = append(page, objects.Entry{Name: item.Name, Size: item.Size, Modified: item.Updated})
+		page = append(page, objects.Entry{Name: item.Name, Size: item.Size, Modified: cmp.Or(item.TimeCreated, item.Updated)})
 	}
 	for _, prefix := range list.Prefixes {
 		page = append(page, objects.Entry{Name: prefix, Prefix: true})
