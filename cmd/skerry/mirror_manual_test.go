@@ -81,6 +81,16 @@ func TestManualSwitchesWithTLSAndRoles(t *testing.T) {
 
 	finish := s.sk("mirror finish -from $OLD -to skerry:9095 -plaintext from $BUCKET")
 	finish.says("verified")
+	finish.interrupt()
+	finish.exits(1, "interrupted")
+	// A metastore that merely has no TLS has not stopped.
+	forgetful := s.start("mirror finish", "-timeout", "1s")
+	forgetful.says("the server does not use TLS")
+	forgetful.says("waiting: the command continues")
+	forgetful.interrupt()
+	forgetful.exits(1, "interrupted")
+	finish = s.sk("mirror finish -from $OLD -to skerry:9095 -plaintext from $BUCKET")
+	finish.says("verified")
 	s.stock.stop()
 	finish.exits(0, "Skerry has all blocks")
 	s.wantEachProfileOnce(s.skerry)

@@ -35,6 +35,8 @@ type cluster struct {
 	tenants    metastorev1.TenantServiceClient
 	compaction metastorev1.CompactionServiceClient
 	admin      adminv1.AdminServiceClient
+	// playsPyroscope is set if the cluster stands in for Pyroscope's metastore.
+	playsPyroscope bool
 	// nodes is replaced, never modified, and only by the operation that changes machines.
 	nodes atomic.Pointer[[]*machine]
 }

@@ -3,6 +3,7 @@ package simcluster
 import (
 	"context"
 	"errors"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -279,21 +280,27 @@ func TestMirrorForgetsOnlyWithEvidence(t *testing.T) {
 		// The segment "lost" lies within the times of a result that does not have its profile.
 		early, lostData, between, late := s.profiles(s.owner), s.profiles(s.owner), s.profiles(s.owner), s.profiles(s.owner)
 		outOfOrder, lost := s.put(s.stock, s.write(0, early)), s.put(s.stock, s.write(0, lostData))
+		// So does "skipped", whose result even has an older id.
+		before, skippedData, after := s.profiles(s.owner), s.profiles(s.owner), s.profiles(s.owner)
+		skipped := s.put(s.stock, s.write(0, skippedData))
 		inOrder := s.put(s.stock, s.write(0, late))
 		s.copyAll()
 		s.wantAdvice(true)
 
 		s.model.locked(func() { other.period = time.Second })
-		s.lose(expired, deleted, outOfOrder, lost, inOrder)
+		s.lose(expired, deleted, outOfOrder, lost, inOrder, skipped)
+		s.put(s.stock, s.write(1, before, after))
 		s.must(s.objects.Delete(s.life, objectOf(deleted)))
 		result := s.put(s.stock, s.write(1, between, early, late))
-		s.must(s.until((*mirror.Mirror).Follow, s.prints("needs an operator: 1 blocks")))
+		s.must(s.until((*mirror.Mirror).Follow, s.prints("needs an operator: 2 blocks")))
 		s.wantListed(false, expired, deleted, outOfOrder, inOrder)
-		s.wantListed(true, s.first, lost, result)
+		s.wantListed(true, s.first, lost, skipped, result)
 		s.wantAdvice(false)
-		s.wantError(s.finish(), "-drop-unexplained 1")
-
+		s.wantError(s.finish(), "-drop-unexplained 2")
 		s.sw.options.DropUnexplained = 1
+		s.wantError(s.finish(), "-drop-unexplained 2")
+
+		s.sw.options.DropUnexplained = 2
 		s.must(s.finish())
 		// A late dead letter must not bring a compacted segment back.
 		s.put(s.skerry, inOrder)
@@ -363,6 +370,7 @@ func TestDeletionDoesNotBlockTheSwitch(t *testing.T) {
 				s.copyAll()
 				before := s.profiles(s.owner)
 				uncopied, uncopiedSegment := s.put(s.sw.from, s.write(1, before)), s.put(s.sw.from, s.write(0, s.profiles(s.owner, other)))
+				time.Sleep(time.Second)
 				_, err := ask(s.life, s.skerry.tenants.DeleteTenant, &metastorev1.DeleteTenantRequest{TenantId: s.owner.name})
 				s.must(err)
 				after := s.put(s.sw.from, s.write(1, s.profiles(s.owner)))
@@ -385,6 +393,65 @@ func TestDeletionDoesNotBlockTheSwitch(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestMirrorRefusesAnEarlierDeletion(t *testing.T) {
+	playMirror(t, toSkerry, func(s *mirrorScene) {
+		_, err := ask(s.life, s.skerry.tenants.DeleteTenant, &metastorev1.DeleteTenantRequest{TenantId: s.owner.name})
+		s.must(err)
+		time.Sleep(time.Second)
+		s.wantError(s.until((*mirror.Mirror).Follow, s.ends), "deleted in Skerry before this mirror started")
+	})
+}
+
+// After step 4 was undone, the old metastore compacts segments that only Skerry got at first.
+func TestMirrorForgetsOwnSegmentsOnlyWithProof(t *testing.T) {
+	playMirror(t, toSkerry, func(s *mirrorScene) {
+		s.copyAll()
+		first, between, last := s.profiles(s.owner), s.profiles(s.owner), s.profiles(s.owner)
+		compacted, only, deleted := s.put(s.skerry, s.write(0, first)), s.put(s.skerry, s.write(0, between)), s.put(s.skerry, s.write(0, last))
+		result := s.put(s.stock, s.write(1, first, last))
+		s.must(s.objects.Delete(s.life, objectOf(deleted)), s.finish())
+		s.wantListed(true, only, result)
+		s.wantListed(false, compacted, deleted)
+	})
+}
+
+// Pyroscope's queries miss data that has arrived late, and the results that are made of it.
+func TestMirrorFindsUnlistedSuccessors(t *testing.T) {
+	playMirror(t, toSkerry, func(s *mirrorScene) {
+		data := s.profiles(s.owner)
+		segment, result := s.put(s.stock, s.write(0, data)), s.write(1, data)
+		s.sw.intercept = append(s.sw.intercept, func(ctx context.Context, method string, request, response any, c *grpc.ClientConn,
+			invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
+			err := invoke(ctx, method, request, response, c, options...)
+			if r, ok := response.(*metastorev1.QueryMetadataResponse); ok {
+				r.Blocks = slices.DeleteFunc(r.Blocks, func(b *metastorev1.BlockMeta) bool { return b.Id == result.Id })
+			}
+			return err
+		})
+		s.copyAll()
+		s.lose(segment)
+		s.put(s.stock, result)
+		s.must(s.until((*mirror.Mirror).Follow, s.prints("full pass in")))
+		s.wantListed(false, segment)
+	})
+}
+
+// The verification of release 0.1.0 has compared only ids.
+func TestFinishVerifiesAReleasedStateAgain(t *testing.T) {
+	playMirror(t, toSkerry, func(s *mirrorScene) {
+		s.copyAll()
+		s.wantError(s.until((*mirror.Mirror).Finish, s.prints("verified:")), "canceled")
+		state, err := s.objects.Get(s.life, "skerry-mirror.json", 1<<20)
+		state = regexp.MustCompile(`"started":"[^"]*",|,"witnesses":\[.*?\]`).ReplaceAll(state, nil)
+		s.must(err, s.objects.Put(s.life, "skerry-mirror.json", state))
+		s.stopStock()
+		s.wantError(s.finish(), "is Pyroscope's metastore running")
+		s.stock.router.start()
+		time.Sleep(recoveryTime)
+		s.must(s.finish())
+	})
 }
 
 func TestMirrorLeavesADeadConnection(t *testing.T) {
@@ -422,15 +489,17 @@ func TestMirrorSpacesItsWrites(t *testing.T) {
 			for range 10 {
 				segments = append(segments, s.put(s.stock, s.write(0, s.profiles(s.model.tenants...))))
 			}
-		})), s.finish())
+			s.must(s.finish())
+		})))
 		s.wantListed(true, segments...)
 		close(watched.writes)
-		last := <-watched.writes
+		last, handedOver := <-watched.writes, false
 		for next := range watched.writes {
-			if next.Sub(last) < 2*time.Second {
-				t.Fatalf("two writes of the state are %s apart", next.Sub(last))
+			gap := next.Sub(last)
+			if gap < time.Second || gap < 2*time.Second && handedOver {
+				t.Fatalf("two writes of the state are %s apart", gap)
 			}
-			last = next
+			last, handedOver = next, handedOver || gap < 2*time.Second
 		}
 	})
 }
@@ -439,7 +508,7 @@ func TestWayBackWarnsOfInflatedRules(t *testing.T) {
 	playMirror(t, toPyroscope, func(s *mirrorScene) {
 		limit := func(shards uint64) func(context.Context) error {
 			return func(ctx context.Context) error {
-				rules := &adaptiveplacement.PlacementRules{Datasets: []*adaptiveplacement.DatasetPlacement{{Name: "cart", DatasetShardLimit: shards}}}
+				rules := &adaptiveplacement.PlacementRules{Datasets: []*adaptiveplacement.DatasetPlacement{{DatasetShardLimit: 1024}, {DatasetShardLimit: shards}}}
 				content, err := rules.MarshalVT()
 				return errors.Join(err, s.objects.Put(ctx, "adaptive_placement/placement_rules.binpb", content))
 			}
@@ -448,7 +517,7 @@ func TestWayBackWarnsOfInflatedRules(t *testing.T) {
 		if s.sw.printed("warning") > 0 {
 			t.Error("one doubling is taken for inflation")
 		}
-		s.must(limit(1024)(s.life), s.until((*mirror.Mirror).Follow, s.prints(`"cart" over up to 1024 shards`)))
+		s.must(limit(1024)(s.life), s.until((*mirror.Mirror).Follow, s.prints("median service over 1024 instead of 4")))
 	})
 }
 

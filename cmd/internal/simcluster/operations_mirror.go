@@ -77,7 +77,8 @@ func (o *operation) install(ctx context.Context, nodes int, p Plan) (*cluster, e
 	if err != nil {
 		return nil, err
 	}
-	c.members()[0].playsPyroscope = nodes == 1
+	c.playsPyroscope = nodes == 1
+	c.members()[0].playsPyroscope = c.playsPyroscope
 	if err := c.bootstrap(p); err != nil {
 		return nil, err
 	}
@@ -125,7 +126,7 @@ func (s *switchover) command(ctx context.Context, run func(*mirror.Mirror, conte
 	var sides []*mirror.Side
 	for _, c := range []*cluster{s.from, s.to} {
 		var intercept []grpc.UnaryClientInterceptor
-		if c != s.live.Load() {
+		if c.playsPyroscope {
 			intercept = s.intercept
 		}
 		dial := func() (*grpc.ClientConn, error) { return s.dial(c.router.address, intercept...) }
@@ -210,7 +211,7 @@ func (s *switchover) carryOver(ctx context.Context, stopMirror func()) error {
 		s.diverted[c].Store(s.to)
 		s.linger(ctx, 10*time.Second)
 	}
-	if s.to == s.live.Load() {
+	if s.from.playsPyroscope {
 		defer s.start(ctx, func(ctx context.Context) {
 			if s.prints(ctx, "verified:") == nil {
 				s.from.lose(append(s.from.members(), s.from.router)...)
@@ -269,18 +270,21 @@ func (o *operation) switchToSkerry(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	o.live.Store(c)
-	if err := old.uninstall(); err != nil {
-		return err
-	}
 	s := o.newSwitchover(stock, c)
 	stop := s.follow(ctx)
+	// Other operators wait for the mirror's start, because it refuses a cluster in which a tenant has been deleted.
+	err = s.prints(ctx, "mirroring")
+	if o.live.Store(c); err != nil {
+		stop()
+		return err
+	}
+	err = old.uninstall()
 	o.linger(ctx, 2*time.Minute)
 	stop()
 	o.linger(ctx, time.Minute) // The source compacts, and deletes objects, while no mirror runs.
 	stop = s.follow(ctx)
 	o.linger(ctx, time.Minute)
-	if err := errors.Join(o.stopWorkers(ctx), s.carryOver(ctx, stop)); err != nil {
+	if err := errors.Join(err, o.stopWorkers(ctx), s.carryOver(ctx, stop)); err != nil {
 		return err
 	}
 	for kind := range clientKinds {

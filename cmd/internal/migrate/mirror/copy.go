@@ -68,15 +68,18 @@ func (r *round) reconcile(ctx context.Context, all suspects) error {
 	if err := inLists(ctx, all, r.reconcileList); err != nil {
 		return err
 	}
+	compacted, err := judgeAll(ctx, r.gone, func(ctx context.Context, block *metastorev1.BlockMeta) (bool, error) {
+		return r.compacted(ctx, block, r.results, r.proofFor(block))
+	})
+	if err != nil {
+		return err
+	}
 	replaced := suspects{}
-	for _, block := range r.gone {
-		switch compacted, err := r.compacted(ctx, block, r.results); {
-		case err != nil:
-			return err
-		case compacted:
-			replaced[placeOf(block)] = append(replaced[placeOf(block)], block.GetId())
-		default:
-			r.orphans = append(r.orphans, newOrphan(placeOf(block), block))
+	for i, block := range r.gone {
+		if at := placeOf(block); compacted[i] {
+			replaced[at] = append(replaced[at], block.GetId())
+		} else {
+			r.orphans = append(r.orphans, r.newOrphan(at, block))
 		}
 	}
 	return r.forget(ctx, replaced, true)
@@ -141,10 +144,10 @@ func (r *round) reconcileList(ctx context.Context, at place, ids []string) error
 				corrected = append(corrected, block)
 			}
 		case original != nil:
-		case at.tenant == "" && !r.state.remembers(id):
-			// A client has added this segment to the target.
 		case r.toSkerry():
 			r.locked(func() { r.gone = append(r.gone, copied) })
+		case at.tenant == "":
+			// A client has added this segment to Pyroscope's metastore.
 		default:
 			err = fatalf("Pyroscope's metastore at %s has the compacted block %s, which Skerry lacks: "+
 				"either compaction-workers are connected to that metastore, or it holds unrelated data; "+

@@ -35,10 +35,34 @@ func (m *Mirror) refreshDeletions(ctx context.Context) error {
 	defer m.deleted.mu.Unlock()
 	for _, group := range response.GetGroups() {
 		for tenant, until := range group.GetList().GetDeletedTenants() {
+			if until > m.deleted.until[tenant] && time.UnixMilli(int64(until)).After(m.state.get().Started) {
+				m.notef("tenant %q was deleted in Skerry, so its older blocks are not copied: see \"Deleted tenants\" in docs/switching.md", tenant)
+			}
 			m.deleted.until[tenant] = max(until, m.deleted.until[tenant])
 		}
 	}
 	return nil
+}
+
+// checkEarlierDeletions refuses to copy a tenant that was deleted in Skerry before the mirror started. That deletion was meant for other
+// data, such as that of a trial, but Skerry would refuse the source's blocks too.
+func (m *Mirror) checkEarlierDeletions(ctx context.Context) error {
+	if err := m.refreshDeletions(ctx); err != nil || !m.toSkerry() || len(m.deleted.tenants()) == 0 {
+		return err
+	}
+	tenants, err := m.source.listTenants(ctx)
+	for _, tenant := range tenants {
+		if _, deleted := m.deleted.of(tenant); deleted && !m.deletedSinceStart(tenant) {
+			return fmt.Errorf("tenant %q was deleted in Skerry before this mirror started, so Skerry would refuse that tenant's blocks: "+
+				"install Skerry anew, with empty volumes", tenant)
+		}
+	}
+	return err
+}
+
+func (m *Mirror) deletedSinceStart(tenant string) bool {
+	until, _ := m.deleted.of(tenant)
+	return time.UnixMilli(int64(until)).After(m.state.get().Started)
 }
 
 func (d *deletions) of(tenant string) (until uint64, deleted bool) {
@@ -80,9 +104,14 @@ func (d *deletions) agree(a, b *metastorev1.BlockMeta) bool {
 }
 
 // buryDeleted has the objects of deleted tenants deleted once Skerry owns the bucket. Skerry has tombstones only for the blocks
-// that it had at the time of a deletion. An object that also has newer data is kept.
+// that it had at the time of a deletion. An object that was written after the deletion may also have newer data, and is kept.
 func (m *Mirror) buryDeleted(ctx context.Context) error {
 	if err := m.refreshDeletions(ctx); err != nil || len(m.deleted.tenants()) == 0 {
+		return err
+	}
+	now := time.Now()
+	inBucket, err := m.state.bucketTime(ctx, now)
+	if err != nil {
 		return err
 	}
 	covered, kept := suspects{}, 0
@@ -92,21 +121,14 @@ func (m *Mirror) buryDeleted(ctx context.Context) error {
 		}
 		location, isBlock := blockobject.Parse(entry.Name)
 		at, id := placeOfObject(location), location.ID.String()
-		if !isBlock || !m.deleted.cover(at.tenant, id) {
+		if !isBlock || !m.deleted.cover(at.tenant, id) || !m.deletedSinceStart(at.tenant) {
 			continue
 		}
-		// An object that was written well before the deletion cannot have newer data, whatever the clocks of bucket and cluster say.
-		if until, _ := m.deleted.of(at.tenant); entry.Modified.Add(time.Hour).UnixMilli() > int64(until) {
-			block, err := m.footer(ctx, at, id)
-			if err != nil && !errors.Is(err, errNoFooter) {
-				return err
+		if until, _ := m.deleted.of(at.tenant); entry.Modified.Add(now.Sub(inBucket)).UnixMilli() > int64(until) {
+			if kept++; kept <= rejectionsNoted {
+				m.notef("%s may have data from before and after its tenant's deletion: the object is kept, but Skerry does not list it", entry.Name)
 			}
-			if block.GetMaxTime() > int64(until) {
-				if kept++; kept <= rejectionsNoted {
-					m.notef("%s has data from before and after its tenant's deletion: the object is kept, but Skerry does not list it", entry.Name)
-				}
-				continue
-			}
+			continue
 		}
 		covered[at] = append(covered[at], id)
 	}
@@ -120,7 +142,7 @@ func (m *Mirror) buryDeleted(ctx context.Context) error {
 			}
 		}
 	}
-	m.notef("deleted in Skerry: %.200q; the old metastore has compacted across that deletion, so delete again whatever must be gone for certain",
-		m.deleted.tenants())
+	m.notef("deleted in Skerry: %.200q; %d of their objects are kept; the old metastore has compacted across the deletion, "+
+		"so delete again whatever must be gone for certain", m.deleted.tenants(), kept)
 	return nil
 }

@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -26,53 +29,104 @@ func (r results) add(block *metastorev1.BlockMeta) {
 	}
 }
 
+// proof says how a successor must be recognised.
+type proof int
+
+const (
+	// byTimes trusts a result that spans the block's times and whose id is not newer. That reads no object, but also holds for a
+	// block that the source lost before it compacted the block's neighbours.
+	byTimes proof = iota
+	// byProfilesIfReadable compares profiles, and falls back on times if their format is unknown.
+	byProfilesIfReadable
+	byProfiles
+)
+
+// proofFor returns the proof for a block that only Skerry has. Times suffice if the mirror has watched the source without a gap, and
+// has not missed the block before.
+func (m *Mirror) proofFor(block *metastorev1.BlockMeta) proof {
+	if !m.isCopy(block) {
+		return byProfiles
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.orphans == nil || m.orphans[block.GetId()] != nil {
+		return byProfilesIfReadable
+	}
+	return byTimes
+}
+
+// isCopy reports whether the source is known to have had a block. Other segments were added by Skerry's own clients.
+func (m *Mirror) isCopy(block *metastorev1.BlockMeta) bool {
+	return block.GetCompactionLevel() > 0 || m.state.remembers(block.GetId())
+}
+
 // compacted reports whether one of the results is a successor of a block. One dataset is enough, because a job replaces its
 // sources for all their tenants at once.
-func (m *Mirror) compacted(ctx context.Context, block *metastorev1.BlockMeta, among results) (bool, error) {
+func (m *Mirror) compacted(ctx context.Context, block *metastorev1.BlockMeta, among results, needed proof) (bool, error) {
 	id, _ := metastorev1.ParseID(block.GetId()) // Skerry lists only valid ids.
-	type pair struct {
-		dataset *metastorev1.Dataset
-		result  *metastorev1.BlockMeta
-	}
-	var newer []pair
+	compared := map[*metastorev1.BlockMeta]bool{}
 	for _, dataset := range block.GetDatasets() {
 		for _, result := range among[place{block.StringAt(dataset.GetTenant()), block.GetShard()}] {
-			if result.GetCompactionLevel() <= block.GetCompactionLevel() || result.GetMinTime() > dataset.GetMinTime() || result.GetMaxTime() < dataset.GetMaxTime() {
+			spans := result.GetMinTime() <= dataset.GetMinTime() && result.GetMaxTime() >= dataset.GetMaxTime()
+			if !spans || result.GetCompactionLevel() <= block.GetCompactionLevel() || compared[result] {
 				continue
 			}
-			// A result's id has the time of its first source, which is usually the oldest one.
-			if resultID, err := metastorev1.ParseID(result.GetId()); err == nil && resultID.Time() <= id.Time() {
+			// A result's id has the time of its first source. That is the oldest one, unless blocks were queued out of order.
+			resultID, err := metastorev1.ParseID(result.GetId())
+			inOrder := err == nil && resultID.Time() <= id.Time()
+			if inOrder && needed == byTimes {
 				return true, nil
 			}
-			if profileids.Has(dataset) && !slices.ContainsFunc(newer, func(p pair) bool { return p.result == result }) {
-				newer = append(newer, pair{dataset, result})
+			// A query returns only some of a result's datasets, so another dataset may have to decide.
+			name := block.StringAt(dataset.GetName())
+			i := slices.IndexFunc(result.GetDatasets(), func(d *metastorev1.Dataset) bool { return result.StringAt(d.GetName()) == name })
+			if i < 0 || name == "" {
+				continue
 			}
-		}
-	}
-	// A newer result has the block's data if the block was queued out of order. But it may also be one that an emptied source has
-	// made of late data, so the profiles decide.
-	for _, p := range newer {
-		if held, err := m.holds(ctx, p.result, block, p.dataset); held || err != nil {
-			return held, err
+			compared[result] = true
+			shared, err := m.shareProfiles(ctx, block, dataset, result, result.GetDatasets()[i])
+			if errors.Is(err, profileids.ErrUnreadable) {
+				shared, err = inOrder && needed != byProfiles, nil
+			}
+			if shared || err != nil {
+				return shared, err
+			}
 		}
 	}
 	return false, nil
 }
 
-// holds reports whether a result has a profile of a dataset of another block.
-func (m *Mirror) holds(ctx context.Context, result, block *metastorev1.BlockMeta, dataset *metastorev1.Dataset) (bool, error) {
-	i := slices.IndexFunc(result.GetDatasets(), func(d *metastorev1.Dataset) bool {
-		return result.StringAt(d.GetName()) == block.StringAt(dataset.GetName())
-	})
-	if i < 0 {
+// shareProfiles reports whether two datasets have a profile in common. It returns false if an object is gone.
+func (m *Mirror) shareProfiles(ctx context.Context, a *metastorev1.BlockMeta, ofA *metastorev1.Dataset,
+	b *metastorev1.BlockMeta, ofB *metastorev1.Dataset) (shared bool, err error) {
+	own := map[profileids.Row]bool{}
+	err = profileids.Each(ctx, m.options.Bucket, objectName(placeOf(a), a.GetId()), ofA, func(row profileids.Row) { own[row] = true })
+	if err == nil {
+		err = profileids.Each(ctx, m.options.Bucket, objectName(placeOf(b), b.GetId()), ofB, func(row profileids.Row) { shared = shared || own[row] })
+	}
+	if errors.Is(err, objects.ErrNotFound) {
 		return false, nil
 	}
-	own, ownErr := profileids.Read(ctx, m.options.Bucket, objectName(placeOf(block), block.GetId()), dataset)
-	theirs, err := profileids.Read(ctx, m.options.Bucket, objectName(placeOf(result), result.GetId()), result.GetDatasets()[i])
-	if err = errors.Join(ownErr, err); errors.Is(err, objects.ErrNotFound) || errors.Is(err, profileids.ErrUnreadable) {
-		return false, nil
+	return shared && err == nil, err
+}
+
+// parallelReads is how many blocks are judged at a time, because each may need requests to the bucket.
+const parallelReads = 16
+
+// judgeAll calls a function concurrently for all values, and returns its results in their order.
+func judgeAll[T any](ctx context.Context, all []T, judge func(context.Context, T) (bool, error)) ([]bool, error) {
+	verdicts := make([]bool, len(all))
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(parallelReads)
+	for i, value := range all {
+		group.Go(func() (err error) {
+			if err = ctx.Err(); err == nil {
+				verdicts[i], err = judge(ctx, value)
+			}
+			return err
+		})
 	}
-	return len(own) > 0 && slices.Contains(theirs, own[0]), err
+	return verdicts, group.Wait()
 }
 
 // orphan is a block of Skerry that the source lacks, and for which no successor was seen.
@@ -84,10 +138,12 @@ type orphan struct {
 	newest  time.Time
 	// hasObject is set if a listing of the bucket has shown the block's object.
 	hasObject bool
+	// own is set for a segment that a client has added to Skerry. The source need not have it.
+	own bool
 }
 
-func newOrphan(at place, block *metastorev1.BlockMeta) *orphan {
-	o := &orphan{at: at, id: block.GetId(), newest: time.UnixMilli(block.GetMaxTime())}
+func (m *Mirror) newOrphan(at place, block *metastorev1.BlockMeta) *orphan {
+	o := &orphan{at: at, id: block.GetId(), newest: time.UnixMilli(block.GetMaxTime()), own: !m.isCopy(block)}
 	for _, dataset := range block.GetDatasets() {
 		o.tenants = append(o.tenants, block.StringAt(dataset.GetTenant()))
 	}
@@ -133,7 +189,7 @@ func (o *orphan) expired(periods *nodev1.RetentionPeriods) bool {
 
 // explained reports whether an orphan has expired, or has no object any more.
 func (m *Mirror) explained(ctx context.Context, o *orphan, periods *nodev1.RetentionPeriods) (bool, error) {
-	if expired := o.expired(periods); expired || o.hasObject {
+	if expired := !o.own && o.expired(periods); expired || o.hasObject {
 		return expired, nil
 	}
 	// A listing may lag, so it does not prove that an object is gone.
@@ -147,30 +203,35 @@ func (m *Mirror) explained(ctx context.Context, o *orphan, periods *nodev1.Reten
 // judgeOrphans ends a full pass. It forgets the orphans for which there is evidence, and returns the number of the others. It
 // reports those of them that the previous pass has found too: a single pass can miss a successor, because it is not a snapshot.
 func (m *Mirror) judgeOrphans(ctx context.Context, orphans map[string]*orphan) (int, error) {
+	all := slices.Collect(maps.Values(orphans))
 	var periods *nodev1.RetentionPeriods
 	var err error
-	if len(orphans) > 0 {
+	if slices.ContainsFunc(all, func(o *orphan) bool { return !o.own }) {
 		if periods, err = m.retention(ctx); err != nil {
 			return 0, err
 		}
 	}
-	going := suspects{}
+	explained, err := judgeAll(ctx, all, func(ctx context.Context, o *orphan) (bool, error) { return m.explained(ctx, o, periods) })
+	if err != nil {
+		return 0, err
+	}
+	going, left := suspects{}, map[string]*orphan{}
 	var confirmed []*orphan
-	for id, o := range orphans {
-		switch explained, err := m.explained(ctx, o, periods); {
-		case err != nil:
-			return 0, err
-		case explained:
-			going[o.at] = append(going[o.at], id)
-			delete(orphans, id)
-		case m.orphans[id] != nil:
-			confirmed = append(confirmed, o)
+	for i, o := range all {
+		switch {
+		case explained[i]:
+			going[o.at] = append(going[o.at], o.id)
+		case !o.own:
+			left[o.id] = o
+			if m.orphans[o.id] != nil {
+				confirmed = append(confirmed, o)
+			}
 		}
 	}
 	if len(confirmed) > 0 && len(confirmed) <= m.options.DropUnexplained {
 		for _, o := range confirmed {
 			going[o.at] = append(going[o.at], o.id)
-			delete(orphans, o.id)
+			delete(left, o.id)
 		}
 		m.notef("-drop-unexplained: removing %d blocks from Skerry's index; their objects stay", len(confirmed))
 		m.options.DropUnexplained, confirmed = m.options.DropUnexplained-len(confirmed), nil
@@ -178,14 +239,17 @@ func (m *Mirror) judgeOrphans(ctx context.Context, orphans map[string]*orphan) (
 	if err := m.forgetOrphans(ctx, going); err != nil {
 		return 0, err
 	}
-	m.orphans, m.unexplained = orphans, nil
+	m.mu.Lock()
+	m.orphans = left
+	m.mu.Unlock()
+	m.unexplained = nil
 	m.metrics.unexplained.Set(float64(len(confirmed)))
 	if len(confirmed) > 0 {
 		m.unexplained = fmt.Errorf("%d blocks that Skerry has are missing in %s, although they were neither compacted nor have they expired, "+
 			"for example %s; they stay in Skerry; if that metastore has lost data, see docs/switching.md; "+
 			"if they were removed on purpose, run the command once with -drop-unexplained %d", len(confirmed), m.source, confirmed[0], len(confirmed))
 	}
-	return len(orphans), nil
+	return len(left), nil
 }
 
 func (m *Mirror) forgetOrphans(ctx context.Context, going suspects) error {

@@ -68,6 +68,7 @@ func (m *Mirror) checkStopped(ctx context.Context) error {
 		return err
 	}
 	verified := m.state.get().Verified
+	m.notef("the old metastore has stopped: checking that no worker has compacted since the verification of %s", verified.UTC().Format(time.RFC3339))
 	since, err := m.state.bucketTime(ctx, verified)
 	if err != nil {
 		return err

@@ -30,6 +30,9 @@ type fullPass struct {
 	// seen has the blocks that the source has listed, with the place that it has given for each.
 	seen    map[ulid.ULID]unique.Handle[place]
 	orphans map[string]*orphan
+	// listed counts the blocks of the current window, and unlisted has the source's compacted blocks that no query has returned.
+	listed   int
+	unlisted blocks
 	// shards has the shards of all objects.
 	shards  map[uint32]bool
 	objects uint64
@@ -59,9 +62,11 @@ func (m *Mirror) completePass(ctx context.Context, thorough bool) (*fullPass, er
 
 func (m *Mirror) fullPass(ctx context.Context, thorough bool) (*fullPass, error) {
 	started, before := time.Now(), m.Totals()
-	p := &fullPass{seen: map[ulid.ULID]unique.Handle[place]{}, orphans: map[string]*orphan{}, shards: map[uint32]bool{}, noted: started}
-	p.pass = pass{Mirror: m, thorough: thorough, unsaved: suspects{}, orphaned: func(o *orphan) { p.orphans[o.id] = o }}
-	for _, step := range []func(context.Context) error{m.checkSides, m.checkWitnesses, m.refreshDeletions, p.queries, p.bucket, p.hiddenSegments, p.flush} {
+	p := &fullPass{seen: map[ulid.ULID]unique.Handle[place]{}, orphans: map[string]*orphan{}, unlisted: blocks{}, shards: map[uint32]bool{}, noted: started}
+	p.pass = pass{Mirror: m, thorough: thorough, full: p, unsaved: suspects{}}
+	for _, step := range []func(context.Context) error{
+		m.checkSides, m.checkWitnesses, m.refreshDeletions, p.queries, p.bucket, p.hiddenSegments, p.lateSources, p.flush,
+	} {
 		if err := step(ctx); err != nil {
 			return nil, err
 		}
@@ -82,6 +87,30 @@ func (m *Mirror) fullPass(ctx context.Context, thorough bool) (*fullPass, error)
 	m.notef("full pass in %s: %d blocks listed, %d objects checked, %d added, %d forgotten, %d rejected; %s", time.Since(started).Round(time.Millisecond),
 		len(p.seen), p.objects, after.Added-before.Added, after.Forgotten-before.Forgotten, after.Rejected-before.Rejected, verdict)
 	return p, nil
+}
+
+// note records a block that a query of the source has returned.
+func (p *fullPass) note(block *metastorev1.BlockMeta) {
+	p.listed++
+	// A block with an invalid id has no object, so the pass over the bucket does not look for it.
+	if id, err := metastorev1.ParseID(block.GetId()); err == nil {
+		p.seen[id] = unique.Make(placeOf(block))
+	}
+}
+
+// lateSources judges orphans again whose successors may be among the unlisted results. Pyroscope's queries miss late data.
+func (p *fullPass) lateSources(ctx context.Context) error {
+	places, again := map[place]bool{}, suspects{}
+	for _, result := range p.unlisted {
+		places[placeOf(result)] = true
+	}
+	for id, o := range p.orphans {
+		if slices.ContainsFunc(o.tenants, func(tenant string) bool { return places[place{tenant, o.at.shard}] }) {
+			again[o.at] = append(again[o.at], id)
+			delete(p.orphans, id)
+		}
+	}
+	return p.reconcile(ctx, again, p.unlisted)
 }
 
 // queries compares the blocks that the queries of each tenant return.
@@ -170,28 +199,22 @@ func (p *fullPass) tenant(ctx context.Context, tenant string, progress func()) e
 		return err
 	}
 	for length := firstWindow.Milliseconds(); rest.from <= rest.to; {
-		w, started, count := rest, time.Now(), 0
+		w, started := rest, time.Now()
 		if rest.span() >= uint64(length) {
 			w.to = w.from + length - 1
 		}
-		p.listed = func(block *metastorev1.BlockMeta) {
-			count++
-			// A block with an invalid id has no object, so the pass over the bucket does not look for it.
-			if id, err := metastorev1.ParseID(block.GetId()); err == nil {
-				p.seen[id] = unique.Make(placeOf(block))
-			}
-		}
+		p.listed = 0
 		if err := p.sync(ctx, w); err != nil {
 			return err
 		}
 		progress()
-		if err := p.pace(ctx, started, count); err != nil || w.to == rest.to {
+		if err := p.pace(ctx, started, p.listed); err != nil || w.to == rest.to {
 			return err
 		}
 		rest.from = w.to + 1
-		if count < windowBlocks/2 {
+		if p.listed < windowBlocks/2 {
 			length = min(2*length, math.MaxInt64/4)
-		} else if count > 2*windowBlocks {
+		} else if p.listed > 2*windowBlocks {
 			length = max(length/2, minWindow.Milliseconds())
 		}
 	}

@@ -140,7 +140,7 @@ func (m *Mirror) checkWitnesses(ctx context.Context) error {
 			if found, err := m.findSuccessor(ctx, block); found || err != nil {
 				return err
 			}
-			lacking = append(lacking, newOrphan(at, block))
+			lacking = append(lacking, m.newOrphan(at, block))
 		}
 	}
 	for _, o := range lacking {
@@ -172,5 +172,5 @@ func (m *Mirror) findSuccessor(ctx context.Context, block *metastorev1.BlockMeta
 	for _, result := range listed {
 		among.add(result)
 	}
-	return m.compacted(ctx, block, among)
+	return m.compacted(ctx, block, among, byProfilesIfReadable)
 }

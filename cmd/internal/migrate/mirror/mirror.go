@@ -51,13 +51,14 @@ type Mirror struct {
 	copying    lock
 	identified atomic.Pointer[identityCheck]
 	deleted    deletions
-	// orphans are the blocks that the last full pass has left in Skerry although the source lacks them. unexplained describes those
-	// that wait for an operator. Only full passes use these two fields, and those do not overlap.
-	orphans     map[string]*orphan
+	// unexplained describes the orphans that wait for an operator. Only full passes use it, and those do not overlap.
 	unexplained error
 
 	mu     sync.Mutex
 	totals Totals
+	// orphans are the copies that the last full pass has left in Skerry although the source lacks them. Only full passes replace the
+	// map, and it is nil before the first one has ended.
+	orphans map[string]*orphan
 	// lastSegment is when the mirror last copied a segment, and lastResult is when it last copied a compaction result.
 	lastSegment, lastResult time.Time
 	// current is the start time of the last successful pass over the newest blocks.

@@ -39,9 +39,8 @@ type pass struct {
 	*Mirror
 	// thorough compares the full metadata of all blocks.
 	thorough bool
-	// listed is called for each block that a query of the source returns, and orphaned for each orphan. Both may be nil.
-	listed   func(*metastorev1.BlockMeta)
-	orphaned func(*orphan)
+	// full is nil in a pass over the newest blocks.
+	full *fullPass
 	// unsaved collects the new segments, because each write of the state object may have to wait for writeInterval.
 	unsaved suspects
 }
@@ -66,9 +65,10 @@ func (p *pass) sync(ctx context.Context, w window) error {
 	}
 	differing := suspects{}
 	for id, block := range inSource {
-		if p.listed != nil {
-			p.listed(block)
+		if p.full != nil {
+			p.full.note(block)
 		}
+		p.state.offerWitness(inTarget[id])
 		at := placeOf(block)
 		// A writer may have added a segment to both sides. The mirror must still record the segment in its state, so that it can
 		// remove the segment from the target once the source has compacted it.
@@ -81,7 +81,8 @@ func (p *pass) sync(ctx context.Context, w window) error {
 		}
 	}
 	for id, block := range inTarget {
-		if inSource[id] == nil && (block.GetCompactionLevel() > 0 || p.state.remembers(id)) {
+		// A segment of Skerry's own clients may have reached the source by a rebuild, and been compacted while no mirror ran.
+		if inSource[id] == nil && (p.isCopy(block) || p.full != nil && p.toSkerry()) {
 			differing[placeOf(block)] = append(differing[placeOf(block)], id)
 		}
 	}
@@ -97,9 +98,17 @@ func (p *pass) reconcile(ctx context.Context, all suspects, listed blocks) error
 	for at, ids := range r.unsaved {
 		p.unsaved[at] = append(p.unsaved[at], ids...)
 	}
+	if p.full == nil {
+		return nil
+	}
 	for _, o := range r.orphans {
-		if p.orphaned != nil {
-			p.orphaned(o)
+		p.full.orphans[o.id] = o
+	}
+	if listed == nil {
+		for _, found := range r.results {
+			for _, result := range found {
+				p.full.unlisted[result.GetId()] = result
+			}
 		}
 	}
 	return nil

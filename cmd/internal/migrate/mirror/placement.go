@@ -3,6 +3,7 @@ package mirror
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/skerrydb/skerry/proto/adaptiveplacement"
@@ -17,43 +18,48 @@ const (
 	maxRulesBytes = 64 << 20
 	// placementInterval is the time between two reads of the rules. Pyroscope writes them every 15 s.
 	placementInterval = 5 * time.Second
-	// A shard limit counts as inflated if it is more than inflation times the highest limit at the mirror's start. Real load doubles
-	// a limit at each step.
+	// A shard limit counts as inflated if it has grown by more than this factor. Real load doubles a limit at each step.
 	inflation = 2
 )
 
-// widestDataset returns the dataset with the highest shard limit in the placement rules. It returns nil if there are no rules.
-func (m *Mirror) widestDataset(ctx context.Context) (widest *adaptiveplacement.DatasetPlacement, err error) {
+// shardLimits summarises the shard limits of all services. The median shows what happens to small services beside a large one.
+type shardLimits struct {
+	Highest uint64 `json:"highest"`
+	Median  uint64 `json:"median"`
+}
+
+// readShardLimits reads the placement rules. Without rules, each service has one shard.
+func (m *Mirror) readShardLimits(ctx context.Context) (shardLimits, error) {
 	content, err := m.options.Bucket.Get(ctx, rulesName, maxRulesBytes)
 	if err != nil && !errors.Is(err, objects.ErrNotFound) && !errors.Is(err, objects.ErrTooLarge) {
-		return nil, err
+		return shardLimits{}, err
 	}
 	rules := &adaptiveplacement.PlacementRules{}
-	if rules.UnmarshalVT(content) != nil {
-		return nil, nil // Distributors cannot use damaged rules either.
+	if rules.UnmarshalVT(content) != nil || len(rules.GetDatasets()) == 0 { // Distributors cannot use damaged rules either.
+		return shardLimits{1, 1}, nil
 	}
+	var limits []uint64
 	for _, dataset := range rules.GetDatasets() {
-		if dataset.GetDatasetShardLimit() > widest.GetDatasetShardLimit() {
-			widest = dataset
-		}
+		limits = append(limits, max(1, dataset.GetDatasetShardLimit()))
 	}
-	return widest, nil
+	slices.Sort(limits)
+	return shardLimits{limits[len(limits)-1], limits[(len(limits)-1)/2]}, nil
 }
 
 // placementWatch warns when the copy has inflated the placement rules, and again when that gets worse.
 type placementWatch struct {
 	mirror *Mirror
-	warned uint64
+	warned shardLimits
 }
 
 func (w *placementWatch) run(ctx context.Context) error {
-	widest, err := w.mirror.widestDataset(ctx)
-	before, limit := w.mirror.state.get().ShardLimit, widest.GetDatasetShardLimit()
-	if before > 0 && limit > inflation*before && limit > w.warned {
-		w.warned = limit
-		w.mirror.notef("warning: the placement rules now spread the service %q over up to %d shards, and no service had more than %d before; "+
+	now, err := w.mirror.readShardLimits(ctx)
+	before := w.mirror.state.get().ShardLimits
+	if before.Highest > 0 && (now.Highest > max(inflation*before.Highest, w.warned.Highest) || now.Median > max(inflation*before.Median, w.warned.Median)) {
+		w.warned = now
+		w.mirror.notef("warning: the placement rules now spread a service over up to %d shards instead of %d, and the median service over %d instead of %d; "+
 			"Pyroscope's metastore takes the copied blocks for present load: restart it with -adaptive-placement.stats-confidence-period=24h, "+
-			"and see \"The way back\" in docs/switching.md", widest.GetName(), limit, before)
+			"and see \"The way back\" in docs/switching.md", now.Highest, before.Highest, now.Median, before.Median)
 	}
 	return err
 }

@@ -129,7 +129,9 @@ func tooLarge(err error) bool {
 func (s *Side) stopped(ctx context.Context) bool {
 	// A replica answers NodeInfo without asking the other replicas, so a failure is one of the connection.
 	responds := func(r *replica) bool {
-		return !unreachable(r.invoke(ctx, raftnode.RaftNodeService_NodeInfo_FullMethodName, &raftnode.NodeInfoRequest{}, &raftnode.NodeInfoResponse{}))
+		err := r.invoke(ctx, raftnode.RaftNodeService_NodeInfo_FullMethodName, &raftnode.NodeInfoRequest{}, &raftnode.NodeInfoResponse{})
+		// gRPC has no code for a server that has responded to a TLS handshake in a wrong way, only this text.
+		return !unreachable(err) || strings.Contains(err.Error(), "handshake failed: tls:")
 	}
 	for _, r := range s.replicas {
 		if responds(r) {

@@ -76,14 +76,14 @@ func (m *Mirror) start(ctx context.Context, finishing bool) error {
 // begin starts a new mirror. If the nodes do not confirm that they have suspended their work on the bucket, it restores the
 // earlier owner record.
 func (m *Mirror) begin(ctx context.Context, cluster string, earlierOwner []byte) error {
-	record := stateRecord{ID: uuid.NewString(), Cluster: cluster, ToSkerry: m.toSkerry()}
+	record := stateRecord{ID: uuid.NewString(), Started: time.Now(), Cluster: cluster, ToSkerry: m.toSkerry()}
 	owner := newOwnerRecord(record.ID)
 	if !m.toSkerry() {
-		widest, err := m.widestDataset(ctx)
+		limits, err := m.readShardLimits(ctx)
 		if err != nil {
 			return fmt.Errorf("%w; nothing was changed", err)
 		}
-		record.ShardLimit = max(1, widest.GetDatasetShardLimit())
+		record.ShardLimits = limits
 	}
 	m.state = m.newState(record, owner, false)
 	if err := m.checkNew(ctx); err != nil {
@@ -127,6 +127,9 @@ func (m *Mirror) checkNew(ctx context.Context) error {
 	if len(tenants) == 0 {
 		return fmt.Errorf("the source %s lists no tenant, so there is nothing to copy: are -from and -to swapped?", m.source)
 	}
+	if err := m.checkEarlierDeletions(ctx); err != nil {
+		return err
+	}
 	for _, prefix := range []string{blockobject.SegmentPrefix, blockobject.BlockPrefix} {
 		for _, err := range m.options.Bucket.List(ctx, objects.ListOptions{Prefix: prefix}) {
 			return err
@@ -145,6 +148,10 @@ func (m *Mirror) resume(ctx context.Context, record stateRecord, owner ownerReco
 		}
 		running = false
 	}
+	if record.Started.IsZero() {
+		// Release 0.1.0 has verified only ids, and has not recorded whether its copy is complete.
+		record.Started, record.Verified, owner.Incomplete = owner.Since, time.Time{}, true
+	}
 	// An interrupted "skerry mirror finish" must be able to continue without the old metastore, because the operator was told to
 	// stop that metastore.
 	sourceMayBeGone := finishing && m.toSkerry() && !record.Verified.IsZero()
@@ -153,15 +160,13 @@ func (m *Mirror) resume(ctx context.Context, record stateRecord, owner ownerReco
 	}
 	m.state = m.newState(record, owner, finishing)
 	if !sourceMayBeGone {
-		if err := m.checkSides(ctx); err != nil {
-			return err
-		}
-		if err := m.checkWitnesses(ctx); err != nil {
-			return err
+		for _, check := range []func(context.Context) error{m.checkSides, m.checkWitnesses, m.checkEarlierDeletions} {
+			if err := check(ctx); err != nil {
+				return err
+			}
 		}
 	}
-	// The previous mirror may have written the state a moment ago.
-	if err := sleep(ctx, writeInterval); err != nil {
+	if err := m.awaitGap(ctx, running); err != nil {
 		return err
 	}
 	if err := m.state.takeOver(ctx); err != nil {
@@ -175,6 +180,22 @@ func (m *Mirror) resume(ctx context.Context, record stateRecord, owner ownerReco
 		}
 	}
 	return m.awaitHold(ctx, record.ID)
+}
+
+// awaitGap keeps the first write of the state apart from the writes of the previous mirror. If that mirror still runs, it waits for the
+// middle between two of them.
+func (m *Mirror) awaitGap(ctx context.Context, running bool) error {
+	if !running {
+		return sleep(ctx, writeInterval)
+	}
+	var first, now stateRecord
+	_, err := readJSON(ctx, m.options.Bucket, stateName, &first)
+	for started := time.Now(); err == nil && now.Writes <= first.Writes && time.Since(started) < leaseWatch; {
+		if err = sleep(ctx, writeInterval/8); err == nil {
+			_, err = readJSON(ctx, m.options.Bucket, stateName, &now)
+		}
+	}
+	return errors.Join(err, sleep(ctx, writeInterval/2))
 }
 
 // awaitSilence fails if another mirror is still renewing its lease. If that mirror stops cleanly meanwhile, awaitSilence replaces

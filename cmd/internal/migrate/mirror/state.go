@@ -38,6 +38,8 @@ const (
 type stateRecord struct {
 	// ID identifies the mirror. The owner record holds this id while the mirror is active.
 	ID string `json:"id"`
+	// Started is when the mirror first started. It is zero in the state of release 0.1.0.
+	Started time.Time `json:"started,omitzero"`
 	// Cluster is the id of the Skerry cluster.
 	Cluster  string `json:"cluster"`
 	ToSkerry bool   `json:"to_skerry"`
@@ -55,9 +57,9 @@ type stateRecord struct {
 	Finished bool `json:"finished,omitempty"`
 	// Progress comes before the long fields, so that ReadProgress need not read them.
 	Progress Progress `json:"progress"`
-	// ShardLimit is the highest shard limit in the placement rules at the start of a way back.
-	ShardLimit uint64    `json:"shard_limit,omitempty"`
-	Witnesses  []witness `json:"witnesses,omitempty"`
+	// ShardLimits describes the placement rules at the start of a way back.
+	ShardLimits shardLimits `json:"shard_limits,omitzero"`
+	Witnesses   []witness   `json:"witnesses,omitempty"`
 	// Segments lists the segments that were seen in the source and may be in the target. The mirror never removes any other
 	// segment from the target.
 	Segments []string `json:"segments,omitempty"`
