@@ -56,7 +56,7 @@ func (s Settings) withDeploymentDefaults(f *form) Settings {
 	if s.TenantShards == 0 {
 		s.TenantShards = min(f.tenantShards, s.Shards)
 	}
-	if s.Blocks == 0 {
+	if s.Blocks == 0 && min(s.Tenants, s.Shards, s.TenantShards) > 0 {
 		s.Blocks = uint64(max(1, math.Round(s.Days*f.blocksPerDay)))*s.slots() + s.youngBlocks()
 	}
 	return s

@@ -40,13 +40,17 @@ const (
 	restless  bug = "restless" // responses omit the last 20 adds
 	cleanup   bug = "cleanup"  // always has jobs without source blocks, which is not a bug
 	stalled   bug = "stalled"  // hands out no jobs
+	frozen    bug = "frozen"   // responses omit the blocks that were added after the initial ones
+	oldest    bug = "oldest"   // GetTenant overlooks the oldest blocks
 )
 
 // fake is an in-memory metastore that uses package check to evaluate queries.
 type fake struct {
 	metastorev1.UnimplementedMetadataQueryServiceServer
+	metastorev1.UnimplementedTenantServiceServer
 
 	bug    bug
+	end    int64 // the end of the initial blocks
 	mu     sync.Mutex
 	calls  int
 	blocks []*metastorev1.BlockMeta
@@ -85,7 +89,7 @@ func (f *fake) GetBlockMetadata(_ context.Context, request *metastorev1.GetBlock
 // asked converts a request to a check.Query. The selector may have at most one matcher.
 func asked(tenants []string, from, to int64, selector string, labels []string) check.Query {
 	q := check.Query{Tenants: tenants, From: from, To: to, Labels: labels}
-	for _, name := range []string{generate.LabelService, generate.LabelUnsymbolized} {
+	for _, name := range []string{generate.LabelService, generate.LabelUnsymbolized, generate.LabelIndex} {
 		var value string
 		if n, _ := fmt.Sscanf(selector, "{"+name+"=%q}", &value); n == 1 {
 			q.Matchers = append(q.Matchers, check.Matcher{Name: name, Value: value})
@@ -104,7 +108,7 @@ func (f *fake) QueryMetadata(_ context.Context, r *metastorev1.QueryMetadataRequ
 	}
 	answer := &metastorev1.QueryMetadataResponse{}
 	for _, block := range blocks {
-		if found := q.Select(block); found != nil {
+		if found := q.Select(block); found != nil && (f.bug != frozen || block.GetMinTime() < f.end) {
 			answer.Blocks = append(answer.Blocks, found)
 		}
 	}
@@ -142,6 +146,19 @@ func (f *fake) QueryMetadataLabels(_ context.Context, r *metastorev1.QueryMetada
 	return answer, nil
 }
 
+func (f *fake) GetTenant(_ context.Context, r *metastorev1.GetTenantRequest) (*metastorev1.GetTenantResponse, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	stats := &metastorev1.TenantStats{OldestProfileTime: f.end}
+	for _, block := range f.blocks {
+		if block.TenantName() == r.GetTenantId() && (f.bug != oldest || block.GetCompactionLevel() < 3) {
+			stats.DataIngested = true
+			stats.OldestProfileTime, stats.NewestProfileTime = min(stats.OldestProfileTime, block.GetMinTime()), max(stats.NewestProfileTime, block.GetMaxTime())
+		}
+	}
+	return &metastorev1.GetTenantResponse{Stats: stats}, nil
+}
+
 const fakeJobBlocks = 10
 
 // PollCompactionJobs creates jobs from the segments of each shard, and assigns each segment only once.
@@ -155,6 +172,9 @@ func (f *fake) PollCompactionJobs(_ context.Context, r *metastorev1.PollCompacti
 	if f.token == 0 && f.bug != stalled {
 		byShard := map[uint32][]string{}
 		for _, block := range f.blocks {
+			if block.GetCompactionLevel() == 3 {
+				continue
+			}
 			ids := append(byShard[block.GetShard()], block.GetId())
 			byShard[block.GetShard()] = ids
 			if len(ids) == fakeJobBlocks {
@@ -195,9 +215,10 @@ func newSession(t *testing.T, b bug, s generate.Settings) (*scenario.Session, *g
 		t.Fatal(err)
 	}
 	listener, server := bufconn.Listen(1<<20), grpc.NewServer()
-	f := &fake{bug: b, known: map[string]bool{}}
+	f := &fake{bug: b, end: g.Settings().End, known: map[string]bool{}}
 	metastorev1.RegisterIndexServiceServer(server, f)
 	metastorev1.RegisterMetadataQueryServiceServer(server, f)
+	metastorev1.RegisterTenantServiceServer(server, f)
 	metastorev1.RegisterCompactionServiceServer(server, f)
 	var serving sync.WaitGroup
 	serving.Go(func() { server.Serve(listener) }) //nolint:errcheck // stopped

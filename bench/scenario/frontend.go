@@ -47,6 +47,8 @@ type FrontendOptions struct {
 	AddRate float64
 	// CPU is optional, and returns the CPU seconds that the target has used so far.
 	CPU func() float64
+	// Restart is optional, and is called before the kind FrontendFirst waits for the target.
+	Restart func() error
 }
 
 const (
@@ -84,7 +86,7 @@ func (s *Session) Frontend(ctx context.Context, o FrontendOptions) (runs []resul
 	}
 	for k, kind := range o.Kinds {
 		if kind == FrontendFirst {
-			if err := s.awaitResponse(ctx); err != nil {
+			if err := s.awaitStart(ctx, o.Restart); err != nil {
 				return runs, err
 			}
 		}
@@ -235,8 +237,13 @@ func (f *frontend) visit(ctx context.Context, caller int, v visit, items *atomic
 	}, nil
 }
 
-// awaitResponse waits until the target serves reads. It asks for a tenant without data, so that no cache is filled.
-func (s *Session) awaitResponse(ctx context.Context) error {
+// awaitStart waits until the target serves reads. It asks for a tenant without data, so that no cache is filled.
+func (s *Session) awaitStart(ctx context.Context, restart func() error) error {
+	if restart != nil {
+		if err := restart(); err != nil {
+			return err
+		}
+	}
 	limited, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	for {

@@ -62,6 +62,9 @@ const (
 	Move     = "move"     // a range moves to another group and back during writes and queries
 	Grow     = "grow"     // nodes and groups are added during writes and queries
 	Backup   = "backup"   // backups and a replica comparison run; then all data is deleted and restored
+	Frontend = "frontend" // what query-frontends send to a deployment, without other load
+	First    = "first"    // all processes are killed and started again, and get their first 100 queries
+	Live     = "live"     // as Frontend, while segments are added and compacted
 )
 
 // Standard returns the suite's steps in order. The first argument says whether the suite starts the target itself, and so may restart
@@ -103,6 +106,8 @@ type Options struct {
 	Dial func(address string) (*grpc.ClientConn, error)
 	// Addresses are those of a running target. If there are none, the suite starts the processes that Local describes.
 	Addresses []string
+	// TargetCPU is optional, and returns the CPU seconds that the running target has used so far.
+	TargetCPU func() float64
 	// Engine names a storage engine (see ParseEngines) to measure in this process, instead of a target. An engine has its own steps,
 	// and only Size, Target, WorkDir, Step and Progress apply.
 	Engine string
@@ -156,6 +161,7 @@ func (b *bed) runTarget(target *result.Target) (err error) {
 func (b *bed) all() error {
 	known := map[string]func() (map[string]uint64, error){
 		Load: b.load, Ask: b.ask, Write: b.write, Compact: b.compact, Restart: b.restart, Replica: b.replica, Grow: b.grow,
+		Frontend: b.frontend, First: b.first, Live: b.live,
 	}
 	if b.cluster == nil {
 		if err := b.connect(b.Addresses); err != nil {
@@ -168,7 +174,7 @@ func (b *bed) all() error {
 		var err error
 		switch {
 		case name == Load && b.session.Added() >= b.Size.Blocks: // the blocks are already loaded
-		case b.cluster == nil && slices.Contains([]string{Restart, Crash, Failover, Replica, Grow, Backup}, name):
+		case b.cluster == nil && slices.Contains([]string{Restart, Crash, Failover, Replica, Grow, Backup, First}, name):
 			err = errors.New("this step needs a target that the benchmark started itself")
 		case name == Crash:
 			err = b.crashes()

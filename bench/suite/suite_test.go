@@ -81,7 +81,7 @@ func TestWrongAnswersAreCounted(t *testing.T) {
 
 // The suite refuses to stop a target that it did not start, and rejects unknown steps.
 func TestTargetsOfOthersLive(t *testing.T) {
-	for _, step := range []string{Restart, Crash, Failover, Replica} {
+	for _, step := range []string{Restart, Crash, Failover, Replica, First} {
 		g, o := options(t, noCluster, Load, step)
 		if _, _, target, err := Run(t.Context(), g, o); err == nil || !strings.Contains(err.Error(), "a target that the benchmark started itself") ||
 			target.Added != 50 {

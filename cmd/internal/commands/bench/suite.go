@@ -26,16 +26,19 @@ type benchSuite struct {
 	size   *flags.Choice
 	engine string
 	slots  int
+	pids   benchPids
 }
 
 func benchSuiteCommand() cli.Command {
 	return cli.Command{
 		Name: "bench suite", Summary: "run the standard suite, against local processes unless -target is given",
-		Detail: benchHelp + `Loads blocks, runs each kind of query, compacts everything, adds fresh blocks at several levels
+		Detail: benchHelp + `With -shape dense or sparse, it loads a running deployment, and measures what query-frontends send:
+alone, after a kill, and while segments are added and compacted. Start with this. With other shapes
+it loads blocks, runs each kind of query, compacts everything, adds fresh blocks at several levels
 of concurrency, and restarts the processes. It reports the resource usage of each step. In a cluster
 (-nodes 3) it also kills leaders under load, and replaces a node. A -target must be empty, and is
 unusable afterwards, because the compaction results have no objects. The suite does not restart or
-kill a -target, or measure its resource usage.
+kill a -target, and measures only its CPU time for each query, if -pid is given.
 `,
 		Setup: setUpBenchSuite,
 	}
@@ -46,7 +49,10 @@ func setUpBenchSuite(set *flag.FlagSet) cli.Action {
 	f := &benchSuite{benchLocal: benchLocal{name: "suite"}}
 	f.size = flags.NewChoice(append([]string{"small"}, slices.DeleteFunc(sizes, func(s string) bool { return s == "small" })...)...)
 	f.declareLocal(set, 1, "4")
-	set.Var(f.size, "size", "`WORD` size of the workload: tiny (2,000 blocks, only a smoke test), small (100,000), 1M, 5M")
+	set.Var(f.size, "size", "`WORD` size of the workload: tiny (2,000 blocks, only a smoke test), small (100,000), 1M, 5M; "+
+		"for -shape dense and sparse it sets only the length of the measurements, and tiny also shortens -days")
+	f.pids = benchPids{}
+	set.Var(f.pids, "pid", "`PID[,PID...]` local processes of the -target, whose CPU time for each query is reported; for -shape dense and sparse")
 	set.StringVar(&f.engine, "engine", "", "`NAMES` measure only the state machine, on each of these storage engines in a separate process: "+
 		"pebble, bbolt, pebble-sync, bbolt-sync; the -sync variants sync to disk after each entry")
 	set.DurationVar(&f.quiet, "quiet", 10*time.Second, "`DURATION` compaction ends once no worker has had a job for this long")
@@ -75,19 +81,24 @@ func (f *benchSuite) parts() ([]benchPart, error) {
 	if err != nil {
 		return nil, err
 	}
+	steps := suite.Standard(len(f.targets) == 0, f.nodes)
+	if f.deployment() {
+		steps, size.Blocks = suite.Deployment(len(f.targets) == 0), 0
+	}
 	settings, err := f.settings(size.Blocks)
 	if err != nil {
 		return nil, err
 	}
-	if err := checkSlots(f.slots); err != nil {
+	size.Blocks = settings.Blocks
+	if err := errors.Join(checkSlots(f.slots), f.pids.check(f.targets)); err != nil {
 		return nil, err
 	}
-	o := suite.Options{Size: size, Slots: f.slots, Target: "serve", Steps: suite.Standard(len(f.targets) == 0, f.nodes)}
+	o := suite.Options{Size: size, Slots: f.slots, Target: "serve", Steps: steps}
 	if len(f.targets) > 1 {
 		return nil, flags.Usagef("the suite measures one target: run it separately for %s and %s, and compare the results", f.targets[0].name, f.targets[1].name)
 	}
 	if len(f.targets) == 1 {
-		o.Target, o.Addresses = f.targets[0].name, f.targets[0].addresses
+		o.Target, o.Addresses, o.TargetCPU = f.targets[0].name, f.targets[0].addresses, f.pids.cpu(f.targets[0].name)
 		return []benchPart{{settings, o}}, nil
 	}
 	var parts []benchPart
@@ -110,6 +121,9 @@ func (f *benchSuite) chosenSize() (suite.Size, error) {
 	if f.workload.Days == 0 {
 		f.workload.Days = size.Days
 	}
+	if len(f.pids) > 0 && (len(f.targets) == 0 || !f.deployment()) {
+		return size, flags.Usagef("-pid needs a -target, and -shape dense or sparse")
+	}
 	return size, f.checkLocal()
 }
 
@@ -122,6 +136,9 @@ func (f *benchSuite) runEngines(ctx context.Context, std cli.Streams) error {
 	}
 	if len(f.targets) > 0 || f.nodes > 1 {
 		return flags.Usagef("-engine measures only the state machine, without a server: leave out -target and -nodes")
+	}
+	if f.deployment() {
+		return flags.Usagef("-engine does not measure the shape %s: use -shape standard or real", f.shape.Value)
 	}
 	size, err := f.chosenSize()
 	if err != nil {

@@ -1,0 +1,69 @@
+package scenario_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skerrydb/skerry/bench/generate"
+	"github.com/skerrydb/skerry/bench/pace"
+	"github.com/skerrydb/skerry/bench/scenario"
+)
+
+var deployment = generate.Settings{Seed: 3, Shape: generate.Sparse, Days: 1.5, Tenants: 3, Shards: 2}.
+	WithDefaults(time.Date(2026, 11, 20, 0, 0, 0, 0, time.UTC))
+
+// Each bug is found by the kinds of query that it affects, and by no other kind. The last minutes are compacted first.
+func TestFrontendFindsWrongResponses(t *testing.T) {
+	blockKinds := []string{scenario.FrontendService, scenario.FrontendIndex, scenario.FrontendPage}
+	for b, want := range map[bug][]string{
+		none: nil, twice: blockKinds, stray: blockKinds, other: blockKinds, lastTwice: blockKinds, forget: blockKinds, keep: blockKinds,
+		noLabels: {scenario.FrontendLabels, scenario.FrontendPage}, oldest: {scenario.FrontendTenant, scenario.FrontendPage},
+	} {
+		session, _ := loaded(t, b, deployment)
+		_, done, err := session.Compact(t.Context(), scenario.CompactOptions{Slots: 4}, pace.Options{Callers: 1})
+		if err != nil || done.Jobs == 0 {
+			t.Fatalf("%q: compacted %+v: %v", b, done, err)
+		}
+		cpu := 0.0
+		runs, err := session.Frontend(t.Context(), scenario.FrontendOptions{
+			Kinds: scenario.FrontendKinds(), Queries: 40, Pace: pace.Options{Callers: 2}, CPU: func() float64 { cpu += 80; return cpu },
+		})
+		if err != nil || len(runs) != len(scenario.FrontendKinds()) {
+			t.Fatalf("%q: %d runs: %v", b, len(runs), err)
+		}
+		for _, r := range runs {
+			if r.Failed > 0 || r.Wrong > 0 != slices.Contains(want, r.Scenario) {
+				t.Errorf("%q, %s: %d calls failed, and %d of %d responses are called wrong: %v", b, r.Scenario, r.Failed, r.Wrong, r.Answered, r.WrongExamples)
+			}
+			if r.CPUSecondsPerAnswer != 80/float64(r.Answered) {
+				t.Errorf("%q, %s: 80 s of CPU time for %d responses are reported as %g s each", b, r.Scenario, r.Answered, r.CPUSecondsPerAnswer)
+			}
+		}
+	}
+}
+
+// While adds and workers run, a response must have every segment that was acknowledged before the call.
+func TestFrontendChecksLiveData(t *testing.T) {
+	for b, wrong := range map[bug]bool{none: false, frozen: true} {
+		session, _ := loaded(t, b, deployment)
+		// The run ends with a visit that started after enough adds were acknowledged.
+		enough := false
+		stop := func() bool {
+			was := enough
+			enough = session.Added() > deployment.Blocks+20
+			return was
+		}
+		runs, err := session.Frontend(t.Context(), scenario.FrontendOptions{
+			Kinds: []string{scenario.FrontendPage}, Queries: 20, AddRate: 500, Pace: pace.Options{Callers: 1, Duration: time.Minute, Stop: stop},
+		})
+		if err != nil || len(runs) != 3 {
+			t.Fatalf("%q: %d runs: %v", b, len(runs), err)
+		}
+		if r := runs[0]; r.Scenario != "live page-load" || r.Failed > 0 || r.Wrong > 0 != wrong ||
+			wrong && !strings.Contains(r.WrongExamples[0], "the recent datasets total") {
+			t.Errorf("%q, %s: %d calls failed, and %d of %d responses are called wrong: %v", b, r.Scenario, r.Failed, r.Wrong, r.Answered, r.WrongExamples)
+		}
+	}
+}
