@@ -129,3 +129,14 @@ func TestAnswersOfARouterTakeMemory(t *testing.T) {
 		t.Errorf("two answers of 2 MB within 1 MB: %v", err)
 	}
 }
+
+func TestGetTenantOutlastsOverloadedNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, 1, 1, 3)
+		r := c.start(t, Options{})
+		c.setBefore(failing("TenantStats", 12, routeFault(codes.ResourceExhausted, clusterv1.RouteError_REASON_OVERLOADED)))
+		if _, err := (&tenantService{router: r}).GetTenant(t.Context(), &metastorev1.GetTenantRequest{TenantId: "a"}); err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -44,8 +44,9 @@ type Router struct {
 	log        *zap.Logger
 	metrics    *queryMetrics
 	// requests limits the memory of requests on all ports.
-	requests *receive.Budget
-	closing  sync.Once
+	requests  *receive.Budget
+	anonymous func(context.Context) bool // see SetAnonymous
+	closing   sync.Once
 }
 
 // New starts a router, which then reads the range map from the seeds in the background. Requests that arrive before the first map wait

@@ -437,6 +437,11 @@ func TestTooManyRequestsAreRefusedAtOnce(t *testing.T) {
 	if _, err := healthv1.NewHealthClient(conn).Check(t.Context(), &healthv1.HealthCheckRequest{}); err != nil {
 		t.Errorf("a health check is held up: %v", err)
 	}
+	if _, err := tenants.GetTenant(t.Context(), &metastorev1.GetTenantRequest{TenantId: "a"}); err != nil {
+		t.Errorf("GetTenant is refused: %v", err)
+	}
+	_, err := healthv1.NewHealthClient(conn).Check(t.Context(), &healthv1.HealthCheckRequest{Service: string(make([]byte, 2<<10))})
+	wantCode(t, err, codes.InvalidArgument)
 	// Release the blocked requests, so that the queued ones finish.
 	close(release)
 	all.Wait()

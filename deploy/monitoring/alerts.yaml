@@ -33,6 +33,8 @@ groups:
                 rate(skerry_server_calls_total{job=~".*skerry.*", call="AddBlock", code!="OK"}[5m])
                 or
                 rate(skerry_server_calls_total{job=~".*skerry.*", call=~"Query.*|Get.*", code=~"Unavailable|DeadlineExceeded|Internal|Unknown"}[5m])
+                or
+                rate(skerry_server_calls_total{job=~".*skerry.*", call="GetTenant", code="Overloaded"}[5m])
               ) > 0.05
             ) / sum by (cluster, namespace, job, call) (rate(skerry_server_calls_total{job=~".*skerry.*"}[5m])) > 0.05
             or

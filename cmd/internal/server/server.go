@@ -30,6 +30,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli/build"
 	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/security/access"
 	"github.com/skerrydb/skerry/cmd/internal/server/connections"
 	"github.com/skerrydb/skerry/cmd/internal/server/statuspage"
 	"github.com/skerrydb/skerry/cmd/internal/server/tracing"
@@ -269,6 +270,7 @@ func (s *server) startRouter() error {
 	if s.router, err = router.New(s.routerOptions(), s.nodes(), s.seeds(), s.log.Named("router"), s.metrics); err != nil {
 		return err
 	}
+	s.router.SetAnonymous(access.Guest)
 	s.router.SetServing(false) // not serving until the router has a range map
 	s.describeIndex()
 	s.startWatchingNames()

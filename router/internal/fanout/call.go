@@ -8,6 +8,8 @@ type Call struct {
 	// If the field once is true, the router never abandons a slow attempt to try another replica, because the result of the
 	// abandoned attempt would be lost.
 	once bool
+	// If the field persists is true, a read that a replica refuses for load is retried until its timeout, as a write is.
+	persists bool
 }
 
 // target selects which replica of a group gets a call. With the zero value, the call goes to any one replica at a time.
@@ -29,7 +31,7 @@ var (
 	QueryCall           = Call{Name: "QueryMetadata", target: hedgedReplica}
 	QueryLabelsCall     = Call{Name: "QueryMetadataLabels", target: hedgedReplica}
 	GetTenantsCall      = Call{Name: "GetTenants", target: hedgedReplica}
-	GetTenantCall       = Call{Name: "GetTenant", target: hedgedReplica}
+	GetTenantCall       = Call{Name: "GetTenant", target: hedgedReplica, persists: true}
 	ListTenantStatsCall = Call{Name: "ListTenantStats"}
 	DeleteTenantCall    = Call{Name: "DeleteTenant"}
 )

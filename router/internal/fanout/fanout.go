@@ -203,7 +203,11 @@ func (j *job) serve(ctx context.Context, spans []Span, pauses backoff.Backoff) e
 			if len(next.tried) < len(askable(m.Group(p.Group))) && time.Since(begun) < overloadRetryTimeout {
 				continue
 			}
-			return &overloadError{err}
+			if !j.call.persists {
+				return &overloadError{err}
+			}
+			next.tried = nil
+			err = j.pause(ctx, p, err, pauses.Overload)
 		case elsewhere:
 			j.replicas.failed(m, j.call, p.Group, node, err)
 			next.tried = append(next.tried, node)

@@ -1,11 +1,15 @@
 package receive
 
 import (
+	"context"
 	"strings"
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
+
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 const (
@@ -16,9 +20,12 @@ const (
 	// A public call counts as tiny if it needs at most tinyBytes of memory. Tiny calls, except for queries, are still admitted when the
 	// Budget is too full for other public calls.
 	tinyBytes = 512 << 10
+	// Each of the two separate shares is 1/sharePart of the Budget's size.
+	sharePart = 16
 )
 
-const queryRoutes = "/metastore.v1.MetadataQueryService/"
+// These are the prefixes of the routes of Pyroscope's API, and of its queries.
+const publicRoutes, queryRoutes = "/metastore.v1.", "/metastore.v1.MetadataQueryService/"
 
 // These are the reasons for refusing a request, as metric label values.
 const (
@@ -38,10 +45,13 @@ const (
 //	                   public     inner      public     public     inner
 //
 // Queries never count as tiny. Thousands of them may be queued, and they must not use up the memory that AddBlock calls need.
+//
+// Two kinds of calls have a small share of their own instead, beside this memory. Calls without a token must not be able to stop other
+// calls. GetTenant must not be stopped by other calls, because a query-frontend then reads the wrong storage and shows no error.
 type Budget struct {
-	bytes int64
-	used  atomic.Int64
-	log   *zap.Logger
+	bytes                      int64
+	used, anonymous, getTenant atomic.Int64
+	log                        *zap.Logger
 
 	refused     *prometheus.CounterVec
 	undecodable *prometheus.CounterVec
@@ -73,38 +83,54 @@ func (b *Budget) Collectors() []prometheus.Collector {
 		Name: "skerry_requests_bytes",
 		Help: "Memory used by requests that are being received or served. " +
 			"Large requests are refused once this reaches three quarters of -limits.max-requests-bytes.",
-	}, func() float64 { return float64(b.used.Load()) })}
+	}, func() float64 { return float64(b.used.Load() + b.anonymous.Load() + b.getTenant.Load()) })}
+}
+
+// isGetTenant reports whether a route is GetTenant, or the call to a node that serves it.
+func isGetTenant(route string) bool {
+	return route == metastorev1.TenantService_GetTenant_FullMethodName || route == nodev1.NodeService_TenantStats_FullMethodName
+}
+
+// account returns the counter of the memory that a call takes from.
+func (m *method) account(ctx context.Context) *atomic.Int64 {
+	switch {
+	case isGetTenant(m.route):
+		return &m.budget.getTenant
+	case m.port.Anonymous != nil && m.port.Anonymous(ctx):
+		return &m.budget.anonymous
+	}
+	return &m.budget.used
 }
 
 // mark returns the maximum total memory use, in bytes, at which a call of the given size is still admitted. The total includes that call.
-func (m *method) mark(bytes int64) int64 {
+func (c *call) mark(bytes int64) int64 {
 	var sixteenths int64
 	switch {
-	case bytes > smallBytes && m.port.Inner:
+	case c.used != &c.budget.used:
+		return c.budget.bytes / sharePart
+	case bytes > smallBytes && c.port.Inner:
 		sixteenths = 13
 	case bytes > smallBytes:
 		sixteenths = 12
-	case m.port.Inner:
+	case c.port.Inner:
 		sixteenths = 16
-	case bytes > tinyBytes || strings.HasPrefix(m.route, queryRoutes):
+	case bytes > tinyBytes || strings.HasPrefix(c.route, queryRoutes):
 		sixteenths = 14
 	default:
 		sixteenths = 15
 	}
-	return m.budget.bytes / 16 * sixteenths
+	return c.budget.bytes / 16 * sixteenths
 }
 
 // take reserves bytes. It reserves nothing and returns false if the total in use would exceed the parameter mark.
-func (b *Budget) take(bytes, mark int64) bool {
+func (c *call) take(bytes, mark int64) bool {
 	for {
-		used := b.used.Load()
+		used := c.used.Load()
 		if used+bytes > mark {
 			return false
 		}
-		if b.used.CompareAndSwap(used, used+bytes) {
+		if c.used.CompareAndSwap(used, used+bytes) {
 			return true
 		}
 	}
 }
-
-func (b *Budget) release(bytes int64) { b.used.Add(-bytes) }

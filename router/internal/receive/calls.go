@@ -33,8 +33,8 @@ func newCallMetrics() callMetrics {
 		}, []string{"call"}),
 	}
 	// Create the error series up front. rate() misses the first value of a new series, which could hide a short outage.
-	for _, call := range []string{"AddBlock", "QueryMetadata"} {
-		for _, code := range []string{"Unavailable", "Canceled", "DeadlineExceeded"} {
+	for _, call := range []string{"AddBlock", "QueryMetadata", "GetTenant"} {
+		for _, code := range []string{"Unavailable", "Canceled", "DeadlineExceeded", "Overloaded"} {
 			m.ended.WithLabelValues(call, code)
 		}
 	}
@@ -45,7 +45,7 @@ func newCallMetrics() callMetrics {
 const RestoreHeader = "skerry-restore"
 
 func (m callMetrics) observe(ctx context.Context, route string, err error, seconds float64) {
-	if !strings.HasPrefix(route, "/metastore.v1.") {
+	if !strings.HasPrefix(route, publicRoutes) {
 		return
 	}
 	call, code := path.Base(route), status.Code(err).String()

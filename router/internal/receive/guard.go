@@ -2,6 +2,7 @@ package receive
 
 import (
 	"context"
+	"math"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -65,6 +66,8 @@ func NewPublicGuard(bounds Bounds, log *zap.Logger) *guard {
 		limits: &limits{
 			writes: newLimiter(bounds.Writes, bounds.QueuedWrites, refused.WithLabelValues("write")),
 			reads:  newLimiter(bounds.Reads, bounds.QueuedReads, refused.WithLabelValues("read")),
+			// GetTenant is never refused here. Its share of the memory for requests bounds its queue.
+			getTenant: newLimiter(bounds.Reads, math.MaxInt32/4, refused.WithLabelValues("read")),
 		},
 	}
 	g.Collectors = []prometheus.Collector{durations, g.inFlight, panics, refused, calls.ended, calls.durations}
@@ -98,7 +101,7 @@ func (g *guard) Unary(ctx context.Context, request any, info *grpc.UnaryServerIn
 	defer g.observe(ctx, info.FullMethod)(&err)
 	defer g.recover(info.FullMethod, &err)
 	describe(ctx, request)
-	if limiter := g.limits.of(info.FullMethod); limiter != nil {
+	if limiter := g.limits.of(info.FullMethod); limiter != nil && ctx.Value(refusedKey{}) == nil {
 		tenant := tenantOf(request)
 		if err := limiter.enter(ctx, tenant); err != nil {
 			return nil, err
@@ -145,16 +148,18 @@ func statusLabel(err error) string {
 	}
 }
 
-// limits holds separate concurrency limits for writes and reads.
-type limits struct{ writes, reads *limiter }
+// limits holds separate concurrency limits for writes, for GetTenant and for the other reads.
+type limits struct{ writes, reads, getTenant *limiter }
 
 // of returns the limiter for a route. It returns nil for health checks, the node API and the admin API, which are never limited.
 func (l *limits) of(route string) *limiter {
 	switch {
-	case l == nil, !strings.HasPrefix(route, "/metastore.v1."):
+	case l == nil, !strings.HasPrefix(route, publicRoutes):
 		return nil
 	case route == "/metastore.v1.IndexService/AddBlock", strings.HasPrefix(route, "/metastore.v1.CompactionService/"):
 		return l.writes
+	case isGetTenant(route):
+		return l.getTenant
 	default:
 		return l.reads
 	}

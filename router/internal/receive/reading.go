@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -20,6 +21,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
 // gRPC reads and decompresses a whole request before any interceptor or codec sees it, with one size limit for all RPCs. So this file
@@ -55,8 +57,11 @@ type call struct {
 	*method
 	ctx  context.Context
 	from wire
-	// held is how many bytes of the budget the call has reserved.
+	// held is how many bytes the call has reserved, and used is the counter of the budget that includes them.
 	held int64
+	used *atomic.Int64
+	// refused is the request's message if it could not be received.
+	refused any
 	// prefix precedes each message: whether it is compressed, and its length.
 	prefix [5]byte
 	// block is the original encoding of an AddBlockRequest's block, or nil if the block must be re-encoded.
@@ -75,18 +80,27 @@ func (m *method) start(ctx context.Context, from wire) *call {
 	c, ok := spareCalls.Get().(*call)
 	if !ok {
 		c = &call{}
-		c.receiveFunc = c.receive
+		c.receiveFunc = c.receiveOrNote
 	}
-	c.method, c.ctx, c.from = m, ctx, from
+	c.method, c.ctx, c.from, c.used = m, ctx, from, m.account(ctx)
 	return c
 }
 
 func (c *call) end() {
-	c.budget.release(c.held)
+	c.used.Add(-c.held)
 	if !c.timedOut {
 		*c = call{receiveFunc: c.receiveFunc, timer: c.timer}
 		spareCalls.Put(c)
 	}
+}
+
+// receiveOrNote is like receive, and sets the field refused if it fails.
+func (c *call) receiveOrNote(message any) error {
+	err := c.receive(message)
+	if err != nil {
+		c.refused = message
+	}
+	return err
 }
 
 // receive reads the call's only request into a message.
@@ -254,8 +268,8 @@ func (c *call) hold(request int64) error {
 	total := callBytes + 4*int64(c.from.HeaderWireLength()) + request
 	mark := c.mark(total)
 	if total <= c.held {
-		c.budget.release(c.held - total)
-	} else if !c.budget.take(total-c.held, mark) {
+		c.used.Add(total - c.held)
+	} else if !c.take(total-c.held, mark) {
 		return c.refuseMemory(total, mark)
 	}
 	c.held = total
@@ -275,7 +289,11 @@ func (c *call) refuseMemory(needed, mark int64) error {
 	if strings.HasPrefix(c.route, "/"+nodev1.NodeService_ServiceDesc.ServiceName+"/") {
 		code = codes.ResourceExhausted
 	}
-	return c.refuse(reasonMemory, status.New(code, text))
+	err := c.refuse(reasonMemory, status.New(code, text))
+	if code == codes.Unavailable {
+		return fanout.Overloaded(err)
+	}
+	return err
 }
 
 func (c *call) refuse(reason string, why *status.Status) error {

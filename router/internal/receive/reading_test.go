@@ -12,9 +12,11 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
@@ -47,7 +49,7 @@ type testPort struct {
 
 const served = codes.Unimplemented
 
-func servePort(t *testing.T, budget *Budget, port Port) testPort {
+func servePort(t *testing.T, budget *Budget, port Port, options ...grpc.ServerOption) testPort {
 	port.MaxBytes = 100 * mib
 	port.MaxBytesOf = func(route string) int {
 		if route == addRoute || route == healthv1.Health_Watch_FullMethodName {
@@ -58,11 +60,12 @@ func servePort(t *testing.T, budget *Budget, port Port) testPort {
 	if port.Timeout == 0 {
 		port.Timeout = time.Hour
 	}
-	server := grpc.NewServer(grpc.ForceServerCodecV2(wirecodec.Codec{}))
+	server := grpc.NewServer(append(options, grpc.ForceServerCodecV2(wirecodec.Codec{}))...)
 	bounded := budget.Registrar(server, port)
 	metastorev1.RegisterIndexServiceServer(bounded, metastorev1.UnimplementedIndexServiceServer{})
 	metastorev1.RegisterMetadataQueryServiceServer(bounded, metastorev1.UnimplementedMetadataQueryServiceServer{})
 	metastorev1.RegisterCompactionServiceServer(bounded, metastorev1.UnimplementedCompactionServiceServer{})
+	metastorev1.RegisterTenantServiceServer(bounded, metastorev1.UnimplementedTenantServiceServer{})
 	nodev1.RegisterNodeServiceServer(bounded, nodev1.UnimplementedNodeServiceServer{})
 	adminv1.RegisterAdminServiceServer(bounded, adminv1.UnimplementedAdminServiceServer{})
 	healthv1.RegisterHealthServer(bounded, health.NewServer())
@@ -146,9 +149,14 @@ func want(t *testing.T, what string, got *status.Status, code codes.Code, text s
 
 func waitForUse(t *testing.T, b *Budget, least, most int64) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); b.used.Load() < least || b.used.Load() > most; time.Sleep(time.Millisecond) {
+	waitForCount(t, &b.used, least, most)
+}
+
+func waitForCount(t *testing.T, used *atomic.Int64, least, most int64) {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); used.Load() < least || used.Load() > most; time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("%d bytes are counted, want %d to %d", b.used.Load(), least, most)
+			t.Fatalf("%d bytes are counted, want %d to %d", used.Load(), least, most)
 		}
 	}
 }
@@ -260,4 +268,42 @@ func TestClientThatStopsSendingLosesItsMemory(t *testing.T) {
 	p := servePort(t, budget, Port{Timeout: 20 * time.Millisecond})
 	want(t, "a stalled call", p.stall(t.Context(), pollRoute, 40*mib), codes.Unavailable, "did not arrive within 20ms")
 	waitForUse(t, budget, 0, 0)
+}
+
+// Calls without a token cannot take the memory of other calls, and no other call can take the memory of GetTenant.
+func TestSharesAreApart(t *testing.T) {
+	const getTenant = metastorev1.TenantService_GetTenant_FullMethodName
+	budget := NewBudget(16*mib, zap.NewNop())
+	known, anonymous := servePort(t, budget, Port{}), servePort(t, budget, Port{Anonymous: func(context.Context) bool { return true }})
+	ctx, cancel := context.WithCancel(t.Context())
+	var stalled sync.WaitGroup
+	defer stalled.Wait()
+	defer cancel()
+	stalled.Go(func() { anonymous.stall(ctx, queryRoute, mib-callBytes-2<<10) })
+	waitForCount(t, &budget.anonymous, mib/2, mib)
+	want(t, "a second anonymous call", anonymous.send(queryRoute, "", nil), codes.Unavailable, "try again later")
+	want(t, "an anonymous GetTenant", anonymous.send(getTenant, "", nil), served, "")
+	want(t, "an add", known.send(addRoute, "", nil), served, "")
+	waitForUse(t, budget, 0, 0)
+
+	budget.used.Add(budget.bytes)
+	want(t, "an add without memory", known.send(addRoute, "", nil), codes.Unavailable, "try again later")
+	want(t, "GetTenant", known.send(getTenant, "", nil), served, "")
+	want(t, "GetTenant on a node", known.send(nodev1.NodeService_TenantStats_FullMethodName, "", nil), served, "")
+	want(t, "the bound of GetTenant", known.stall(ctx, getTenant, mib), codes.InvalidArgument, "of memory")
+}
+
+// A call that is refused before it has a request counts as failed, and does not wait for a place.
+func TestRefusedRequestsCountAsCalls(t *testing.T) {
+	budget, g := NewBudget(16*mib, zap.NewNop()), NewPublicGuard(Bounds{QueuedWrites: 1}, zap.NewNop())
+	p := servePort(t, budget, Port{}, grpc.ChainUnaryInterceptor(g.Unary))
+	want(t, "too large", p.stall(t.Context(), addRoute, 5*mib), codes.InvalidArgument, "at most")
+	budget.used.Add(budget.bytes)
+	want(t, "no memory", p.send(addRoute, "", nil), codes.Unavailable, "try again later")
+	for _, code := range []string{"InvalidArgument", "Overloaded"} {
+		var m dto.Metric
+		if err := g.Collectors[4].(*prometheus.CounterVec).WithLabelValues("AddBlock", code).Write(&m); err != nil || m.GetCounter().GetValue() != 1 {
+			t.Errorf("%s: counted %v calls, %v", code, m.GetCounter().GetValue(), err)
+		}
+	}
 }

@@ -5,10 +5,12 @@ package receive
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -23,10 +25,12 @@ type Port struct {
 	MaxBytesOf func(route string) int
 	// Timeout is how long a client may take to send the next piece of its request.
 	Timeout time.Duration
+	// Anonymous reports whether a call belongs to the share of calls without a token. It may be nil.
+	Anonymous func(context.Context) bool
 }
 
 // Registrar wraps a server so that the services registered on it receive their requests within the memory budget and the port's
-// limits. A call that is refused for these reasons never reaches the interceptors. Client-streaming RPCs are registered unchanged.
+// limits. A call that is refused for these reasons never reaches its handler. Client-streaming RPCs are registered unchanged.
 func (b *Budget) Registrar(server grpc.ServiceRegistrar, port Port) grpc.ServiceRegistrar {
 	return registrar{server, b, port}
 }
@@ -75,7 +79,14 @@ func (m *method) unary(handler grpc.MethodHandler) grpc.MethodHandler {
 		if m.route == metastorev1.IndexService_AddBlock_FullMethodName {
 			ctx = context.WithValue(ctx, callKey{}, c)
 		}
-		return handler(service, ctx, c.receiveFunc, interceptor)
+		response, err := handler(service, ctx, c.receiveFunc, interceptor)
+		if request, refused := c.refused.(proto.Message); refused && interceptor != nil && strings.HasPrefix(m.route, publicRoutes) {
+			// gRPC skips the interceptors of a call that has no request. Run them on an empty request, so that they count the failure.
+			proto.Reset(request)
+			_, _ = interceptor(context.WithValue(ctx, refusedKey{}, true), request, &grpc.UnaryServerInfo{Server: service, FullMethod: m.route},
+				func(context.Context, any) (any, error) { return nil, err })
+		}
+		return response, err
 	}
 }
 
@@ -101,6 +112,9 @@ type receivingStream struct {
 func (s receivingStream) RecvMsg(message any) error { return s.call.receive(message) }
 
 type callKey struct{}
+
+// refusedKey marks the context of a call whose request was refused. Such a call must not wait in a queue.
+type refusedKey struct{}
 
 // Block returns the block of a call's AddBlockRequest as the client encoded it, or nil.
 // It must not be called after the call's handler has returned.

@@ -32,6 +32,7 @@ type limits struct {
 
 	mu      sync.Mutex
 	entered int
+	apart   int                 // admitted reads for GetTenant, which the other counters leave out
 	tenants map[string]int      // admitted reads by tenant
 	asked   map[tenantGroup]int // admitted queries by tenant and group; one client query reads from every group that has some of its data
 }
@@ -44,6 +45,10 @@ type tenantGroup struct {
 // isQuery reports whether the read is a client query, to which per-tenant limits apply. Reads by workers and operators are exempt,
 // so that a low limit cannot stall a tenant's compaction.
 func (k readKind) isQuery() bool { return k.kind == queryBlocks || k.kind == queryLabels }
+
+// isGetTenant reports whether the read serves GetTenant. Other reads must not take its places, because a query-frontend reads the
+// wrong storage if GetTenant fails.
+func (k readKind) isGetTenant() bool { return k.kind == "tenants" && k.tenant != "" }
 
 func newLimits(options Options, metrics *metrics, usage *readUsage) *limits {
 	return &limits{
@@ -82,6 +87,14 @@ func (l *limits) enter(who readKind, group uint64) error {
 	own, tenant, as := l.of(who), who.tenant, tenantGroup{who.tenant, group}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if who.isGetTenant() {
+		if l.apart >= l.most { // routers wait and try again
+			return fmt.Errorf("%w: %d reads for GetTenant are running or queued on the node", fault.ErrOverloaded, l.apart)
+		}
+		l.apart++
+		l.metrics.readsInProgress.Inc()
+		return nil
+	}
 	if own.AtATime != nil && l.asked[as] >= int(*own.AtATime) {
 		l.metrics.readsRefused.WithLabelValues("tenant").Inc()
 		return fmt.Errorf("%w: tenant %.64q has reached its limit of %d concurrent queries: "+
@@ -105,6 +118,10 @@ func (l *limits) leave(who readKind, group uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.metrics.readsInProgress.Dec()
+	if who.isGetTenant() {
+		l.apart--
+		return
+	}
 	l.entered--
 	l.tenants[who.tenant]--
 	if l.tenants[who.tenant] == 0 {

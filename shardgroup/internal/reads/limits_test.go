@@ -178,3 +178,17 @@ func TestReadsAreBoundedInTime(t *testing.T) {
 		}
 	})
 }
+
+func TestGetTenantHasPlacesOfItsOwn(t *testing.T) {
+	l := testLimits(nil)
+	for l.enter(readKind{"", "blocks"}, 2) == nil {
+	}
+	admitted := 0
+	for l.enter(readKind{"a", "tenants"}, 2) == nil && admitted < 10 {
+		admitted++
+	}
+	l.leave(readKind{"a", "tenants"}, 2)
+	if err := l.enter(readKind{"a", "tenants"}, 2); err != nil || admitted != 3 || l.entered != 3 {
+		t.Errorf("admitted %d beside %d other reads, and after one left: %v", admitted, l.entered, err)
+	}
+}

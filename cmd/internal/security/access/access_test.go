@@ -618,3 +618,14 @@ func metric(t *testing.T, registry *prometheus.Registry, name, label string) flo
 	t.Fatalf("no metric %s %s", name, label)
 	return 0
 }
+
+func TestGuestsHaveNoCredentialsAndMayNotWrite(t *testing.T) {
+	for identity, want := range map[Identity]bool{
+		{}: false, {How: Anonymous}: true, {How: Anonymous, Roles: Read}: true, {How: Anonymous, Roles: Read | Write}: false,
+		{How: ByToken, Roles: Read}: false, unchecked(nil): false,
+	} {
+		if got := Guest(withIdentity(t.Context(), identity)); got != want {
+			t.Errorf("%#v: got %v", identity, got)
+		}
+	}
+}

@@ -46,6 +46,13 @@ func FromContext(ctx context.Context) (Identity, bool) {
 	return identity, ok
 }
 
+// Guest reports whether a caller has no credentials and may not write. If the access file lets anonymous callers write, they are
+// Pyroscope's own components, and not guests.
+func Guest(ctx context.Context) bool {
+	identity, _ := FromContext(ctx)
+	return identity.How == Anonymous && identity.Roles&Write == 0
+}
+
 func withIdentity(ctx context.Context, identity Identity) context.Context {
 	return context.WithValue(ctx, identityKey{}, identity)
 }

@@ -24,6 +24,7 @@ critical:
 
 - alert: SkerryCallsFailing
   # Every failed add counts, because it leaves a block out of the index. Other calls do not count if they are invalid, canceled or over a limit.
+  # GetTenant counts also over a limit, because query-frontends hide its failure and read the wrong storage.
   # Denied calls never reach the router. They count only if no other call of the same kind gets through.
   expr: |
     (
@@ -32,6 +33,8 @@ critical:
           rate(skerry_server_calls_total{call="AddBlock", code!="OK"}[5m])
           or
           rate(skerry_server_calls_total{call=~"Query.*|Get.*", code=~"Unavailable|DeadlineExceeded|Internal|Unknown"}[5m])
+          or
+          rate(skerry_server_calls_total{call="GetTenant", code="Overloaded"}[5m])
         ) > 0.05
       ) / sum by ($scope, call) (rate(skerry_server_calls_total[5m])) > 0.05
       or

@@ -109,6 +109,7 @@ var cases = []ruleCase{
 		a skerry_transfers_oldest_seconds{group="2"} 0+60…`},
 	{name: "adds time out", fires: "SkerryCallsFailing", series: addsTimeOut},
 	{name: "queries fail", fires: "SkerryCallsFailing", series: `r skerry_server_calls_total{call="QueryMetadata",code="Unavailable"} 0+20…`},
+	{name: "GetTenant is refused", fires: "SkerryCallsFailing", series: `r skerry_server_calls_total{call="GetTenant",code="Overloaded"} 0+20…`},
 	{name: "a rare call fails now and then", series: `r skerry_server_calls_total{call="GetTenant",code="Unavailable"} 0+1…`},
 	{name: "queries lost their role", fires: "SkerryCallsFailing", series: `r skerry_server_denied_calls_total{call="QueryMetadataLabels"} 0+50…`},
 	{name: "a stranger is denied", fires: "SkerryRefusingCalls", series: `
