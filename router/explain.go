@@ -39,29 +39,21 @@ type askQuery func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.
 // query runs a query on the groups that own the selected spans of the hash space. It rereads until the groups' responses are consistent
 // with each other, and then reports the query's cost.
 func (r *Router) query(ctx context.Context, call fanout.Call, s *selection, into merge.Collected, ask askQuery) error {
-	queryKey := r.overloads.queryKey(call.Name, s.request)
-	if err := r.overloads.refuse(queryKey); err != nil {
-		r.fanout.CountOverload(call.Name)
-		return err
-	}
 	cost := fanout.NewCost()
-	err := r.reader.Read(ctx, call, r.options.QueryBudget, s.spans, receive.HeaderSet(ctx, StrictHeader), cost, into,
-		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
-			part, take, err := ask(ctx, node, p)
-			if err != nil {
-				return nil, err
-			}
-			traceCost(ctx, part)
-			return func() error {
-				cost.Answered(p.Group, part)
-				return take()
-			}, nil
-		})
-	if fanout.IsOverload(err) {
-		r.overloads.remember(queryKey)
-	} else if err == nil {
-		r.overloads.answered(queryKey)
-	}
+	err := r.build(ctx, call, s.tenants[0], r.options.QueryBudget, func(ctx context.Context, call fanout.Call, timeout time.Duration) error {
+		return r.reader.Read(ctx, call, timeout, s.spans, receive.HeaderSet(ctx, StrictHeader), cost, into,
+			func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
+				part, take, err := ask(ctx, node, p)
+				if err != nil {
+					return nil, err
+				}
+				traceCost(ctx, part)
+				return func() error {
+					cost.Answered(p.Group, part)
+					return take()
+				}, nil
+			})
+	})
 	r.report(ctx, call.Name, s, cost.Explain(), err)
 	return err
 }

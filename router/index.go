@@ -84,30 +84,40 @@ func (s *indexService) GetBlockMetadata(ctx context.Context, request *metastorev
 	if len(list.GetBlocks()) == 0 {
 		return response, nil
 	}
-	whole := ctx
+	err := s.router.build(ctx, fanout.GetBlocksCall, list.GetTenant(), s.router.options.GetBlocksBudget,
+		func(ctx context.Context, call fanout.Call, timeout time.Duration) error {
+			return s.findBlocks(ctx, call, timeout, list, response)
+		})
+	if err != nil {
+		return nil, err
+	}
+	return response, nil
+}
+
+// findBlocks looks up the blocks of a list, and attaches them to the response.
+func (s *indexService) findBlocks(
+	whole context.Context, call fanout.Call, timeout time.Duration, list *metastorev1.BlockList, response *metastorev1.GetBlockMetadataResponse,
+) error {
 	size := merge.NewSize(s.router.options.MaxAnswerBytes)
 	found := merge.NewByID(list, size)
-	err := s.router.fanout.Rounds(ctx, fanout.GetBlocksCall, s.router.options.GetBlocksBudget, found.First(), nil, found.Next,
+	err := s.router.fanout.Rounds(whole, call, timeout, found.First(), nil, found.Next,
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
+			limit := size.Limit(ctx, node)
 			answer, err := node.GetBlocks(ctx, &nodev1.GetBlocksRequest{
 				GroupId: p.Group, Range: p.Refs[0], Tenant: list.GetTenant(), Shard: list.GetShard(),
-				Ids: found.Missing(), MaxBytes: size.Left(),
+				Ids: found.Missing(), MaxBytes: limit.Bytes,
 			})
 			return func() error {
 				if err := merge.TakeIn(whole, node, p.Received(answer.SizeVT())); err != nil {
 					return err
 				}
 				return found.Add(answer.GetBlocks())
-			}, err
+			}, limit.Explain(err)
 		})
 	if err == nil {
-		err = size.Hold(ctx)
+		merge.Attach(whole, response, found.Answer())
 	}
-	if err != nil {
-		return nil, err
-	}
-	merge.Attach(response, found.Answer())
-	return response, nil
+	return err
 }
 
 func (s *indexService) validate(list *metastorev1.BlockList) error {

@@ -2,18 +2,19 @@ package router
 
 import (
 	"context"
-	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/proto/wirecodec"
-	"github.com/skerrydb/skerry/router/internal/fanout"
-	"github.com/skerrydb/skerry/router/internal/merge"
 )
 
 func askFor(tenant string, t *testing.T, r *Router) error {
@@ -21,7 +22,7 @@ func askFor(tenant string, t *testing.T, r *Router) error {
 	return err
 }
 
-// Clients retry each refusal up to 50 times within 20 s. These retries must be refused quickly, and must not add load on the nodes.
+// A query that all replicas refuse for their number of reads is refused at once, after one call to each.
 func TestOverloadedReadsAreRefusedSoon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 1, 1, 3)
@@ -29,29 +30,9 @@ func TestOverloadedReadsAreRefusedSoon(t *testing.T) {
 		full := routeFault(codes.ResourceExhausted, clusterv1.RouteError_REASON_OVERLOADED)
 		c.setBefore(failing("QueryBlocks", 1<<30, full))
 		start := time.Now()
-		for range 50 {
-			begun := time.Now()
-			wantCode(t, askFor("a", t, r), codes.Unavailable)
-			if took := time.Since(begun); took > time.Second {
-				t.Errorf("refused after %s", took)
-			}
-			time.Sleep(30 * time.Millisecond)
-		}
-		// One retry is let through every 100 ms, and it tries three replicas.
-		if calls := time.Duration(len(c.calls("QueryBlocks"))); calls > 3*(time.Since(start)/overloadTries+1) {
-			t.Errorf("50 repeats in %s became %d calls to overloaded nodes", time.Since(start), calls)
-		}
-		c.setBefore(nil)
-		time.Sleep(overloadTries)
-		for range 2 { // a retry is let through and succeeds
-			if err := askFor("a", t, r); err != nil {
-				t.Errorf("after the overload: %v", err)
-			}
-		}
-		// A different query is not refused.
-		c.setBefore(nil)
-		if err := askFor("b", t, r); err != nil {
-			t.Errorf("another tenant: %v", err)
+		wantCode(t, askFor("a", t, r), codes.Unavailable)
+		if calls := len(c.calls("QueryBlocks")); calls != 3 || time.Since(start) > 0 {
+			t.Errorf("refused after %d calls and %s", calls, time.Since(start))
 		}
 		// A query succeeds if one replica is not overloaded.
 		c.setBefore(failing("QueryBlocks", 2, full))
@@ -61,73 +42,106 @@ func TestOverloadedReadsAreRefusedSoon(t *testing.T) {
 	})
 }
 
-// After a retry of a refused query succeeds, the router lets one more retry through to the nodes, not all of them.
-func TestAnAnswerLetsOneIn(t *testing.T) {
+// askWithin runs a query of the tenant "a" within a process's memory, and returns the response as the client decodes it.
+func askWithin(t *testing.T, memory *wirecodec.Memory, r *Router) (*metastorev1.QueryMetadataResponse, error) {
+	sent, err := memory.Unary(t.Context(), nil, nil, func(ctx context.Context, _ any) (any, error) {
+		return (&queryService{router: r}).QueryMetadata(ctx, &metastorev1.QueryMetadataRequest{TenantId: []string{"a"}, Query: "{}"})
+	})
+	if err != nil {
+		return nil, err
+	}
+	data, err := wirecodec.Codec{}.Marshal(sent)
+	if err != nil {
+		return nil, err
+	}
+	defer data.Free()
+	response := &metastorev1.QueryMetadataResponse{}
+	return response, wirecodec.Codec{}.Unmarshal(data, response)
+}
+
+// If all replicas lack memory, the query waits at one of them. That starts no hedge, and no attempt times out.
+func TestWaitingAtANodeIsNotSlowness(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o := newOverloads()
-		o.remember(1)
-		o.answered(1)
-		if o.refuse(1) != nil || o.refuse(1) == nil {
-			t.Error("want one to pass, and the next refused")
+		c := newFakeCluster(t, 1, 1, 3)
+		r := c.start(t, Options{})
+		c.setBefore(func(e entry) error {
+			if e.call != "QueryBlocks" {
+				return nil
+			}
+			if headers, _ := metadata.FromOutgoingContext(e.ctx); len(headers.Get("skerry-wait")) == 0 {
+				return wirecodec.ErrNoMemory
+			}
+			time.Sleep(15 * time.Second)
+			return e.ctx.Err()
+		})
+		if _, err := askWithin(t, wirecodec.NewMemory(512<<20), r); err != nil || len(c.calls("QueryBlocks")) != 4 {
+			t.Errorf("%v after %d calls, want three refusals and one call that waits", err, len(c.calls("QueryBlocks")))
 		}
-		time.Sleep(overloadLasts + 1)
-		if err := errors.Join(o.refuse(1), o.refuse(1)); err != nil {
-			t.Errorf("after the overload: %v", err)
-		}
+		c.setBefore(failing("QueryBlocks", 1<<30, wirecodec.ErrNoMemory))
+		_, err := askWithin(t, wirecodec.NewMemory(512<<20), r)
+		wantCode(t, err, codes.Unavailable)
 	})
 }
 
-func TestRememberedOverloadsAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		o := newOverloads()
-		for i := range uint64(3 * overloadsMax) {
-			o.remember(i)
-		}
-		if len(o.last) != overloadsMax || o.refuse(0) == nil {
-			t.Errorf("%d are remembered, want %d", len(o.last), overloadsMax)
-		}
-		time.Sleep(overloadLasts + 1)
-		o.remember(1 << 40)
-		if len(o.last) != 1 {
-			t.Errorf("%d are remembered after their time", len(o.last))
-		}
-	})
+// remoteNodes hides that the fake nodes are in the router's process. Like real nodes, they apply the size limit of a query.
+type remoteNodes struct{ *fakeCluster }
+
+type remoteNode struct{ nodev1.NodeServiceClient }
+
+func (c remoteNodes) NodeClient(node *clusterv1.Node) (nodev1.NodeServiceClient, error) {
+	client, err := c.fakeCluster.NodeClient(node)
+	return remoteNode{client}, err
 }
 
-// The router reserves memory for responses from other nodes, and for the merged response.
-func TestAnswersOfARouterTakeMemory(t *testing.T) {
-	c := newFakeCluster(t, 1, 1, 1)
-	r := c.start(t, Options{})
-	for i := range 300 {
-		block := newBlock("a", 1, i+1)
-		block.StringTable = append(block.StringTable, string(make([]byte, 1000)))
-		if err := addBlock(t.Context(), r, block); err != nil {
+func (n remoteNode) QueryBlocks(ctx context.Context, in *nodev1.QueryRequest, _ ...grpc.CallOption) (*nodev1.QueryBlocksResponse, error) {
+	response, err := n.NodeServiceClient.QueryBlocks(ctx, in)
+	if uint64(response.SizeVT()) > in.GetMaxBytes() {
+		return nil, status.Error(codes.InvalidArgument, "too large")
+	}
+	return response, err
+}
+
+// A router counts the responses of other processes. While it has no memory, it asks them for little, and then waits.
+func TestRouterWaitsForItsOwnMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, 2, 1, 1)
+		r, err := New(Options{}, remoteNodes{c}, c.seeds, nil, nil)
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	memory := wirecodec.NewMemory(1 << 20)
-	var used int64
-	_, err := memory.Unary(t.Context(), &metastorev1.QueryMetadataRequest{TenantId: []string{"a"}, Query: "{}"}, nil,
-		func(ctx context.Context, request any) (any, error) {
-			answer, err := (&queryService{router: r}).QueryMetadata(ctx, request.(*metastorev1.QueryMetadataRequest))
-			used, _, _ = memory.Used()
-			return answer, err
-		})
-	// The first 128 KiB of a response do not count towards the memory limit.
-	if err != nil || used < 150_000 {
-		t.Errorf("an answer of 300 KB took %d bytes, %v", used, err)
-	}
-	// A response from a remote node reserves additional memory.
-	_, err = memory.Unary(t.Context(), nil, nil, func(ctx context.Context, _ any) (any, error) {
-		if err := merge.TakeIn(ctx, nil, 2<<20); err != nil {
-			t.Error(err)
+		defer r.Close()
+		for i := range 100 {
+			block := newBlock("a", 1, i+1)
+			block.StringTable = append(block.StringTable, string(make([]byte, 50_000)))
+			if err := addBlock(t.Context(), r, block); err != nil {
+				t.Fatal(err)
+			}
 		}
-		_, err := memory.Unary(ctx, nil, nil, func(ctx context.Context, _ any) (any, error) { return nil, merge.TakeIn(ctx, nil, 2<<20) })
-		return nil, err
+		memory := wirecodec.NewMemory(100 << 20)
+		for _, lowered := range []bool{false, true} {
+			other := memory.Share()
+			if err := other.Take(t.Context(), 50<<20); err != nil {
+				t.Fatal(err)
+			}
+			if lowered { // take the only right to receive without a limit
+				receiving := memory.Share()
+				receiving.MayReceive()
+				defer receiving.Close()
+			}
+			time.AfterFunc(15*time.Second, other.Close)
+			start, before := time.Now(), len(c.calls("QueryBlocks"))
+			response, err := askWithin(t, memory, r)
+			if err != nil || len(response.GetBlocks()) != 100 || time.Since(start) != 15*time.Second {
+				t.Errorf("%d blocks after %s: %v", len(response.GetBlocks()), time.Since(start), err)
+			}
+			if limit := c.calls("QueryBlocks")[before].request.(*nodev1.QueryRequest).GetMaxBytes(); limit == 4<<20 != lowered {
+				t.Errorf("the first call had a limit of %d bytes", limit)
+			}
+			if used, _, _ := memory.Used(); used != 0 {
+				t.Errorf("%d bytes are left", used)
+			}
+		}
 	})
-	if !fanout.IsOverload(err) {
-		t.Errorf("two answers of 2 MB within 1 MB: %v", err)
-	}
 }
 
 func TestGetTenantOutlastsOverloadedNodes(t *testing.T) {

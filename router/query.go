@@ -33,7 +33,8 @@ func (s *queryService) QueryMetadata(ctx context.Context, request *metastorev1.Q
 	found := merge.NewBlocks(size)
 	err = s.router.query(ctx, fanout.QueryCall, selection, found,
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (*nodev1.QueryCost, fanout.Take, error) {
-			answer, err := node.QueryBlocks(ctx, selection.ask(p, size.Left()))
+			limit := size.Limit(ctx, node)
+			answer, err := node.QueryBlocks(ctx, selection.ask(p, limit.Bytes))
 			if !slices.IsSortedFunc(answer.GetBlocks(), merge.CompareBlocks) {
 				return nil, nil, status.Errorf(codes.Internal, "group %d returned unsorted blocks", p.Group)
 			}
@@ -42,20 +43,17 @@ func (s *queryService) QueryMetadata(ctx context.Context, request *metastorev1.Q
 					return err
 				}
 				return found.Add(answer)
-			}, err
+			}, limit.Explain(err)
 		})
-	if err == nil {
-		err = size.Hold(ctx)
-	}
 	if err != nil {
 		return nil, err
 	}
-	raw, err := found.Answer()
+	blocks, err := found.Answer()
 	if err != nil {
 		return nil, err
 	}
 	response := &metastorev1.QueryMetadataResponse{}
-	merge.Attach(response, raw)
+	merge.Attach(ctx, response, blocks)
 	return response, nil
 }
 
@@ -76,14 +74,15 @@ func (s *queryService) QueryMetadataLabels(
 	found := merge.NewLabels(size)
 	err = s.router.query(ctx, fanout.QueryLabelsCall, selection, found,
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (*nodev1.QueryCost, fanout.Take, error) {
-			answer, err := node.QueryLabels(ctx, selection.ask(p, size.Left()))
+			limit := size.Limit(ctx, node)
+			answer, err := node.QueryLabels(ctx, selection.ask(p, limit.Bytes))
 			return answer.GetCost(), func() error {
 				// Decoded labels take more memory than their encoding.
 				if err := merge.TakeIn(whole, node, 4*p.Received(answer.SizeVT())); err != nil {
 					return err
 				}
 				return found.Add(answer)
-			}, err
+			}, limit.Explain(err)
 		})
 	if err != nil {
 		return nil, err

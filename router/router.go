@@ -38,8 +38,6 @@ type Router struct {
 	// Compaction workers and operators have services of their own.
 	compaction *polls.Service
 	admin      *admin.Service
-	// overloads remembers queries that were just refused because of overload.
-	overloads  *overloads
 	background *tasks.Group
 	log        *zap.Logger
 	metrics    *queryMetrics
@@ -67,7 +65,7 @@ func New(options Options, nodes Nodes, seeds Seeds, log *zap.Logger, registerer 
 	r := &Router{
 		options: options, source: source, watcher: watcher, fanout: fanout, reader: merge.NewReader(fanout, log), health: newHealthService(),
 		compaction: polls.New(fanout, polls.Options{Budget: options.PollBudget, MaxUpdates: options.MaxUpdates, Calls: options.FanOut}, log),
-		overloads:  newOverloads(), background: background, log: log, metrics: newQueryMetrics(),
+		background: background, log: log, metrics: newQueryMetrics(),
 		requests: receive.NewBudget(options.RequestsMemoryBytes, log),
 	}
 	r.admin = admin.New(fanout, admin.Options{

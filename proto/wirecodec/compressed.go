@@ -64,13 +64,12 @@ func (p *compressedPool) back(key weak.Pointer[[]byte]) {
 func (m *Memory) lend(bytes int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.used += bytes
+	m.used[compressed] += bytes
 }
 
 func (m *Memory) takeBack(bytes int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.used -= bytes
-	m.garbage.add(bytes)
-	m.settle()
+	m.used[compressed] -= bytes
+	m.serve()
 }

@@ -5,342 +5,256 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 )
 
-func TestAnswersWaitForMemory(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := NewMemory(2500 << 10)
-		take := func(s *Share, kib int64) error { return s.Take(t.Context(), kib<<10) }
-		must := func(err error) {
-			t.Helper()
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
-		first, second, third := m.Share(), m.Share(), m.Share()
-		must(take(first, 900))
-		must(take(second, 700)) // exceeds the shared limit
-		must(take(second, 700))
-		begun := time.Now()
-		if err := take(third, 500); !errors.Is(err, ErrNoMemory) || time.Since(begun) != beginningAge {
-			t.Errorf("a third one: %v after %s", err, time.Since(begun))
-		}
-		must(take(third, 128)) // a small response never waits
-		if third.TryTake(500 << 10) {
-			t.Error("there was room for a third one")
-		}
-		third.Close()
-		third = m.Share()
-		time.AfterFunc(beginningAge/2, second.Close)
-		must(take(third, 500))
-		if _, waiting, refused := m.Used(); waiting != 0 || refused != 1 {
-			t.Errorf("%d wait, %d were refused", waiting, refused)
-		}
-		gone, leave := context.WithCancel(t.Context())
-		leave()
-		if err := m.Share().Take(gone, 700<<10); !errors.Is(err, context.Canceled) {
-			t.Errorf("a client that left: %v", err)
-		}
-		first.Close()
-		first.Close()
-		third.Close()
-		if used, _, _ := m.Used(); used != 0 {
-			t.Errorf("%d bytes are left", used)
-		}
-	})
+const timeout = 18 * time.Second
+
+// testMemory returns a Memory of the default size, which has 64 MiB for ordinary responses and 192 MiB for large ones.
+func testMemory() *Memory {
+	m := NewMemory(512 * mib)
+	m.gc = func() {}
+	return m
 }
 
-// A call's waits for memory add up towards one timeout. So a call that occasionally gets a little memory is refused after the same
-// total wait as a call that gets none.
-func TestWaitsAddUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := NewMemory(2500 << 10)
-		m.gc = func() {}
-		for i := range 10 {
-			other := m.Share()
-			if other.TakeComplete(t.Context(), freeShare+100<<10) != nil {
-				t.Fatal("no room")
-			}
-			time.AfterFunc(time.Duration(i+1)*beginningAge*2/5, other.Close)
+// grow takes memory in steps of 1 MiB, and spends a millisecond on each.
+func grow(ctx context.Context, s *Share, mibs int) error {
+	for range mibs {
+		if err := s.Take(ctx, mib); err != nil {
+			return err
 		}
-		if m.Share().TakeComplete(t.Context(), 1<<20) != nil || m.beyond == nil {
-			t.Fatal("none goes beyond")
-		}
-		s, begun := m.Share(), time.Now()
-		var err error
-		for range 8 {
-			if err = s.Take(t.Context(), 100<<10); err != nil {
-				break
-			}
-		}
-		if !errors.Is(err, ErrNoMemory) || time.Since(begun) != beginningAge || s.held == 0 {
-			t.Errorf("%v after %s, with %d bytes", err, time.Since(begun), s.held)
-		}
-	})
-}
-
-// Only waiting counts towards a call's timeout, not the time that it spends working.
-func TestWorkIsNoWaiting(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := NewMemory(2500 << 10)
-		m.gc = func() {}
-		m.Share().TryTake(2 << 20) // exceeds the shared limit
-		s := m.Share()
-		s.TryTake(freeShare)
-		for i := range 5 {
-			other := m.Share()
-			if !other.TryTake(freeShare + m.bound - s.held) {
-				t.Fatal("no room")
-			}
-			time.AfterFunc(leastWait/2, other.Close)
-			if err := s.Take(t.Context(), 1<<10); err != nil {
-				t.Fatalf("after %d short waits: %v", i, err)
-			}
-			time.Sleep(memoryWait / 2)
-		}
-	})
-}
-
-// A large response is admitted if, and only if, there is room for it to grow as large as the recent large responses did.
-func TestLargeAnswersBeginIfTheyMayFit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := NewMemory(1000 << 20) // 300 MiB for large responses
-		m.gc = func() {}
-		atOnce := func(size int64) int {
-			var begun []*Share
-			for s := m.Share(); s.TryTake(2 * passingShare); s = m.Share() {
-				begun = append(begun, s)
-			}
-			for _, s := range begun {
-				if err := s.Take(t.Context(), freeShare+size-2*passingShare); err != nil {
-					t.Fatalf("one that has begun does not get %d bytes: %v", size, err)
-				}
-				s.Close()
-			}
-			m.garbage = garbage{}
-			return len(begun)
-		}
-		if n := atOnce(200 << 20); n != 2 {
-			t.Errorf("%d begin at first", n)
-		}
-		if n := atOnce(30 << 20); n != 1 {
-			t.Errorf("%d begin after huge ones", n)
-		}
-		for range 3 {
-			atOnce(30 << 20)
-		}
-		if n := atOnce(30 << 20); n != 10 {
-			t.Errorf("%d begin after some that take a tenth of the room", n)
-		}
-	})
-}
-
-// While a huge response grows, only ordinary responses are admitted. If it stalls, large ones are admitted too.
-func TestStalledAnswersHoldUpNobody(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := NewMemory(512 << 20)
-		if !m.Share().TryTake(100<<20) || !m.Share().TryTake(passingShare) {
-			t.Fatal("no room")
-		}
-		if m.Share().TryTake(2 * passingShare) {
-			t.Error("a large one begins at once")
-		}
-		if err := m.Share().Take(t.Context(), 2*passingShare); err != nil {
-			t.Errorf("another is refused, although there is room: %v", err)
-		}
-	})
-}
-
-// TakeComplete succeeds whenever enough memory is free. It does not treat the request as the start of a response that may grow huge.
-func TestCompleteAnswersNeedOnlyRoom(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := NewMemory(512 << 20)
-		m.Share().TryTake(100 << 20)
-		begun, s := time.Now(), m.Share()
-		if err := s.TakeComplete(t.Context(), 2*passingShare); err != nil || time.Since(begun) > 0 || s.class != small {
-			t.Errorf("%v after %s", err, time.Since(begun))
-		}
-	})
-}
-
-// Even a call that has used up its normal waiting time waits for a slow garbage collection.
-func TestCollectionsAreWaitedFor(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := NewMemory(10 << 20)
-		m.gc = func() { time.Sleep(3 * leastWait) }
-		m.garbage.beingFreed = m.bound
-		s := m.Share()
-		time.Sleep(time.Minute)
-		if err := s.Take(t.Context(), 1<<20); err != nil {
-			t.Error(err)
-		}
-	})
-}
-
-// In a burst of ordinary responses, only as many are admitted as can finish. Small responses skip the queue.
-func TestBurstsBeginAsFarAsTheyFit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := NewMemory(500 << 20) // a shared limit of 200 MiB
-		m.gc = func() {}
-		var begun []*Share
-		for s := m.Share(); s.TryTake(2 * freeShare); s = m.Share() {
-			begun = append(begun, s)
-		}
-		if len(begun) != 50 || !m.Share().TryTake(freeShare) {
-			t.Fatalf("%d begin, or a small one does not", len(begun))
-		}
-		for _, s := range begun {
-			if !s.TryTake(passingShare-freeShare) || s.memory.beyond != nil {
-				t.Fatal("one that has begun does not fit")
-			}
-		}
-	})
-}
-
-// A call that needs little memory is refused within a second of the call's start. A call that needs much memory may wait for a full
-// second before it is refused.
-func TestWhenRefusalsCome(t *testing.T) {
-	for _, c := range []struct {
-		bytes         int64
-		work, refused time.Duration
-	}{
-		{2 * passingShare, 0, beginningAge},
-		{2 * passingShare, beginningAge / 2, beginningAge},
-		{2 * passingShare, time.Minute, time.Minute + leastWait},
-		{2 * beginningShare, time.Minute, time.Minute + memoryWait},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			m := NewMemory(10 << 20)
-			m.Share().TryTake(20 << 20) // exceeds the shared limit
-			s, begun := m.Share(), time.Now()
-			time.Sleep(c.work)
-			if err := s.Take(t.Context(), c.bytes); !errors.Is(err, ErrNoMemory) || time.Since(begun) != c.refused {
-				t.Errorf("%+v: %v after %s", c, err, time.Since(begun))
-			}
-		})
+		time.Sleep(time.Millisecond)
 	}
+	return nil
 }
 
-// Only one call at a time may exceed the shared limit. Once that call's response is complete and fits within the limit, another call
-// may exceed the limit.
-func TestBuiltAnswersMakeWay(t *testing.T) {
-	m := NewMemory(2500 << 10)
-	other, large, next := m.Share(), m.Share(), m.Share()
-	if !other.TryTake(900<<10) || !large.TryTake(400<<10) {
-		t.Fatal("no room")
+// query builds a response of the given size, calls then, and releases the memory.
+func query(ctx context.Context, m *Memory, tenant string, mibs int, then func()) error {
+	s := m.Share()
+	defer s.Close()
+	err := s.Build(ctx, tenant, time.Now().Add(timeout), func(ctx context.Context, _ bool) error { return grow(ctx, s, mibs) })
+	if err == nil {
+		then()
 	}
-	large.keep(1 << 30)
-	if next.TryTake(500 << 10) {
-		t.Error("two went beyond the bound")
-	}
-	other.Close()
-	if m.beyond != nil {
-		t.Error("the built one still stands in the way")
-	}
-	other = m.Share()
-	if err := other.Take(t.Context(), 800<<10); err != nil { // succeeds once the first response's garbage is collected
+	return err
+}
+
+// occupy returns a response that exceeds the limit, and that its client does not receive.
+func occupy(t *testing.T, m *Memory) *Share {
+	s := m.Share()
+	if err := s.Take(t.Context(), 200*mib); err != nil {
 		t.Fatal(err)
 	}
-	other.keep(100 << 10)
-	if other.held != 100<<10 || m.used != 372<<10 {
-		t.Errorf("an answer of 100 KiB holds %d bytes, all hold %d", other.held, m.used)
-	}
-	if err := next.Take(t.Context(), 5000<<10); err != nil {
-		t.Errorf("the next one: %v", err)
+	s.keep(200 * mib)
+	return s
+}
+
+func wantIdle(t *testing.T, m *Memory) {
+	t.Helper()
+	if m.used != [accounts]int64{} || m.beyond != [accounts]*Share{} || m.unlimited != 0 || len(m.waiting) != 0 {
+		t.Errorf("left over: %v bytes, %v beyond the limit, %d without a limit, %d waiting", m.used, m.beyond, m.unlimited, len(m.waiting))
 	}
 }
 
-// Normally one call may exceed the shared limit. That is not allowed while compressed responses that wait to be sent use up the limit.
-func TestCompressedAnswersStandInTheWay(t *testing.T) {
-	m := NewMemory(2500 << 10)
-	pool := m.Pool()
-	var pieces []*[]byte
-	for range 1 + 1000<<10/pieceBytes {
-		pieces = append(pieces, pool.Get(pieceBytes))
-	}
-	if m.Share().TryTake(freeShare + 1) {
-		t.Error("there was room for another one")
-	}
-	if !m.Share().TryTake(freeShare) {
-		t.Error("a small one has to wait")
-	}
-	for _, piece := range pieces {
-		pool.Put(piece)
-	}
-	if used, _, _ := m.Used(); used != 0 {
-		t.Errorf("%d bytes are left", used)
-	}
-	if err := m.Share().Take(t.Context(), 5000<<10); err != nil { // succeeds once the garbage is collected
-		t.Error(err)
-	}
-}
-
-// Clients that read large responses slowly leave room for ordinary responses.
-func TestLargeAnswersLeaveRoom(t *testing.T) {
+func TestCallsWaitUntilShortlyBeforeTheirDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := NewMemory(512 << 20)
-		large := 0
-		for range 10 {
-			s := m.Share()
-			if s.Take(t.Context(), 60<<20) == nil {
-				large++
-			}
+		m := testMemory()
+		var collections atomic.Int32
+		m.gc = func() { collections.Add(1) }
+		full, start := occupy(t, m), time.Now()
+		if err := query(t.Context(), m, "a", 10, nil); err != ErrNoMemory || time.Since(start).Round(100*time.Millisecond) != timeout*9/10 {
+			t.Errorf("without memory: %v after %s", err, time.Since(start))
 		}
-		if large != 3 {
-			t.Errorf("%d large ones at a time, want two and one beyond the bound", large)
+		if collections.Load() == 0 {
+			t.Error("no collection looked for the responses of broken connections")
 		}
-		for range 10 {
-			if !m.Share().TryTake(4 << 20) {
-				t.Fatal("no room for ten ordinary ones")
-			}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if err := m.Share().Take(ctx, 10*mib); err != ErrNoMemory || ctx.Err() != nil {
+			t.Errorf("with the client's deadline: %v, %v", err, ctx.Err())
 		}
+		cancel()
+		if err := m.Share().Take(ctx, 10*mib); !errors.Is(err, context.Canceled) {
+			t.Errorf("a client that left: %v", err)
+		}
+		time.AfterFunc(15*time.Second, full.Close)
+		if err := query(t.Context(), m, "a", 10, func() {}); err != nil {
+			t.Errorf("with memory after 15 s: %v", err)
+		}
+		if _, _, refused := m.Used(); refused != 2 {
+			t.Errorf("%d refusals were counted, want 2", refused)
+		}
+		wantIdle(t, m)
 	})
 }
 
-// Under random load, some calls always finish, the limit holds, and all memory is released in the end.
-func TestMemoryIsNeitherLostNorExceeded(t *testing.T) {
-	const bytes, largest = 64 << 20, 20 << 20
-	for seed := range uint64(20) {
+// Tenants take turns, the queue is bounded, waiting calls hold no memory, and smaller responses do not queue.
+func TestQueueIsFairAndBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := testMemory()
+		m.largeRoom = 100 * mib // there is no room for a reservation, so one waiter is served at a time
+		full := occupy(t, m)
+		var mu sync.Mutex
+		order, refused := "", map[string]int{}
+		var calls sync.WaitGroup
+		for _, tenant := range strings.Repeat("a", 200) + "bbc" + strings.Repeat("d", 70) {
+			calls.Go(func() {
+				err := query(t.Context(), m, string(tenant), 5, func() {
+					mu.Lock()
+					defer mu.Unlock()
+					order += string(tenant)
+				})
+				mu.Lock()
+				defer mu.Unlock()
+				if err != nil {
+					refused[string(tenant)]++
+				}
+			})
+			time.Sleep(10 * time.Millisecond)
+		}
+		if used, waiting, _ := m.Used(); used != full.held || waiting != maxWaiting {
+			t.Errorf("%d calls wait, and hold %d bytes", waiting, used-full.held)
+		}
+		start := time.Now()
+		if err := query(t.Context(), m, "a", 4, func() {}); err != nil || time.Since(start) != 4*time.Millisecond {
+			t.Errorf("an ordinary response: %v after %s", err, time.Since(start))
+		}
+		full.Close()
+		if late := m.Share(); late.TryTake(5 * mib) {
+			t.Error("a large response went ahead of the queue")
+		}
+		calls.Wait()
+		if !strings.HasPrefix(order, "abcdabdadad") || fmt.Sprint(refused) != "map[a:8 d:9]" {
+			t.Errorf("served %.20s, refused %v", order, refused)
+		}
+		wantIdle(t, m)
+	})
+}
+
+// Without a reservation, only a few calls may receive responses of any size.
+func TestFewCallsReceiveWithoutALimit(t *testing.T) {
+	m := testMemory()
+	first, second, third := m.Share(), m.Share(), m.Share()
+	if !first.MayReceive() || !second.MayReceive() || !first.MayReceive() || third.MayReceive() {
+		t.Error("want exactly two calls")
+	}
+	runs := 0
+	err := third.Build(t.Context(), "a", time.Now().Add(time.Hour), func(context.Context, bool) error {
+		runs++
+		if !third.MayReceive() {
+			return ErrNoMemory
+		}
+		return nil
+	})
+	if err != nil || runs != 2 {
+		t.Errorf("the third call: %v after %d runs", err, runs)
+	}
+	first.Close()
+	second.Close()
+	third.Close()
+	wantIdle(t, m)
+}
+
+// Compressed responses that wait to be sent stop all responses but the small ones.
+func TestCompressedAnswersStandInTheWay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := NewMemory(2500 << 10)
+		m.gc = func() {}
+		pool := m.Pool()
+		var pieces []*[]byte
+		for range 1 + 1000<<10/pieceBytes {
+			pieces = append(pieces, pool.Get(pieceBytes))
+		}
+		if err := m.Share().Take(t.Context(), freeShare+1); err != ErrNoMemory {
+			t.Errorf("another response: %v", err)
+		}
+		if !m.Share().TryTake(freeShare) {
+			t.Error("a small one has to wait")
+		}
+		for _, piece := range pieces {
+			pool.Put(piece)
+		}
+		wantIdle(t, m)
+	})
+}
+
+// callNode sends a router's call for a response of the given size to the process that has the given Memory.
+func callNode(ctx context.Context, m *Memory, mibs int) error {
+	headers, _ := metadata.FromOutgoingContext(ctx)
+	ctx = metadata.NewIncomingContext(metadata.NewOutgoingContext(ctx, nil), headers)
+	response, err := m.Unary(ctx, nil, &grpc.UnaryServerInfo{FullMethod: nodeRoutes + "QueryBlocks"},
+		func(ctx context.Context, _ any) (any, error) { return "blocks", grow(ctx, ShareOf(ctx), mibs) })
+	if s, ok := response.(*sending); ok {
+		s.share.Close()
+	}
+	return err
+}
+
+// Invariant "no deadlock": two processes are each a router and a node. Each query has parts in both, which grow at the same time.
+// All queries finish, the limit holds, and all memory is released in the end.
+func TestQueriesOfTwoProcessesAllFinish(t *testing.T) {
+	for seed := range uint64(10) {
 		synctest.Test(t, func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 2))
-			m := NewMemory(bytes)
-			m.gc = func() {} // the test allocates no real responses
+			processes := []*Memory{testMemory(), testMemory()}
 			var calls sync.WaitGroup
-			var mu sync.Mutex
-			ended := 0
-			for range 100 {
-				size, pause := random.Int64N(largest), time.Duration(random.IntN(3000))*time.Millisecond
+			for i := range 40 {
+				own, other := processes[i%2], processes[1-i%2]
+				local, remote, pause := random.IntN(110), random.IntN(110), time.Duration(random.IntN(300))*time.Millisecond
 				calls.Go(func() {
 					time.Sleep(pause)
-					s := m.Share()
+					ctx, cancel := context.WithTimeout(t.Context(), timeout)
+					defer cancel()
+					s := own.Share()
 					defer s.Close()
-					for taken := int64(0); taken < size; taken += 1 << 20 {
-						if err := s.Take(t.Context(), 1<<20); err != nil {
-							if !errors.Is(err, ErrNoMemory) {
-								t.Error(err)
-							}
-							return
+					err := s.Build(ctx, fmt.Sprint(i%3), time.Now().Add(timeout), func(ctx context.Context, _ bool) error {
+						here := make(chan error)
+						go func() { here <- grow(ctx, s, local) }()
+						err := callNode(ctx, other, remote)
+						if err == nil {
+							err = s.Take(ctx, int64(remote)*mib)
 						}
-						time.Sleep(time.Millisecond)
-						if used, _, _ := m.Used(); used > bytes*2/5+largest+1<<20 {
-							t.Errorf("%d bytes are in use", used)
+						if used, _, _ := own.Used(); used > (256+220+110)*mib {
+							t.Errorf("seed %d: %d MiB are in use", seed, used/mib)
 						}
+						if failed := <-here; failed != nil {
+							return failed
+						}
+						return err
+					})
+					if err != nil {
+						t.Errorf("seed %d, query %d: %v", seed, i, err)
 					}
-					s.keep(size / 2)
-					time.Sleep(pause / 10)
-					mu.Lock()
-					ended++
-					mu.Unlock()
 				})
 			}
 			calls.Wait()
-			if used, waiting, _ := m.Used(); used != 0 || waiting != 0 || m.beyond != nil || ended == 0 {
-				t.Errorf("seed %d: %s", seed, fmt.Sprint(used, " bytes are left, ", waiting, " wait, ", ended, " ended"))
-			}
+			wantIdle(t, processes[0])
+			wantIdle(t, processes[1])
 		})
 	}
+}
+
+// A node's queue moves even if the calls of its own clients hold all memory. A router's call waits only if it has the header.
+func TestCallsOfRoutersDoNotDependOnClients(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := testMemory()
+		if err := m.Share().Take(t.Context(), 300*mib); err != nil {
+			t.Fatal(err)
+		}
+		start := time.Now()
+		if err := callNode(t.Context(), m, 10); !IsNoMemory(err) || time.Since(start) > 10*time.Millisecond {
+			t.Errorf("without the header: %v after %s", err, time.Since(start))
+		}
+		if err := callNode(metadata.AppendToOutgoingContext(t.Context(), waitHeader, "1"), m, 10); err != nil {
+			t.Errorf("with the header: %v", err)
+		}
+	})
 }

@@ -3,9 +3,12 @@ package wirecodec
 import (
 	"context"
 	"runtime"
+	"strings"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/metadata"
 )
 
 // A call's memory is released when its response has been sent, not when the handler returns, because the response stays in memory
@@ -15,6 +18,9 @@ import (
 
 type shareKey struct{}
 
+// nodeRoutes is the prefix of the calls that routers send to nodes.
+const nodeRoutes = "/skerry.node.v1.NodeService/"
+
 // ShareOf returns the memory reservation (Share) of the call that a context belongs to, or nil if there is none.
 func ShareOf(ctx context.Context) *Share {
 	s, _ := ctx.Value(shareKey{}).(*Share)
@@ -23,7 +29,7 @@ func ShareOf(ctx context.Context) *Share {
 
 // Unary is an interceptor that gives each call a Share. It does nothing if m is nil. The server must use this package's codec. Outer
 // interceptors must not inspect responses, because Unary may wrap them.
-func (m *Memory) Unary(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (answer any, err error) {
+func (m *Memory) Unary(ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (answer any, err error) {
 	if m == nil {
 		return handler(ctx, request)
 	}
@@ -33,23 +39,61 @@ func (m *Memory) Unary(ctx context.Context, request any, _ *grpc.UnaryServerInfo
 			s.Close()
 		}
 	}()
-	answer, err = handler(context.WithValue(ctx, shareKey{}, s), request)
+	ctx = context.WithValue(ctx, shareKey{}, s)
+	if info != nil && strings.HasPrefix(info.FullMethod, nodeRoutes) {
+		answer, err = s.serveRouter(ctx, request, handler)
+	} else {
+		answer, err = handler(ctx, request)
+	}
 	if err != nil || answer == nil {
 		return answer, err
 	}
-	if s.small() {
+	if !s.Counted() {
 		s.Close()
 		return answer, nil
 	}
 	return &sending{answer, s}, nil
 }
 
-// small reports whether the call has used no more than freeShare, the memory that is not counted.
-func (s *Share) small() bool {
+// serveRouter runs the handler of a router's call. The call waits for memory only if the router asks for that, which it does only
+// for reads.
+func (s *Share) serveRouter(ctx context.Context, request any, handler grpc.UnaryHandler) (answer any, err error) {
+	s.caller, s.restarts = forRouters, true
+	if len(metadata.ValueFromIncomingContext(ctx, waitHeader)) == 0 {
+		return handler(ctx, request)
+	}
+	var tenant string
+	switch r := request.(type) {
+	case interface{ GetTenant() string }:
+		tenant = r.GetTenant()
+	case interface{ GetTenants() []string }:
+		if tenants := r.GetTenants(); len(tenants) > 0 {
+			tenant = tenants[0]
+		}
+	}
+	err = s.Build(ctx, tenant, time.Now().Add(longestWait), func(ctx context.Context, _ bool) error {
+		answer, err = handler(ctx, request)
+		return err
+	})
+	return answer, err
+}
+
+// Send makes the call send the pieces, without copying them, instead of the message that its handler returns. The pieces must not be
+// empty, must not come from a pool, and must not change. Send requires that Counted is true.
+func (s *Share) Send(pieces mem.BufferSlice) { s.pieces = pieces }
+
+// Counted reports whether the call has used more than freeShare, the memory that is not counted.
+func (s *Share) Counted() bool {
+	if s == nil {
+		return false
+	}
 	s.memory.mu.Lock()
 	defer s.memory.mu.Unlock()
-	return s.held == 0 && s.memory.beyond != s
+	return s.held > 0
 }
+
+// pieceOverhead is the memory that describes one piece of a response: a slice, and an interface that points to it.
+const pieceOverhead = sliceBytes + 2*pointerBytes
 
 // sending carries a response and its memory reservation (Share) from the interceptor to the codec, which encodes the response.
 type sending struct {
@@ -62,6 +106,15 @@ func (s *sending) marshal() (mem.BufferSlice, error) {
 	pool := &sentPool{share: s.share}
 	// If gRPC never frees the buffer, close the Share when the buffer is garbage collected.
 	runtime.AddCleanup(pool, (*Share).Close, s.share)
+	if data := s.share.pieces; len(data) > 0 {
+		s.share.pieces = nil
+		// gRPC frees the pieces in order, so a pooled copy of the last one shows when all are sent.
+		last := data[len(data)-1].ReadOnlyData()
+		buffer := append(make([]byte, 0, max(len(last), copiedBytes)), last...)
+		data[len(data)-1] = mem.NewBuffer(&buffer, pool)
+		s.share.keep(int64(data.Len() + len(data)*pieceOverhead))
+		return data, nil
+	}
 	data, err := marshal(s.message, pool, pool)
 	if err != nil || mem.IsBelowBufferPoolingThreshold(data.Len()) { // gRPC never returns such small buffers to their pool
 		s.share.Close()

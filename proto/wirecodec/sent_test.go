@@ -5,12 +5,15 @@ import (
 	"math/rand/v2"
 	"net"
 	"runtime"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/experimental"
+	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/stats"
 
 	"github.com/skerrydb/skerry/internal/slowtest"
@@ -36,6 +39,15 @@ func (answering) QueryMetadata(ctx context.Context, request *metastorev1.QueryMe
 		return nil, err
 	}
 	response := &metastorev1.QueryMetadataResponse{Blocks: []*metastorev1.BlockMeta{{Id: "a", StringTable: []string{answerContent}}}}
+	if strings.HasPrefix(request.GetQuery(), "pieces") {
+		encoded, err := response.MarshalVT()
+		var pieces mem.BufferSlice
+		for piece := range slices.Chunk(encoded, 800) {
+			pieces = append(pieces, mem.SliceBuffer(piece))
+		}
+		ShareOf(ctx).Send(pieces)
+		return &metastorev1.QueryMetadataResponse{}, err
+	}
 	if request.GetQuery() == "bytes" {
 		encoded, err := response.MarshalVT()
 		if err != nil {
@@ -91,14 +103,16 @@ func TestMemoryIsHeldUntilTheAnswerWasSent(t *testing.T) {
 			if time.Now().After(deadline) {
 				t.Fatalf("%s: %d bytes are in use", what, used())
 			}
-			runtime.GC()
+			if strings.HasSuffix(what, "cut") { // only a broken connection needs a collection
+				runtime.GC()
+			}
 		}
 	}
 	for _, c := range []struct {
 		form string
 		call []grpc.CallOption
 	}{
-		{"bytes", nil}, {"blocks", nil},
+		{"bytes", nil}, {"blocks", nil}, {"pieces", nil}, {"pieces, snappy", []grpc.CallOption{grpc.UseCompressor("snappy")}},
 		{"gzip", []grpc.CallOption{grpc.UseCompressor("gzip")}}, {"snappy", []grpc.CallOption{grpc.UseCompressor("snappy")}},
 	} {
 		form := c.form

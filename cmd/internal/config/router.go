@@ -62,7 +62,8 @@ func (r *Router) router() settings {
 			"0 means a quarter of the open-file limit, at most 4096",
 			(*number)(&r.ConnectionsMax), between(&r.ConnectionsMax, 0, 1<<20)},
 		{"limits.max-answers-bytes", "BYTES", "memory for all responses that clients have not received yet, 100MiB or more; " +
-			"large responses wait up to a second for free memory, then are refused; 0 is automatic: 512MiB, less in a small container",
+			"large queries wait for free memory until shortly before their deadline; " +
+			"0 is automatic: about a fifth of a container's memory or an eighth of the machine's, from 512MiB to 16GiB, less in a small container",
 			(*byteCount)(&r.AnswersBytesMax), automaticOrBetween(&r.AnswersBytesMax, 100<<20, 1<<50)},
 		{"limits.max-requests-bytes", "BYTES", "memory for all requests on all gRPC ports, 128MiB or more; large requests may fill three quarters " +
 			"of this memory, and further large requests are refused at once; 0 is automatic: 512MiB, less in a small container",

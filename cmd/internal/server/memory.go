@@ -19,7 +19,7 @@ func (s *server) divideMemory() {
 		StoreCache: s.settings.CacheBytes, Memtable: s.settings.MemtableBytes,
 		IndexCache: s.settings.IndexCacheBytes, Answers: s.settings.AnswersBytesMax, Requests: s.settings.RequestsBytesMax,
 	}
-	plan := memory.Plan{Sizes: set.Or(memory.Ample)}
+	plan := memory.Unlimited(limit.Bytes, set) // without a limit, Find returns the memory of the machine
 	if limited {
 		plan = memory.Divide(limit.Bytes, set, s.settings.HasNode())
 		s.boundMemory(limit, plan)
@@ -37,14 +37,16 @@ func (s *server) boundAnswers(bytes int64) {
 	s.answers = wirecodec.NewMemory(bytes)
 	s.metrics.MustRegister(
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "skerry_answers_bytes", Help: "Memory of responses that are being built or sent. Near -limits.max-answers-bytes, large queries wait for each other.",
+			Name: "skerry_answers_bytes", Help: "Memory of responses that are being built or sent. " +
+				"Near half of -limits.max-answers-bytes, large queries wait for each other.",
 		}, func() float64 { used, _, _ := s.answers.Used(); return float64(used) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "skerry_answers_waiting", Help: "Queries that are waiting for memory for their responses, for at most a second.",
+			Name: "skerry_answers_waiting", Help: "Queries that are waiting for memory for their responses. Each waits until shortly before its deadline.",
 		}, func() float64 { _, waiting, _ := s.answers.Used(); return float64(waiting) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "skerry_answers_refused_total",
-			Help: "Queries refused for lack of memory for responses. If this increases, raise -limits.max-answers-bytes or narrow the queries.",
+			Help: "Queries refused because they waited too long for memory for their responses, or too many waited. " +
+				"If this increases, raise -limits.max-answers-bytes or narrow the queries.",
 		}, func() float64 { _, _, refused := s.answers.Used(); return float64(refused) }),
 	)
 }

@@ -72,7 +72,7 @@ func (j *job) try(ctx context.Context, m *clusterv1.Map, p Part, a attempt) (str
 	}
 	bound := j.bound(ctx, p.Group, len(askable(m.Group(p.Group))), a.timeouts)
 	var r result
-	if j.call.hedged() && len(askable(m.Group(p.Group))) > 1 {
+	if j.call.hedged() && !j.call.once && len(askable(m.Group(p.Group))) > 1 {
 		r = j.hedge(ctx, m, p, node, a, bound)
 	} else {
 		r = j.send(ctx, m, p, node, bound)

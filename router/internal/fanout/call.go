@@ -66,6 +66,13 @@ var (
 	RemoveBlocksCall     = Call{Name: "RemoveBlocks"}
 )
 
+// Queued returns the call for a read that may wait in a node's queue. Its duration says nothing about the replica, so it is neither
+// hedged nor abandoned.
+func (c Call) Queued() Call {
+	c.once = true
+	return c
+}
+
 func (c Call) hedged() bool     { return c.target == hedgedReplica }
 func (c Call) leaderOnly() bool { return c.target == onlyLeader }
 

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	"github.com/skerrydb/skerry/proto/wirecodec"
 	"github.com/skerrydb/skerry/router/internal/nodeclient"
 	"github.com/skerrydb/skerry/router/internal/rangemap"
 )
@@ -149,7 +150,9 @@ func (f *Fanout) edge(caller, inner context.Context, name string, err error) err
 		return f.Ended(caller, inner, name, err)
 	}
 	if IsOverload(err) {
-		f.CountOverload(name)
+		if !wirecodec.IsNoMemory(err) { // a read that lacks memory waits and runs again
+			f.CountOverload(name)
+		}
 		return &overloadError{err}
 	}
 	if s.Code() == codes.InvalidArgument {

@@ -19,8 +19,7 @@ func newFanoutMetrics() *fanoutMetrics {
 		}, []string{"call"}),
 		overloaded: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_overloaded_requests_total",
-			Help: "Queries refused because all replicas, or the router itself, were overloaded. " +
-				"For the next 3 s, the router refuses most retries of such a query without calling a node.",
+			Help: "Queries refused because all replicas, or the router itself, were overloaded.",
 		}, []string{"call"}),
 		received: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_answer_bytes_total",

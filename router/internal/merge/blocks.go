@@ -3,12 +3,14 @@ package merge
 import (
 	"cmp"
 	"container/heap"
+	"context"
 	"crypto/sha256"
 	"slices"
 	"strings"
 	"sync"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
@@ -16,6 +18,7 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/proto/wirecodec"
 )
 
 // Blocks collects the blocks of a query, as one sorted list for each group's response. If a point of the hash space is read more
@@ -50,6 +53,7 @@ func (f *Blocks) forget(spans spanSet) {
 func (f *Blocks) reset() {
 	f.marks = watermarks{}
 	f.drop(func(*nodev1.EncodedBlock) bool { return true })
+	f.lists = nil
 }
 
 func (f *Blocks) drop(which func(*nodev1.EncodedBlock) bool) {
@@ -96,22 +100,26 @@ func (f *Blocks) visible() ([]*nodev1.EncodedBlock, error) {
 	return mergeBlocks(f.lists), nil
 }
 
-// Answer returns the blocks as an encoded metastore.v1.QueryMetadataResponse.
-func (f *Blocks) Answer() ([]byte, error) {
+// Answer returns the encoded blocks, in the order of the response.
+func (f *Blocks) Answer() ([][]byte, error) {
 	merged, err := f.visible()
-	if err != nil {
-		return nil, err
+	blocks := make([][]byte, len(merged))
+	for i, block := range merged {
+		blocks[i] = block.GetBlock()
 	}
-	raw := make([]byte, 0, encodedSizes(merged))
-	for _, block := range merged {
-		raw = appendRecord(raw, block.GetBlock())
-	}
-	return raw, nil
+	return blocks, err
 }
 
 func (f *Blocks) sum() ([sha256.Size]byte, error) {
-	raw, err := f.Answer()
-	return sha256.Sum256(raw), err
+	blocks, err := f.Answer()
+	hash := sha256.New()
+	var head []byte
+	for _, block := range blocks {
+		head = appendHead(head[:0], block)
+		hash.Write(head)
+		hash.Write(block)
+	}
+	return [sha256.Size]byte(hash.Sum(nil)), err
 }
 
 func encodedSizes(blocks []*nodev1.EncodedBlock) int {
@@ -184,13 +192,37 @@ func recordSize(block []byte) int {
 	return protowire.SizeTag(blocksField) + protowire.SizeBytes(len(block))
 }
 
-// appendRecord appends an encoded block to an encoded response.
-func appendRecord(answer, block []byte) []byte {
-	answer = protowire.AppendTag(answer, blocksField, protowire.BytesType)
-	return protowire.AppendBytes(answer, block)
+// appendHead appends the tag and the length that precede an encoded block in a response.
+func appendHead(to, block []byte) []byte {
+	return protowire.AppendVarint(protowire.AppendTag(to, blocksField, protowire.BytesType), uint64(len(block)))
 }
 
-// Attach makes an empty message encode as the given bytes; see blocksField.
-func Attach(message proto.Message, answer []byte) {
-	message.ProtoReflect().SetUnknown(protoreflect.RawFields(answer))
+// Attach makes a call's empty response encode as the given blocks; see blocksField. The blocks of a large response are not copied:
+// gRPC sends them from where they are, so they must not change.
+func Attach(ctx context.Context, response proto.Message, blocks [][]byte) {
+	size, content := 0, 0
+	for _, block := range blocks {
+		size, content = size+recordSize(block), content+len(block)
+	}
+	share := wirecodec.ShareOf(ctx)
+	if size < sharedBytes || !share.Counted() {
+		raw := make([]byte, 0, size)
+		for _, block := range blocks {
+			raw = append(appendHead(raw, block), block...)
+		}
+		response.ProtoReflect().SetUnknown(protoreflect.RawFields(raw))
+		return
+	}
+	// The pieces point into one array, because each slice that is stored in an interface would need an allocation.
+	heads, parts, pieces := make([]byte, 0, size-content), make([]mem.SliceBuffer, 2*len(blocks)), make(mem.BufferSlice, 2*len(blocks))
+	for i, block := range blocks {
+		start := len(heads)
+		heads = appendHead(heads, block)
+		parts[2*i], parts[2*i+1] = heads[start:], block
+		pieces[2*i], pieces[2*i+1] = &parts[2*i], &parts[2*i+1]
+	}
+	share.Send(pieces)
 }
+
+// sharedBytes is the size of a response from which its blocks are sent without a copy.
+const sharedBytes = 128 << 10

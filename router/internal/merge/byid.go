@@ -78,15 +78,15 @@ func (f *ByID) Next() ([]fanout.Span, error) {
 	return f.places[:1], nil
 }
 
-// Answer returns the blocks as an encoded metastore.v1.GetBlockMetadataResponse.
-func (f *ByID) Answer() []byte {
-	raw := make([]byte, 0, f.size.used.Load())
+// Answer returns the encoded blocks, in the order of the response.
+func (f *ByID) Answer() [][]byte {
+	blocks := make([][]byte, 0, len(f.blocks))
 	for _, id := range f.ids {
 		if block := f.blocks[id]; block != nil {
-			raw = appendRecord(raw, block)
+			blocks = append(blocks, block)
 		}
 	}
-	return raw
+	return blocks
 }
 
 // encodedID extracts the id from an encoded block. That is cheap, because the id is one of the first fields.

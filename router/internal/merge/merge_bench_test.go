@@ -7,7 +7,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// BenchmarkMerge measures merging the groups' responses to a large query and encoding the result. One operation is one block.
+// BenchmarkMerge measures merging the groups' responses to a large query. One operation is one block.
 func BenchmarkMerge(b *testing.B) {
 	for _, groups := range []int{1, 4, 16} {
 		b.Run(fmt.Sprintf("groups=%d", groups), func(b *testing.B) {
@@ -34,8 +34,8 @@ func BenchmarkMerge(b *testing.B) {
 						b.Fatal(err)
 					}
 				}
-				if answer, err := found.Answer(); err != nil || len(answer) < blocks*len(encoded) {
-					b.Fatalf("%d bytes, %v", len(answer), err)
+				if answer, err := found.Answer(); err != nil || len(answer) != blocks {
+					b.Fatalf("%d blocks, %v", len(answer), err)
 				}
 			}
 		})

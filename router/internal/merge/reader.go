@@ -151,6 +151,9 @@ func (r *Reader) Read(
 			}, err
 		})
 	r.metrics.rereads.WithLabelValues(call.Name).Observe(float64(a.rounds))
+	if wirecodec.IsNoMemory(err) {
+		into.reset() // the query waits for memory, and must hold none meanwhile
+	}
 	return err
 }
 
@@ -211,24 +214,39 @@ func (a *Size) Add(bytes int) error {
 // release subtracts bytes that Add has counted.
 func (a *Size) release(bytes int) { a.used.Add(-int64(bytes)) }
 
-// Hold reserves memory for the merged response. The memory counts towards the process-wide limit for responses.
-func (a *Size) Hold(ctx context.Context) error { return takeMemory(ctx, int(a.used.Load())) }
+// unreservedBytes limits each response from another process to a call that has no memory set aside for it.
+const unreservedBytes = 4 << 20
+
+// Limit is the size limit of one call to a node.
+type Limit struct {
+	Bytes uint64
+	// lowered is set if the limit is that of the router's memory, and not that of the response.
+	lowered bool
+}
+
+// Limit returns the size limit for a call to a node.
+func (a *Size) Limit(ctx context.Context, node nodev1.NodeServiceClient) Limit {
+	left := a.Left()
+	if left <= unreservedBytes || nodeclient.IsDirect(node) || wirecodec.ShareOf(ctx).MayReceive() {
+		return Limit{Bytes: left}
+	}
+	return Limit{Bytes: unreservedBytes, lowered: true}
+}
+
+// Explain turns a node's refusal of a lowered limit into a lack of memory, so that the query waits and runs again. If the request was
+// invalid for another reason, that run fails with the node's error. A timeout of the query has a detail, and is not worth a second run.
+func (l Limit) Explain(err error) error {
+	if l.lowered && status.Code(err) == codes.InvalidArgument && len(status.Convert(err).Details()) == 0 {
+		return fanout.Overloaded(wirecodec.ErrNoMemory)
+	}
+	return err
+}
 
 // TakeIn reserves memory for a response from a remote node. It does nothing for a node in this process, because that node has already
 // reserved the memory.
 func TakeIn(ctx context.Context, node nodev1.NodeServiceClient, bytes int) error {
-	if nodeclient.IsDirect(node) {
+	if nodeclient.IsDirect(node) || wirecodec.ShareOf(ctx).TryTake(int64(bytes+bytes/2)) {
 		return nil
 	}
-	return takeMemory(ctx, bytes+bytes/2)
-}
-
-// takeMemory reserves bytes for the current call. They count towards the process-wide memory limit for responses.
-func takeMemory(ctx context.Context, bytes int) error {
-	if err := wirecodec.ShareOf(ctx).TakeComplete(ctx, int64(bytes)); err == wirecodec.ErrNoMemory {
-		return fanout.Overloaded(status.Error(codes.ResourceExhausted, err.Error()))
-	} else if err != nil {
-		return status.FromContextError(err).Err()
-	}
-	return nil
+	return fanout.Overloaded(wirecodec.ErrNoMemory)
 }

@@ -6,12 +6,14 @@ import (
 	"errors"
 	"strings"
 
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/proto/selector"
+	"github.com/skerrydb/skerry/proto/wirecodec"
 	"github.com/skerrydb/skerry/statemachine"
 )
 
@@ -79,7 +81,6 @@ var statusTable = []statusRow{
 	{selector.ErrInvalid, codes.InvalidArgument, 0},
 	{statemachine.ErrWrongSpan, codes.InvalidArgument, 0},
 	{statemachine.ErrTooLarge, codes.InvalidArgument, 0},
-	{ErrTooSlow, codes.InvalidArgument, 0},
 	{ErrAmbiguous, codes.Unavailable, clusterv1.RouteError_REASON_AMBIGUOUS},
 	{ErrNotReady, codes.Unavailable, clusterv1.RouteError_REASON_NOT_READY},
 	{ErrNotHere, codes.Aborted, clusterv1.RouteError_REASON_NOT_OWNER},
@@ -102,6 +103,14 @@ func ToStatus(err error, groupID uint64) error {
 	}
 	if errors.Is(err, ErrRemoved) {
 		return removedStatus(err)
+	}
+	if errors.Is(err, wirecodec.ErrNoMemory) {
+		return wirecodec.ErrNoMemory // it has its own status
+	}
+	if errors.Is(err, ErrTooSlow) {
+		// Routers tell this error from that of a size limit by its detail. WithDetails fails only for the code OK.
+		slow, _ := status.New(codes.InvalidArgument, err.Error()).WithDetails(&errdetails.ErrorInfo{Reason: "QUERY_TIMEOUT"})
+		return slow.Err()
 	}
 	if errors.Is(err, statemachine.ErrTooLarge) {
 		return status.Errorf(codes.InvalidArgument, "%v: narrow the time range or the selector", err)

@@ -18,7 +18,7 @@ import (
 // responses.
 //
 //	enter ─► read index round ─► turns ─► read the store, take memory ─► leave
-//	  └ refused when full          └ see package turns   └ waits a second at most
+//	  └ refused when full          └ see package turns   └ see wirecodec.Memory
 //
 // All reads of data pass through here, whichever router sent them. The limits for a single tenant are in type bounds.
 type limits struct {
@@ -157,25 +157,30 @@ func (l *limits) within(ctx context.Context, who readKind, read func(context.Con
 		share = l.memory.Share()
 		defer share.Close()
 	}
-	answer, err := read(turn, (&growing{turn: turn, share: share, most: own.AnswerBytes}).to)
+	answer, err := read(turn, (&growing{limits: l, turn: turn, share: share, most: own.AnswerBytes}).to)
 	switch {
 	case errors.Is(err, turns.ErrSpent):
 		l.metrics.readsRefused.WithLabelValues("time").Inc()
 		return nil, fmt.Errorf("%w than %s: narrow the time range or the selector", fault.ErrTooSlow, own.time)
 	case errors.Is(err, wirecodec.ErrNoMemory):
-		l.metrics.readsRefused.WithLabelValues("bytes").Inc()
-		l.usage.refused()
-		return nil, fmt.Errorf("%w: %w", fault.ErrOverloaded, wirecodec.ErrNoMemory)
+		return nil, wirecodec.ErrNoMemory
 	}
 	return answer, err
 }
 
+// refusedMemory counts a read that has waited for memory in vain.
+func (l *limits) refusedMemory() {
+	l.metrics.readsRefused.WithLabelValues("bytes").Inc()
+	l.usage.refused()
+}
+
 // growing reserves memory for a response while it is being built.
 type growing struct {
-	turn  *turns.Read
-	share *wirecodec.Share
-	taken uint64
-	most  *uint64 // the tenant's limit on the response size; nil if only the message size limit applies
+	limits *limits
+	turn   *turns.Read
+	share  *wirecodec.Share
+	taken  uint64
+	most   *uint64 // the tenant's limit on the response size; nil if only the message size limit applies
 }
 
 const (
@@ -196,6 +201,7 @@ func (g *growing) to(bytes uint64) error {
 	step := max(bytes-g.taken, min(max(g.taken/4, leastGrowth), mostGrowth))
 	memory := int64(step * quartersPerByte / 4)
 	if !g.share.TryTake(memory) {
+		g.share.OnRefusal(g.limits.refusedMemory)
 		// Let other reads run while we wait: they may hold the memory that we need.
 		if err := g.turn.Pause(func(ctx context.Context) error { return g.share.Take(ctx, memory) }); err != nil {
 			return err

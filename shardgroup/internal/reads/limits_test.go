@@ -11,6 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/proto/wirecodec"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/turns"
 	"github.com/skerrydb/skerry/shardgroup/overrides"
@@ -132,8 +133,8 @@ func TestAnswersAreBoundedInBytes(t *testing.T) {
 		}
 		refused := func() {
 			begun := time.Now()
-			if err := answer(MaxAnswerBytes/2, func() {}); !errors.Is(err, fault.ErrOverloaded) || !strings.Contains(err.Error(), "narrow the time range") ||
-				time.Since(begun) > 2*time.Second {
+			if err := answer(MaxAnswerBytes/2, func() {}); !wirecodec.IsNoMemory(fault.ToStatus(err, 2)) ||
+				!strings.Contains(err.Error(), "narrow the time range") || time.Since(begun) < 15*time.Second || l.usage.this.refused != 1 {
 				t.Errorf("the third large one: %v after %s", err, time.Since(begun))
 			}
 			if err := answer(10<<10, func() {}); err != nil {

@@ -5,7 +5,7 @@
 //	       └─ Go: the rest, set as the runtime's memory limit
 //
 // The kernel kills a process that exceeds its limit, even if much of its heap is garbage. Setting Go's limit makes the garbage
-// collector run more often before that happens. Without a container limit nothing is divided.
+// collector run more often before that happens. Without a container limit only the memory for responses depends on the machine.
 package memory
 
 // Sizes holds the settings that determine a node's peak memory. 0 means automatic.
@@ -16,7 +16,7 @@ type Sizes struct {
 	IndexCache, Answers, Requests int64
 }
 
-// Ample holds the default sizes, which apply if memory is not limited.
+// Ample holds the default sizes, which apply if there is enough memory. The memory for responses grows further.
 var Ample = Sizes{StoreCache: 256 << 20, Memtable: 64 << 20, IndexCache: 64 << 20, Answers: 512 << 20, Requests: 512 << 20}
 
 // least holds the minimum of each automatic size. Its field Answers must fit one response, which may take 100 MiB. Its field
@@ -31,6 +31,8 @@ const (
 	reservePart = 10
 	// Go gets at least 1/leastGoPart of the limit, whatever the settings. With less it would spend all its time on GC.
 	leastGoPart = 4
+	// mostAnswers limits the automatic memory for responses. With more, a node would start more responses than it can finish in time.
+	mostAnswers = 16 << 30
 )
 
 // Plan is how a limit is divided.
@@ -47,7 +49,7 @@ type Plan struct {
 func Divide(limit int64, set Sizes, stores bool) Plan {
 	if !stores {
 		p := Plan{Sizes: set.Or(Ample), Go: limit - limit/reservePart}
-		p.Answers = part(set.Answers, Ample.Answers, least.Answers, p.Go/2, Ample.Answers)
+		p.Answers = answers(set.Answers, p.Go)
 		p.Requests = part(set.Requests, Ample.Requests, least.Requests, p.Go/4, Ample.Requests)
 		return p
 	}
@@ -61,9 +63,22 @@ func Divide(limit int64, set Sizes, stores bool) Plan {
 	p.Go = max(rest, limit/leastGoPart)
 	p.Excess = p.Go - rest
 	p.IndexCache = part(set.IndexCache, Ample.IndexCache, least.IndexCache, p.Go/8, Ample.IndexCache)
-	p.Answers = part(set.Answers, Ample.Answers, least.Answers, p.Go/2, Ample.Answers)
+	p.Answers = answers(set.Answers, p.Go)
 	p.Requests = part(set.Requests, Ample.Requests, least.Requests, p.Go/4, Ample.Requests)
 	return p
+}
+
+// Unlimited returns the plan for a process that has no memory limit, on a machine with the given memory. Responses get an eighth of
+// that memory, because other processes share it.
+func Unlimited(machine int64, set Sizes) Plan {
+	sizes := Ample
+	sizes.Answers = max(Ample.Answers, min(machine/8, mostAnswers)>>20<<20)
+	return Plan{Sizes: set.Or(sizes)}
+}
+
+// answers returns the memory for responses under Go's memory limit: a quarter of it, but more in a small container.
+func answers(set, limit int64) int64 {
+	return part(set, max(Ample.Answers, min(limit/4, mostAnswers)>>20<<20), least.Answers, limit/2, Ample.Answers)
 }
 
 // stores returns the memory that the node's store takes outside the Go heap. It counts the block cache and only two memtables,

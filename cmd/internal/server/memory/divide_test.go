@@ -30,7 +30,9 @@ func TestDivide(t *testing.T) {
 				}
 				before = p
 			}
-			if before.Sizes != set.Or(memory.Ample) || before.Excess != 0 {
+			ample := memory.Ample
+			ample.Answers = before.Go / 4 / mib * mib
+			if before.Sizes != set.Or(ample) || before.Excess != 0 {
 				t.Errorf("8 GiB are not ample: %+v", before)
 			}
 		})
@@ -46,5 +48,16 @@ func TestDivide(t *testing.T) {
 	}
 	if p := memory.Divide(400*mib, memory.Sizes{}, false); p.Go != 360*mib {
 		t.Errorf("a router: %+v", p)
+	}
+}
+
+func TestMemoryForResponsesGrowsWithTheMachine(t *testing.T) {
+	for machine, want := range map[int64]int64{1024 * mib: 512 * mib, 24 << 30: 3 << 30, 1 << 50: 16 << 30} {
+		if got := memory.Unlimited(machine, memory.Sizes{}).Answers; got != want {
+			t.Errorf("a machine with %d MiB: %d MiB", machine/mib, got/mib)
+		}
+	}
+	if got := memory.Unlimited(24<<30, memory.Sizes{Answers: 100 * mib}).Answers; got != 100*mib {
+		t.Errorf("a setting of 100 MiB became %d MiB", got/mib)
 	}
 }

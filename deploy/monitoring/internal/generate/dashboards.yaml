@@ -305,7 +305,7 @@
       about: Once -limits.max-reads is reached, further queries wait.
       show: [['{{instance}}', 'skerry_node_reads_in_progress']]
     - title: Response memory
-      about: Large queries wait when this approaches -limits.max-answers-bytes.
+      about: Large queries wait when this approaches half of -limits.max-answers-bytes.
       unit: bytes
       show: [['{{instance}}', 'skerry_answers_bytes']]
     - title: Rejected queries

@@ -1,0 +1,211 @@
+package wirecodec
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+)
+
+const (
+	// maxWaiting bounds the queue, and maxWaitingOfTenant one tenant's part of it. Waiting calls hold places in their router, so the
+	// bound leaves most of those places to small queries.
+	maxWaiting, maxWaitingOfTenant = 256, 192
+	// A call stops waiting when 1/finishPart of its time is left, because it needs time to build and send its response.
+	finishPart = 10
+	// longestWait stands in for the deadline of a call that has none.
+	longestWait = 20 * time.Second
+	// stalledAfter is how long the queue may stand still before a garbage collection is started; see Share.wait.
+	stalledAfter = time.Second
+	// waitHeader asks a node to wait for memory. Without the header a node refuses at once, and the router tries another replica.
+	waitHeader = "skerry-wait"
+	// noMemoryReason identifies ErrNoMemory in the details of a gRPC status.
+	noMemoryReason = "NO_MEMORY_FOR_RESPONSE"
+)
+
+// ErrNoMemory means that other responses are using the whole memory budget for responses. Its gRPC code is RESOURCE_EXHAUSTED.
+var ErrNoMemory error = noMemoryError{}
+
+type noMemoryError struct{}
+
+func (noMemoryError) Error() string {
+	return "other queries are using all the memory reserved for responses: try again later, or narrow the time range or the selector"
+}
+
+func (e noMemoryError) GRPCStatus() *status.Status {
+	// WithDetails fails only for the code OK.
+	s, _ := status.New(codes.ResourceExhausted, e.Error()).WithDetails(&errdetails.ErrorInfo{Reason: noMemoryReason})
+	return s
+}
+
+// IsNoMemory reports whether an error is or wraps ErrNoMemory, from this process or from another.
+func IsNoMemory(err error) bool {
+	for ; err != nil; err = errors.Unwrap(err) {
+		for _, detail := range status.Convert(err).Details() {
+			if info, ok := detail.(*errdetails.ErrorInfo); ok && info.GetReason() == noMemoryReason {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// Build calls a function that builds a tenant's response, and calls it again whenever it has failed for lack of memory. The function
+// must drop its results when it fails, so that a waiting call holds no memory, no snapshot and no call to a node.
+//
+//	build ─► this process lacked memory ─► wait in the queue ─► build with a reservation
+//	   └───► another process did ─────────────────────────────► build, and have nodes wait in their queues
+//
+// If nodes are to wait, the function's second argument is true, and its context has the header for them. Build returns
+// ErrNoMemory shortly before the given deadline or that of the context, and at once if the queue is full.
+func (s *Share) Build(ctx context.Context, tenant string, deadline time.Time, build func(ctx context.Context, nodesWait bool) error) error {
+	if s == nil {
+		return build(ctx, false)
+	}
+	s.restart()
+	for nodesWait := false; ; {
+		err := build(ctx, nodesWait)
+		switch {
+		case !IsNoMemory(err):
+			return err
+		case s.restart():
+			if err := s.wait(ctx, tenant, deadline, true); err == ErrNoMemory {
+				return err
+			} else if err != nil {
+				return status.FromContextError(err).Err()
+			}
+		case nodesWait:
+			return err
+		default:
+			ctx, nodesWait = metadata.AppendToOutgoingContext(ctx, waitHeader, "1"), true
+		}
+	}
+}
+
+// restart forgets the memory that the call has taken, except for a reservation. It reports whether the call has lacked memory.
+func (s *Share) restart() (lacked bool) {
+	m := s.memory
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	lacked = s.lacked && m.beyond[s.caller] != s
+	s.restarts, s.lacked, s.taken = true, false, 0
+	if s.held > s.reserved {
+		s.charge(s.account, s.reserved)
+		m.serve()
+	}
+	return lacked
+}
+
+// waiter is a call in the queue. Tenants take turns: in each round, each tenant has at most one waiter.
+type waiter struct {
+	share  *Share
+	tenant string
+	round  uint64
+	// huge is set if a reservation is too small for the call, so that it needs the right to exceed the limit.
+	huge  bool
+	ready chan struct{} // closed when the call is served
+}
+
+// wait queues the call until it has a reservation, or the right to exceed the limit. If drop is true, the call first releases all it holds.
+func (s *Share) wait(ctx context.Context, tenant string, deadline time.Time, drop bool) error {
+	if own, limited := ctx.Deadline(); limited && own.Before(deadline) {
+		deadline = own
+	}
+	m := s.memory
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	w := &waiter{share: s, tenant: tenant, huge: s.reserved > 0, ready: make(chan struct{})}
+	if drop {
+		s.release(0)
+		s.account = ordinary
+	}
+	queued := m.enqueue(w)
+	m.serve()
+	last := deadline.Add(-time.Until(deadline) / finishPart)
+	for queued && ctx.Err() == nil && time.Now().Before(last) {
+		// gRPC does not release the responses of a broken connection. Only a garbage collection does, by their cleanup functions, and a
+		// process whose calls all wait makes no garbage that would start one.
+		collect := time.Since(m.moved) >= stalledAfter
+		if collect {
+			m.moved = time.Now()
+		}
+		m.mu.Unlock()
+		if collect {
+			go m.gc()
+		}
+		select {
+		case <-w.ready:
+		case <-time.After(min(stalledAfter, time.Until(last))):
+		case <-ctx.Done():
+		}
+		m.mu.Lock()
+		if !slices.Contains(m.waiting, w) {
+			break
+		}
+	}
+	if queued && !slices.Contains(m.waiting, w) {
+		s.lacked = false
+		return nil
+	}
+	m.waiting = slices.DeleteFunc(m.waiting, func(other *waiter) bool { return other == w })
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	m.refused++
+	if s.onRefusal != nil {
+		s.onRefusal()
+	}
+	return ErrNoMemory
+}
+
+// enqueue adds a waiter at the end of the first round in which its tenant has none. It returns false if the queue is full. The caller
+// holds the lock.
+func (m *Memory) enqueue(w *waiter) bool {
+	own := 0
+	w.round = m.round + 1
+	for _, other := range m.waiting {
+		if other.tenant == w.tenant {
+			own, w.round = own+1, max(w.round, other.round+1)
+		}
+	}
+	if len(m.waiting) >= maxWaiting || own >= maxWaitingOfTenant {
+		return false
+	}
+	if len(m.waiting) == 0 {
+		m.moved = time.Now()
+	}
+	at := slices.IndexFunc(m.waiting, func(other *waiter) bool { return other.round > w.round })
+	if at < 0 {
+		at = len(m.waiting)
+	}
+	m.waiting = slices.Insert(m.waiting, at, w)
+	return true
+}
+
+// serve lets waiters go on, in order. The caller holds the lock.
+//
+// Invariant "no deadlock": one call of a client, and one call of a router, may each exceed the limit, and never lack memory. A
+// router's call gets this right whatever the calls of clients hold, and then waits for no other process. So the queue of each node
+// moves, even if its memory is full of queries that wait for other nodes. Only responses that nobody receives can stop a queue.
+func (m *Memory) serve() {
+	m.waiting = slices.DeleteFunc(m.waiting, func(w *waiter) bool {
+		switch s := w.share; {
+		case s.closed || m.beyond[s.caller] == s || s.reserved > 0 && !w.huge: // the call has ended, or another part of it was served
+		case m.beyond[s.caller] == nil && m.used[s.caller]+m.used[compressed] <= m.largeRoom:
+			m.beyond[s.caller] = s
+		case !w.huge && m.large()+reservedShare <= m.largeRoom:
+			s.reserved = reservedShare
+			s.charge(s.caller, max(s.held, reservedShare))
+		default:
+			return false
+		}
+		m.round, m.moved = max(m.round, w.round), time.Now()
+		close(w.ready)
+		return true
+	})
+}
