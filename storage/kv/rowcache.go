@@ -119,7 +119,8 @@ type namespaceCache struct {
 	// begun and applied both count commits. The first is incremented before a commit becomes visible, and the second afterwards.
 	begun, applied atomic.Uint64
 	// floor invalidates all rows that were cached before the commit with this number.
-	floor atomic.Uint64
+	floor  atomic.Uint64
+	stamps stamps
 }
 
 // get returns a cached row, if it is valid for a snapshot that includes the given commit.
@@ -223,6 +224,7 @@ func (tx *Tx) caches(key []byte) bool {
 
 // wrote records that the transaction has set or deleted a row.
 func (tx *Tx) wrote(key, value []byte, exists bool) {
+	tx.stamp(key)
 	if !tx.caches(key) {
 		return
 	}
