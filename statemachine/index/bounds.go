@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"math"
-	"slices"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/statemachine/internal/points"
@@ -52,62 +51,38 @@ type segmentBounds struct {
 	pending map[string]Bounds
 }
 
-func (r *boundsReader) of(ctx context.Context, tenant string) (Bounds, bool, error) {
-	if err := turn.Await(ctx); err != nil {
-		return Bounds{}, false, err
-	}
-	var rows []timelineRow
+// of returns the exact time bounds of a tenant's data. The timeline's rows give only approximate bounds, so it reads the shards at both
+// ends of each level that could hold the minimum or the maximum. Its cost does not grow with the retention period.
+func (r *boundsReader) of(ctx context.Context, tenant string) (bounds Bounds, found bool, err error) {
+	bounds = emptyBounds
 	for _, keyspace := range []clusterv1.Keyspace{clusterv1.Keyspace_KEYSPACE_TENANT, clusterv1.Keyspace_KEYSPACE_STREAM} {
+		if err := turn.Await(ctx); err != nil {
+			return Bounds{}, false, err
+		}
 		if !r.in.MayHold(keyspace, tenant) {
 			continue
 		}
-		err := allOwned(r.tx, keyspace, tenant, func(row timelineRow) error {
-			if row.level != dormant && r.in.Has(keyspace, row.shard.Point) {
-				rows = append(rows, row)
+		var looked turn.Counter
+		err := fromBothEnds(r.tx, keyspace, tenant, func(row timelineRow, ascending bool) (bool, error) {
+			if ascending && row.start > bounds.Min || !ascending && row.end() < bounds.Max {
+				return false, nil
 			}
-			if len(rows)%contextInterval == 0 {
-				return turn.Await(ctx)
+			if err := looked.Step(ctx, contextInterval, nil); err != nil || !r.in.Has(keyspace, row.shard.Point) {
+				return true, err
 			}
-			return nil
+			exact, err := r.exact(row, tenant)
+			bounds.widen(exact)
+			found = true
+			return true, err
 		})
 		if err != nil {
 			return Bounds{}, false, err
 		}
 	}
-	if len(rows) == 0 {
+	if !found {
 		return Bounds{}, false, nil
 	}
-	bounds, err := r.extremes(rows, tenant)
-	return bounds, true, err
-}
-
-// extremes returns the exact time bounds of the data in the shards that the timeline rows refer to. The rows give only approximate
-// bounds, so extremes reads the shards that could hold the minimum or the maximum.
-func (r *boundsReader) extremes(rows []timelineRow, tenant string) (Bounds, error) {
-	bounds := emptyBounds
-	slices.SortFunc(rows, func(a, b timelineRow) int { return cmp.Compare(a.start, b.start) })
-	for _, row := range rows {
-		if row.start > bounds.Min {
-			break
-		}
-		exact, err := r.exact(row, tenant)
-		if err != nil {
-			return Bounds{}, err
-		}
-		bounds.widen(exact)
-	}
-	slices.SortFunc(rows, func(a, b timelineRow) int { return cmp.Compare(b.end(), a.end()) })
-	for _, row := range rows {
-		if row.end() < bounds.Max {
-			break
-		}
-		exact, err := r.exact(row, tenant)
-		if err != nil {
-			return Bounds{}, err
-		}
-		bounds.widen(exact)
-	}
-	return bounds, nil
+	return bounds, true, nil
 }
 
 // end returns an upper bound on the data time of the row's shard.
@@ -126,12 +101,9 @@ func (r *boundsReader) exact(row timelineRow, owner string) (Bounds, error) {
 		bounds, err := known.of(owner)
 		return bounds, known.wrap(err)
 	}
-	shard, err := r.open(row.shard)
-	if err != nil {
-		return Bounds{}, err
-	}
-	if shard == nil {
-		return Bounds{}, wrap(row.shard, errRecord)
+	shard := &shardView{}
+	if found, err := r.openCached(row.shard, shard); !found {
+		return Bounds{}, cmp.Or(err, wrap(row.shard, errRecord))
 	}
 	if owner == row.shard.Tenant {
 		return shard.record.Bounds, nil
@@ -157,7 +129,7 @@ func (r *boundsReader) segments(s *shardView, owner string) (*segmentBounds, err
 	if _, err := r.loadTerms(s); err != nil {
 		return nil, err
 	}
-	pending, err := unsettled(s.bucket, s.terms, s.record)
+	pending, err := unsettled(s.rows(), s.terms, s.record)
 	for _, p := range pending {
 		if _, asked := r.asked[p.tenant]; asked || p.tenant == owner {
 			found.pending[p.tenant] = p.Bounds
@@ -172,7 +144,7 @@ func (s *segmentBounds) of(tenant string) (Bounds, error) {
 		return s.record.Bounds, nil
 	}
 	bounds, known := s.pending[tenant]
-	if stored := s.bucket.Get(tenantKey(tenant)); stored != nil {
+	if stored := s.rows().Get(tenantKey(tenant)); stored != nil {
 		settled, err := decodeBounds(stored)
 		if err != nil {
 			return Bounds{}, err

@@ -4,6 +4,8 @@ import (
 	"container/list"
 	"sync"
 	"sync/atomic"
+
+	"github.com/skerrydb/skerry/storage/kv"
 )
 
 // Cache keeps the dictionaries of index shards in memory for all groups of a node, so that adds and queries need not read them
@@ -41,6 +43,9 @@ type cachedShard struct {
 	key        cacheKey
 	dictionary *dictionary
 	bytes      int
+	// record is the shard's record in every snapshot in which the shard's bucket has this stamp.
+	record Record
+	stamp  kv.Stamp
 	// The field writing is the writer's state for this shard, or nil. writerBytes is the size of that state, including the writer's
 	// part of the dictionary. The field left is the shard's element in the list Cache.writers. Readers do not use these fields.
 	writing     *writing
@@ -96,6 +101,38 @@ func (g *GroupCache) dictionary(shard string, born uint64) *dictionary {
 	d := newDictionary(born)
 	cost, _ := d.cost()
 	c.put(&cachedShard{key: key, dictionary: d, bytes: cost})
+	return d
+}
+
+// unchanged returns a shard's dictionary and sets its record, if the cache has the record for that stamp. Otherwise it returns nil.
+func (g *GroupCache) unchanged(shard []byte, stamp kv.Stamp, record *Record) *dictionary {
+	if stamp == (kv.Stamp{}) {
+		return nil
+	}
+	c := g.cache
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	element := c.cached[cacheKey{g.group, string(shard)}]
+	if element == nil || element.Value.(*cachedShard).stamp != stamp {
+		return nil
+	}
+	known := element.Value.(*cachedShard)
+	c.recent.MoveToFront(element)
+	*record = known.record
+	return known.dictionary
+}
+
+// opened returns the dictionary for a record that was just read, and caches the record.
+func (g *GroupCache) opened(shard string, stamp kv.Stamp, record Record) *dictionary {
+	d := g.dictionary(shard, record.Born)
+	c := g.cache
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if element := c.cached[cacheKey{g.group, shard}]; element != nil && stamp != (kv.Stamp{}) {
+		if known := element.Value.(*cachedShard); known.dictionary == d {
+			known.record, known.stamp = record, stamp
+		}
+	}
 	return d
 }
 

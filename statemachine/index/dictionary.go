@@ -41,10 +41,7 @@ var errDictionary = errors.New("index: malformed dictionary")
 // extend loads the strings and series that the dictionary still lacks, according to the counts in the shard's record. It returns
 // the number of bytes read.
 func (d *dictionary) extend(rows *rowCursor, record Record) (int, error) {
-	d.mu.RLock()
-	complete := d.covers(record)
-	d.mu.RUnlock()
-	if complete {
+	if d.complete(record) {
 		return 0, nil
 	}
 	d.mu.Lock()
@@ -58,7 +55,10 @@ func (d *dictionary) extend(rows *rowCursor, record Record) (int, error) {
 	return load.read, err
 }
 
-func (d *dictionary) covers(record Record) bool {
+// complete reports whether the dictionary has all strings and series that a record counts.
+func (d *dictionary) complete(record Record) bool {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
 	return len(d.strings) > int(record.Strings) && d.series.len() >= int(record.Series)
 }
 
@@ -195,7 +195,7 @@ const typicalSeries = 40
 func (d *dictionary) cost() (shared, writers int) {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
-	shared = 500 + d.bytes + d.series.bytes() + d.frontier.Load().cost()
+	shared = 600 + d.bytes + d.series.bytes() + d.frontier.Load().cost()
 	if d.byTenant != nil {
 		shared += 8 * d.series.len()
 	}

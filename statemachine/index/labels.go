@@ -201,26 +201,7 @@ func (k *keeper) project(set []int32) {
 	}
 }
 
-// project returns the values that a label set has for the given label names. An absent label has the value "".
-func (t terms) project(set, names []int32) []string {
-	values := make([]string, len(names))
-	for i, name := range names {
-		if value, present := valueOf(set, name); present {
-			values[i] = t.strings[value]
-		}
-	}
-	return values
-}
-
-// projectionKey returns a map key that uniquely identifies a list of values.
-func projectionKey(values []string) string {
-	size := 0
-	for _, value := range values {
-		size += len(value) + 2
-	}
-	return string(appendProjectionKey(make([]byte, 0, size), values))
-}
-
+// appendProjectionKey appends a map key that uniquely identifies a list of values.
 func appendProjectionKey(key []byte, values []string) []byte {
 	for _, value := range values {
 		// Prefix each value with its length, because a value may contain any separator byte.
@@ -242,7 +223,7 @@ type distinctProjections struct {
 // pairOverhead is the minimum protobuf overhead of a label pair, in addition to its two strings.
 const pairOverhead = 6
 
-// add records the label values of one result, unless they are already known. The key must be projectionKey(values).
+// add records the label values of one result, unless they are already known. The key must come from appendProjectionKey.
 func (d *distinctProjections) add(key string, values []string) error {
 	if _, known := d.values[key]; known {
 		return nil

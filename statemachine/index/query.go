@@ -115,7 +115,7 @@ func (r Reader) shards(ctx context.Context, q *Query) ([]ShardKey, error) {
 }
 
 // scan calls fn for each shard that has series matching the query. It passes the string numbers of the query's tenants in that
-// shard, and the matching series.
+// shard, and the matching series. The shard's view is valid only during the call.
 func (r Reader) scan(ctx context.Context, q *Query, cost *nodev1.QueryCost, fn func(*shardView, *tenantNumbers, *seriesSet) error) error {
 	q.Tenants = slices.Compact(slices.Sorted(slices.Values(q.Tenants)))
 	asked := newAskedTenants(q.Tenants)
@@ -123,16 +123,13 @@ func (r Reader) scan(ctx context.Context, q *Query, cost *nodev1.QueryCost, fn f
 	if err != nil {
 		return err
 	}
+	shard := &shardView{}
 	for _, key := range keys {
 		if err := turn.Await(ctx); err != nil {
 			return err
 		}
-		shard, err := r.open(key)
-		if err != nil {
-			return err
-		}
-		if shard == nil {
-			return wrap(key, errRecord) // the timeline lists a shard that does not exist
+		if found, err := r.openCached(key, shard); !found {
+			return cmp.Or(err, wrap(key, errRecord)) // the timeline lists a shard that does not exist
 		}
 		if !shard.record.overlaps(q.Time) {
 			continue
@@ -278,7 +275,7 @@ func (r Reader) SearchLabels(ctx context.Context, q Query) (*LabelSearch, error)
 	s := &LabelSearch{running: running{query: q, cost: &nodev1.QueryCost{}}, values: make([]string, len(q.Labels))}
 	s.found = distinctProjections{names: q.Labels, grown: s.query.grown, values: map[string][]string{}}
 	return s, r.scan(ctx, &s.query, s.cost, func(shard *shardView, tenants *tenantNumbers, selected *seriesSet) error {
-		return shard.projections(ctx, &s.query, tenants, selected, &s.found, s.cost)
+		return s.addShard(ctx, shard, tenants, selected)
 	})
 }
 
@@ -288,27 +285,39 @@ func (s *LabelSearch) Response() *nodev1.QueryLabelsResponse {
 	return &nodev1.QueryLabelsResponse{Labels: s.found.sorted(), Cost: s.cost}
 }
 
-// projections adds the shard's projections (label sets reduced to q.Labels) to the collected results. It does not search for
-// series whose projection is already known, and it stops as soon as no series is left to search for.
-func (s *shardView) projections(
-	ctx context.Context, q *Query, tenants *tenantNumbers, selected *seriesSet, found *distinctProjections, cost *nodev1.QueryCost,
-) error {
-	names := make([]int32, len(q.Labels))
+// projectSeries sets s.values to a series' projection, and s.key to the key of those values.
+func (s *LabelSearch) projectSeries(t terms, number int32, names []int32) {
+	set := t.series.set(number)
+	for i, name := range names {
+		s.values[i] = ""
+		if value, present := valueOf(set, name); present {
+			s.values[i] = t.strings[value]
+		}
+	}
+	s.key = appendProjectionKey(s.key[:0], s.values)
+}
+
+// addShard adds a shard's projections to the collected results. It does not search for series whose projection is already known,
+// and it stops as soon as no series is left to search for. Usually an earlier shard has had all of them, and no block is read.
+func (s *LabelSearch) addShard(ctx context.Context, shard *shardView, tenants *tenantNumbers, selected *seriesSet) error {
+	q, names := &s.query, make([]int32, len(s.query.Labels))
 	for i, name := range q.Labels {
-		names[i] = s.terms.number(name)
+		names[i] = shard.terms.number(name)
 	}
 	byProjection := map[string][]int32{}
 	selected.each(func(number int32) {
-		values := s.terms.project(s.terms.series.set(number), names)
-		key := projectionKey(values)
-		if _, known := found.values[key]; known {
+		s.projectSeries(shard.terms, number, names)
+		if _, known := s.found.values[string(s.key)]; known {
 			selected.remove(number)
 			return
 		}
-		byProjection[key] = append(byProjection[key], number)
+		byProjection[string(s.key)] = append(byProjection[string(s.key)], number)
 	})
-	hidden := s.hide(q.Hidden)
-	search := search{shard: s, time: q.Time, wanted: selected, shrinks: true, cost: cost}
+	if selected.count == 0 {
+		return nil
+	}
+	hidden := shard.hide(q.Hidden)
+	search := search{shard: shard, time: q.Time, wanted: selected, shrinks: true, cost: s.cost}
 	return search.run(ctx, func(h head) error {
 		b, err := readBody(h)
 		if err != nil {
@@ -324,19 +333,18 @@ func (s *shardView) projections(
 				continue
 			}
 			d.each(func(number int32) bool {
-				if int(number) >= s.terms.series.len() {
+				if int(number) >= shard.terms.series.len() {
 					err = errUnknownSeries
 					return false
 				}
 				if !selected.has(uint64(number)) {
 					return true
 				}
-				values := s.terms.project(s.terms.series.set(number), names)
-				key := projectionKey(values)
-				for _, same := range byProjection[key] {
+				s.projectSeries(shard.terms, number, names)
+				for _, same := range byProjection[string(s.key)] {
 					selected.remove(same)
 				}
-				err = found.add(key, values)
+				err = s.found.add(string(s.key), slices.Clone(s.values))
 				return err == nil
 			})
 			if err != nil {

@@ -32,15 +32,46 @@ var ErrTooLarge = errors.New("the response is too large")
 
 // shardView is one index shard as seen by the reader's transaction.
 type shardView struct {
-	key    ShardKey
+	key ShardKey
+	// bucket is nil until rows is called, if the record came from the cache.
 	bucket *kv.Bucket
+	tx     *kv.Tx
 	record Record
-	terms  terms
+	// dictionary is set by Reader.openCached, and terms by Reader.loadTerms.
+	dictionary *dictionary
+	terms      terms
 	// frontier is set by Reader.begin before the shard is searched.
 	frontier *frontier
 }
 
 func (s *shardView) wrap(err error) error { return wrap(s.key, err) }
+
+// rows returns the shard's bucket.
+func (s *shardView) rows() *kv.Bucket {
+	if s.bucket == nil {
+		s.bucket = s.tx.BucketAt(rootName(s.key.Keyspace), s.key.encode())
+	}
+	return s.bucket
+}
+
+// openCached is like open, but reads nothing if the shard has not changed since the last query. Scans of all shards must not use
+// it, because they would push the shards of queries out of the cache.
+func (r Reader) openCached(key ShardKey, into *shardView) (found bool, err error) {
+	var room [96]byte
+	name := append(key.appendFixed(append(room[:0], byte(key.Keyspace))), key.Tenant...)
+	stamp := r.tx.Stamp(rootName(key.Keyspace), name[1:])
+	*into = shardView{key: key, tx: r.tx}
+	if into.dictionary = r.cache.unchanged(name, stamp, &into.record); into.dictionary != nil {
+		return true, nil
+	}
+	shard, err := r.open(key)
+	if shard == nil || err != nil {
+		return false, err
+	}
+	*into = *shard
+	into.dictionary = r.cache.opened(string(name), stamp, shard.record)
+	return true, nil
+}
 
 // open reads a shard's record. It returns nil if the shard does not exist.
 func (r Reader) open(key ShardKey) (*shardView, error) {
@@ -58,16 +89,18 @@ func (r Reader) open(key ShardKey) (*shardView, error) {
 
 // loadTerms loads the shard's strings and series into s.terms, and returns the number of bytes read from the store.
 func (r Reader) loadTerms(s *shardView) (int, error) {
-	name := shardName(s.key)
-	d := r.cache.dictionary(name, s.record.Born)
-	rows := newRowCursor(s.bucket)
-	defer rows.cursor.Release()
-	read, err := d.extend(rows, s.record)
-	if err != nil {
-		return read, s.wrap(err)
+	if s.dictionary == nil {
+		s.dictionary = r.cache.dictionary(shardName(s.key), s.record.Born)
 	}
-	if read > 0 {
-		r.cache.grown(name, d)
+	d, read := s.dictionary, 0
+	if !d.complete(s.record) {
+		rows := newRowCursor(s.rows())
+		defer rows.cursor.Release()
+		var err error
+		if read, err = d.extend(rows, s.record); err != nil {
+			return read, s.wrap(err)
+		}
+		r.cache.grown(shardName(s.key), d)
 	}
 	s.terms = d.terms(s.record)
 	return read, nil

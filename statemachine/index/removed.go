@@ -31,7 +31,7 @@ func (s *shardView) findRemoved() {
 		}
 		from = known.below
 	}
-	entries := entryCursor{cursor: s.bucket.LendingCursor()}
+	entries := entryCursor{cursor: s.rows().LendingCursor()}
 	defer entries.cursor.Release()
 	below, stored := entries.seek(from)
 	if stored == nil {

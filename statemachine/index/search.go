@@ -37,10 +37,7 @@ type search struct {
 // run calls the given function for each matching block, in no particular order. It stops if the context ends.
 func (s *search) run(ctx context.Context, found func(head) error) error {
 	s.ctx, s.found = ctx, found
-	s.nodes = newRowCursor(s.shard.bucket)
-	s.entries = entryCursor{cursor: s.shard.bucket.LendingCursor()}
-	defer s.nodes.cursor.Release()
-	defer s.entries.cursor.Release()
+	defer s.release()
 	begin := s.shard.frontier
 	s.first, s.missed = s.shard.knownRemoved(), false
 	for _, root := range begin.roots {
@@ -68,6 +65,16 @@ func (s *search) run(ctx context.Context, found func(head) error) error {
 	return nil
 }
 
+// release returns the search's cursors. They are made on first use, because the frontier rules out most shards of a short query.
+func (s *search) release() {
+	if s.nodes != nil {
+		s.nodes.cursor.Release()
+	}
+	if s.entries.cursor != nil {
+		s.entries.cursor.Release()
+	}
+}
+
 // span returns the number of blocks that a node of the given level covers.
 func span(level int) uint32 { return 1 << (6 * (level + 1)) }
 
@@ -75,6 +82,9 @@ func span(level int) uint32 { return 1 << (6 * (level + 1)) }
 func (s *search) node(level int, number uint32) error {
 	if s.wanted.count == 0 || number < s.first/span(level) {
 		return nil
+	}
+	if s.nodes == nil {
+		s.nodes = newRowCursor(s.shard.rows())
 	}
 	row := s.nodes.get(postingsKey(tagPostings, level, number))
 	if row == nil {
@@ -87,7 +97,7 @@ func (s *search) node(level int, number uint32) error {
 	if len(n.found) == 0 {
 		return nil
 	}
-	if err := n.readMasks(s.shard.bucket, level, number); err != nil {
+	if err := n.readMasks(s.shard.rows(), level, number); err != nil {
 		return err
 	}
 	var err error
@@ -115,6 +125,9 @@ func (s *search) node(level int, number uint32) error {
 func (s *search) candidate(number uint32) error {
 	if number < s.first {
 		return nil
+	}
+	if s.entries.cursor == nil {
+		s.entries.cursor = s.shard.rows().LendingCursor()
 	}
 	at, stored := s.entries.seek(number)
 	if stored == nil || at != number {
@@ -245,7 +258,7 @@ func (s *shardView) readFrontier() (f *frontier, read int, err error) {
 
 // readRoots fills in f.roots. It reuses the roots of the previously cached frontier, which is the second argument.
 func (s *shardView) readRoots(f, known *frontier) (read int, err error) {
-	rows := newRowCursor(s.bucket)
+	rows := newRowCursor(s.rows())
 	defer rows.cursor.Release()
 	for level, done := postingsLevels-1, uint32(0); level >= 0; level-- {
 		for size := span(level); f.next-done >= size; done += size {
@@ -282,7 +295,7 @@ func (s *shardView) readTail(f *frontier) (read int, err error) {
 	}
 	f.tail = append(f.tail, make([]child, f.next-from)...)
 	found := uint32(0)
-	cursor := s.bucket.LendingCursor()
+	cursor := s.rows().LendingCursor()
 	defer cursor.Release()
 	for k, v := cursor.Seek(numberedKey(tagBlock, from)); len(k) > 0 && k[0] == tagBlock; k, v = cursor.Next() {
 		if len(k) != 5 || binary.BigEndian.Uint32(k[1:]) >= f.next {

@@ -179,7 +179,8 @@ func unsettled(shard *kv.Bucket, t terms, record Record) ([]tenantBounds, error)
 	}
 	var found []tenantBounds
 	at := map[int32]int{}
-	cursor := shard.Cursor()
+	cursor := shard.LendingCursor()
+	defer cursor.Release()
 	for k, v := cursor.Seek(numberedKey(tagBlock, record.Settled)); len(k) > 0 && k[0] == tagBlock; k, v = cursor.Next() {
 		h, err := readHead(v)
 		if err != nil {

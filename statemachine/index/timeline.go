@@ -214,6 +214,50 @@ func ownedBy(key, prefix []byte) bool {
 	return len(key) > len(prefix) && string(key[:len(prefix)]) == string(prefix)
 }
 
+// fromBothEnds visits an owner's rows level by level, except those of shards without blocks. In each level it goes up from the first
+// row until fn returns false, and then down from the last row until fn returns false again, or the two directions meet.
+func fromBothEnds(tx *kv.Tx, keyspace clusterv1.Keyspace, owner string, fn func(row timelineRow, ascending bool) (bool, error)) error {
+	rows := tx.Bucket(timelineName(keyspace))
+	if rows == nil {
+		return nil
+	}
+	prefix := ownerKey(owner)
+	cursor := rows.PrefixCursor(prefix)
+	defer cursor.Release()
+	visit := func(key []byte, ascending bool) (bool, error) {
+		row, err := decodeTimelineKey(keyspace, key)
+		if err != nil {
+			return false, err
+		}
+		return fn(row, ascending)
+	}
+	for key, _ := cursor.First(); ownedBy(key, prefix) && key[len(prefix)] != dormant; {
+		level := key[len(prefix)]
+		inLevel := func(key []byte) bool { return ownedBy(key, prefix) && key[len(prefix)] == level }
+		for ; inLevel(key); key, _ = cursor.Next() {
+			if more, err := visit(key, true); err != nil {
+				return err
+			} else if !more {
+				break
+			}
+		}
+		if !inLevel(key) {
+			continue
+		}
+		stopped, nextLevel := bytes.Clone(key), append(bytes.Clone(prefix), level+1)
+		cursor.Seek(nextLevel)
+		for key, _ = cursor.Prev(); bytes.Compare(key, stopped) >= 0; key, _ = cursor.Prev() {
+			if more, err := visit(key, false); err != nil {
+				return err
+			} else if !more {
+				break
+			}
+		}
+		key, _ = cursor.Seek(nextLevel)
+	}
+	return nil
+}
+
 // allOwned calls fn for every timeline row of an owner, including the rows of shards that have no blocks.
 func allOwned(tx *kv.Tx, keyspace clusterv1.Keyspace, owner string, fn func(timelineRow) error) error {
 	rows := tx.Bucket(timelineName(keyspace))
