@@ -75,6 +75,9 @@ func (j *job) try(ctx context.Context, m *clusterv1.Map, p Part, a attempt) (str
 	if j.call.hedged() && !j.call.once && len(askable(m.Group(p.Group))) > 1 {
 		r = j.hedge(ctx, m, p, node, a, bound)
 	} else {
+		if j.call.hedged() {
+			growStack(0)
+		}
 		r = j.send(ctx, m, p, node, bound)
 		j.leave()
 	}

@@ -11,12 +11,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.opentelemetry.io/otel/trace"
 	"go.uber.org/zap"
-	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -264,18 +264,27 @@ func (j *job) pause(ctx context.Context, p Part, cause error, pause func(context
 // divide serves the parts concurrently. The first error cancels the other parts, and is returned once they have ended. For a request
 // started by RunEach, errors are passed to the callback job.lost instead.
 func (j *job) divide(ctx context.Context, parts []Part, pauses backoff.Backoff) error {
-	all, ctx := errgroup.WithContext(ctx)
-	for _, p := range parts {
-		all.Go(func() error {
-			err := j.guarded(ctx, p.spans(), pauses)
-			if err != nil && j.lost != nil {
-				j.lost(p.spans(), err)
-				return nil
-			}
-			return err
-		})
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var failed sync.Once
+	var first error
+	serve := func(p Part) {
+		switch err := j.guarded(ctx, p.spans(), pauses); {
+		case err == nil:
+		case j.lost != nil:
+			j.lost(p.spans(), err)
+		default:
+			failed.Do(func() { first = err })
+			cancel()
+		}
 	}
-	return all.Wait()
+	var others sync.WaitGroup
+	for _, p := range parts[1:] {
+		others.Go(func() { serve(p) })
+	}
+	serve(parts[0]) // The stack of this goroutine has already grown.
+	others.Wait()
+	return first
 }
 
 // guarded calls serve and turns a panic into an error. On a goroutine that the router started, a panic would end the process.
