@@ -115,7 +115,8 @@ func assemble(options Options, recordWork int64, log *zap.Logger, registerer pro
 	n.life, n.cancelBackground = context.WithCancel(context.Background())
 	n.disk = &diskGuard{dir: options.DataDir, log: log, fail: n.fail, life: n.life, background: &n.background}
 	n.clock = &clockWatch{Clock: clock.New(options.Now, options.ClockOff, n.alone), log: log}
-	n.meter, n.census = load.NewMeter(time.Now()), load.NewCensus(n.counted)
+	n.meter = load.NewMeter(time.Now())
+	n.census = load.NewCensus(n.counted, n.meter.Reads)
 	n.scans = backups.NewScans(n.brake.Rest)
 	n.adaptive.node, n.adaptive.begun = n, make(chan struct{})
 	if err := n.openParts(id, recordWork); err != nil {

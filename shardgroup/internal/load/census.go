@@ -16,8 +16,8 @@ import (
 
 const (
 	// shardsAtOnce is the number of index shards read in one transaction. After each transaction, the count pauses for as long as the
-	// transaction took.
-	shardsAtOnce = 256
+	// transaction took, or yieldFactor times as long if the node has served a query since the previous one.
+	shardsAtOnce, yieldFactor = 256, 19
 	// pointsMost limits how many points (positions in the hash space) of a range are counted separately. Beyond that, neighbours are merged.
 	pointsMost = 1 << 17
 	// A range is recounted when its group's block count has changed by the fraction 1/driftOneIn, or when the last count is older than
@@ -39,7 +39,11 @@ type Replica interface {
 type Census struct {
 	// replica returns nil for a group that has no replica on this node.
 	replica func(group uint64) Replica
-	wake    chan struct{}
+	// reads returns the number of queries that the node has served.
+	reads func() uint64
+	wake  chan struct{}
+	// worked is the time that the current round of counts has taken, without its pauses. Only Run uses it.
+	worked time.Duration
 
 	mu sync.Mutex
 	// ranges is keyed by range id. A range gets a new id when its bounds or its group change.
@@ -62,8 +66,8 @@ type counted struct {
 type point struct{ at, blocks, bytes uint64 }
 
 // NewCensus returns a Census for a node's replicas. The caller must start Run.
-func NewCensus(replica func(group uint64) Replica) *Census {
-	return &Census{replica: replica, wake: make(chan struct{}, 1), ranges: map[uint64]*counted{}}
+func NewCensus(replica func(group uint64) Replica, reads func() uint64) *Census {
+	return &Census{replica: replica, reads: reads, wake: make(chan struct{}, 1), ranges: map[uint64]*counted{}}
 }
 
 // Samples returns the requested sizes, and the number of ranges whose size is still unknown. It waits for pending counts until the
@@ -151,6 +155,7 @@ func (c *Census) Run(ctx context.Context) {
 		case <-time.After(countKept):
 		}
 		began := time.Now()
+		c.worked = 0
 		for _, known := range c.takeDue() {
 			points, blocks, err := c.count(ctx, known.of)
 			c.mu.Lock()
@@ -158,7 +163,7 @@ func (c *Census) Run(ctx context.Context) {
 				known.points, known.blocks, known.at = points, blocks, time.Now()
 			}
 			close(known.done)
-			known.done, c.rests = nil, began.Add(busyOneIn*time.Since(began)/2) // halved, because the count was pausing for half of the elapsed time
+			known.done, c.rests = nil, began.Add(busyOneIn*c.worked)
 			c.mu.Unlock()
 		}
 	}
@@ -184,7 +189,7 @@ func (c *Census) count(ctx context.Context, r *clusterv1.Range) (points []point,
 		return nil, 0, errNotHere
 	}
 	blocks = replica.Describe().GetBlocks()
-	for next := []byte(nil); ctx.Err() == nil; {
+	for next, reads := []byte(nil), c.reads(); ctx.Err() == nil; {
 		began := time.Now()
 		err := replica.Inspect(func(v statemachine.View) (err error) {
 			if !slices.ContainsFunc(v.Ranges, func(own *clusterv1.Range) bool { return own.GetRangeId() == r.GetRangeId() }) {
@@ -201,9 +206,15 @@ func (c *Census) count(ctx context.Context, r *clusterv1.Range) (points []point,
 				points, err = withUnindexed(ctx, v, r, points)
 				return err
 			})
+			c.worked += time.Since(began)
 			return points, blocks, err
 		}
-		loops.Pause(ctx, time.Since(began))
+		took := time.Since(began)
+		c.worked += took
+		if now := c.reads(); now != reads {
+			reads, took = now, yieldFactor*took
+		}
+		loops.Pause(ctx, took)
 	}
 	return nil, 0, ctx.Err()
 }

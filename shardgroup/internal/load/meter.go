@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -31,6 +32,8 @@ type Meter struct {
 	// That length decays at the same rate as the sums.
 	at      time.Time
 	seconds float64
+	// reads counts the calls of Read.
+	reads atomic.Uint64
 }
 
 type span struct {
@@ -81,6 +84,7 @@ func (e *Effort) Add(keyspace clusterv1.Keyspace, work uint64) { e[keyspace] += 
 // the tenant and stream keyspaces in proportion to the given Effort, and within a keyspace in proportion to the width of the spans. So
 // a tenant's load is the same whether or not its group also owns streams.
 func (m *Meter) Read(spans []*clusterv1.RangeRef, effort *Effort, worked time.Duration) {
+	m.reads.Add(1)
 	width := func(ref *clusterv1.RangeRef) float64 { return float64(ref.GetHi()-1-ref.GetLo()) + 1 }
 	var widths Effort
 	all := 0.0
@@ -155,3 +159,6 @@ func (m *Meter) Samples(now time.Time, count int) []*nodev1.LoadSample {
 	}
 	return c.samples
 }
+
+// Reads returns how many queries the meter has counted.
+func (m *Meter) Reads() uint64 { return m.reads.Load() }
