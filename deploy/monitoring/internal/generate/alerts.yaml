@@ -236,7 +236,7 @@ warning:
   expr: |
     max by ($scope) (
       rate(skerry_objects_operation_failures_total[5m]) / rate(skerry_objects_operations_total[5m]) > 0.2
-      or skerry_cluster_findings{code="placement-rules-old"}
+      or skerry_cluster_findings{code=~"placement-rules-old|bucket-claim-fails"}
     )
   for: 15m
   summary: Requests to the object store are failing.
@@ -272,7 +272,7 @@ warning:
   summary: 'Scheduled backups are not succeeding: {{ $labels.code }}.'
 
 - alert: SkerryRestoreUnfinished
-  expr: max by ($scope, code) (skerry_cluster_findings{code=~"restore-unfinished|rebuild-needed"})
+  expr: max by ($scope, code) (skerry_cluster_findings{code=~"restore-unfinished|rebuild-needed|bucket-not-indexed"})
   for: 30m
   summary: 'A restore is unfinished and needs operator action: {{ $labels.code }}.'
 

@@ -168,6 +168,11 @@ var cases = []ruleCase{
 		name: "rebuild forgotten", fires: "SkerryRestoreUnfinished", minutes: 45,
 		series: `a skerry_cluster_findings{code="rebuild-needed",severity="critical"} 1+0…`,
 	},
+	{
+		name: "empty index over a full bucket", fires: "SkerryRestoreUnfinished", minutes: 45,
+		series: `a skerry_cluster_findings{code="bucket-not-indexed",severity="warning"} 1+0…`,
+	},
+	{name: "claim fails", fires: "SkerryBucketFailing", series: `a skerry_cluster_findings{code="bucket-claim-fails",severity="warning"} 1+0…`},
 	{name: "replica replaced", fires: "SkerryReplicaDiffered", minutes: 45, series: `a skerry_cluster_findings{code="replica-replaced",severity="warning"} 1+0…`},
 	{name: "no majority agrees", fires: "SkerryReplicasDiffer", minutes: 45, series: `a skerry_cluster_findings{code="replicas-differ",severity="critical"} 1+0…`},
 	{name: "bad entry", fires: "SkerryReplicaStopped", series: `a skerry_group_replica_stopped{group="2",entry="17",block="01J"} _x10 1+0…`},
