@@ -13,6 +13,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/storage/objects"
 )
 
 // compare finds blocks whose profiles are also in other blocks. It reads the profiles, because time ranges cannot show this: the
@@ -56,22 +57,35 @@ type comparison struct {
 func (c *comparison) judge(ctx context.Context, candidates []*judged) error {
 	var mu sync.Mutex
 	var suspects []*suspect
+	var deleted []*judged
 	err := each(ctx, min(c.options.Concurrency, comparedMax), candidates, func(ctx context.Context, j *judged) error {
+		var parts []part
 		suspected, err := c.suspected(ctx, j.object)
-		if err != nil || !suspected {
-			return err
-		}
-		parts, err := c.parts(ctx, j.object, profileDatasets(j.block))
-		if errors.Is(err, profileids.ErrUnreadable) {
-			parts, err = nil, nil
+		if err == nil && suspected {
+			parts, err = c.parts(ctx, j.object, profileDatasets(j.block))
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		suspects = append(suspects, &suspect{judged: j, parts: parts})
-		return err
+		switch {
+		case errors.Is(err, objects.ErrNotFound): // A worker has deleted the object since the listing.
+			deleted = append(deleted, j)
+		case errors.Is(err, profileids.ErrUnreadable):
+			suspects = append(suspects, &suspect{judged: j})
+		case err != nil:
+			return err
+		case suspected:
+			suspects = append(suspects, &suspect{judged: j, parts: parts})
+		}
+		return nil
 	})
 	if err != nil {
 		return err
+	}
+	for _, j := range deleted {
+		c.gone[j.object] = true
+		if !j.indexed {
+			j.verdict = Gone
+		}
 	}
 	slices.SortFunc(suspects, func(a, b *suspect) int {
 		return cmp.Or(cmp.Compare(b.block.CompactionLevel, a.block.CompactionLevel), cmp.Compare(b.entry.Size, a.entry.Size), b.location.ID.Compare(a.location.ID))

@@ -328,6 +328,28 @@ func TestCompactionDuringCheck(t *testing.T) {
 	}
 }
 
+// vanishing is a bucket in which an object is deleted after its footer was read.
+type vanishing struct {
+	objects.Bucket
+	name string
+}
+
+func (b vanishing) GetRange(ctx context.Context, name string, offset, length int64) ([]byte, int64, error) {
+	if name == b.name && offset >= 0 {
+		return nil, 0, objects.ErrNotFound
+	}
+	return b.Bucket.GetRange(ctx, name, offset, length)
+}
+
+func TestDeletionDuringAScan(t *testing.T) {
+	bucket := folder(t)
+	index := newFakeIndex(storeProfiles(t, bucket, made{1, 1, seconds(1, 20), true, indexed}))
+	name := nameOf(storeProfiles(t, bucket, made{1, 2, seconds(1, 20), false, repeated}))
+	if found, _ := run(t, vanishing{bucket, name}, index, nil); found[name] != rebuild.Gone || len(index.added) > 0 {
+		t.Errorf("the findings are %v, and %v were added", found, index.added)
+	}
+}
+
 // A duplicate is not removed if the other copy has disappeared since the check.
 func TestNothingIsRemovedAlone(t *testing.T) {
 	bucket := folder(t)
