@@ -324,6 +324,22 @@ func TestFinishDistrustsAnOldVerification(t *testing.T) {
 	})
 }
 
+// TestFinishAddsOnlyNeededSegments tests the invariant letters-survive.
+func TestFinishAddsOnlyNeededSegments(t *testing.T) {
+	playMirror(t, toSkerry, func(s *mirrorScene) {
+		s.copyAll()
+		var timedOut, recovered *metastorev1.BlockMeta
+		s.must(s.until((*mirror.Mirror).Finish, s.prints("verified:"), do(func() {
+			s.stopStock()
+			sentAgain := s.profiles(s.owner, s.model.tenants[0])
+			timedOut, recovered = s.write(0, sentAgain), s.write(0, sentAgain[:1], s.profiles(s.owner))
+			s.put(s.skerry, s.write(0, sentAgain))
+		}), s.ends))
+		s.wantListed(true, recovered)
+		s.wantListed(false, timedOut)
+	})
+}
+
 // TestFooterDecides tests the invariant footer-decides.
 func TestFooterDecides(t *testing.T) {
 	playMirror(t, toSkerry, func(s *mirrorScene) {

@@ -227,8 +227,8 @@ func (g *Guard) succeed(s sighting, request *nodev1.OperateRequest) (*record, []
 	return next, []string{step, "skerry doctor warns if the bucket holds blocks that the index lacks; to add them: skerry rebuild"}
 }
 
-// endsMirror reports whether a takeover comes from `skerry mirror finish`. The reason counts too, because a router with access control
-// replaces the actor by the caller's name.
+// endsMirror reports whether a takeover comes from `skerry mirror finish` of release 0.1.0, which does not set Afresh. The reason counts
+// too, because a router with access control replaces the actor by the caller's name.
 func endsMirror(request *nodev1.OperateRequest) bool {
 	return request.GetActor() == "skerry mirror finish" || request.GetReason() == "the switch from Pyroscope's metastore is complete"
 }

@@ -10,7 +10,6 @@ import (
 
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	"github.com/skerrydb/skerry/proto/blockobject"
-	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -46,9 +45,7 @@ func (m *Mirror) Finish(ctx context.Context) (next string, err error) {
 	if err := m.checkStopped(ctx); err != nil {
 		return "", err
 	}
-	// The old metastore may have recovered dead letters after the last pass, so add their segments from the bucket. These
-	// segments are recent, and were never compacted.
-	if err := m.addObjects(ctx, blockobject.SegmentPrefix, blockobject.Parse, m.state.get().Verified); err != nil {
+	if err := m.addLastSegments(ctx); err != nil {
 		return "", err
 	}
 	if err := m.buryDeleted(ctx); err != nil {
@@ -135,7 +132,7 @@ func (m *Mirror) verify(ctx context.Context) (time.Time, error) {
 			// Add the segments of all dead letters to Skerry now. Otherwise the old metastore could recover a dead letter after this
 			// pass. Skerry could then miss that segment, because the final scan of the bucket covers only recent segments, and a
 			// dead letter may be of any age.
-			if err := m.addObjects(ctx, blockobject.DeadLetterPrefix, blockobject.ParseDeadLetter, time.Time{}); err != nil {
+			if err := m.addLettered(ctx); err != nil {
 				return time.Time{}, err
 			}
 		}
@@ -226,65 +223,6 @@ func (m *Mirror) watchStop(ctx context.Context) (bool, error) {
 	return true, ctx.Err()
 }
 
-// addObjects adds to Skerry the segments that the object names below a prefix refer to. It reads each segment's metadata from the
-// footer of the segment's own object. It skips a segment if the timestamp in its id is before the parameter "since".
-func (m *Mirror) addObjects(ctx context.Context, prefix string, parse func(string) (blockobject.Location, bool), since time.Time) error {
-	wanted := suspects{}
-	for entry, err := range m.options.Bucket.List(ctx, objects.ListOptions{Prefix: prefix}) {
-		if err != nil {
-			return err
-		}
-		location, valid := parse(entry.Name)
-		if valid && !location.ID.Timestamp().Before(since) {
-			wanted[placeOfObject(location)] = append(wanted[placeOfObject(location)], location.ID.String())
-		}
-	}
-	for at, ids := range wanted {
-		for len(ids) > 0 {
-			n := min(len(ids), lookupBlocks)
-			if err := m.addSegments(ctx, at, ids[:n]); err != nil {
-				return err
-			}
-			ids = ids[n:]
-		}
-	}
-	return nil
-}
-
-func (m *Mirror) addSegments(ctx context.Context, at place, ids []string) error {
-	indexed, err := m.target.lookUp(ctx, at, ids)
-	if err != nil {
-		return err
-	}
-	var missing []*metastorev1.BlockMeta
-	for _, id := range ids {
-		if indexed[id] != nil {
-			continue
-		}
-		block, err := m.footer(ctx, place{shard: at.shard}, id)
-		switch {
-		case errors.Is(err, objects.ErrNotFound):
-		case errors.Is(err, errNoFooter):
-			m.notef("a segment is left out: %v", err)
-		case err != nil:
-			return err
-		default:
-			missing = append(missing, block)
-		}
-	}
-	if len(missing) == 0 {
-		return nil
-	}
-	if err := m.checkSkerry(ctx); err != nil {
-		return err
-	}
-	if err := m.addToSkerry(ctx, missing); err != nil {
-		return err
-	}
-	m.count(&m.totals.Added, len(missing))
-	return nil
-}
-
 // takeOver ends the mirror by making Skerry the bucket's owner. The change of the owner record is the commit point, because the
 // nodes keep compaction suspended until then.
 func (m *Mirror) takeOver(ctx context.Context) error {
@@ -294,6 +232,7 @@ func (m *Mirror) takeOver(ctx context.Context) error {
 	_, err := m.skerry.admin.Operate(ctx, &adminv1.OperateRequest{Operation: &nodev1.OperateRequest{
 		RequestId: []byte(rand.Text()[:16]), Actor: "skerry mirror finish", Reason: "the switch from Pyroscope's metastore is complete",
 		Action: &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}},
+		Afresh: true, // The index is verified, so objects that it lacks are the old metastore's leftovers.
 	}})
 	if err != nil {
 		return fmt.Errorf("take over the bucket: %w", err)

@@ -1,0 +1,137 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
+	"github.com/skerrydb/skerry/proto/blockobject"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// This file adds segments to Skerry from the bucket, which keeps dead letters from being lost during a switch.
+
+// addLettered adds the segments of all dead letters.
+func (m *Mirror) addLettered(ctx context.Context) error {
+	missing, err := m.unindexed(ctx, blockobject.DeadLetterPrefix, blockobject.ParseDeadLetter)
+	if err != nil {
+		return err
+	}
+	return m.addSegments(ctx, missing)
+}
+
+// addLastSegments adds the segments whose dead letters the old metastore may have recovered after the verification. It cannot be
+// asked any more, and has deleted those letters. Such segments are recent, and were never compacted.
+func (m *Mirror) addLastSegments(ctx context.Context) error {
+	// The old metastore has been down for Options.Quiet, so it has not seen the newest segments.
+	since, until := m.state.get().Verified, time.Now().Add(-m.options.Quiet/2)
+	missing, err := m.unindexed(ctx, blockobject.SegmentPrefix, func(name string) (blockobject.Location, bool) {
+		location, valid := blockobject.Parse(name)
+		return location, valid && !location.ID.Timestamp().Before(since) && location.ID.Timestamp().Before(until)
+	})
+	if err != nil {
+		return err
+	}
+	repeated, err := judgeAll(ctx, missing, m.repeated)
+	if err != nil {
+		return err
+	}
+	var lacking []*metastorev1.BlockMeta
+	for i, segment := range missing {
+		if !repeated[i] {
+			lacking = append(lacking, segment)
+		}
+	}
+	return m.addSegments(ctx, lacking)
+}
+
+// repeated reports whether Skerry lists all of a segment's profiles in other segments. An upload that has timed out may have been
+// stored all the same, and the distributor has then sent its profiles again.
+func (m *Mirror) repeated(ctx context.Context, segment *metastorev1.BlockMeta) (bool, error) {
+	for _, dataset := range m.deleted.visible(segment).GetDatasets() {
+		if !profileids.Has(dataset) {
+			continue
+		}
+		tenant, name := segment.StringAt(dataset.GetTenant()), segment.StringAt(dataset.GetName())
+		listed, err := m.target.query(ctx, &metastorev1.QueryMetadataRequest{
+			TenantId: []string{tenant}, StartTime: dataset.GetMinTime(), EndTime: dataset.GetMaxTime(), Query: "{}",
+		})
+		if err != nil {
+			return false, err
+		}
+		lacking := map[profileids.Row]int{}
+		err = profileids.Each(ctx, m.options.Bucket, objectName(placeOf(segment), segment.GetId()), dataset, func(row profileids.Row) { lacking[row]++ })
+		for _, other := range listed {
+			for _, theirs := range other.GetDatasets() {
+				if err != nil || len(lacking) == 0 || other.GetCompactionLevel() > 0 || other.StringAt(theirs.GetName()) != name {
+					continue
+				}
+				err = profileids.Each(ctx, m.options.Bucket, objectName(placeOf(other), other.GetId()), theirs, func(row profileids.Row) {
+					if lacking[row]--; lacking[row] <= 0 {
+						delete(lacking, row)
+					}
+				})
+			}
+		}
+		if errors.Is(err, profileids.ErrUnreadable) || errors.Is(err, objects.ErrNotFound) {
+			return false, nil
+		}
+		if err != nil || len(lacking) > 0 {
+			return false, err
+		}
+	}
+	return slices.ContainsFunc(m.deleted.visible(segment).GetDatasets(), profileids.Has), nil
+}
+
+// unindexed returns the footers of the segments that Skerry lacks, among those that the accepted names below a prefix refer to.
+func (m *Mirror) unindexed(ctx context.Context, prefix string, accept func(string) (blockobject.Location, bool)) ([]*metastorev1.BlockMeta, error) {
+	wanted := suspects{}
+	for entry, err := range m.options.Bucket.List(ctx, objects.ListOptions{Prefix: prefix}) {
+		if err != nil {
+			return nil, err
+		}
+		if location, accepted := accept(entry.Name); accepted {
+			wanted[place{shard: location.Shard}] = append(wanted[place{shard: location.Shard}], location.ID.String())
+		}
+	}
+	var missing []*metastorev1.BlockMeta
+	for at, all := range wanted {
+		for ids := range slices.Chunk(all, lookupBlocks) {
+			indexed, err := m.target.lookUp(ctx, at, ids)
+			if err != nil {
+				return nil, err
+			}
+			for _, id := range ids {
+				if indexed[id] != nil {
+					continue
+				}
+				switch segment, err := m.footer(ctx, at, id); {
+				case errors.Is(err, objects.ErrNotFound):
+				case errors.Is(err, errNoFooter):
+					m.notef("a segment is left out: %v", err)
+				case err != nil:
+					return nil, err
+				default:
+					missing = append(missing, segment)
+				}
+			}
+		}
+	}
+	return missing, nil
+}
+
+func (m *Mirror) addSegments(ctx context.Context, all []*metastorev1.BlockMeta) error {
+	for segments := range slices.Chunk(all, lookupBlocks) {
+		if err := m.checkSkerry(ctx); err != nil {
+			return err
+		}
+		if err := m.addToSkerry(ctx, segments); err != nil {
+			return err
+		}
+		m.count(&m.totals.Added, len(segments))
+	}
+	return nil
+}
