@@ -193,7 +193,7 @@ func (n *Node) node() settings {
 		{"store.memtable-bytes", "BYTES", "memory of one database memtable, 1MiB to 1GiB; 0 is automatic: 64MiB, less in a small container",
 			(*byteCount)(&n.MemtableBytes), automaticOrBetween(&n.MemtableBytes, 1<<20, 1<<30)},
 		{"store.index-cache-bytes", "BYTES", "memory for cached strings and label sets of the index, shared by all groups; 1MiB or more; " +
-			"0 is automatic: 64MiB, less in a small container",
+			"0 is automatic: 64MiB to 1GiB depending on the machine, less in a small container",
 			(*byteCount)(&n.IndexCacheBytes), automaticOrBetween(&n.IndexCacheBytes, 1<<20, 1<<50)},
 		{"raft.rtt", "DURATION", "round-trip time between nodes, in whole milliseconds; the election timeout and heartbeat interval are multiples of it",
 			(*duration)(&n.RaftRTT), wholeMilliseconds(&n.RaftRTT, 10*time.Second)},

@@ -16,7 +16,7 @@ type Sizes struct {
 	IndexCache, Answers, Requests int64
 }
 
-// Ample holds the default sizes, which apply if there is enough memory. The memory for responses grows further.
+// Ample holds the default sizes, which apply if there is enough memory. The index cache and the memory for responses grow further.
 var Ample = Sizes{StoreCache: 256 << 20, Memtable: 64 << 20, IndexCache: 64 << 20, Answers: 512 << 20, Requests: 512 << 20}
 
 // least holds the minimum of each automatic size. Its field Answers must fit one response, which may take 100 MiB. Its field
@@ -33,6 +33,8 @@ const (
 	leastGoPart = 4
 	// mostAnswers limits the automatic memory for responses. With more, a node would start more responses than it can finish in time.
 	mostAnswers = 16 << 30
+	// mostIndexCache limits the automatic index cache, because each garbage collection scans it.
+	mostIndexCache = 1 << 30
 )
 
 // Plan is how a limit is divided.
@@ -62,19 +64,23 @@ func Divide(limit int64, set Sizes, stores bool) Plan {
 	rest := limit - limit/reservePart - raftLogBytes - p.stores()
 	p.Go = max(rest, limit/leastGoPart)
 	p.Excess = p.Go - rest
-	p.IndexCache = part(set.IndexCache, Ample.IndexCache, least.IndexCache, p.Go/8, Ample.IndexCache)
+	p.IndexCache = part(set.IndexCache, indexCache(p.Go/8), least.IndexCache, p.Go/8, Ample.IndexCache)
 	p.Answers = answers(set.Answers, p.Go)
 	p.Requests = part(set.Requests, Ample.Requests, least.Requests, p.Go/4, Ample.Requests)
 	return p
 }
 
 // Unlimited returns the plan for a process that has no memory limit, on a machine with the given memory. Responses get an eighth of
-// that memory, because other processes share it.
+// that memory, and the index cache a thirty-second, because other processes share it.
 func Unlimited(machine int64, set Sizes) Plan {
 	sizes := Ample
 	sizes.Answers = max(Ample.Answers, min(machine/8, mostAnswers)>>20<<20)
+	sizes.IndexCache = indexCache(machine / 32)
 	return Plan{Sizes: set.Or(sizes)}
 }
+
+// indexCache returns the size of an index cache that may take the given share, unless memory is short.
+func indexCache(share int64) int64 { return max(Ample.IndexCache, min(share, mostIndexCache)>>20<<20) }
 
 // answers returns the memory for responses under Go's memory limit: a quarter of it, but more in a small container.
 func answers(set, limit int64) int64 {

@@ -31,7 +31,7 @@ func TestDivide(t *testing.T) {
 				before = p
 			}
 			ample := memory.Ample
-			ample.Answers = before.Go / 4 / mib * mib
+			ample.Answers, ample.IndexCache = before.Go/4/mib*mib, before.Go/8/mib*mib
 			if before.Sizes != set.Or(ample) || before.Excess != 0 {
 				t.Errorf("8 GiB are not ample: %+v", before)
 			}
@@ -55,6 +55,11 @@ func TestMemoryForResponsesGrowsWithTheMachine(t *testing.T) {
 	for machine, want := range map[int64]int64{1024 * mib: 512 * mib, 24 << 30: 3 << 30, 1 << 50: 16 << 30} {
 		if got := memory.Unlimited(machine, memory.Sizes{}).Answers; got != want {
 			t.Errorf("a machine with %d MiB: %d MiB", machine/mib, got/mib)
+		}
+	}
+	for machine, want := range map[int64]int64{1 << 30: 64 * mib, 24 << 30: 768 * mib, 512 << 30: 1024 * mib} {
+		if got := memory.Unlimited(machine, memory.Sizes{}).IndexCache; got != want {
+			t.Errorf("a machine with %d MiB gets an index cache of %d MiB", machine/mib, got/mib)
 		}
 	}
 	if got := memory.Unlimited(24<<30, memory.Sizes{Answers: 100 * mib}).Answers; got != 100*mib {
