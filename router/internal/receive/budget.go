@@ -20,7 +20,7 @@ const (
 	// A public call counts as tiny if it needs at most tinyBytes of memory. Tiny calls, except for queries, are still admitted when the
 	// Budget is too full for other public calls.
 	tinyBytes = 512 << 10
-	// Each of the two separate shares is 1/sharePart of the Budget's size.
+	// Each separate share is 1/sharePart of the Budget's size.
 	sharePart = 16
 )
 
@@ -46,12 +46,16 @@ const (
 //
 // Queries never count as tiny. Thousands of them may be queued, and they must not use up the memory that AddBlock calls need.
 //
-// Two kinds of calls have a small share of their own instead, beside this memory. Calls without a token must not be able to stop other
-// calls. GetTenant must not be stopped by other calls, because a query-frontend then reads the wrong storage and shows no error.
+// Four kinds of calls have a small share of their own instead, beside this memory. Calls without a token must not be able to stop other
+// calls. GetTenant must not be stopped by other calls, because a query-frontend then reads the wrong storage and shows no error. So it
+// has one share for callers with a token, and one for callers without. It holds that memory while it calls TenantStats on nodes, so
+// TenantStats needs another share: otherwise two processes that are both router and node could block each other.
 type Budget struct {
-	bytes                      int64
-	used, anonymous, getTenant atomic.Int64
-	log                        *zap.Logger
+	bytes int64
+	used  atomic.Int64
+	log   *zap.Logger
+
+	anonymous, getTenant, anonymousGetTenant, tenantStats atomic.Int64 // the separate shares
 
 	refused     *prometheus.CounterVec
 	undecodable *prometheus.CounterVec
@@ -83,21 +87,26 @@ func (b *Budget) Collectors() []prometheus.Collector {
 		Name: "skerry_requests_bytes",
 		Help: "Memory used by requests that are being received or served. " +
 			"Large requests are refused once this reaches three quarters of -limits.max-requests-bytes.",
-	}, func() float64 { return float64(b.used.Load() + b.anonymous.Load() + b.getTenant.Load()) })}
+	}, func() float64 {
+		return float64(b.used.Load() + b.anonymous.Load() + b.getTenant.Load() + b.anonymousGetTenant.Load() + b.tenantStats.Load())
+	})}
 }
 
-// isGetTenant reports whether a route is GetTenant, or the call to a node that serves it.
 func isGetTenant(route string) bool {
-	return route == metastorev1.TenantService_GetTenant_FullMethodName || route == nodev1.NodeService_TenantStats_FullMethodName
+	return route == metastorev1.TenantService_GetTenant_FullMethodName
 }
 
 // account returns the counter of the memory that a call takes from.
 func (m *method) account(ctx context.Context) *atomic.Int64 {
-	switch {
+	switch anonymous := m.port.Anonymous != nil && m.port.Anonymous(ctx); {
+	case anonymous && isGetTenant(m.route):
+		return &m.budget.anonymousGetTenant
+	case anonymous:
+		return &m.budget.anonymous
 	case isGetTenant(m.route):
 		return &m.budget.getTenant
-	case m.port.Anonymous != nil && m.port.Anonymous(ctx):
-		return &m.budget.anonymous
+	case m.route == nodev1.NodeService_TenantStats_FullMethodName:
+		return &m.budget.tenantStats
 	}
 	return &m.budget.used
 }

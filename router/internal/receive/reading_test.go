@@ -293,6 +293,27 @@ func TestSharesAreApart(t *testing.T) {
 	want(t, "the bound of GetTenant", known.stall(ctx, getTenant, mib), codes.InvalidArgument, "of memory")
 }
 
+// A burst of GetTenant calls stops neither the calls to nodes that serve them, nor GetTenant of callers with a token.
+func TestGetTenantCallsDoNotStopEachOther(t *testing.T) {
+	budget := NewBudget(16*mib, zap.NewNop())
+	getTenant, tenantStats := metastorev1.TenantService_GetTenant_FullMethodName, nodev1.NodeService_TenantStats_FullMethodName
+	guests := Port{Anonymous: func(context.Context) bool { return true }}
+	kinds := []struct {
+		port  Port
+		route string
+	}{{Port{}, getTenant}, {guests, getTenant}, {Port{Inner: true}, tenantStats}, {guests, tenantStats}}
+	for i, full := range kinds {
+		share := (&method{budget: budget, port: full.port, route: full.route}).account(t.Context())
+		share.Add(mib)
+		for j, kind := range kinds {
+			if refused := servePort(t, budget, kind.port).send(kind.route, "", nil).Code() != served; refused != (i == j) {
+				t.Errorf("calls of kind %d fill their share: refusal of kind %d is %v", i, j, refused)
+			}
+		}
+		share.Add(-mib)
+	}
+}
+
 // A call that is refused before it has a request counts as failed, and does not wait for a place.
 func TestRefusedRequestsCountAsCalls(t *testing.T) {
 	budget, g := NewBudget(16*mib, zap.NewNop()), NewPublicGuard(Bounds{QueuedWrites: 1}, zap.NewNop())
