@@ -2,6 +2,7 @@ package router
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -59,6 +60,12 @@ func askWithin(t *testing.T, memory *wirecodec.Memory, r *Router) (*metastorev1.
 	return response, wirecodec.Codec{}.Unmarshal(data, response)
 }
 
+// isFirstAttempt reports whether a call tells the node not to wait for memory.
+func isFirstAttempt(e entry) bool {
+	headers, _ := metadata.FromOutgoingContext(e.ctx)
+	return slices.Equal(headers.Get("skerry-wait"), []string{"0"})
+}
+
 // If all replicas lack memory, the query waits at one of them. That starts no hedge, and no attempt times out.
 func TestWaitingAtANodeIsNotSlowness(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -68,7 +75,7 @@ func TestWaitingAtANodeIsNotSlowness(t *testing.T) {
 			if e.call != "QueryBlocks" {
 				return nil
 			}
-			if headers, _ := metadata.FromOutgoingContext(e.ctx); len(headers.Get("skerry-wait")) == 0 {
+			if isFirstAttempt(e) {
 				return wirecodec.ErrNoMemory
 			}
 			time.Sleep(15 * time.Second)
@@ -141,6 +148,50 @@ func TestRouterWaitsForItsOwnMemory(t *testing.T) {
 				t.Errorf("%d bytes are left", used)
 			}
 		}
+	})
+}
+
+// While a router asks nodes for little, it does not take their other errors for its own lack of memory.
+func TestLoweredLimitDoesNotHideErrorsOfNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, 1, 1, 1)
+		r, err := New(Options{}, remoteNodes{c}, c.seeds, nil, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer r.Close()
+		memory := wirecodec.NewMemory(100 << 20)
+		memory.Share().MayReceive() // take the only right to receive without a limit
+
+		c.setBefore(func(e entry) error {
+			if e.call == "QueryBlocks" && isFirstAttempt(e) {
+				return wirecodec.ErrNoMemory
+			}
+			return nil
+		})
+		if _, err := askWithin(t, memory, r); err != nil {
+			t.Fatal(err)
+		}
+		for i, call := range c.calls("QueryBlocks") {
+			if limit := call.request.(*nodev1.QueryRequest).GetMaxBytes(); limit != 4<<20 {
+				t.Errorf("call %d had a limit of %d bytes: the query took the router's memory to wait at a node", i, limit)
+			}
+		}
+
+		olderNodesTimeout := status.Error(codes.InvalidArgument, "the query takes longer than 15s: narrow the time range or the selector")
+		c.setBefore(func(e entry) error {
+			if e.call != "QueryBlocks" {
+				return nil
+			}
+			select {
+			case <-time.After(15 * time.Second):
+				return olderNodesTimeout
+			case <-e.ctx.Done():
+				return status.FromContextError(e.ctx.Err()).Err()
+			}
+		})
+		_, err = askWithin(t, memory, r)
+		wantCode(t, err, codes.InvalidArgument)
 	})
 }
 

@@ -49,7 +49,8 @@ type Memory struct {
 	unlimited int64     // number of calls for which MayReceive has returned true without a reservation
 	waiting   []*waiter // in the order in which they are served
 	round     uint64    // round of the waiter that was served last
-	moved     time.Time // when a waiter was last served, or a collection was started for the waiters
+	moved     time.Time // when a waiter was last served, a call left beyond, or a collection was started for the waiters
+	doublings int       // see stalledAfter
 	refused   uint64
 }
 
@@ -145,8 +146,8 @@ func (s *Share) restartsNow() bool {
 func (s *Share) TakeComplete(ctx context.Context, bytes int64) error { return s.Take(ctx, bytes) }
 
 // MayReceive reports whether the call may ask another process for a response of any size. Such a response takes memory before it can
-// be counted, so only a few calls may do so without a reservation. A call that may not must ask for a limited size, and return
-// ErrNoMemory to Build if that is not enough.
+// be counted, so only a few calls may do so without a reservation. A call that may not must ask for a limited size, and call
+// Lack if that is not enough.
 func (s *Share) MayReceive() bool {
 	if s == nil {
 		return true
@@ -160,10 +161,19 @@ func (s *Share) MayReceive() bool {
 		s.unlimited = true
 		m.unlimited++
 	default:
-		s.lacked = true
 		return false
 	}
 	return true
+}
+
+// Lack records that the call needs more of this process's memory than it may have now. It returns the error to pass to Build.
+func (s *Share) Lack() error {
+	if s != nil {
+		s.memory.mu.Lock()
+		defer s.memory.mu.Unlock()
+		s.lacked = true
+	}
+	return ErrNoMemory
 }
 
 // OnRefusal sets a function that is called if the call waits for memory in vain.
@@ -197,7 +207,7 @@ func (s *Share) release(kept int64) {
 	m := s.memory
 	s.charge(s.account, min(s.held, kept))
 	if m.beyond[s.caller] == s {
-		m.beyond[s.caller] = nil
+		m.beyond[s.caller], m.moved = nil, time.Now()
 	}
 	if s.unlimited {
 		m.unlimited--

@@ -73,8 +73,8 @@ func TestCallsWaitUntilShortlyBeforeTheirDeadline(t *testing.T) {
 		if err := query(t.Context(), m, "a", 10, nil); err != ErrNoMemory || time.Since(start).Round(100*time.Millisecond) != timeout*9/10 {
 			t.Errorf("without memory: %v after %s", err, time.Since(start))
 		}
-		if collections.Load() == 0 {
-			t.Error("no collection looked for the responses of broken connections")
+		if got := collections.Load(); got != 4 {
+			t.Errorf("%d collections looked for the responses of broken connections, want one each after 1, 3, 7 and 15 s", got)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -150,7 +150,7 @@ func TestFewCallsReceiveWithoutALimit(t *testing.T) {
 	err := third.Build(t.Context(), "a", time.Now().Add(time.Hour), func(context.Context, bool) error {
 		runs++
 		if !third.MayReceive() {
-			return ErrNoMemory
+			return third.Lack()
 		}
 		return nil
 	})
@@ -242,19 +242,62 @@ func TestQueriesOfTwoProcessesAllFinish(t *testing.T) {
 	}
 }
 
-// A node's queue moves even if the calls of its own clients hold all memory. A router's call waits only if it has the header.
+// A node's queue moves even if the calls of its own clients hold all memory. A router's first attempt does not wait.
 func TestCallsOfRoutersDoNotDependOnClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := testMemory()
 		if err := m.Share().Take(t.Context(), 300*mib); err != nil {
 			t.Fatal(err)
 		}
-		start := time.Now()
-		if err := callNode(t.Context(), m, 10); !IsNoMemory(err) || time.Since(start) > 10*time.Millisecond {
-			t.Errorf("without the header: %v after %s", err, time.Since(start))
+		first, start := metadata.AppendToOutgoingContext(t.Context(), waitHeader, mustNotWait), time.Now()
+		if err := callNode(first, m, 10); !IsNoMemory(err) || time.Since(start) > 10*time.Millisecond {
+			t.Errorf("a first attempt: %v after %s", err, time.Since(start))
 		}
-		if err := callNode(metadata.AppendToOutgoingContext(t.Context(), waitHeader, "1"), m, 10); err != nil {
-			t.Errorf("with the header: %v", err)
+		if err := callNode(metadata.AppendToOutgoingContext(t.Context(), waitHeader, mustWait), m, 10); err != nil {
+			t.Errorf("an attempt that may wait: %v", err)
+		}
+	})
+}
+
+// An older router sends no header. Its calls may exceed the limit, wait for up to a second, and are counted if they are refused.
+func TestCallsOfOlderRoutersWaitBriefly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := NewMemory(100 * mib)
+		m.gc = func() {}
+		if err := callNode(t.Context(), m, 175); err != nil {
+			t.Errorf("the largest response of an idle node: %v", err)
+		}
+		other := m.Share()
+		other.caller = forRouters
+		if err := other.Take(t.Context(), 50*mib); err != nil {
+			t.Fatal(err)
+		}
+		start := time.Now()
+		err := callNode(t.Context(), m, 10)
+		if _, _, refused := m.Used(); !IsNoMemory(err) || refused != 1 || time.Since(start).Round(100*time.Millisecond) != 900*time.Millisecond {
+			t.Errorf("without memory: %v after %s, and %d refusals were counted", err, time.Since(start), refused)
+		}
+		time.AfterFunc(500*time.Millisecond, other.Close)
+		if err := callNode(t.Context(), m, 10); err != nil {
+			t.Errorf("with memory after half a second: %v", err)
+		}
+		wantIdle(t, m)
+	})
+}
+
+// A collection cannot free a response that is still being built, or one that its client has just begun to receive.
+func TestSlowBuildStartsNoCollection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := testMemory()
+		m.gc = func() { t.Error("a collection was started") }
+		slow := m.Share()
+		if err := slow.Take(t.Context(), 200*mib); err != nil {
+			t.Fatal(err)
+		}
+		time.AfterFunc(9700*time.Millisecond, func() { slow.keep(200 * mib) })
+		time.AfterFunc(10300*time.Millisecond, slow.Close)
+		if err := query(t.Context(), m, "a", 10, func() {}); err != nil {
+			t.Error(err)
 		}
 	})
 }

@@ -20,10 +20,14 @@ const (
 	finishPart = 10
 	// longestWait stands in for the deadline of a call that has none.
 	longestWait = 20 * time.Second
-	// stalledAfter is how long the queue may stand still before a garbage collection is started; see Share.wait.
-	stalledAfter = time.Second
-	// waitHeader asks a node to wait for memory. Without the header a node refuses at once, and the router tries another replica.
-	waitHeader = "skerry-wait"
+	// stalledAfter is how long the queue may stand still before a garbage collection is started. It doubles after each collection that
+	// does not move the queue, at most maxDoublings times. See Memory.collectIfStalled.
+	stalledAfter, maxDoublings = time.Second, 3
+	// waitHeader tells a node what to do if it lacks memory: queue the read, or refuse it so that the router can try another replica.
+	waitHeader, mustWait, mustNotWait = "skerry-wait", "1", "0"
+	// olderRouterWait is how long a call without waitHeader may wait. An older router never asks a node to queue a read, and it
+	// abandons slow calls.
+	olderRouterWait = time.Second
 	// noMemoryReason identifies ErrNoMemory in the details of a gRPC status.
 	noMemoryReason = "NO_MEMORY_FOR_RESPONSE"
 )
@@ -56,20 +60,32 @@ func IsNoMemory(err error) bool {
 }
 
 // Build calls a function that builds a tenant's response, and calls it again whenever it has failed for lack of memory. The function
-// must drop its results when it fails, so that a waiting call holds no memory, no snapshot and no call to a node.
+// must drop its results when it fails, so that a call in this process's queue holds no memory, no snapshot and no call to a node.
+// A call that waits in a node's queue keeps any reservation that it has here, because it needs that to receive the response.
 //
 //	build ─► this process lacked memory ─► wait in the queue ─► build with a reservation
 //	   └───► another process did ─────────────────────────────► build, and have nodes wait in their queues
 //
-// If nodes are to wait, the function's second argument is true, and its context has the header for them. Build returns
+// If nodes are to wait, the function's second argument is true. Its context has the header that tells the nodes. Build returns
 // ErrNoMemory shortly before the given deadline or that of the context, and at once if the queue is full.
 func (s *Share) Build(ctx context.Context, tenant string, deadline time.Time, build func(ctx context.Context, nodesWait bool) error) error {
 	if s == nil {
 		return build(ctx, false)
 	}
+	return s.run(ctx, tenant, deadline, func(nodesWait bool) error {
+		header := mustNotWait
+		if nodesWait {
+			header = mustWait
+		}
+		return build(metadata.AppendToOutgoingContext(ctx, waitHeader, header), nodesWait)
+	})
+}
+
+// run is Build without the header for nodes.
+func (s *Share) run(ctx context.Context, tenant string, deadline time.Time, build func(nodesWait bool) error) error {
 	s.restart()
 	for nodesWait := false; ; {
-		err := build(ctx, nodesWait)
+		err := build(nodesWait)
 		switch {
 		case !IsNoMemory(err):
 			return err
@@ -82,7 +98,7 @@ func (s *Share) Build(ctx context.Context, tenant string, deadline time.Time, bu
 		case nodesWait:
 			return err
 		default:
-			ctx, nodesWait = metadata.AppendToOutgoingContext(ctx, waitHeader, "1"), true
+			nodesWait = true
 		}
 	}
 }
@@ -128,16 +144,8 @@ func (s *Share) wait(ctx context.Context, tenant string, deadline time.Time, dro
 	m.serve()
 	last := deadline.Add(-time.Until(deadline) / finishPart)
 	for queued && ctx.Err() == nil && time.Now().Before(last) {
-		// gRPC does not release the responses of a broken connection. Only a garbage collection does, by their cleanup functions, and a
-		// process whose calls all wait makes no garbage that would start one.
-		collect := time.Since(m.moved) >= stalledAfter
-		if collect {
-			m.moved = time.Now()
-		}
+		m.collectIfStalled(s.caller)
 		m.mu.Unlock()
-		if collect {
-			go m.gc()
-		}
 		select {
 		case <-w.ready:
 		case <-time.After(min(stalledAfter, time.Until(last))):
@@ -161,6 +169,19 @@ func (s *Share) wait(ctx context.Context, tenant string, deadline time.Time, dro
 		s.onRefusal()
 	}
 	return ErrNoMemory
+}
+
+// collectIfStalled starts a garbage collection if unsent responses have stopped the queue. gRPC does not release the responses of a
+// broken connection. Only a collection does, by their cleanup functions, and a process whose calls all wait makes no garbage that
+// would start one. The caller holds the lock, and has a call of the given account in the queue.
+//
+// Only the call in Memory.beyond grows past the limit. So if there is no such call, and serve still has no room, then a response that
+// is already built holds the memory. If there is one, the queue only waits for it to finish.
+func (m *Memory) collectIfStalled(caller account) {
+	if m.beyond[caller] == nil && time.Since(m.moved) >= stalledAfter<<m.doublings {
+		m.moved, m.doublings = time.Now(), min(m.doublings+1, maxDoublings)
+		go m.gc()
+	}
 }
 
 // enqueue adds a waiter at the end of the first round in which its tenant has none. It returns false if the queue is full. The caller
@@ -204,7 +225,7 @@ func (m *Memory) serve() {
 		default:
 			return false
 		}
-		m.round, m.moved = max(m.round, w.round), time.Now()
+		m.round, m.moved, m.doublings = max(m.round, w.round), time.Now(), 0
 		close(w.ready)
 		return true
 	})

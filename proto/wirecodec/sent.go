@@ -55,11 +55,15 @@ func (m *Memory) Unary(ctx context.Context, request any, info *grpc.UnaryServerI
 	return &sending{answer, s}, nil
 }
 
-// serveRouter runs the handler of a router's call. The call waits for memory only if the router asks for that, which it does only
-// for reads.
+// serveRouter runs the handler of a router's call. If the call lacks memory, which only reads do, it waits as long as the router
+// allows; see waitHeader.
 func (s *Share) serveRouter(ctx context.Context, request any, handler grpc.UnaryHandler) (answer any, err error) {
 	s.caller, s.restarts = forRouters, true
-	if len(metadata.ValueFromIncomingContext(ctx, waitHeader)) == 0 {
+	wait := longestWait
+	switch header := metadata.ValueFromIncomingContext(ctx, waitHeader); {
+	case len(header) == 0:
+		wait = olderRouterWait
+	case header[0] == mustNotWait:
 		return handler(ctx, request)
 	}
 	var tenant string
@@ -71,7 +75,7 @@ func (s *Share) serveRouter(ctx context.Context, request any, handler grpc.Unary
 			tenant = tenants[0]
 		}
 	}
-	err = s.Build(ctx, tenant, time.Now().Add(longestWait), func(ctx context.Context, _ bool) error {
+	err = s.run(ctx, tenant, time.Now().Add(wait), func(bool) error {
 		answer, err = handler(ctx, request)
 		return err
 	})

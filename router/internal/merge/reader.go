@@ -5,6 +5,7 @@ package merge
 import (
 	"context"
 	"crypto/sha256"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -220,8 +221,8 @@ const unreservedBytes = 4 << 20
 // Limit is the size limit of one call to a node.
 type Limit struct {
 	Bytes uint64
-	// lowered is set if the limit is that of the router's memory, and not that of the response.
-	lowered bool
+	// loweredFor is the call's memory if that has lowered the limit. It is nil if the limit is that of the response.
+	loweredFor *wirecodec.Share
 }
 
 // Limit returns the size limit for a call to a node.
@@ -230,16 +231,22 @@ func (a *Size) Limit(ctx context.Context, node nodev1.NodeServiceClient) Limit {
 	if left <= unreservedBytes || nodeclient.IsDirect(node) || wirecodec.ShareOf(ctx).MayReceive() {
 		return Limit{Bytes: left}
 	}
-	return Limit{Bytes: unreservedBytes, lowered: true}
+	return Limit{Bytes: unreservedBytes, loweredFor: wirecodec.ShareOf(ctx)}
 }
 
 // Explain turns a node's refusal of a lowered limit into a lack of memory, so that the query waits and runs again. If the request was
-// invalid for another reason, that run fails with the node's error. A timeout of the query has a detail, and is not worth a second run.
+// invalid for another reason, that run fails with the node's error. A timeout of the query is not worth a second run.
 func (l Limit) Explain(err error) error {
-	if l.lowered && status.Code(err) == codes.InvalidArgument && len(status.Convert(err).Details()) == 0 {
-		return fanout.Overloaded(wirecodec.ErrNoMemory)
+	if l.loweredFor != nil && status.Code(err) == codes.InvalidArgument && !isTimeout(status.Convert(err)) {
+		return fanout.Overloaded(l.loweredFor.Lack())
 	}
 	return err
+}
+
+// isTimeout reports whether a node's INVALID_ARGUMENT means that the query took too long. Such an error has a detail. Older nodes send
+// none, so only their text tells.
+func isTimeout(s *status.Status) bool {
+	return len(s.Details()) > 0 || strings.Contains(s.Message(), "the query takes longer")
 }
 
 // TakeIn reserves memory for a response from a remote node. It does nothing for a node in this process, because that node has already
