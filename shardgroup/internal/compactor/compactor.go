@@ -87,7 +87,7 @@ func New(options Options, log *zap.Logger) *Compactor {
 func (c *Compactor) ReplicaStarts(g *raft.Replica) {
 	log := c.log.With(zap.Uint64("group", g.GroupID))
 	p := &polls{group: g, options: c.options, metrics: c.metrics, failures: &c.failures, log: log}
-	p.queue.turn, p.queue.slotsMax = make(chan struct{}, 1), c.options.Config.PollJobsMax
+	p.queue.turn, p.queue.slotsMax, p.queue.log = make(chan struct{}, 1), c.options.Config.PollJobsMax, p.log
 	c.polls.Store(g.GroupID, p)
 }
 

@@ -124,24 +124,24 @@ func (p *polls) carryOut(ctx context.Context, batch []*waiter) (decision, error)
 // needs a second decision, because a decision cannot assign the jobs that it creates. If the second decision fails, the first responses
 // are still valid.
 func (p *polls) assignCreated(ctx context.Context, first decision) {
-	var again, served []*waiter
-	for i, w := range first.polls {
-		left := min(first.shares[i].Slots, p.options.Config.PollJobsMax) - len(first.shares[i].Assign)
-		// The reports of other polls may have kept the first decision from filling any slots.
-		wanted := len(first.Create) > 0 && !w.asked.ReportsOnly || !first.filled && !w.request.GetReportsOnly()
-		if w.request.GetAssignCreated() && left > 0 && wanted {
-			again = append(again, &waiter{ctx: w.ctx, asked: schedule.Request{Capacity: uint32(left)}, response: &nodev1.PollCompactionResponse{}})
-			served = append(served, w)
-		}
-	}
-	if len(again) == 0 {
-		return
-	}
 	if deadline, limited := earliestDeadline(first.polls); limited {
 		// Stop before the callers' deadlines, so that the responses with the first decision arrive even if the second proposal hangs.
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-assignWithin))
 		defer cancel()
+	}
+	var again, served []*waiter
+	for i, w := range first.polls {
+		left := min(first.shares[i].Slots, p.options.Config.PollJobsMax) - len(first.shares[i].Assign)
+		// The reports of other polls may have kept the first decision from filling any slots.
+		wanted := len(first.Create) > 0 && !w.asked.ReportsOnly || !first.filled && !w.request.GetReportsOnly()
+		if w.request.GetAssignCreated() && left > 0 && wanted && w.ctx.Err() == nil {
+			again = append(again, &waiter{ctx: ctx, asked: schedule.Request{Capacity: uint32(left)}, response: &nodev1.PollCompactionResponse{}})
+			served = append(served, w)
+		}
+	}
+	if len(again) == 0 {
+		return
 	}
 	if _, err := p.carryOut(ctx, again); err != nil {
 		p.log.Debug("assigning new compaction jobs failed, will try again at the next poll", zap.Error(err))

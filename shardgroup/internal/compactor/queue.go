@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/skerrydb/skerry/planner/schedule"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
@@ -32,12 +34,13 @@ type waiter struct {
 	done     chan struct{}
 }
 
-// pollQueue collects the polls that arrive during a decision. One of their callers then decides them all, which needs no goroutine.
+// pollQueue collects the polls that arrive during a decision. One of their callers then has them all decided.
 type pollQueue struct {
 	// turn holds a value while polls are being decided.
 	turn chan struct{}
 	// slotsMax is the number of jobs that one decision can assign.
 	slotsMax int
+	log      *zap.Logger
 
 	mu      sync.Mutex
 	waiting []*waiter
@@ -62,7 +65,11 @@ func (q *pollQueue) await(w *waiter, serve func([]*waiter)) error {
 			q.remove(w)
 			return w.ctx.Err()
 		case q.turn <- struct{}{}:
-			q.takeTurn(serve)
+			if batch := q.take(); len(batch) == 1 && batch[0] == w {
+				q.serveTurn(batch, serve)
+			} else { // The decision lasts while any of its polls waits, which may be longer than this caller can.
+				go q.serveTurn(batch, serve)
+			}
 		}
 		select {
 		case <-w.done:
@@ -72,11 +79,15 @@ func (q *pollQueue) await(w *waiter, serve func([]*waiter)) error {
 	}
 }
 
-func (q *pollQueue) takeTurn(serve func([]*waiter)) {
-	batch, served := q.take(), false
-	defer func() { // The server recovers from a panic, so the other polls must get an error, and the group must go on.
+// serveTurn serves a batch and ends the turn. A panic fails only the batch, as it would fail only a call.
+func (q *pollQueue) serveTurn(batch []*waiter, serve func([]*waiter)) {
+	defer func() {
+		cause := recover()
+		if cause != nil {
+			q.log.Error("a compaction decision has panicked: report this as a bug", zap.Any("cause", cause), zap.StackSkip("stack", 1))
+		}
 		for _, w := range batch {
-			if !served {
+			if cause != nil {
 				w.err = fmt.Errorf("%w: the decision has failed", fault.ErrNotReady)
 			}
 			close(w.done)
@@ -86,7 +97,6 @@ func (q *pollQueue) takeTurn(serve func([]*waiter)) {
 	if len(batch) > 0 {
 		serve(batch)
 	}
-	served = true
 }
 
 func (q *pollQueue) add(w *waiter) error {
