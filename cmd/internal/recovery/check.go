@@ -34,6 +34,10 @@ func (c *Client) CheckObjects(ctx context.Context, s Scan, o CheckOptions) (*Sca
 		if findsLeftovers {
 			report.Leftovers = &LeftoverReport{}
 			options.Leftover = report.Leftovers.note
+			options.CurrentTombstones = func(ctx context.Context) (rebuild.Tombstones, error) {
+				tombstones, _, err := index.tombstones(ctx) // The first fetch has given the warnings.
+				return tombstones, err
+			}
 		}
 		var err error
 		if report.Counts, err = rebuild.Check(ctx, s.Bucket, index, options); err != nil {

@@ -47,7 +47,18 @@ func (r *run) findLeftovers(ctx context.Context, all []*object, found []*judged)
 	if err := each(ctx, min(r.options.Concurrency, comparedMax), slices.Collect(maps.Values(datasets)), p.examine); err != nil {
 		return err
 	}
+	var scheduled Tombstones
+	if fetch := r.options.CurrentTombstones; fetch != nil && len(candidates) > 0 {
+		var err error
+		if scheduled, err = fetch(ctx); err != nil {
+			return err
+		}
+	}
 	for _, j := range candidates {
+		if scheduled.cover(j.location) {
+			j.verdict, j.detail, j.object.doubt = Tombstoned, "", ""
+			continue
+		}
 		if doubt := p.keepReasons[j.object]; doubt != "" {
 			j.detail = "not deleted: " + doubt
 			continue

@@ -1,6 +1,7 @@
 package rebuild_test
 
 import (
+	"context"
 	"slices"
 	"testing"
 	"time"
@@ -105,5 +106,22 @@ func TestBucketIsRecognised(t *testing.T) {
 				t.Errorf("with %s: %t, %v", nameOf(b), got, err)
 			}
 		}
+	}
+}
+
+func TestSourceThatGetsItsTombstoneDuringTheScanIsNoLeftover(t *testing.T) {
+	index, bucket, found := newFakeIndex(), folder(t), findings{}
+	result := storeProfiles(t, bucket, made{level: 1, seconds: seconds(1, 3)})
+	index.blocks[nameOf(result)] = result
+	source := storeProfiles(t, bucket, made{seconds: []int{2}})
+	o := options(found)
+	o.MinAge = 0
+	o.Leftover = func(l rebuild.Leftover) { t.Errorf("%v is reported", l) }
+	o.CurrentTombstones = func(context.Context) (all rebuild.Tombstones, _ error) {
+		all.Note(&metastorev1.Tombstones{Blocks: &metastorev1.BlockTombstones{Shard: source.Shard, Blocks: []string{source.Id}}})
+		return all, nil
+	}
+	if counts, err := rebuild.Check(t.Context(), bucket, index, o); err != nil || counts.Verdicts[rebuild.Tombstoned] != 1 {
+		t.Errorf("%v, %v", counts.Verdicts, err)
 	}
 }

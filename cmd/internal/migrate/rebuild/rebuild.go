@@ -69,6 +69,8 @@ type Options struct {
 	// Leftover is called by Check for each object that can be deleted. If it is nil, that expensive search is skipped. It is
 	// never called concurrently.
 	Leftover func(Leftover)
+	// CurrentTombstones fetches the tombstones again, if it is set. Compaction goes on during a scan, so a leftover may have got one.
+	CurrentTombstones func(context.Context) (Tombstones, error)
 	// Progress is called whenever the counts change. It may be nil, and is never called concurrently.
 	Progress func(Counts)
 	// Now is the reference time for the age of objects.
