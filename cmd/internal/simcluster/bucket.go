@@ -28,6 +28,8 @@ type bucketFault struct {
 	// failed is the share of calls that fail without an effect, and lost is the share that fail after their effect.
 	failed, lost float64
 	lagging      bool
+	// archived is an object that is listed, but whose ranges cannot be read.
+	archived string
 }
 
 // bucket is an objects.Bucket in memory.
@@ -105,6 +107,9 @@ func (b *bucket) GetRange(ctx context.Context, name string, offset, length int64
 	var content []byte
 	if err := b.existing(ctx, name, func(f *file) { content = f.content }); err != nil {
 		return nil, 0, err
+	}
+	if name == b.fault.Load().archived {
+		return nil, 0, errBucket
 	}
 	size := int64(len(content))
 	if offset < 0 {

@@ -1,6 +1,7 @@
 package simcluster
 
 import (
+	"cmp"
 	"testing"
 	"time"
 
@@ -73,12 +74,13 @@ func TestTakeOverOfUnindexedBlocks(t *testing.T) {
 		s.must(s.addBlock(lost, tenant, 1))
 		s.wantFinding(lost, warning, false, "in the first cluster")
 		var blocks []*metastorev1.BlockMeta
+		var first string
 		for entry, err := range s.objects.List(s.life, objects.ListOptions{}) {
 			s.must(err)
 			if _, isBlock := blockobject.Parse(entry.Name); isBlock {
 				block, err := blockobject.Read(s.life, s.objects, entry.Name)
 				s.must(err)
-				blocks = append(blocks, block)
+				blocks, first = append(blocks, block), cmp.Or(first, entry.Name)
 			}
 		}
 		empty := func() *cluster {
@@ -105,9 +107,12 @@ func TestTakeOverOfUnindexedBlocks(t *testing.T) {
 		s.wantFinding(c, warning, false, "after all blocks were added")
 
 		c = empty()
+		s.model.bucket.fault.Store(&bucketFault{archived: first})
 		s.takeOver(c, &nodev1.OperateRequest{})
 		s.takeOver(c, &nodev1.OperateRequest{Afresh: true, DryRun: true})
-		s.wantFinding(c, warning, true, "after a dry run")
+		time.Sleep(time.Minute)
+		s.wantFinding(c, warning, true, "after a dry run, with an archived object")
+		s.model.bucket.fault.Store(&bucketFault{})
 		s.takeOver(c, &nodev1.OperateRequest{Afresh: true})
 		c.members()[0].stop(errCrashed)
 		c.members()[0].start()

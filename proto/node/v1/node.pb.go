@@ -3190,8 +3190,11 @@ type OwnerMemory struct {
 	SeenAt int64  `protobuf:"varint,2,opt,name=seen_at,json=seenAt,proto3" json:"seen_at,omitempty"`
 	// Objects that were written before this time are in the index, or an operator does not want them. Unix nanoseconds.
 	IndexedBefore int64 `protobuf:"varint,3,opt,name=indexed_before,json=indexedBefore,proto3" json:"indexed_before,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The comparison of the takeover at this time has found no gap. That says nothing about a later takeover, because the store may
+	// have been empty or not mounted. Unix nanoseconds.
+	ComparedBefore int64 `protobuf:"varint,4,opt,name=compared_before,json=comparedBefore,proto3" json:"compared_before,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *OwnerMemory) Reset() {
@@ -3241,6 +3244,13 @@ func (x *OwnerMemory) GetSeenAt() int64 {
 func (x *OwnerMemory) GetIndexedBefore() int64 {
 	if x != nil {
 		return x.IndexedBefore
+	}
+	return 0
+}
+
+func (x *OwnerMemory) GetComparedBefore() int64 {
+	if x != nil {
+		return x.ComparedBefore
 	}
 	return 0
 }
@@ -10020,11 +10030,12 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\rwants_to_stop\x18\x15 \x01(\bR\vwantsToStop\x12>\n" +
 	"\fowner_memory\x18\x16 \x01(\v2\x1b.skerry.node.v1.OwnerMemoryR\vownerMemory\x12,\n" +
 	"\x12bucket_claim_error\x18\x17 \x01(\tR\x10bucketClaimError\x12)\n" +
-	"\x10unindexed_object\x18\x18 \x01(\tR\x0funindexedObject\"e\n" +
+	"\x10unindexed_object\x18\x18 \x01(\tR\x0funindexedObject\"\x8e\x01\n" +
 	"\vOwnerMemory\x12\x16\n" +
 	"\x06record\x18\x01 \x01(\fR\x06record\x12\x17\n" +
 	"\aseen_at\x18\x02 \x01(\x03R\x06seenAt\x12%\n" +
-	"\x0eindexed_before\x18\x03 \x01(\x03R\rindexedBefore\"\xda\x01\n" +
+	"\x0eindexed_before\x18\x03 \x01(\x03R\rindexedBefore\x12'\n" +
+	"\x0fcompared_before\x18\x04 \x01(\x03R\x0ecomparedBefore\"\xda\x01\n" +
 	"\fBucketReport\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x1f\n" +
 	"\vowner_since\x18\x02 \x01(\x03R\n" +

@@ -2569,6 +2569,11 @@ func (m *OwnerMemory) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.ComparedBefore != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.ComparedBefore))
+		i--
+		dAtA[i] = 0x20
+	}
 	if m.IndexedBefore != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.IndexedBefore))
 		i--
@@ -9527,6 +9532,9 @@ func (m *OwnerMemory) SizeVT() (n int) {
 	}
 	if m.IndexedBefore != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.IndexedBefore))
+	}
+	if m.ComparedBefore != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.ComparedBefore))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -18520,6 +18528,25 @@ func (m *OwnerMemory) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.IndexedBefore |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 4:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ComparedBefore", wireType)
+			}
+			m.ComparedBefore = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.ComparedBefore |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

@@ -9,6 +9,7 @@ package gaps
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -32,6 +33,8 @@ const (
 	// idlePoll is the time between two checks for a takeover, and retryPause is the wait at a gap or after an error.
 	idlePoll, retryPause = time.Second, 5 * time.Second
 	queryTimeout         = 10 * time.Second
+	// failuresMax is the number of failures in a row after which the walk warns, and skips an object that it cannot read.
+	failuresMax = 12
 )
 
 // Options holds the dependencies of a Finder.
@@ -82,10 +85,12 @@ func (f *Finder) Lead(ctx context.Context) {
 		}
 		switch gap, err := w.advance(ctx); {
 		case err != nil:
-			f.log.Debug("comparing the bucket with the index failed", zap.Error(err))
+			if w.failures++; w.failures == failuresMax {
+				f.log.Warn("comparing the bucket with the index keeps failing", zap.Error(err))
+			}
 			pause = retryPause
 		case gap == "":
-			f.options.Bucket.MarkIndexed(period.Before)
+			f.options.Bucket.MarkCompared(period)
 		default:
 			if f.gap.Swap(&gap) == nil {
 				f.log.Warn("the bucket holds blocks that the index lacks; see: skerry doctor", zap.String("object", gap))
@@ -100,7 +105,12 @@ type walk struct {
 	*Finder
 	period owner.Period
 	done   string
+	// failures counts the errors since the walk has last passed an object.
+	failures int
 }
+
+// errUnreadable is wrapped by the error for an object that the store lists but does not return, such as an archived one.
+var errUnreadable = errors.New("the object cannot be read")
 
 // advance returns the next object whose data the index lacks, or "" at the end of the bucket.
 func (w *walk) advance(ctx context.Context) (gap string, err error) {
@@ -117,11 +127,12 @@ func (w *walk) advance(ctx context.Context) (gap string, err error) {
 				return "", errors.New("the comparison is no longer needed")
 			}
 			if _, isBlock := blockobject.Parse(entry.Name); isBlock && w.period.Has(entry.Modified) {
-				if lacking, err := w.lacks(ctx, store, entry.Name); lacking || err != nil {
+				lacking, err := w.lacks(ctx, store, entry.Name)
+				if skip := errors.Is(err, errUnreadable) && w.failures >= failuresMax; !skip && (lacking || err != nil) {
 					return entry.Name, err
 				}
 			}
-			w.done = entry.Name
+			w.done, w.failures = entry.Name, 0
 		}
 	}
 	return "", nil
@@ -135,7 +146,7 @@ func (f *Finder) lacks(ctx context.Context, store objects.Bucket, name string) (
 		return false, nil
 	}
 	if err != nil {
-		return false, err
+		return false, fmt.Errorf("%w: %s: %w", errUnreadable, name, err)
 	}
 	lacking := map[string]bool{}
 	for _, dataset := range block.GetDatasets() {

@@ -153,6 +153,23 @@ func TestRefusedClaim(t *testing.T) {
 	}
 }
 
+// The first comparison may have run on a folder that was not mounted.
+func TestLaterTakeOverComparesOldObjectsAgain(t *testing.T) {
+	bucket, c := newBucket(t), serving()
+	c.CreatedAt = time.Now().Add(-time.Hour).UnixNano()
+	g, old := checked(t, bucket, c), time.Now().Add(-2*time.Hour)
+	if !g.Unchecked().Has(old) {
+		t.Fatalf("after the claim: %v", g.Unchecked())
+	}
+	if g.memory.MarkCompared(g.Unchecked()); !g.Unchecked().Empty() {
+		t.Fatalf("after the comparison: %v", g.Unchecked())
+	}
+	put(t, bucket, record{ClusterID: uuid.NewString()})
+	if _, err := g.TakeOver(t.Context(), &nodev1.OperateRequest{}); err != nil || !g.Unchecked().Has(old) {
+		t.Errorf("after the takeover: %v, %v", err, g.Unchecked())
+	}
+}
+
 func TestWhichTakeOversAreChecked(t *testing.T) {
 	for name, test := range map[string]struct {
 		mirror, restoring bool

@@ -172,6 +172,9 @@ func (g *Guard) Unchecked() Period {
 	if !g.owner.isOf(cluster) || g.missing || cluster.GetRestoration().Open() {
 		return Period{}
 	}
+	if !time.Unix(0, g.memory.State().GetComparedBefore()).Before(g.owner.CheckBefore) {
+		return Period{}
+	}
 	from := g.memory.State().GetIndexedBefore()
 	if r := cluster.GetRestoration(); r.GetClusterId() != cluster.GetClusterId() {
 		from = max(from, r.GetTakenAt()) // The backup decides about older objects.

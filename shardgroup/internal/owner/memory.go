@@ -76,6 +76,11 @@ func (m *Memory) MarkIndexed(before time.Time) {
 	m.merge(&nodev1.OwnerMemory{IndexedBefore: before.UnixNano()})
 }
 
+// MarkCompared records that the comparison of a period has reached the end of the bucket.
+func (m *Memory) MarkCompared(p Period) {
+	m.merge(&nodev1.OwnerMemory{ComparedBefore: p.Before.UnixNano()})
+}
+
 // record returns the last record that the cluster has seen, or nil.
 func (m *Memory) record() *record {
 	r, _ := decode(m.State().GetRecord()) // An empty or damaged memory names no owner.
@@ -98,8 +103,9 @@ func (m *Memory) merge(other *nodev1.OwnerMemory) (changed bool) {
 	if other.GetSeenAt() > state.GetSeenAt() && len(other.GetRecord()) <= maxRecordBytes {
 		newest, changed = other, !bytes.Equal(other.GetRecord(), state.GetRecord())
 	}
-	if indexed := max(state.GetIndexedBefore(), other.GetIndexedBefore()); newest != state || indexed != state.GetIndexedBefore() {
-		state = &nodev1.OwnerMemory{Record: bytes.Clone(newest.GetRecord()), SeenAt: newest.GetSeenAt(), IndexedBefore: indexed}
+	indexed, compared := max(state.GetIndexedBefore(), other.GetIndexedBefore()), max(state.GetComparedBefore(), other.GetComparedBefore())
+	if newest != state || indexed != state.GetIndexedBefore() || compared != state.GetComparedBefore() {
+		state = &nodev1.OwnerMemory{Record: bytes.Clone(newest.GetRecord()), SeenAt: newest.GetSeenAt(), IndexedBefore: indexed, ComparedBefore: compared}
 		m.state.Store(state)
 	}
 	if state == m.saved {
