@@ -324,6 +324,17 @@ func TestFinishDistrustsAnOldVerification(t *testing.T) {
 	})
 }
 
+func TestFinishFailsIfTheSourceStopsTooEarly(t *testing.T) {
+	playMirror(t, toSkerry, func(s *mirrorScene) {
+		s.copyAll()
+		s.wantError(s.until((*mirror.Mirror).Finish, s.prints("verified:")), "canceled")
+		s.wantError(s.until((*mirror.Mirror).Finish, s.prints("do not stop it yet"), do(s.stopStock), s.ends), "start it again")
+		s.stock.router.start()
+		time.Sleep(recoveryTime)
+		s.must(s.finish())
+	})
+}
+
 // TestFinishAddsOnlyNeededSegments tests the invariant letters-survive.
 func TestFinishAddsOnlyNeededSegments(t *testing.T) {
 	playMirror(t, toSkerry, func(s *mirrorScene) {

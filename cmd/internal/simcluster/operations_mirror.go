@@ -211,10 +211,13 @@ func (s *switchover) carryOver(ctx context.Context, stopMirror func()) error {
 		s.diverted[c].Store(s.to)
 		s.linger(ctx, 10*time.Second)
 	}
+	old := append(s.from.members(), s.from.router)
 	if s.from.playsPyroscope {
 		defer s.start(ctx, func(ctx context.Context) {
-			if s.prints(ctx, "verified:") == nil {
-				s.from.lose(append(s.from.members(), s.from.router)...)
+			for s.prints(ctx, "verified:") == nil {
+				for _, m := range old {
+					m.stop(errCrashed)
+				}
 			}
 		})()
 	}
@@ -223,7 +226,18 @@ func (s *switchover) carryOver(ctx context.Context, stopMirror func()) error {
 	if s.command(interrupted, (*mirror.Mirror).Finish) == nil {
 		return nil
 	}
-	return s.repeat(ctx, func(*cluster) error { return s.command(ctx, (*mirror.Mirror).Finish) })
+	ctx, cancel = context.WithTimeout(ctx, operationTimeout) // The command waits for the operator without a limit.
+	defer cancel()
+	return s.repeat(ctx, func(*cluster) error {
+		err := s.command(ctx, (*mirror.Mirror).Finish)
+		// The operator may have acted on the verification of the interrupted command.
+		if err != nil && (strings.Contains(err.Error(), "start it again") || strings.Contains(err.Error(), "is Pyroscope's metastore running")) {
+			for _, m := range old {
+				m.start()
+			}
+		}
+		return err
+	})
 }
 
 // switchTwice takes the way back to Pyroscope's metastore, lets that work for a while, and then switches to a new Skerry cluster.

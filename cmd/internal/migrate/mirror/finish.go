@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -169,10 +170,13 @@ const bucketClockError = 2 * time.Second
 func (m *Mirror) awaitStop(ctx context.Context) error {
 	for {
 		if m.state.get().Verified.IsZero() || !m.source.stopped(ctx) {
+			if !m.state.get().Verified.IsZero() {
+				m.notef("the old metastore still runs, so the verification is repeated: do not stop it yet")
+			}
 			if err := m.setVerified(ctx, time.Time{}); err != nil {
 				return err
 			}
-			verified, err := m.verify(ctx)
+			verified, err := m.verifyRunning(ctx)
 			if err != nil {
 				return err
 			}
@@ -186,6 +190,27 @@ func (m *Mirror) awaitStop(ctx context.Context) error {
 			return err
 		}
 	}
+}
+
+// verifyRunning is like verify, but fails if the old metastore has stopped. The verification would otherwise wait for ever.
+func (m *Mirror) verifyRunning(ctx context.Context) (time.Time, error) {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	watching.Go(func() {
+		for sleep(ctx, m.options.Quiet) == nil {
+			if m.Lag() > m.options.Quiet && m.source.stopped(ctx) {
+				cancel(errors.New("the old metastore has stopped before the verification was complete: start it again, without workers, " +
+					"and repeat this command; if that metastore is lost, see docs/switching.md"))
+			}
+		}
+	})
+	verified, err := m.verify(ctx)
+	if err != nil {
+		err = cmp.Or(context.Cause(ctx), err)
+	}
+	return verified, err
 }
 
 func (m *Mirror) setVerified(ctx context.Context, at time.Time) error {
