@@ -56,6 +56,12 @@ func TestBadEntryStopsTheReplica(t *testing.T) {
 	if answer, err := m.Lookup(statemachine.ReadStatus{}); !errors.Is(err, fault.ErrNotReady) {
 		t.Errorf("a lookup: %v, %v", answer, err)
 	}
+	// Dragonboat closes its own machine at any moment now, which would release a snapshot that the test has prepared on it.
+	db, err := h.engine.DB(g.GroupID)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.Machine = statemachine.NewData(db, h.cache)
 	prepared, err := m.PrepareSnapshot()
 	var sent bytes.Buffer
 	if err := errors.Join(err, m.SaveSnapshot(prepared, &sent, nil)); !errors.Is(err, dbsm.ErrSnapshotStopped) || sent.Len() > 0 {
