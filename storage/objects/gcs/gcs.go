@@ -186,7 +186,8 @@ func (s *service) Remove(ctx context.Context, name string) error {
 
 func (s *service) Page(ctx context.Context, options objects.ListOptions, token string, entries int) (page []objects.Entry, next string, err error) {
 	list, err := s.fetch(ctx, "storage#objects", rest.Call{Method: http.MethodGet, Path: s.objects(), Query: rest.ListQuery(options, map[string]string{
-		"startOffset": options.After, "pageToken": token, "maxResults": strconv.Itoa(entries), "fields": "kind,nextPageToken,prefixes,items(name,size,timeCreated,updated)",
+		"startOffset": options.After, "pageToken": token, "maxResults": strconv.Itoa(entries),
+		"fields": "kind,nextPageToken,prefixes,items(name,size,timeCreated,updated)",
 	})})
 	for _, item := range list.Items {
 		page = append(page, objects.Entry{Name: item.Name, Size: item.Size, Modified: cmp.Or(item.TimeCreated, item.Updated)})

@@ -103,7 +103,8 @@ func TestRetryDoesNotMakeASegmentCompacted(t *testing.T) {
 	bucket, retried := folder(t), []profileids.Row{profile(1, 1)}
 	first, result := storeRows(t, bucket, 0, 1, rows{"a/x": retried}), storeRows(t, bucket, 1, 1, rows{"a/x": retried})
 	second := storeRows(t, bucket, 0, 2, rows{"a/x": retried, "b/x": {profile(2, 1)}})
-	if found, counts := run(t, bucket, newFakeIndex(result), nil); found[nameOf(first)] != rebuild.Compacted || found[nameOf(second)] != added || counts.Unproven > 0 {
+	found, counts := run(t, bucket, newFakeIndex(result), nil)
+	if found[nameOf(first)] != rebuild.Compacted || found[nameOf(second)] != added || counts.Unproven > 0 {
 		t.Errorf("the rebuild gives %v, %d of them unproven", found, counts.Unproven)
 	}
 	if found := catchUp(t, bucket, newFakeIndex(first, second, result), false); found[nameOf(first)] != rebuild.Replaced || found[nameOf(second)] != indexed {
