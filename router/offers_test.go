@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router/internal/fanout"
@@ -111,26 +112,42 @@ func TestFailedPollsTakeNoJobs(t *testing.T) {
 func TestReportsAreRepeatedWithoutTheOffer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, r, _, updates := busyGroups(t, time.Hour, time.Hour)
-		var hung atomic.Bool
+		var failed atomic.Bool
 		c.mu.Lock()
-		c.beforePoll = func(ctx context.Context, _ uint64) error {
-			if !hung.Swap(true) {
-				<-ctx.Done()
+		c.beforePoll = func(context.Context, uint64) error {
+			if !failed.Swap(true) {
+				return routeFault(codes.Unavailable, clusterv1.RouteError_REASON_AMBIGUOUS)
 			}
-			return ctx.Err()
+			return nil
 		}
 		c.mu.Unlock()
 		answer := mustPoll(t, r, 3, succeeded(updates[0]))
 		if with, without := withOffers(c); with != 1 || without != 1 || len(answer.CompactionJobs) != 3 {
 			t.Errorf("%d reports with an offer, %d without, %d jobs", with, without, len(answer.CompactionJobs))
 		}
-		// The next poll must send its reports and its offer in separate calls. Otherwise the jobs that a slow group assigns would be
-		// lost in every poll.
-		mustPoll(t, r, 3, updates[0])
-		if with, _ := withOffers(c); with != 1 {
-			t.Errorf("%d reports with an offer", with)
-		}
 	})
+}
+
+// A result that is sent again loses its place in the group's queue. So a slow group gets each result once, and nearly all of the poll's time.
+func TestSlowGroupsGetResultsOnce(t *testing.T) {
+	for _, slots := range []uint32{0, 3} {
+		synctest.Test(t, func(t *testing.T) {
+			c, r, _, updates := busyGroups(t, time.Hour, time.Hour)
+			c.mu.Lock()
+			c.beforePoll = func(ctx context.Context, _ uint64) error {
+				select {
+				case <-time.After(3500 * time.Millisecond):
+				case <-ctx.Done():
+				}
+				return ctx.Err()
+			}
+			c.mu.Unlock()
+			answer := mustPoll(t, r, slots, succeeded(updates[0]))
+			if with, without := withOffers(c); with+without != 1 || len(answer.CompactionJobs) != int(slots) {
+				t.Errorf("%d reports with an offer, %d without, %d jobs for %d slots", with, without, len(answer.CompactionJobs), slots)
+			}
+		})
+	}
 }
 
 func TestGroupsThatOnlyTakeTheReportsGetTheOfferApart(t *testing.T) {

@@ -109,3 +109,45 @@ func TestPollsShareADecision(t *testing.T) {
 type nearDeadline struct{ context.Context }
 
 func (nearDeadline) Deadline() (time.Time, bool) { return time.Now().Add(100 * time.Millisecond), true }
+
+// The decision that assigns a job takes longer than its caller waits. If it is the poll's second decision, the poll still succeeds.
+func TestJobsOfDepartedPollsGoToTheNext(t *testing.T) {
+	for name, second := range map[string]bool{"first decision": false, "second decision": true} {
+		t.Run(name, func(t *testing.T) {
+			simulated(t, func(t *testing.T, cl *cluster) {
+				cl.foundByOptions(1, 1, peerless)
+				node := cl.node("a")
+				add(t, node, rangeMapSoon(t, node), testBlock(1, "", 1, 0, "anna"))
+				time.Sleep(time.Minute) // The block becomes due.
+				var decisions atomic.Int64
+				node.OnDecision(dataGroup, func() {
+					if decisions.Add(1) == 2 {
+						time.Sleep(3 * time.Second)
+					}
+				})
+				request, want := pollRequest(1), codes.OK
+				if request.AssignCreated = second; !second {
+					poll(t, node, 1) // It creates the job.
+					want = codes.DeadlineExceeded
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+				defer cancel()
+				if response, err := node.Service().PollCompaction(ctx, request); status.Code(err) != want || len(response.GetPoll().GetCompactionJobs()) > 0 {
+					t.Fatalf("the slow poll gets %v, %v", response, err)
+				}
+				time.Sleep(2 * time.Second)
+				probe, err := node.Service().PollCompaction(t.Context(), &nodev1.PollCompactionRequest{GroupId: dataGroup, ReportsOnly: true, CountDue: true})
+				if err != nil || len(probe.GetDue().GetLevels()) != 1 {
+					t.Errorf("the job is not due: %v, %v", probe, err)
+				}
+				taken := poll(t, node, 2).GetPoll()
+				if len(taken.GetCompactionJobs()) != 1 || len(poll(t, node, 2).GetPoll().GetCompactionJobs()) != 0 {
+					t.Fatalf("the next poll gets %v, want the job, and only once", taken)
+				}
+				if renewed := poll(t, node, 0, inProgress(taken.GetAssignments()[0])).GetPoll().GetAssignments(); len(renewed) != 1 {
+					t.Errorf("the job's token is not valid: %v", renewed)
+				}
+			})
+		})
+	}
+}

@@ -99,7 +99,7 @@ func Choose(groups []Group, poll Poll, now time.Time) []Offer {
 	return offers
 }
 
-// candidate is due work for which no other poll is offering slots already. Its Oldest time is shifted by up to ageTolerance, so
+// candidate is due work for which no other poll is offering slots already. Its Oldest time is shifted by a few seconds, so
 // that polls spread over equally urgent groups.
 type candidate struct {
 	Work
@@ -113,6 +113,9 @@ func byUrgency(groups []Group, poll Poll) []candidate {
 		shift := -ageTolerance
 		if group.ID != poll.ReportsTo {
 			shift = time.Duration(rand.NewPCG(poll.Seed, group.ID).Uint64() % uint64(ageTolerance))
+			if group.Offered > 0 { // workers that start together would otherwise reach the groups in uneven numbers, and stay there
+				shift += ageTolerance
+			}
 		}
 		offered := group.Offered
 		for _, work := range group.Due {

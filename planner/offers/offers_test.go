@@ -103,3 +103,11 @@ func TestWorkersWithOneSlotServeOverdueGroups(t *testing.T) {
 		t.Errorf("the overdue group got %d of 1000 slots, want 250", chosen[2])
 	}
 }
+
+func TestConcurrentPollsAvoidEachOthersGroups(t *testing.T) {
+	busy, free := group(1, work(0, 99, time.Minute)), group(2, work(0, 99, time.Minute))
+	busy.Offered = 1
+	if chosen := firstChoices(100, busy, free); chosen[free.ID] != 100 {
+		t.Errorf("the polls chose %v, want the group without an offer", chosen)
+	}
+}

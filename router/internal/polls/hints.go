@@ -28,9 +28,6 @@ const (
 	// until it next probes the group or sends it job reports. Otherwise every poll would offer its slots to a group that claims to have
 	// due work but never assigns it.
 	emptyOffersMax = 2
-	// The router can send job reports and an offer of worker slots to a group in one call. After such a call has failed, it uses
-	// separate calls for that group for the duration apartFor.
-	apartFor = 30 * time.Second
 )
 
 // hints caches how much compaction work is due in each group. Every response from a group replaces that group's hint, so losing the
@@ -49,8 +46,8 @@ type hint struct {
 	probing bool
 	// emptyOffers counts consecutive offers that returned no job.
 	emptyOffers int
-	// The field failed is when a call last failed. failedTogether is when a call that combined reports with an offer last failed.
-	failed, failedTogether time.Time
+	// The field failed is when a call last failed.
+	failed time.Time
 }
 
 func newHints() *hints { return &hints{groups: map[uint64]*hint{}} }
@@ -161,19 +158,12 @@ func (h *hints) fail(offer offers.Offer) {
 	h.change(offer, func(g *hint) { g.Due, g.updated, g.failed, g.probing = nil, time.Time{}, time.Now(), false })
 }
 
-// keepApart makes the router send job reports and slot offers to a group in separate calls, for the duration apartFor.
-func (h *hints) keepApart(group uint64) {
-	h.change(offers.Offer{Group: group}, func(g *hint) { g.failedTogether = time.Now() })
-}
-
-// keptApart reports whether the router must send job reports to a group in a call of their own, without an offer of slots. That is the
-// case for a while after keepApart. It is also the case if the group has never responded, or has not responded since a failure. The
-// router would have to probe such a group before making an offer, and the probe would delay the reports.
-func (h *hints) keptApart(group uint64) bool {
+// responds reports whether a group has responded since its last failure. Otherwise the router would have to probe it before an offer.
+func (h *hints) responds(group uint64) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	g := h.groups[group]
-	return g == nil || g.updated.IsZero() || time.Since(g.failedTogether) < apartFor
+	return g != nil && !g.updated.IsZero()
 }
 
 func (g *hint) update(response *nodev1.PollCompactionResponse) {

@@ -22,7 +22,7 @@ const (
 	// out, and the jobs assigned in its response would be lost.
 	reportsWithOffer = 128
 	// withReportsMin is the minimum timeout of a call with both reports and an offer.
-	withReportsMin = time.Second
+	withReportsMin = 2 * time.Second
 	// probesMax limits the groups that one poll probes.
 	probesMax = 32
 	// These timeouts keep an unresponsive group from using up the time of the whole poll.
@@ -74,7 +74,7 @@ func (p *poll) withdrawUnsent() {
 // error from one group could fail the poll after another group had assigned jobs, and the worker would never receive those jobs.
 func (p *poll) reportWithOffer(ctx context.Context, slots int) bool {
 	m := p.fanout.Source.Map()
-	if slots == 0 || m == nil || len(p.updates) > reportsWithOffer || timeWithOffer(ctx) < withReportsMin {
+	if slots == 0 || m == nil || len(p.updates) > reportsWithOffer || timeLeft(ctx) < withReportsMin {
 		return false
 	}
 	parts := fanout.Cover(m, p.reports.spans)
@@ -82,22 +82,19 @@ func (p *poll) reportWithOffer(ctx context.Context, slots int) bool {
 		return false
 	}
 	group, mine := parts[0].Group, p.reports.of(parts[0])
-	if len(p.queue(mine)) > 1 || p.hints.keptApart(group) {
+	if len(p.queue(mine)) > 1 || !p.hints.responds(group) {
 		return false
 	}
 	p.probe(ctx, m)
 	p.unsent = p.hints.startOffers(slots, group)
 	i := slices.IndexFunc(p.unsent, func(o offers.Offer) bool { return o.Group == group })
-	if i < 0 || timeWithOffer(ctx) < withReportsMin {
+	if i < 0 || timeLeft(ctx) < withReportsMin {
 		return false
 	}
 	offer := p.unsent[i]
 	p.unsent = slices.Delete(p.unsent, i, i+1)
-	ctx, cancel := context.WithTimeout(ctx, timeWithOffer(ctx))
-	defer cancel()
 	response, err := p.sendOffer(ctx, make(chan struct{}, 1), offer, p.updatesAt(mine))
 	if err != nil {
-		p.hints.keepApart(group)
 		return false
 	}
 	freed := p.reported(mine, response)
@@ -110,15 +107,15 @@ func (p *poll) reportWithOffer(ctx context.Context, slots int) bool {
 	return true
 }
 
-// timeWithOffer returns the timeout of a call that combines reports with an offer: half of the remaining time. The other half is
-// kept for sending the reports alone if that call fails.
-func timeWithOffer(ctx context.Context) time.Duration {
+func timeLeft(ctx context.Context) time.Duration {
 	deadline, _ := ctx.Deadline()
-	return time.Until(deadline) / 2
+	return time.Until(deadline)
 }
 
 // offerGroup offers worker slots to one group, and returns how many slots the group filled with jobs.
 func (p *poll) offerGroup(ctx context.Context, calls chan struct{}, offer offers.Offer) (taken int) {
+	ctx, cancel := context.WithTimeout(ctx, offerTimeout)
+	defer cancel()
 	response, err := p.sendOffer(ctx, calls, offer, nil)
 	if err != nil {
 		return 0
@@ -130,8 +127,6 @@ func (p *poll) offerGroup(ctx context.Context, calls chan struct{}, offer offers
 func (p *poll) sendOffer(
 	ctx context.Context, calls chan struct{}, offer offers.Offer, updates []*metastorev1.CompactionJobStatusUpdate,
 ) (*nodev1.PollCompactionResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, offerTimeout)
-	defer cancel()
 	response, err := p.call(ctx, fanout.OfferCall, calls, untouched, &nodev1.PollCompactionRequest{
 		GroupId: offer.Group, Poll: &metastorev1.PollCompactionJobsRequest{JobCapacity: uint32(offer.Slots), StatusUpdates: updates},
 		ReportsOnly: len(updates) > 0, AlsoFill: len(updates) > 0, CountDue: true, AssignCreated: true,

@@ -17,7 +17,7 @@ import (
 
 const (
 	// reportsEach and reportBytesEach limit the reports in one call to a group. Groups accept 16,384 reports and 64 MiB, but a batch
-	// must be small enough to be applied within an attempt's timeout, which is below a second.
+	// must be small enough to be applied within a second.
 	reportsEach     = 1024
 	reportBytesEach = 16 << 20
 )

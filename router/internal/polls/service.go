@@ -84,7 +84,12 @@ func (s *Service) PollCompactionJobs(ctx context.Context, request *metastorev1.P
 	budget := deadline.Sub(start)
 
 	slots := int(min(request.GetJobCapacity(), pollSlotsMax))
-	reporting, stop := context.WithDeadline(inner, start.Add(budget*5/8))
+	// An undelivered result fails the poll, so results may take all the time. Other reports leave some for the offers.
+	forReports := budget * 5 / 8
+	if slices.ContainsFunc(p.updates, isResult) {
+		forReports = budget * 15 / 16
+	}
+	reporting, stop := context.WithDeadline(inner, start.Add(forReports))
 	if !p.reportWithOffer(reporting, slots) {
 		p.report(reporting)
 	}
@@ -142,7 +147,7 @@ func newPoll(s *Service, updates []*metastorev1.CompactionJobStatusUpdate) *poll
 			// The job name is malformed, so no such job exists, and the worker's slot for it counts as free. A SUCCESS update is the
 			// exception, because the worker has already counted that slot as free.
 			p.answered[i] = true
-			if !strange[update.GetName()] && update.GetStatus() != metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS {
+			if !strange[update.GetName()] && !isResult(update) {
 				p.freed++
 			}
 			strange[update.GetName()] = true
@@ -160,6 +165,10 @@ func newPoll(s *Service, updates []*metastorev1.CompactionJobStatusUpdate) *poll
 		}
 	}
 	return p
+}
+
+func isResult(update *metastorev1.CompactionJobStatusUpdate) bool {
+	return update.GetStatus() == metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS
 }
 
 // readable reports whether a node can decode a result, which requires valid UTF-8 in all strings.
@@ -184,7 +193,7 @@ func (p *poll) checkReports(caller context.Context) error {
 	for i, update := range p.updates {
 		switch {
 		case p.answered[i]:
-		case update.GetStatus() == metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS:
+		case isResult(update):
 			unanswered++
 			example = cmp.Or(example, update.GetName())
 		case update.GetStatus() == metastorev1.CompactionJobStatus_COMPACTION_STATUS_IN_PROGRESS && !names[update.GetName()]:

@@ -75,6 +75,9 @@ func (p *polls) describe(v statemachine.View, request *nodev1.PollCompactionRequ
 		jobs += level.Jobs
 	}
 	due.More = jobs == maxDueJobs
+	if !config.Paused {
+		p.unclaimed.addTo(due, v.LeaderEpoch, p.options.Clock.Time())
+	}
 	response.Due = due
 	return nil
 }

@@ -48,7 +48,8 @@ type polls struct {
 	failures *failures
 	log      *zap.Logger
 
-	queue pollQueue
+	queue     pollQueue
+	unclaimed unclaimed
 	// lastProposal is how long the last decision took to be applied. Only the poll that has the turn may access it.
 	lastProposal time.Duration
 	// counted is the last count of due jobs. Only the poll that has the turn may access it.
@@ -74,16 +75,53 @@ func (p *polls) poll(ctx context.Context, request *nodev1.PollCompactionRequest)
 	}
 	asked := schedule.FromPoll(request.GetPoll())
 	asked.ReportsOnly = request.GetReportsOnly() && !request.GetAlsoFill()
-	w := &waiter{ctx: ctx, request: request, bytes: size, asked: asked, response: &nodev1.PollCompactionResponse{}, done: make(chan struct{})}
-	if err := p.queue.await(w, p.serve); err != nil {
+	epoch, found := p.group.Epoch(), &metastorev1.PollCompactionJobsResponse{}
+	if !asked.ReportsOnly && !p.rules().Paused {
+		found = p.unclaimed.take(asked.Capacity, epoch, p.options.Clock.Time())
+		asked.Capacity -= uint32(len(found.GetCompactionJobs()))
+	}
+	w := newWaiter(ctx, request, asked)
+	w.bytes = size
+	err := p.queue.add(w)
+	if err == nil {
+		err = p.await(ctx, w)
+	}
+	if err != nil {
+		p.unclaimed.keep(found, epoch)
 		return nil, err
+	}
+	addJobs(w.response.GetPoll(), found)
+	if w.second != nil {
+		p.addSecond(w)
 	}
 	return w.response, nil
 }
 
-// serve sets the response or the error of each poll.
+// await waits for the decision of a queued poll. If the context ends first, the poll's jobs go to later polls.
+func (p *polls) await(ctx context.Context, w *waiter) error {
+	return p.queue.await(ctx, w, p.serve, func() { p.unclaimed.keep(w.response.GetPoll(), w.epoch) })
+}
+
+// addSecond adds the jobs of a poll's second decision to its response. It stops waiting before the caller's deadline, so that the
+// response of the first decision arrives even if the second proposal hangs.
+func (p *polls) addSecond(w *waiter) {
+	ctx := w.ctx
+	if deadline, limited := ctx.Deadline(); limited {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-assignWithin))
+		defer cancel()
+	}
+	if err := p.await(ctx, w.second); err != nil {
+		p.log.Debug("assigning new compaction jobs failed, will try again at the next poll", zap.Error(err))
+		return
+	}
+	addJobs(w.response.GetPoll(), w.second.response.GetPoll())
+	w.response.Due, w.response.Backlog = w.second.response.GetDue(), w.second.response.GetBacklog()
+}
+
+// serve sets the response or the error of each poll. It goes on if their callers leave, so that it learns which jobs it has assigned.
 func (p *polls) serve(batch []*waiter) {
-	ctx, cancel := whileAnyWaits(batch)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(batch[0].ctx), 2*raft.ProposalTimeout)
 	defer cancel()
 	d, err := p.carryOut(ctx, batch)
 	if errors.Is(err, fault.ErrRefused) && len(batch) > 1 {
@@ -99,8 +137,8 @@ func (p *polls) serve(batch []*waiter) {
 	if err != nil {
 		return
 	}
-	p.assignCreated(ctx, d)
 	p.addRemainingWork(d)
+	p.queueSeconds(d)
 }
 
 // carryOut decides polls and applies the decision, and decides again if the state machine refuses it. It sets the error of a poll
@@ -120,37 +158,17 @@ func (p *polls) carryOut(ctx context.Context, batch []*waiter) (decision, error)
 	return decision{}, fmt.Errorf("%w: all %d decisions for the poll were refused: %w", fault.ErrNotReady, maxDecisions, err)
 }
 
-// assignCreated fills the workers' remaining slots with the jobs that the first decision created, and adds them to the responses. That
-// needs a second decision, because a decision cannot assign the jobs that it creates. If the second decision fails, the first responses
-// are still valid.
-func (p *polls) assignCreated(ctx context.Context, first decision) {
-	if deadline, limited := earliestDeadline(first.polls); limited {
-		// Stop before the callers' deadlines, so that the responses with the first decision arrive even if the second proposal hangs.
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-assignWithin))
-		defer cancel()
-	}
-	var again, served []*waiter
+// queueSeconds queues polls again to fill their remaining slots with the jobs that the decision created, because a decision cannot
+// assign the jobs that it creates.
+func (p *polls) queueSeconds(first decision) {
 	for i, w := range first.polls {
 		left := min(first.shares[i].Slots, p.options.Config.PollJobsMax) - len(first.shares[i].Assign)
 		// The reports of other polls may have kept the first decision from filling any slots.
 		wanted := len(first.Create) > 0 && !w.asked.ReportsOnly || !first.filled && !w.request.GetReportsOnly()
 		if w.request.GetAssignCreated() && left > 0 && wanted && w.ctx.Err() == nil {
-			again = append(again, &waiter{ctx: ctx, asked: schedule.Request{Capacity: uint32(left)}, response: &nodev1.PollCompactionResponse{}})
-			served = append(served, w)
-		}
-	}
-	if len(again) == 0 {
-		return
-	}
-	if _, err := p.carryOut(ctx, again); err != nil {
-		p.log.Debug("assigning new compaction jobs failed, will try again at the next poll", zap.Error(err))
-		return
-	}
-	for i, second := range again {
-		if jobs, more := served[i].response.GetPoll(), second.response.GetPoll(); second.err == nil {
-			jobs.CompactionJobs = append(jobs.CompactionJobs, more.GetCompactionJobs()...)
-			jobs.Assignments = append(jobs.Assignments, more.GetAssignments()...)
+			w.second = newWaiter(w.ctx, &nodev1.PollCompactionRequest{CountDue: w.request.GetCountDue()}, schedule.Request{Capacity: uint32(left)})
+			p.queue.addFirst(w.second)
+			p.counted = dueCount{}
 		}
 	}
 }
@@ -239,6 +257,7 @@ func (p *polls) decide(batch []*waiter) (d decision, err error) {
 			for _, assignment := range w.response.GetPoll().GetAssignments() {
 				assignment.LeaseExpiresAt += lag // convert log time to wall-clock time, which workers use
 			}
+			w.epoch = epoch
 			w.response.Freed = uint32(d.shares[i].Slots - int(min(w.asked.Capacity, math.MaxInt32/2)))
 			w.response.Filled = d.filled && !w.asked.ReportsOnly && w.request.GetAlsoFill()
 		}

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
-	"time"
 
 	"go.uber.org/zap"
 
@@ -28,10 +26,16 @@ type waiter struct {
 	request *nodev1.PollCompactionRequest
 	bytes   int
 	asked   schedule.Request
-	// The poll that has the turn sets response or err, and then closes done.
+	// The goroutine that has the turn sets the other fields, and then closes done.
 	response *nodev1.PollCompactionResponse
+	epoch    uint64
+	second   *waiter // asks for the slots that are still free; it is in the queue already
 	err      error
 	done     chan struct{}
+}
+
+func newWaiter(ctx context.Context, request *nodev1.PollCompactionRequest, asked schedule.Request) *waiter {
+	return &waiter{ctx: ctx, request: request, asked: asked, response: &nodev1.PollCompactionResponse{}, done: make(chan struct{})}
 }
 
 // pollQueue collects the polls that arrive during a decision. One of their callers then has them all decided.
@@ -52,29 +56,24 @@ func (q *pollQueue) length() int {
 	return len(q.waiting)
 }
 
-// await returns when a poll has been served, or its caller has left. Meanwhile it may call serve, also for other polls.
-func (q *pollQueue) await(w *waiter, serve func([]*waiter)) error {
-	if err := q.add(w); err != nil {
-		return err
-	}
+// await returns when a queued poll has been served, or the context has ended. Meanwhile it may start serve, also for other polls. It
+// calls abandoned if the poll is served without an error after await has returned.
+func (q *pollQueue) await(ctx context.Context, w *waiter, serve func([]*waiter), abandoned func()) error {
 	for {
 		select {
 		case <-w.done:
 			return w.err
-		case <-w.ctx.Done():
-			q.remove(w)
-			return w.ctx.Err()
-		case q.turn <- struct{}{}:
-			if batch := q.take(); len(batch) == 1 && batch[0] == w {
-				q.serveTurn(batch, serve)
-			} else { // The decision lasts while any of its polls waits, which may be longer than this caller can.
-				go q.serveTurn(batch, serve)
+		case <-ctx.Done():
+			if !q.remove(w) {
+				go func() {
+					if <-w.done; w.err == nil {
+						abandoned()
+					}
+				}()
 			}
-		}
-		select {
-		case <-w.done:
-			return w.err
-		default:
+			return ctx.Err()
+		case q.turn <- struct{}{}:
+			go q.serveTurn(q.take(), serve) // the decision may last longer than this caller can wait
 		}
 	}
 }
@@ -109,10 +108,20 @@ func (q *pollQueue) add(w *waiter) error {
 	return nil
 }
 
-func (q *pollQueue) remove(w *waiter) {
+// addFirst queues a poll ahead of the others, so that they do not take the jobs that were created for it.
+func (q *pollQueue) addFirst(w *waiter) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	q.waiting = slices.Insert(q.waiting, 0, w)
+}
+
+// remove takes a poll out of the queue, and reports whether it was still there.
+func (q *pollQueue) remove(w *waiter) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	before := len(q.waiting)
 	q.waiting = slices.DeleteFunc(q.waiting, func(other *waiter) bool { return other == w })
+	return len(q.waiting) < before
 }
 
 // take removes the polls of the next decision from the queue. The oldest poll is always among them, so none waits for ever.
@@ -133,36 +142,4 @@ func (q *pollQueue) take() (batch []*waiter) {
 		return true
 	})
 	return batch
-}
-
-// whileAnyWaits returns a context that ends when the last of the polls' callers has left.
-func whileAnyWaits(batch []*waiter) (context.Context, func()) {
-	if len(batch) == 1 {
-		return batch[0].ctx, func() {}
-	}
-	ctx, cancel := context.WithCancel(context.WithoutCancel(batch[0].ctx))
-	var left atomic.Int64
-	var stops []func() bool
-	for _, w := range batch {
-		stops = append(stops, context.AfterFunc(w.ctx, func() {
-			if left.Add(1) == int64(len(batch)) {
-				cancel()
-			}
-		}))
-	}
-	return ctx, func() {
-		for _, stop := range stops {
-			stop()
-		}
-		cancel()
-	}
-}
-
-func earliestDeadline(batch []*waiter) (earliest time.Time, limited bool) {
-	for _, w := range batch {
-		if deadline, has := w.ctx.Deadline(); has && (!limited || deadline.Before(earliest)) {
-			earliest, limited = deadline, true
-		}
-	}
-	return earliest, limited
 }

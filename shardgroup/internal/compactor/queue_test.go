@@ -22,7 +22,11 @@ func TestSharedDecisionKeepsEachDeadline(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		started := time.Now()
-		err := q.await(&waiter{ctx: ctx, done: make(chan struct{})}, func([]*waiter) {
+		await := func(ctx context.Context, serve func([]*waiter)) error {
+			w := &waiter{ctx: ctx, done: make(chan struct{})}
+			return errors.Join(q.add(w), q.await(ctx, w, serve, func() { t.Error("a failed decision has left jobs") }))
+		}
+		err := await(ctx, func([]*waiter) {
 			time.Sleep(time.Minute)
 			panic("on purpose")
 		})
@@ -32,7 +36,7 @@ func TestSharedDecisionKeepsEachDeadline(t *testing.T) {
 		if <-patient.done; !errors.Is(patient.err, fault.ErrNotReady) {
 			t.Errorf("the other poll gets %v", patient.err)
 		}
-		if err := q.await(&waiter{ctx: t.Context(), done: make(chan struct{})}, func([]*waiter) {}); err != nil {
+		if err := await(t.Context(), func([]*waiter) {}); err != nil {
 			t.Errorf("the next poll gets %v", err)
 		}
 	})

@@ -1,0 +1,73 @@
+package compactor
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// unclaimedLease is how much of its lease a job must have left to go to another poll. The worker needs that time for its first report.
+const unclaimedLease = 7 * time.Second
+
+// unclaimed holds jobs that were assigned to polls whose callers had left. No worker has seen their tokens, so later polls can take
+// the assignments as they are. Otherwise the jobs would wait for their leases to expire, which counts as a failure. The leases bound
+// how long jobs stay here.
+type unclaimed struct {
+	mu   sync.Mutex
+	jobs []unclaimedJob
+}
+
+type unclaimedJob struct {
+	job        *metastorev1.CompactionJob
+	assignment *metastorev1.CompactionJobAssignment
+	epoch      uint64 // of the leader that assigned the job
+}
+
+// keep stores the new jobs of a response that nobody receives.
+func (u *unclaimed) keep(response *metastorev1.PollCompactionJobsResponse, epoch uint64) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for _, job := range response.GetCompactionJobs() {
+		for _, assignment := range response.GetAssignments() {
+			if assignment.GetName() == job.GetName() {
+				u.jobs = append(u.jobs, unclaimedJob{job, assignment, epoch})
+			}
+		}
+	}
+}
+
+// take removes at most the given number of jobs, and returns them as a response. It drops jobs of other epochs, and those whose leases
+// end soon.
+func (u *unclaimed) take(most uint32, epoch uint64, now time.Time) *metastorev1.PollCompactionJobsResponse {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	taken := &metastorev1.PollCompactionJobsResponse{}
+	u.jobs = slices.DeleteFunc(u.jobs, func(j unclaimedJob) bool {
+		if j.epoch != epoch || time.Unix(0, j.assignment.GetLeaseExpiresAt()).Sub(now) < unclaimedLease {
+			return true
+		}
+		if len(taken.CompactionJobs) >= int(most) {
+			return false
+		}
+		taken.CompactionJobs, taken.Assignments = append(taken.CompactionJobs, j.job), append(taken.Assignments, j.assignment)
+		return true
+	})
+	return taken
+}
+
+// addTo counts the jobs as due work, so that routers offer slots for them.
+func (u *unclaimed) addTo(due *nodev1.DueWork, epoch uint64, now time.Time) {
+	u.take(0, epoch, now)
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if len(u.jobs) > 0 && len(due.Levels) == 0 {
+		due.Levels = []*nodev1.DueLevel{{Level: u.jobs[0].job.GetCompactionLevel(), Jobs: uint32(len(u.jobs))}}
+	}
+}
+
+func addJobs(to, more *metastorev1.PollCompactionJobsResponse) {
+	to.CompactionJobs, to.Assignments = append(to.CompactionJobs, more.GetCompactionJobs()...), append(to.Assignments, more.GetAssignments()...)
+}
