@@ -14,8 +14,6 @@ import (
 
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
-	"github.com/skerrydb/skerry/router/internal/fanout"
-	"github.com/skerrydb/skerry/router/internal/merge"
 	"github.com/skerrydb/skerry/router/internal/receive"
 )
 
@@ -32,31 +30,6 @@ const StrictHeader = "skerry-strict"
 
 // loggedSelectorBytes is the length at which a selector is truncated in the log.
 const loggedSelectorBytes = 256
-
-// askQuery is like fanout.Ask, but also returns the query cost that the node reported.
-type askQuery func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (*nodev1.QueryCost, fanout.Take, error)
-
-// query runs a query on the groups that own the selected spans of the hash space. It rereads until the groups' responses are consistent
-// with each other, and then reports the query's cost.
-func (r *Router) query(ctx context.Context, call fanout.Call, s *selection, into merge.Collected, ask askQuery) error {
-	cost := fanout.NewCost()
-	err := r.build(ctx, call, s.tenants[0], r.options.QueryBudget, func(ctx context.Context, call fanout.Call, timeout time.Duration) error {
-		return r.reader.Read(ctx, call, timeout, s.spans, receive.HeaderSet(ctx, StrictHeader), cost, into,
-			func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
-				part, take, err := ask(ctx, node, p)
-				if err != nil {
-					return nil, err
-				}
-				traceCost(ctx, part)
-				return func() error {
-					cost.Answered(p.Group, part)
-					return take()
-				}, nil
-			})
-	})
-	r.report(ctx, call.Name, s, cost.Explain(), err)
-	return err
-}
 
 // report records the cost of a finished query, whether it succeeded or failed, in the metrics, the trace, the response trailer and
 // the slow-query log.

@@ -46,6 +46,7 @@ type fakeCluster struct {
 	// beforePoll runs before a group handles a poll. If it returns an error, the poll fails with it.
 	beforePoll func(ctx context.Context, group uint64) error
 	noHints    bool
+	aloneIn    []uint64 // see QueryStreams
 	// watchable holds the map streams of the nodes that support WatchMap.
 	watchable map[string]*fakeWatch
 	log       []entry
@@ -294,27 +295,31 @@ func (n *fakeNode) GetBlocks(ctx context.Context, in *nodev1.GetBlocksRequest) (
 
 // QueryBlocks returns all segments and all blocks of the requested tenants, as far as they lie in the requested spans.
 func (n *fakeNode) QueryBlocks(ctx context.Context, in *nodev1.QueryRequest) (*nodev1.QueryBlocksResponse, error) {
-	out := &nodev1.QueryBlocksResponse{}
-	err := n.read(ctx, "QueryBlocks", in.GetGroupId(), in, in.GetRanges(), func(c *fakeCluster) {
-		out.Cost = c.costs[in.GetGroupId()]
-		out.Watermarks = c.transfers.watermarks(in.GetTenants(), in.GetRanges())
-		for _, key := range c.order {
-			block := c.blocks[key]
-			if block.TenantName() != "" && !slices.Contains(in.GetTenants(), block.TenantName()) {
-				continue
-			}
-			if refer(in.GetRanges(), block.TenantName(), block.GetShard()) {
-				out.Blocks = append(out.Blocks, &nodev1.EncodedBlock{
-					Tenant: block.TenantName(), Shard: block.GetShard(), Id: block.GetId(), Block: encode(block),
-				})
-			}
-		}
-		if waiting := c.transfers.waiting(in.GetTenants(), in.GetRanges()); len(waiting) > 0 {
-			out.Blocks = append(out.Blocks, waiting...)
-			slices.SortFunc(out.Blocks, merge.CompareBlocks)
-		}
-	})
+	var out *nodev1.QueryBlocksResponse
+	err := n.read(ctx, "QueryBlocks", in.GetGroupId(), in, in.GetRanges(), func(c *fakeCluster) { out = c.queryBlocks(in) })
 	return out, err
+}
+
+func (c *fakeCluster) queryBlocks(in *nodev1.QueryRequest) *nodev1.QueryBlocksResponse {
+	out := &nodev1.QueryBlocksResponse{}
+	out.Cost = c.costs[in.GetGroupId()]
+	out.Watermarks = c.transfers.watermarks(in.GetTenants(), in.GetRanges())
+	for _, key := range c.order {
+		block := c.blocks[key]
+		if block.TenantName() != "" && !slices.Contains(in.GetTenants(), block.TenantName()) {
+			continue
+		}
+		if refer(in.GetRanges(), block.TenantName(), block.GetShard()) {
+			out.Blocks = append(out.Blocks, &nodev1.EncodedBlock{
+				Tenant: block.TenantName(), Shard: block.GetShard(), Id: block.GetId(), Block: encode(block),
+			})
+		}
+	}
+	if waiting := c.transfers.waiting(in.GetTenants(), in.GetRanges()); len(waiting) > 0 {
+		out.Blocks = append(out.Blocks, waiting...)
+		slices.SortFunc(out.Blocks, merge.CompareBlocks)
+	}
+	return out
 }
 
 // refer reports whether the spans contain the point of a tenant's shard or of a stream.
@@ -326,12 +331,16 @@ func refer(refs []*clusterv1.RangeRef, tenant string, shard uint32) bool {
 }
 
 func (n *fakeNode) QueryLabels(ctx context.Context, in *nodev1.QueryRequest) (*nodev1.QueryLabelsResponse, error) {
-	out := &nodev1.QueryLabelsResponse{}
-	err := n.read(ctx, "QueryLabels", in.GetGroupId(), in, in.GetRanges(), func(c *fakeCluster) {
-		out.Labels, out.Cost = c.labels[in.GetGroupId()], c.costs[in.GetGroupId()]
-		out.Watermarks = c.transfers.watermarks(in.GetTenants(), in.GetRanges())
-	})
+	var out *nodev1.QueryLabelsResponse
+	err := n.read(ctx, "QueryLabels", in.GetGroupId(), in, in.GetRanges(), func(c *fakeCluster) { out = c.queryLabels(in) })
 	return out, err
+}
+
+func (c *fakeCluster) queryLabels(in *nodev1.QueryRequest) *nodev1.QueryLabelsResponse {
+	out := &nodev1.QueryLabelsResponse{}
+	out.Labels, out.Cost = c.labels[in.GetGroupId()], c.costs[in.GetGroupId()]
+	out.Watermarks = c.transfers.watermarks(in.GetTenants(), in.GetRanges())
+	return out
 }
 
 func (n *fakeNode) ListTenants(ctx context.Context, in *nodev1.ListTenantsRequest) (*nodev1.ListTenantsResponse, error) {

@@ -28,32 +28,12 @@ func (s *queryService) QueryMetadata(ctx context.Context, request *metastorev1.Q
 	if err != nil {
 		return nil, err
 	}
-	whole := ctx // keep the request's context, because the context of a node call is cancelled before the responses are merged
-	size := merge.NewSize(s.router.options.MaxAnswerBytes)
-	found := merge.NewBlocks(size)
-	err = s.router.query(ctx, fanout.QueryCall, selection, found,
-		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (*nodev1.QueryCost, fanout.Take, error) {
-			limit := size.Limit(ctx, node)
-			answer, err := node.QueryBlocks(ctx, selection.ask(p, limit.Bytes))
-			if !slices.IsSortedFunc(answer.GetBlocks(), merge.CompareBlocks) {
-				return nil, nil, status.Errorf(codes.Internal, "group %d returned unsorted blocks", p.Group)
-			}
-			return answer.GetCost(), func() error {
-				if err := merge.TakeIn(whole, node, p.Received(answer.SizeVT())); err != nil {
-					return err
-				}
-				return found.Add(answer)
-			}, limit.Explain(err)
-		})
-	if err != nil {
-		return nil, err
-	}
-	blocks, err := found.Answer()
+	result, err := s.router.query(ctx, selection, false)
 	if err != nil {
 		return nil, err
 	}
 	response := &metastorev1.QueryMetadataResponse{}
-	merge.Attach(ctx, response, blocks)
+	merge.Attach(ctx, response, result.Blocks)
 	return response, nil
 }
 
@@ -65,30 +45,14 @@ func (s *queryService) QueryMetadataLabels(
 	if err != nil {
 		return nil, err
 	}
-	response := &metastorev1.QueryMetadataLabelsResponse{}
 	if len(request.GetLabels()) == 0 {
-		return response, nil
+		return &metastorev1.QueryMetadataLabelsResponse{}, nil
 	}
-	whole := ctx // keep the request's context, because the context of a node call is cancelled before the responses are merged
-	size := merge.NewSize(s.router.options.MaxAnswerBytes)
-	found := merge.NewLabels(size)
-	err = s.router.query(ctx, fanout.QueryLabelsCall, selection, found,
-		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (*nodev1.QueryCost, fanout.Take, error) {
-			limit := size.Limit(ctx, node)
-			answer, err := node.QueryLabels(ctx, selection.ask(p, limit.Bytes))
-			return answer.GetCost(), func() error {
-				// Decoded labels take more memory than their encoding.
-				if err := merge.TakeIn(whole, node, 4*p.Received(answer.SizeVT())); err != nil {
-					return err
-				}
-				return found.Add(answer)
-			}, limit.Explain(err)
-		})
+	result, err := s.router.query(ctx, selection, true)
 	if err != nil {
 		return nil, err
 	}
-	response.Labels = found.Answer()
-	return response, nil
+	return &metastorev1.QueryMetadataLabelsResponse{Labels: result.Labels}, nil
 }
 
 // queryRequest has the fields that metadata queries and label queries share.
@@ -104,8 +68,8 @@ type queryRequest interface {
 // selection is a validated query with the spans of the hash space that it reads.
 type selection struct {
 	request queryRequest
-	tenants []string // sorted, distinct; "" stands for blocks without a tenant
-	spans   []fanout.Span
+	tenants []string      // sorted, distinct; "" stands for blocks without a tenant
+	spans   []fanout.Span // the last one is that of all streams
 }
 
 // selectBlocks validates a query and returns its selection. Every query reads all streams, because any stream may hold recent data of
@@ -162,10 +126,15 @@ func (o Options) checkQuery(request queryRequest) error {
 
 // ask builds the request for one group.
 func (s *selection) ask(p fanout.Part, maxBytes uint64) *nodev1.QueryRequest {
+	request := s.of(s.tenantsOf(p))
+	request.GroupId, request.Ranges, request.MaxBytes = p.Group, p.Refs, maxBytes
+	return request
+}
+
+// The method of returns the query for some of its tenants, without a group.
+func (s *selection) of(tenants []string) *nodev1.QueryRequest {
 	return &nodev1.QueryRequest{
-		GroupId: p.Group, Ranges: p.Refs, Tenants: s.tenantsOf(p),
-		StartTime: s.request.GetStartTime(), EndTime: s.request.GetEndTime(),
-		Selector: s.request.GetQuery(), Labels: s.request.GetLabels(), MaxBytes: maxBytes,
+		Tenants: tenants, StartTime: s.request.GetStartTime(), EndTime: s.request.GetEndTime(), Selector: s.request.GetQuery(), Labels: s.request.GetLabels(),
 	}
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/skerrydb/skerry/router/internal/polls"
 	"github.com/skerrydb/skerry/router/internal/rangemap"
 	"github.com/skerrydb/skerry/router/internal/receive"
+	"github.com/skerrydb/skerry/router/internal/rounds"
 	"github.com/skerrydb/skerry/router/internal/tasks"
 )
 
@@ -34,6 +35,7 @@ type Router struct {
 	watcher *rangemap.Watcher
 	fanout  *fanout.Fanout
 	reader  *merge.Reader
+	rounds  *rounds.Rounds
 	health  *healthService
 	// Compaction workers and operators have services of their own.
 	compaction *polls.Service
@@ -65,7 +67,7 @@ func New(options Options, nodes Nodes, seeds Seeds, log *zap.Logger, registerer 
 	r := &Router{
 		options: options, source: source, watcher: watcher, fanout: fanout, reader: merge.NewReader(fanout, log), health: newHealthService(),
 		compaction: polls.New(fanout, polls.Options{Budget: options.PollBudget, MaxUpdates: options.MaxUpdates, Calls: options.FanOut}, log),
-		background: background, log: log, metrics: newQueryMetrics(),
+		rounds:     rounds.New(fanout, background), background: background, log: log, metrics: newQueryMetrics(),
 		requests: receive.NewBudget(options.RequestsMemoryBytes, log),
 	}
 	r.admin = admin.New(fanout, admin.Options{
@@ -76,7 +78,7 @@ func New(options Options, nodes Nodes, seeds Seeds, log *zap.Logger, registerer 
 		return r.addBlock(ctx, block, encoded, false, options.QueryBudget)
 	})
 	if err := register(registerer, slices.Concat(
-		background.Collectors(), watcher.Collectors(), fanout.Collectors(), r.reader.Collectors(),
+		background.Collectors(), watcher.Collectors(), fanout.Collectors(), r.reader.Collectors(), r.rounds.Collectors(),
 		r.compaction.Collectors(), r.metrics.collectors(), r.requests.Collectors(),
 	)...); err != nil {
 		return nil, err

@@ -15,7 +15,6 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router/internal/fanout"
 	"github.com/skerrydb/skerry/router/internal/merge"
-	"github.com/skerrydb/skerry/router/internal/receive"
 )
 
 const (
@@ -73,7 +72,7 @@ func (s *tenantService) GetTenant(ctx context.Context, request *metastorev1.GetT
 		spans = append(spans, fanout.TenantSpan(tenant))
 	}
 	found := new(merge.Stats)
-	err := s.router.reader.Read(ctx, fanout.GetTenantCall, s.router.options.QueryBudget, spans, receive.HeaderSet(ctx, StrictHeader), nil, found,
+	err := s.router.reader.Read(ctx, fanout.GetTenantCall, s.router.options.QueryBudget, planOf(ctx, spans), nil, found,
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
 			answer, err := node.TenantStats(ctx, &nodev1.TenantStatsRequest{GroupId: p.Group, Ranges: p.Refs, Tenant: tenant})
 			return func() error { return found.Add(answer) }, err

@@ -12,7 +12,6 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router/internal/fanout"
 	"github.com/skerrydb/skerry/router/internal/merge"
-	"github.com/skerrydb/skerry/router/internal/receive"
 )
 
 const (
@@ -56,7 +55,7 @@ func (s *tenantStatsService) ListTenantStats(ctx context.Context, request *admin
 	selection := newSelection(nil, tenants)
 	found := merge.NewTenantStats(tenants)
 	var unknown atomic.Bool // set if a node does not implement the RPC
-	err := s.router.reader.Read(ctx, fanout.ListTenantStatsCall, s.router.options.QueryBudget, selection.spans, receive.HeaderSet(ctx, StrictHeader), nil, found,
+	err := s.router.reader.Read(ctx, fanout.ListTenantStatsCall, s.router.options.QueryBudget, planOf(ctx, selection.spans), nil, found,
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
 			asked := selection.tenantsOf(p)
 			answer, err := node.ListTenantStats(ctx, &nodev1.ListTenantStatsRequest{GroupId: p.Group, Ranges: p.Refs, Tenants: asked})

@@ -135,7 +135,7 @@ func (x ClockReport_Verdict) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ClockReport_Verdict.Descriptor instead.
 func (ClockReport_Verdict) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{36, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{40, 0}
 }
 
 type DiskReport_Level int32
@@ -189,7 +189,7 @@ func (x DiskReport_Level) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DiskReport_Level.Descriptor instead.
 func (DiskReport_Level) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{45, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{49, 0}
 }
 
 type DiskReport_Health int32
@@ -243,7 +243,7 @@ func (x DiskReport_Health) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DiskReport_Health.Descriptor instead.
 func (DiskReport_Health) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{45, 1}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{49, 1}
 }
 
 type Finding_Severity int32
@@ -298,7 +298,7 @@ func (x Finding_Severity) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Finding_Severity.Descriptor instead.
 func (Finding_Severity) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{49, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{53, 0}
 }
 
 type ControlOperationAction_Action int32
@@ -351,7 +351,7 @@ func (x ControlOperationAction_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlOperationAction_Action.Descriptor instead.
 func (ControlOperationAction_Action) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{56, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{60, 0}
 }
 
 type ChangeMembershipRequest_Change int32
@@ -404,7 +404,7 @@ func (x ChangeMembershipRequest_Change) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeMembershipRequest_Change.Descriptor instead.
 func (ChangeMembershipRequest_Change) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{65, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{69, 0}
 }
 
 type ControlCompactionRequest_Action int32
@@ -462,7 +462,7 @@ func (x ControlCompactionRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlCompactionRequest_Action.Descriptor instead.
 func (ControlCompactionRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{94, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{98, 0}
 }
 
 type AddBlockRequest struct {
@@ -966,6 +966,218 @@ func (x *QueryBlocksResponse) GetWatermarks() *Watermarks {
 	return nil
 }
 
+type QueryStreamsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	Ranges        []*v1.RangeRef         `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	Queries       []*StreamsQuery        `protobuf:"bytes,3,rep,name=queries,proto3" json:"queries,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueryStreamsRequest) Reset() {
+	*x = QueryStreamsRequest{}
+	mi := &file_node_v1_node_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueryStreamsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueryStreamsRequest) ProtoMessage() {}
+
+func (x *QueryStreamsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_node_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueryStreamsRequest.ProtoReflect.Descriptor instead.
+func (*QueryStreamsRequest) Descriptor() ([]byte, []int) {
+	return file_node_v1_node_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *QueryStreamsRequest) GetGroupId() uint64 {
+	if x != nil {
+		return x.GroupId
+	}
+	return 0
+}
+
+func (x *QueryStreamsRequest) GetRanges() []*v1.RangeRef {
+	if x != nil {
+		return x.Ranges
+	}
+	return nil
+}
+
+func (x *QueryStreamsRequest) GetQueries() []*StreamsQuery {
+	if x != nil {
+		return x.Queries
+	}
+	return nil
+}
+
+type StreamsQuery struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its group, ranges and size limit are ignored.
+	Query *QueryRequest `protobuf:"bytes,1,opt,name=query,proto3" json:"query,omitempty"`
+	// The query is that of QueryLabels, not of QueryBlocks.
+	ForLabels     bool `protobuf:"varint,2,opt,name=for_labels,json=forLabels,proto3" json:"for_labels,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StreamsQuery) Reset() {
+	*x = StreamsQuery{}
+	mi := &file_node_v1_node_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StreamsQuery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StreamsQuery) ProtoMessage() {}
+
+func (x *StreamsQuery) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_node_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StreamsQuery.ProtoReflect.Descriptor instead.
+func (*StreamsQuery) Descriptor() ([]byte, []int) {
+	return file_node_v1_node_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *StreamsQuery) GetQuery() *QueryRequest {
+	if x != nil {
+		return x.Query
+	}
+	return nil
+}
+
+func (x *StreamsQuery) GetForLabels() bool {
+	if x != nil {
+		return x.ForLabels
+	}
+	return false
+}
+
+type QueryStreamsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One for each query, in their order.
+	Responses     []*StreamsResponse `protobuf:"bytes,1,rep,name=responses,proto3" json:"responses,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueryStreamsResponse) Reset() {
+	*x = QueryStreamsResponse{}
+	mi := &file_node_v1_node_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueryStreamsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueryStreamsResponse) ProtoMessage() {}
+
+func (x *QueryStreamsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_node_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueryStreamsResponse.ProtoReflect.Descriptor instead.
+func (*QueryStreamsResponse) Descriptor() ([]byte, []int) {
+	return file_node_v1_node_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *QueryStreamsResponse) GetResponses() []*StreamsResponse {
+	if x != nil {
+		return x.Responses
+	}
+	return nil
+}
+
+// If neither field is set, the query was too large or has failed, and must be sent alone. That never means that it found nothing.
+type StreamsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Blocks        *QueryBlocksResponse   `protobuf:"bytes,1,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	Labels        *QueryLabelsResponse   `protobuf:"bytes,2,opt,name=labels,proto3" json:"labels,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StreamsResponse) Reset() {
+	*x = StreamsResponse{}
+	mi := &file_node_v1_node_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StreamsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StreamsResponse) ProtoMessage() {}
+
+func (x *StreamsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_node_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StreamsResponse.ProtoReflect.Descriptor instead.
+func (*StreamsResponse) Descriptor() ([]byte, []int) {
+	return file_node_v1_node_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *StreamsResponse) GetBlocks() *QueryBlocksResponse {
+	if x != nil {
+		return x.Blocks
+	}
+	return nil
+}
+
+func (x *StreamsResponse) GetLabels() *QueryLabelsResponse {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
 type QueryLabelsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Distinct and sorted.
@@ -978,7 +1190,7 @@ type QueryLabelsResponse struct {
 
 func (x *QueryLabelsResponse) Reset() {
 	*x = QueryLabelsResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[7]
+	mi := &file_node_v1_node_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -990,7 +1202,7 @@ func (x *QueryLabelsResponse) String() string {
 func (*QueryLabelsResponse) ProtoMessage() {}
 
 func (x *QueryLabelsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[7]
+	mi := &file_node_v1_node_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1003,7 +1215,7 @@ func (x *QueryLabelsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryLabelsResponse.ProtoReflect.Descriptor instead.
 func (*QueryLabelsResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{7}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *QueryLabelsResponse) GetLabels() []*v11.Labels {
@@ -1041,7 +1253,7 @@ type Watermarks struct {
 
 func (x *Watermarks) Reset() {
 	*x = Watermarks{}
-	mi := &file_node_v1_node_proto_msgTypes[8]
+	mi := &file_node_v1_node_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1053,7 +1265,7 @@ func (x *Watermarks) String() string {
 func (*Watermarks) ProtoMessage() {}
 
 func (x *Watermarks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[8]
+	mi := &file_node_v1_node_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1066,7 +1278,7 @@ func (x *Watermarks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watermarks.ProtoReflect.Descriptor instead.
 func (*Watermarks) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{8}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Watermarks) GetIssued() []*IssuedWatermark {
@@ -1099,7 +1311,7 @@ type IssuedWatermark struct {
 
 func (x *IssuedWatermark) Reset() {
 	*x = IssuedWatermark{}
-	mi := &file_node_v1_node_proto_msgTypes[9]
+	mi := &file_node_v1_node_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1111,7 +1323,7 @@ func (x *IssuedWatermark) String() string {
 func (*IssuedWatermark) ProtoMessage() {}
 
 func (x *IssuedWatermark) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[9]
+	mi := &file_node_v1_node_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1124,7 +1336,7 @@ func (x *IssuedWatermark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuedWatermark.ProtoReflect.Descriptor instead.
 func (*IssuedWatermark) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{9}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *IssuedWatermark) GetStream() uint32 {
@@ -1175,7 +1387,7 @@ type AcceptedWatermark struct {
 
 func (x *AcceptedWatermark) Reset() {
 	*x = AcceptedWatermark{}
-	mi := &file_node_v1_node_proto_msgTypes[10]
+	mi := &file_node_v1_node_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1187,7 +1399,7 @@ func (x *AcceptedWatermark) String() string {
 func (*AcceptedWatermark) ProtoMessage() {}
 
 func (x *AcceptedWatermark) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[10]
+	mi := &file_node_v1_node_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1200,7 +1412,7 @@ func (x *AcceptedWatermark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptedWatermark.ProtoReflect.Descriptor instead.
 func (*AcceptedWatermark) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{10}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AcceptedWatermark) GetStream() uint32 {
@@ -1253,7 +1465,7 @@ type QueryCost struct {
 
 func (x *QueryCost) Reset() {
 	*x = QueryCost{}
-	mi := &file_node_v1_node_proto_msgTypes[11]
+	mi := &file_node_v1_node_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1265,7 +1477,7 @@ func (x *QueryCost) String() string {
 func (*QueryCost) ProtoMessage() {}
 
 func (x *QueryCost) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[11]
+	mi := &file_node_v1_node_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1278,7 +1490,7 @@ func (x *QueryCost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryCost.ProtoReflect.Descriptor instead.
 func (*QueryCost) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{11}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *QueryCost) GetShards() uint64 {
@@ -1340,7 +1552,7 @@ type ListTenantsRequest struct {
 
 func (x *ListTenantsRequest) Reset() {
 	*x = ListTenantsRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[12]
+	mi := &file_node_v1_node_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1352,7 +1564,7 @@ func (x *ListTenantsRequest) String() string {
 func (*ListTenantsRequest) ProtoMessage() {}
 
 func (x *ListTenantsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[12]
+	mi := &file_node_v1_node_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1365,7 +1577,7 @@ func (x *ListTenantsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTenantsRequest.ProtoReflect.Descriptor instead.
 func (*ListTenantsRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{12}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListTenantsRequest) GetGroupId() uint64 {
@@ -1392,7 +1604,7 @@ type ListTenantsResponse struct {
 
 func (x *ListTenantsResponse) Reset() {
 	*x = ListTenantsResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[13]
+	mi := &file_node_v1_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1404,7 +1616,7 @@ func (x *ListTenantsResponse) String() string {
 func (*ListTenantsResponse) ProtoMessage() {}
 
 func (x *ListTenantsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[13]
+	mi := &file_node_v1_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1417,7 +1629,7 @@ func (x *ListTenantsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTenantsResponse.ProtoReflect.Descriptor instead.
 func (*ListTenantsResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{13}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListTenantsResponse) GetTenants() []string {
@@ -1439,7 +1651,7 @@ type TenantStatsRequest struct {
 
 func (x *TenantStatsRequest) Reset() {
 	*x = TenantStatsRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[14]
+	mi := &file_node_v1_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1451,7 +1663,7 @@ func (x *TenantStatsRequest) String() string {
 func (*TenantStatsRequest) ProtoMessage() {}
 
 func (x *TenantStatsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[14]
+	mi := &file_node_v1_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1464,7 +1676,7 @@ func (x *TenantStatsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantStatsRequest.ProtoReflect.Descriptor instead.
 func (*TenantStatsRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{14}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *TenantStatsRequest) GetGroupId() uint64 {
@@ -1498,7 +1710,7 @@ type TenantStatsResponse struct {
 
 func (x *TenantStatsResponse) Reset() {
 	*x = TenantStatsResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[15]
+	mi := &file_node_v1_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1510,7 +1722,7 @@ func (x *TenantStatsResponse) String() string {
 func (*TenantStatsResponse) ProtoMessage() {}
 
 func (x *TenantStatsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[15]
+	mi := &file_node_v1_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1523,7 +1735,7 @@ func (x *TenantStatsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantStatsResponse.ProtoReflect.Descriptor instead.
 func (*TenantStatsResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{15}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *TenantStatsResponse) GetStats() *v12.TenantStats {
@@ -1552,7 +1764,7 @@ type ListTenantStatsRequest struct {
 
 func (x *ListTenantStatsRequest) Reset() {
 	*x = ListTenantStatsRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[16]
+	mi := &file_node_v1_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1564,7 +1776,7 @@ func (x *ListTenantStatsRequest) String() string {
 func (*ListTenantStatsRequest) ProtoMessage() {}
 
 func (x *ListTenantStatsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[16]
+	mi := &file_node_v1_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1577,7 +1789,7 @@ func (x *ListTenantStatsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTenantStatsRequest.ProtoReflect.Descriptor instead.
 func (*ListTenantStatsRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{16}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListTenantStatsRequest) GetGroupId() uint64 {
@@ -1612,7 +1824,7 @@ type ListTenantStatsResponse struct {
 
 func (x *ListTenantStatsResponse) Reset() {
 	*x = ListTenantStatsResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[17]
+	mi := &file_node_v1_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1624,7 +1836,7 @@ func (x *ListTenantStatsResponse) String() string {
 func (*ListTenantStatsResponse) ProtoMessage() {}
 
 func (x *ListTenantStatsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[17]
+	mi := &file_node_v1_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1637,7 +1849,7 @@ func (x *ListTenantStatsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTenantStatsResponse.ProtoReflect.Descriptor instead.
 func (*ListTenantStatsResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{17}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListTenantStatsResponse) GetStats() []*v12.TenantStats {
@@ -1666,7 +1878,7 @@ type RangeMapRequest struct {
 
 func (x *RangeMapRequest) Reset() {
 	*x = RangeMapRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[18]
+	mi := &file_node_v1_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1678,7 +1890,7 @@ func (x *RangeMapRequest) String() string {
 func (*RangeMapRequest) ProtoMessage() {}
 
 func (x *RangeMapRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[18]
+	mi := &file_node_v1_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1691,7 +1903,7 @@ func (x *RangeMapRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeMapRequest.ProtoReflect.Descriptor instead.
 func (*RangeMapRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{18}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RangeMapRequest) GetMinVersion() uint64 {
@@ -1717,7 +1929,7 @@ type RangeMapResponse struct {
 
 func (x *RangeMapResponse) Reset() {
 	*x = RangeMapResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[19]
+	mi := &file_node_v1_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1729,7 +1941,7 @@ func (x *RangeMapResponse) String() string {
 func (*RangeMapResponse) ProtoMessage() {}
 
 func (x *RangeMapResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[19]
+	mi := &file_node_v1_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1742,7 +1954,7 @@ func (x *RangeMapResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeMapResponse.ProtoReflect.Descriptor instead.
 func (*RangeMapResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{19}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RangeMapResponse) GetMap() *v1.RangeMap {
@@ -1760,7 +1972,7 @@ type GroupStatusRequest struct {
 
 func (x *GroupStatusRequest) Reset() {
 	*x = GroupStatusRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[20]
+	mi := &file_node_v1_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1772,7 +1984,7 @@ func (x *GroupStatusRequest) String() string {
 func (*GroupStatusRequest) ProtoMessage() {}
 
 func (x *GroupStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[20]
+	mi := &file_node_v1_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1785,7 +1997,7 @@ func (x *GroupStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupStatusRequest.ProtoReflect.Descriptor instead.
 func (*GroupStatusRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{20}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{24}
 }
 
 type GroupStatusResponse struct {
@@ -1799,7 +2011,7 @@ type GroupStatusResponse struct {
 
 func (x *GroupStatusResponse) Reset() {
 	*x = GroupStatusResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[21]
+	mi := &file_node_v1_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1811,7 +2023,7 @@ func (x *GroupStatusResponse) String() string {
 func (*GroupStatusResponse) ProtoMessage() {}
 
 func (x *GroupStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[21]
+	mi := &file_node_v1_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1824,7 +2036,7 @@ func (x *GroupStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupStatusResponse.ProtoReflect.Descriptor instead.
 func (*GroupStatusResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{21}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *GroupStatusResponse) GetNodeId() string {
@@ -1886,7 +2098,7 @@ type GroupReplica struct {
 
 func (x *GroupReplica) Reset() {
 	*x = GroupReplica{}
-	mi := &file_node_v1_node_proto_msgTypes[22]
+	mi := &file_node_v1_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1898,7 +2110,7 @@ func (x *GroupReplica) String() string {
 func (*GroupReplica) ProtoMessage() {}
 
 func (x *GroupReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[22]
+	mi := &file_node_v1_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1911,7 +2123,7 @@ func (x *GroupReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupReplica.ProtoReflect.Descriptor instead.
 func (*GroupReplica) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{22}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *GroupReplica) GetGroupId() uint64 {
@@ -2057,7 +2269,7 @@ type ReplicaFailure struct {
 
 func (x *ReplicaFailure) Reset() {
 	*x = ReplicaFailure{}
-	mi := &file_node_v1_node_proto_msgTypes[23]
+	mi := &file_node_v1_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2069,7 +2281,7 @@ func (x *ReplicaFailure) String() string {
 func (*ReplicaFailure) ProtoMessage() {}
 
 func (x *ReplicaFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[23]
+	mi := &file_node_v1_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2082,7 +2294,7 @@ func (x *ReplicaFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaFailure.ProtoReflect.Descriptor instead.
 func (*ReplicaFailure) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{23}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ReplicaFailure) GetError() string {
@@ -2128,7 +2340,7 @@ type Membership struct {
 
 func (x *Membership) Reset() {
 	*x = Membership{}
-	mi := &file_node_v1_node_proto_msgTypes[24]
+	mi := &file_node_v1_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2140,7 +2352,7 @@ func (x *Membership) String() string {
 func (*Membership) ProtoMessage() {}
 
 func (x *Membership) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[24]
+	mi := &file_node_v1_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2153,7 +2365,7 @@ func (x *Membership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Membership.ProtoReflect.Descriptor instead.
 func (*Membership) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{24}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Membership) GetConfigId() uint64 {
@@ -2196,7 +2408,7 @@ type HelloRequest struct {
 
 func (x *HelloRequest) Reset() {
 	*x = HelloRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[25]
+	mi := &file_node_v1_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2208,7 +2420,7 @@ func (x *HelloRequest) String() string {
 func (*HelloRequest) ProtoMessage() {}
 
 func (x *HelloRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[25]
+	mi := &file_node_v1_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2221,7 +2433,7 @@ func (x *HelloRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HelloRequest.ProtoReflect.Descriptor instead.
 func (*HelloRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{25}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *HelloRequest) GetNode() *v1.Node {
@@ -2263,7 +2475,7 @@ type HelloResponse struct {
 
 func (x *HelloResponse) Reset() {
 	*x = HelloResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[26]
+	mi := &file_node_v1_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2275,7 +2487,7 @@ func (x *HelloResponse) String() string {
 func (*HelloResponse) ProtoMessage() {}
 
 func (x *HelloResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[26]
+	mi := &file_node_v1_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2288,7 +2500,7 @@ func (x *HelloResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HelloResponse.ProtoReflect.Descriptor instead.
 func (*HelloResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{26}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *HelloResponse) GetNode() *v1.Node {
@@ -2366,7 +2578,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_node_v1_node_proto_msgTypes[27]
+	mi := &file_node_v1_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2378,7 +2590,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[27]
+	mi := &file_node_v1_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2391,7 +2603,7 @@ func (x *WallClock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WallClock.ProtoReflect.Descriptor instead.
 func (*WallClock) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{27}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *WallClock) GetNow() int64 {
@@ -2421,7 +2633,7 @@ type FoundRequest struct {
 
 func (x *FoundRequest) Reset() {
 	*x = FoundRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[28]
+	mi := &file_node_v1_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2433,7 +2645,7 @@ func (x *FoundRequest) String() string {
 func (*FoundRequest) ProtoMessage() {}
 
 func (x *FoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[28]
+	mi := &file_node_v1_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2446,7 +2658,7 @@ func (x *FoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundRequest.ProtoReflect.Descriptor instead.
 func (*FoundRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{28}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *FoundRequest) GetMap() *v1.RangeMap {
@@ -2478,7 +2690,7 @@ type FoundResponse struct {
 
 func (x *FoundResponse) Reset() {
 	*x = FoundResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[29]
+	mi := &file_node_v1_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2490,7 +2702,7 @@ func (x *FoundResponse) String() string {
 func (*FoundResponse) ProtoMessage() {}
 
 func (x *FoundResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[29]
+	mi := &file_node_v1_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2503,7 +2715,7 @@ func (x *FoundResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundResponse.ProtoReflect.Descriptor instead.
 func (*FoundResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{29}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{33}
 }
 
 type JoinRequest struct {
@@ -2520,7 +2732,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[30]
+	mi := &file_node_v1_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2532,7 +2744,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[30]
+	mi := &file_node_v1_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2545,7 +2757,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{30}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *JoinRequest) GetNode() *v1.Node {
@@ -2585,7 +2797,7 @@ type JoinResponse struct {
 
 func (x *JoinResponse) Reset() {
 	*x = JoinResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[31]
+	mi := &file_node_v1_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2597,7 +2809,7 @@ func (x *JoinResponse) String() string {
 func (*JoinResponse) ProtoMessage() {}
 
 func (x *JoinResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[31]
+	mi := &file_node_v1_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2610,7 +2822,7 @@ func (x *JoinResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinResponse.ProtoReflect.Descriptor instead.
 func (*JoinResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{31}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *JoinResponse) GetMap() *v1.RangeMap {
@@ -2630,7 +2842,7 @@ type WatchMapRequest struct {
 
 func (x *WatchMapRequest) Reset() {
 	*x = WatchMapRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[32]
+	mi := &file_node_v1_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2642,7 +2854,7 @@ func (x *WatchMapRequest) String() string {
 func (*WatchMapRequest) ProtoMessage() {}
 
 func (x *WatchMapRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[32]
+	mi := &file_node_v1_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2655,7 +2867,7 @@ func (x *WatchMapRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchMapRequest.ProtoReflect.Descriptor instead.
 func (*WatchMapRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *WatchMapRequest) GetVersion() uint64 {
@@ -2674,7 +2886,7 @@ type HeartbeatRequest struct {
 
 func (x *HeartbeatRequest) Reset() {
 	*x = HeartbeatRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[33]
+	mi := &file_node_v1_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2686,7 +2898,7 @@ func (x *HeartbeatRequest) String() string {
 func (*HeartbeatRequest) ProtoMessage() {}
 
 func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[33]
+	mi := &file_node_v1_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2699,7 +2911,7 @@ func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*HeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{33}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *HeartbeatRequest) GetReport() *NodeReport {
@@ -2725,7 +2937,7 @@ type HeartbeatResponse struct {
 
 func (x *HeartbeatResponse) Reset() {
 	*x = HeartbeatResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[34]
+	mi := &file_node_v1_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2737,7 +2949,7 @@ func (x *HeartbeatResponse) String() string {
 func (*HeartbeatResponse) ProtoMessage() {}
 
 func (x *HeartbeatResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[34]
+	mi := &file_node_v1_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2750,7 +2962,7 @@ func (x *HeartbeatResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatResponse.ProtoReflect.Descriptor instead.
 func (*HeartbeatResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{34}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *HeartbeatResponse) GetMapVersion() uint64 {
@@ -2811,7 +3023,7 @@ type ClockReference struct {
 
 func (x *ClockReference) Reset() {
 	*x = ClockReference{}
-	mi := &file_node_v1_node_proto_msgTypes[35]
+	mi := &file_node_v1_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2823,7 +3035,7 @@ func (x *ClockReference) String() string {
 func (*ClockReference) ProtoMessage() {}
 
 func (x *ClockReference) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[35]
+	mi := &file_node_v1_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2836,7 +3048,7 @@ func (x *ClockReference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockReference.ProtoReflect.Descriptor instead.
 func (*ClockReference) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{35}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ClockReference) GetId() uint64 {
@@ -2901,7 +3113,7 @@ type ClockReport struct {
 
 func (x *ClockReport) Reset() {
 	*x = ClockReport{}
-	mi := &file_node_v1_node_proto_msgTypes[36]
+	mi := &file_node_v1_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2913,7 +3125,7 @@ func (x *ClockReport) String() string {
 func (*ClockReport) ProtoMessage() {}
 
 func (x *ClockReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[36]
+	mi := &file_node_v1_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2926,7 +3138,7 @@ func (x *ClockReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockReport.ProtoReflect.Descriptor instead.
 func (*ClockReport) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{36}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ClockReport) GetReference() uint64 {
@@ -3014,7 +3226,7 @@ type NodeReport struct {
 
 func (x *NodeReport) Reset() {
 	*x = NodeReport{}
-	mi := &file_node_v1_node_proto_msgTypes[37]
+	mi := &file_node_v1_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3026,7 +3238,7 @@ func (x *NodeReport) String() string {
 func (*NodeReport) ProtoMessage() {}
 
 func (x *NodeReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[37]
+	mi := &file_node_v1_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3039,7 +3251,7 @@ func (x *NodeReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeReport.ProtoReflect.Descriptor instead.
 func (*NodeReport) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{37}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *NodeReport) GetNode() *v1.Node {
@@ -3199,7 +3411,7 @@ type OwnerMemory struct {
 
 func (x *OwnerMemory) Reset() {
 	*x = OwnerMemory{}
-	mi := &file_node_v1_node_proto_msgTypes[38]
+	mi := &file_node_v1_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3211,7 +3423,7 @@ func (x *OwnerMemory) String() string {
 func (*OwnerMemory) ProtoMessage() {}
 
 func (x *OwnerMemory) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[38]
+	mi := &file_node_v1_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3224,7 +3436,7 @@ func (x *OwnerMemory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerMemory.ProtoReflect.Descriptor instead.
 func (*OwnerMemory) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{38}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *OwnerMemory) GetRecord() []byte {
@@ -3278,7 +3490,7 @@ type BucketReport struct {
 
 func (x *BucketReport) Reset() {
 	*x = BucketReport{}
-	mi := &file_node_v1_node_proto_msgTypes[39]
+	mi := &file_node_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3290,7 +3502,7 @@ func (x *BucketReport) String() string {
 func (*BucketReport) ProtoMessage() {}
 
 func (x *BucketReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[39]
+	mi := &file_node_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3303,7 +3515,7 @@ func (x *BucketReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketReport.ProtoReflect.Descriptor instead.
 func (*BucketReport) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{39}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *BucketReport) GetOwner() string {
@@ -3373,7 +3585,7 @@ type ReadReport struct {
 
 func (x *ReadReport) Reset() {
 	*x = ReadReport{}
-	mi := &file_node_v1_node_proto_msgTypes[40]
+	mi := &file_node_v1_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3385,7 +3597,7 @@ func (x *ReadReport) String() string {
 func (*ReadReport) ProtoMessage() {}
 
 func (x *ReadReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[40]
+	mi := &file_node_v1_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3398,7 +3610,7 @@ func (x *ReadReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadReport.ProtoReflect.Descriptor instead.
 func (*ReadReport) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{40}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ReadReport) GetTenant() string {
@@ -3458,7 +3670,7 @@ type CertificateReport struct {
 
 func (x *CertificateReport) Reset() {
 	*x = CertificateReport{}
-	mi := &file_node_v1_node_proto_msgTypes[41]
+	mi := &file_node_v1_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3470,7 +3682,7 @@ func (x *CertificateReport) String() string {
 func (*CertificateReport) ProtoMessage() {}
 
 func (x *CertificateReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[41]
+	mi := &file_node_v1_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3483,7 +3695,7 @@ func (x *CertificateReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateReport.ProtoReflect.Descriptor instead.
 func (*CertificateReport) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{41}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *CertificateReport) GetFile() string {
@@ -3541,7 +3753,7 @@ type RetentionReport struct {
 
 func (x *RetentionReport) Reset() {
 	*x = RetentionReport{}
-	mi := &file_node_v1_node_proto_msgTypes[42]
+	mi := &file_node_v1_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3553,7 +3765,7 @@ func (x *RetentionReport) String() string {
 func (*RetentionReport) ProtoMessage() {}
 
 func (x *RetentionReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[42]
+	mi := &file_node_v1_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3566,7 +3778,7 @@ func (x *RetentionReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionReport.ProtoReflect.Descriptor instead.
 func (*RetentionReport) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{42}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RetentionReport) GetDefaultPeriod() int64 {
@@ -3653,7 +3865,7 @@ type UndeletedObjects struct {
 
 func (x *UndeletedObjects) Reset() {
 	*x = UndeletedObjects{}
-	mi := &file_node_v1_node_proto_msgTypes[43]
+	mi := &file_node_v1_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3665,7 +3877,7 @@ func (x *UndeletedObjects) String() string {
 func (*UndeletedObjects) ProtoMessage() {}
 
 func (x *UndeletedObjects) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[43]
+	mi := &file_node_v1_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3678,7 +3890,7 @@ func (x *UndeletedObjects) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeletedObjects.ProtoReflect.Descriptor instead.
 func (*UndeletedObjects) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{43}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *UndeletedObjects) GetGroupId() uint64 {
@@ -3726,7 +3938,7 @@ type RetentionQuestion struct {
 
 func (x *RetentionQuestion) Reset() {
 	*x = RetentionQuestion{}
-	mi := &file_node_v1_node_proto_msgTypes[44]
+	mi := &file_node_v1_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3738,7 +3950,7 @@ func (x *RetentionQuestion) String() string {
 func (*RetentionQuestion) ProtoMessage() {}
 
 func (x *RetentionQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[44]
+	mi := &file_node_v1_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3751,7 +3963,7 @@ func (x *RetentionQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionQuestion.ProtoReflect.Descriptor instead.
 func (*RetentionQuestion) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{44}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RetentionQuestion) GetGroupId() uint64 {
@@ -3835,7 +4047,7 @@ type DiskReport struct {
 
 func (x *DiskReport) Reset() {
 	*x = DiskReport{}
-	mi := &file_node_v1_node_proto_msgTypes[45]
+	mi := &file_node_v1_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3847,7 +4059,7 @@ func (x *DiskReport) String() string {
 func (*DiskReport) ProtoMessage() {}
 
 func (x *DiskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[45]
+	mi := &file_node_v1_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3860,7 +4072,7 @@ func (x *DiskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskReport.ProtoReflect.Descriptor instead.
 func (*DiskReport) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{45}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DiskReport) GetFreeBytes() uint64 {
@@ -3920,7 +4132,7 @@ type ClusterStateRequest struct {
 
 func (x *ClusterStateRequest) Reset() {
 	*x = ClusterStateRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[46]
+	mi := &file_node_v1_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3932,7 +4144,7 @@ func (x *ClusterStateRequest) String() string {
 func (*ClusterStateRequest) ProtoMessage() {}
 
 func (x *ClusterStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[46]
+	mi := &file_node_v1_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3945,7 +4157,7 @@ func (x *ClusterStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStateRequest.ProtoReflect.Descriptor instead.
 func (*ClusterStateRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{46}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{50}
 }
 
 type ClusterStateResponse struct {
@@ -3966,7 +4178,7 @@ type ClusterStateResponse struct {
 
 func (x *ClusterStateResponse) Reset() {
 	*x = ClusterStateResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[47]
+	mi := &file_node_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3978,7 +4190,7 @@ func (x *ClusterStateResponse) String() string {
 func (*ClusterStateResponse) ProtoMessage() {}
 
 func (x *ClusterStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[47]
+	mi := &file_node_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3991,7 +4203,7 @@ func (x *ClusterStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStateResponse.ProtoReflect.Descriptor instead.
 func (*ClusterStateResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{47}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ClusterStateResponse) GetMap() *v1.RangeMap {
@@ -4062,7 +4274,7 @@ type NodeLiveness struct {
 
 func (x *NodeLiveness) Reset() {
 	*x = NodeLiveness{}
-	mi := &file_node_v1_node_proto_msgTypes[48]
+	mi := &file_node_v1_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4074,7 +4286,7 @@ func (x *NodeLiveness) String() string {
 func (*NodeLiveness) ProtoMessage() {}
 
 func (x *NodeLiveness) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[48]
+	mi := &file_node_v1_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4087,7 +4299,7 @@ func (x *NodeLiveness) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLiveness.ProtoReflect.Descriptor instead.
 func (*NodeLiveness) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{48}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *NodeLiveness) GetNodeId() string {
@@ -4150,7 +4362,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_node_v1_node_proto_msgTypes[49]
+	mi := &file_node_v1_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4162,7 +4374,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[49]
+	mi := &file_node_v1_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4175,7 +4387,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{49}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Finding) GetSeverity() Finding_Severity {
@@ -4259,7 +4471,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[50]
+	mi := &file_node_v1_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4271,7 +4483,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[50]
+	mi := &file_node_v1_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4284,7 +4496,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *OperateRequest) GetDryRun() bool {
@@ -4610,7 +4822,7 @@ type CreateGroupsAction struct {
 
 func (x *CreateGroupsAction) Reset() {
 	*x = CreateGroupsAction{}
-	mi := &file_node_v1_node_proto_msgTypes[51]
+	mi := &file_node_v1_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4622,7 +4834,7 @@ func (x *CreateGroupsAction) String() string {
 func (*CreateGroupsAction) ProtoMessage() {}
 
 func (x *CreateGroupsAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[51]
+	mi := &file_node_v1_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4635,7 +4847,7 @@ func (x *CreateGroupsAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGroupsAction.ProtoReflect.Descriptor instead.
 func (*CreateGroupsAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *CreateGroupsAction) GetCount() uint32 {
@@ -4664,7 +4876,7 @@ type SplitAction struct {
 
 func (x *SplitAction) Reset() {
 	*x = SplitAction{}
-	mi := &file_node_v1_node_proto_msgTypes[52]
+	mi := &file_node_v1_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4676,7 +4888,7 @@ func (x *SplitAction) String() string {
 func (*SplitAction) ProtoMessage() {}
 
 func (x *SplitAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[52]
+	mi := &file_node_v1_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4689,7 +4901,7 @@ func (x *SplitAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitAction.ProtoReflect.Descriptor instead.
 func (*SplitAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{52}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *SplitAction) GetRangeId() uint64 {
@@ -4716,7 +4928,7 @@ type MergeAction struct {
 
 func (x *MergeAction) Reset() {
 	*x = MergeAction{}
-	mi := &file_node_v1_node_proto_msgTypes[53]
+	mi := &file_node_v1_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4728,7 +4940,7 @@ func (x *MergeAction) String() string {
 func (*MergeAction) ProtoMessage() {}
 
 func (x *MergeAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[53]
+	mi := &file_node_v1_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4741,7 +4953,7 @@ func (x *MergeAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeAction.ProtoReflect.Descriptor instead.
 func (*MergeAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{53}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *MergeAction) GetRangeId() uint64 {
@@ -4762,7 +4974,7 @@ type MoveAction struct {
 
 func (x *MoveAction) Reset() {
 	*x = MoveAction{}
-	mi := &file_node_v1_node_proto_msgTypes[54]
+	mi := &file_node_v1_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4774,7 +4986,7 @@ func (x *MoveAction) String() string {
 func (*MoveAction) ProtoMessage() {}
 
 func (x *MoveAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[54]
+	mi := &file_node_v1_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4787,7 +4999,7 @@ func (x *MoveAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveAction.ProtoReflect.Descriptor instead.
 func (*MoveAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{54}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *MoveAction) GetRangeId() uint64 {
@@ -4816,7 +5028,7 @@ type RemoveGroupAction struct {
 
 func (x *RemoveGroupAction) Reset() {
 	*x = RemoveGroupAction{}
-	mi := &file_node_v1_node_proto_msgTypes[55]
+	mi := &file_node_v1_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4828,7 +5040,7 @@ func (x *RemoveGroupAction) String() string {
 func (*RemoveGroupAction) ProtoMessage() {}
 
 func (x *RemoveGroupAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[55]
+	mi := &file_node_v1_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4841,7 +5053,7 @@ func (x *RemoveGroupAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveGroupAction.ProtoReflect.Descriptor instead.
 func (*RemoveGroupAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{55}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RemoveGroupAction) GetGroupId() uint64 {
@@ -4869,7 +5081,7 @@ type ControlOperationAction struct {
 
 func (x *ControlOperationAction) Reset() {
 	*x = ControlOperationAction{}
-	mi := &file_node_v1_node_proto_msgTypes[56]
+	mi := &file_node_v1_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4881,7 +5093,7 @@ func (x *ControlOperationAction) String() string {
 func (*ControlOperationAction) ProtoMessage() {}
 
 func (x *ControlOperationAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[56]
+	mi := &file_node_v1_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4894,7 +5106,7 @@ func (x *ControlOperationAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlOperationAction.ProtoReflect.Descriptor instead.
 func (*ControlOperationAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{56}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ControlOperationAction) GetOperationId() uint64 {
@@ -4921,7 +5133,7 @@ type StepMoveRequest struct {
 
 func (x *StepMoveRequest) Reset() {
 	*x = StepMoveRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[57]
+	mi := &file_node_v1_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4933,7 +5145,7 @@ func (x *StepMoveRequest) String() string {
 func (*StepMoveRequest) ProtoMessage() {}
 
 func (x *StepMoveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[57]
+	mi := &file_node_v1_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4946,7 +5158,7 @@ func (x *StepMoveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMoveRequest.ProtoReflect.Descriptor instead.
 func (*StepMoveRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{57}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *StepMoveRequest) GetGroupId() uint64 {
@@ -4976,7 +5188,7 @@ type StepMoveResponse struct {
 
 func (x *StepMoveResponse) Reset() {
 	*x = StepMoveResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[58]
+	mi := &file_node_v1_node_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4988,7 +5200,7 @@ func (x *StepMoveResponse) String() string {
 func (*StepMoveResponse) ProtoMessage() {}
 
 func (x *StepMoveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[58]
+	mi := &file_node_v1_node_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5001,7 +5213,7 @@ func (x *StepMoveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMoveResponse.ProtoReflect.Descriptor instead.
 func (*StepMoveResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{58}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *StepMoveResponse) GetOutcome() *v13.MoveOutcome {
@@ -5040,7 +5252,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[59]
+	mi := &file_node_v1_node_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5052,7 +5264,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[59]
+	mi := &file_node_v1_node_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5065,7 +5277,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{59}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *CopyRangeRequest) GetOperation() *v1.Operation {
@@ -5111,7 +5323,7 @@ type CopyRangeResponse struct {
 
 func (x *CopyRangeResponse) Reset() {
 	*x = CopyRangeResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[60]
+	mi := &file_node_v1_node_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5123,7 +5335,7 @@ func (x *CopyRangeResponse) String() string {
 func (*CopyRangeResponse) ProtoMessage() {}
 
 func (x *CopyRangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[60]
+	mi := &file_node_v1_node_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5136,7 +5348,7 @@ func (x *CopyRangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeResponse.ProtoReflect.Descriptor instead.
 func (*CopyRangeResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{60}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *CopyRangeResponse) GetProgress() *v1.MoveProgress {
@@ -5178,7 +5390,7 @@ type DigestMoveRequest struct {
 
 func (x *DigestMoveRequest) Reset() {
 	*x = DigestMoveRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[61]
+	mi := &file_node_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5190,7 +5402,7 @@ func (x *DigestMoveRequest) String() string {
 func (*DigestMoveRequest) ProtoMessage() {}
 
 func (x *DigestMoveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[61]
+	mi := &file_node_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5203,7 +5415,7 @@ func (x *DigestMoveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestMoveRequest.ProtoReflect.Descriptor instead.
 func (*DigestMoveRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{61}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *DigestMoveRequest) GetGroupId() uint64 {
@@ -5238,7 +5450,7 @@ type DigestMoveResponse struct {
 
 func (x *DigestMoveResponse) Reset() {
 	*x = DigestMoveResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[62]
+	mi := &file_node_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5250,7 +5462,7 @@ func (x *DigestMoveResponse) String() string {
 func (*DigestMoveResponse) ProtoMessage() {}
 
 func (x *DigestMoveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[62]
+	mi := &file_node_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5263,7 +5475,7 @@ func (x *DigestMoveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestMoveResponse.ProtoReflect.Descriptor instead.
 func (*DigestMoveResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{62}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *DigestMoveResponse) GetDigest() []byte {
@@ -5292,7 +5504,7 @@ type TransferLeaderAction struct {
 
 func (x *TransferLeaderAction) Reset() {
 	*x = TransferLeaderAction{}
-	mi := &file_node_v1_node_proto_msgTypes[63]
+	mi := &file_node_v1_node_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5304,7 +5516,7 @@ func (x *TransferLeaderAction) String() string {
 func (*TransferLeaderAction) ProtoMessage() {}
 
 func (x *TransferLeaderAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[63]
+	mi := &file_node_v1_node_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5317,7 +5529,7 @@ func (x *TransferLeaderAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderAction.ProtoReflect.Descriptor instead.
 func (*TransferLeaderAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{63}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *TransferLeaderAction) GetGroupId() uint64 {
@@ -5350,7 +5562,7 @@ type OperateResponse struct {
 
 func (x *OperateResponse) Reset() {
 	*x = OperateResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[64]
+	mi := &file_node_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5362,7 +5574,7 @@ func (x *OperateResponse) String() string {
 func (*OperateResponse) ProtoMessage() {}
 
 func (x *OperateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[64]
+	mi := &file_node_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5375,7 +5587,7 @@ func (x *OperateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateResponse.ProtoReflect.Descriptor instead.
 func (*OperateResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{64}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *OperateResponse) GetChanged() bool {
@@ -5435,7 +5647,7 @@ type ChangeMembershipRequest struct {
 
 func (x *ChangeMembershipRequest) Reset() {
 	*x = ChangeMembershipRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[65]
+	mi := &file_node_v1_node_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5447,7 +5659,7 @@ func (x *ChangeMembershipRequest) String() string {
 func (*ChangeMembershipRequest) ProtoMessage() {}
 
 func (x *ChangeMembershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[65]
+	mi := &file_node_v1_node_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5460,7 +5672,7 @@ func (x *ChangeMembershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembershipRequest.ProtoReflect.Descriptor instead.
 func (*ChangeMembershipRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{65}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ChangeMembershipRequest) GetGroupId() uint64 {
@@ -5506,7 +5718,7 @@ type ChangeMembershipResponse struct {
 
 func (x *ChangeMembershipResponse) Reset() {
 	*x = ChangeMembershipResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[66]
+	mi := &file_node_v1_node_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5518,7 +5730,7 @@ func (x *ChangeMembershipResponse) String() string {
 func (*ChangeMembershipResponse) ProtoMessage() {}
 
 func (x *ChangeMembershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[66]
+	mi := &file_node_v1_node_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5531,7 +5743,7 @@ func (x *ChangeMembershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembershipResponse.ProtoReflect.Descriptor instead.
 func (*ChangeMembershipResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{66}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{70}
 }
 
 type GroupMembershipRequest struct {
@@ -5543,7 +5755,7 @@ type GroupMembershipRequest struct {
 
 func (x *GroupMembershipRequest) Reset() {
 	*x = GroupMembershipRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[67]
+	mi := &file_node_v1_node_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5555,7 +5767,7 @@ func (x *GroupMembershipRequest) String() string {
 func (*GroupMembershipRequest) ProtoMessage() {}
 
 func (x *GroupMembershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[67]
+	mi := &file_node_v1_node_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5568,7 +5780,7 @@ func (x *GroupMembershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupMembershipRequest.ProtoReflect.Descriptor instead.
 func (*GroupMembershipRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{67}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *GroupMembershipRequest) GetGroupId() uint64 {
@@ -5587,7 +5799,7 @@ type GroupMembershipResponse struct {
 
 func (x *GroupMembershipResponse) Reset() {
 	*x = GroupMembershipResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[68]
+	mi := &file_node_v1_node_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5599,7 +5811,7 @@ func (x *GroupMembershipResponse) String() string {
 func (*GroupMembershipResponse) ProtoMessage() {}
 
 func (x *GroupMembershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[68]
+	mi := &file_node_v1_node_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5612,7 +5824,7 @@ func (x *GroupMembershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupMembershipResponse.ProtoReflect.Descriptor instead.
 func (*GroupMembershipResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{68}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *GroupMembershipResponse) GetMembership() *Membership {
@@ -5632,7 +5844,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[69]
+	mi := &file_node_v1_node_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5644,7 +5856,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[69]
+	mi := &file_node_v1_node_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5657,7 +5869,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{69}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *TransferLeaderRequest) GetGroupId() uint64 {
@@ -5682,7 +5894,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[70]
+	mi := &file_node_v1_node_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5694,7 +5906,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[70]
+	mi := &file_node_v1_node_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5707,7 +5919,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{70}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{74}
 }
 
 type ReplaceRangesRequest struct {
@@ -5720,7 +5932,7 @@ type ReplaceRangesRequest struct {
 
 func (x *ReplaceRangesRequest) Reset() {
 	*x = ReplaceRangesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[71]
+	mi := &file_node_v1_node_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5732,7 +5944,7 @@ func (x *ReplaceRangesRequest) String() string {
 func (*ReplaceRangesRequest) ProtoMessage() {}
 
 func (x *ReplaceRangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[71]
+	mi := &file_node_v1_node_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5745,7 +5957,7 @@ func (x *ReplaceRangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceRangesRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceRangesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{71}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ReplaceRangesRequest) GetGroupId() uint64 {
@@ -5774,7 +5986,7 @@ type ReplaceRangesResponse struct {
 
 func (x *ReplaceRangesResponse) Reset() {
 	*x = ReplaceRangesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[72]
+	mi := &file_node_v1_node_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5786,7 +5998,7 @@ func (x *ReplaceRangesResponse) String() string {
 func (*ReplaceRangesResponse) ProtoMessage() {}
 
 func (x *ReplaceRangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[72]
+	mi := &file_node_v1_node_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5799,7 +6011,7 @@ func (x *ReplaceRangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceRangesResponse.ProtoReflect.Descriptor instead.
 func (*ReplaceRangesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{72}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ReplaceRangesResponse) GetRefusal() string {
@@ -5836,7 +6048,7 @@ type PollCompactionRequest struct {
 
 func (x *PollCompactionRequest) Reset() {
 	*x = PollCompactionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[73]
+	mi := &file_node_v1_node_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5848,7 +6060,7 @@ func (x *PollCompactionRequest) String() string {
 func (*PollCompactionRequest) ProtoMessage() {}
 
 func (x *PollCompactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[73]
+	mi := &file_node_v1_node_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5861,7 +6073,7 @@ func (x *PollCompactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollCompactionRequest.ProtoReflect.Descriptor instead.
 func (*PollCompactionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{73}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *PollCompactionRequest) GetGroupId() uint64 {
@@ -5923,7 +6135,7 @@ type PollCompactionResponse struct {
 
 func (x *PollCompactionResponse) Reset() {
 	*x = PollCompactionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[74]
+	mi := &file_node_v1_node_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5935,7 +6147,7 @@ func (x *PollCompactionResponse) String() string {
 func (*PollCompactionResponse) ProtoMessage() {}
 
 func (x *PollCompactionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[74]
+	mi := &file_node_v1_node_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5948,7 +6160,7 @@ func (x *PollCompactionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollCompactionResponse.ProtoReflect.Descriptor instead.
 func (*PollCompactionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{74}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *PollCompactionResponse) GetPoll() *v12.PollCompactionJobsResponse {
@@ -6000,7 +6212,7 @@ type DueWork struct {
 
 func (x *DueWork) Reset() {
 	*x = DueWork{}
-	mi := &file_node_v1_node_proto_msgTypes[75]
+	mi := &file_node_v1_node_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6012,7 +6224,7 @@ func (x *DueWork) String() string {
 func (*DueWork) ProtoMessage() {}
 
 func (x *DueWork) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[75]
+	mi := &file_node_v1_node_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6025,7 +6237,7 @@ func (x *DueWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DueWork.ProtoReflect.Descriptor instead.
 func (*DueWork) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{75}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *DueWork) GetLevels() []*DueLevel {
@@ -6056,7 +6268,7 @@ type DueLevel struct {
 
 func (x *DueLevel) Reset() {
 	*x = DueLevel{}
-	mi := &file_node_v1_node_proto_msgTypes[76]
+	mi := &file_node_v1_node_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6068,7 +6280,7 @@ func (x *DueLevel) String() string {
 func (*DueLevel) ProtoMessage() {}
 
 func (x *DueLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[76]
+	mi := &file_node_v1_node_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6081,7 +6293,7 @@ func (x *DueLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DueLevel.ProtoReflect.Descriptor instead.
 func (*DueLevel) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{76}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *DueLevel) GetLevel() uint32 {
@@ -6127,7 +6339,7 @@ type LevelBacklog struct {
 
 func (x *LevelBacklog) Reset() {
 	*x = LevelBacklog{}
-	mi := &file_node_v1_node_proto_msgTypes[77]
+	mi := &file_node_v1_node_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6139,7 +6351,7 @@ func (x *LevelBacklog) String() string {
 func (*LevelBacklog) ProtoMessage() {}
 
 func (x *LevelBacklog) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[77]
+	mi := &file_node_v1_node_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6152,7 +6364,7 @@ func (x *LevelBacklog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LevelBacklog.ProtoReflect.Descriptor instead.
 func (*LevelBacklog) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{77}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *LevelBacklog) GetLevel() uint32 {
@@ -6215,7 +6427,7 @@ type CompactionStatusRequest struct {
 
 func (x *CompactionStatusRequest) Reset() {
 	*x = CompactionStatusRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[78]
+	mi := &file_node_v1_node_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6227,7 +6439,7 @@ func (x *CompactionStatusRequest) String() string {
 func (*CompactionStatusRequest) ProtoMessage() {}
 
 func (x *CompactionStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[78]
+	mi := &file_node_v1_node_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6240,7 +6452,7 @@ func (x *CompactionStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactionStatusRequest.ProtoReflect.Descriptor instead.
 func (*CompactionStatusRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{78}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *CompactionStatusRequest) GetGroupId() uint64 {
@@ -6277,7 +6489,7 @@ type CompactionStatusResponse struct {
 
 func (x *CompactionStatusResponse) Reset() {
 	*x = CompactionStatusResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[79]
+	mi := &file_node_v1_node_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6289,7 +6501,7 @@ func (x *CompactionStatusResponse) String() string {
 func (*CompactionStatusResponse) ProtoMessage() {}
 
 func (x *CompactionStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[79]
+	mi := &file_node_v1_node_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6302,7 +6514,7 @@ func (x *CompactionStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactionStatusResponse.ProtoReflect.Descriptor instead.
 func (*CompactionStatusResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{79}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *CompactionStatusResponse) GetLevels() []*LevelBacklog {
@@ -6378,7 +6590,7 @@ type QueueKey struct {
 
 func (x *QueueKey) Reset() {
 	*x = QueueKey{}
-	mi := &file_node_v1_node_proto_msgTypes[80]
+	mi := &file_node_v1_node_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6390,7 +6602,7 @@ func (x *QueueKey) String() string {
 func (*QueueKey) ProtoMessage() {}
 
 func (x *QueueKey) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[80]
+	mi := &file_node_v1_node_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6403,7 +6615,7 @@ func (x *QueueKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueKey.ProtoReflect.Descriptor instead.
 func (*QueueKey) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{80}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *QueueKey) GetTenant() string {
@@ -6472,7 +6684,7 @@ type JobInfo struct {
 
 func (x *JobInfo) Reset() {
 	*x = JobInfo{}
-	mi := &file_node_v1_node_proto_msgTypes[81]
+	mi := &file_node_v1_node_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6484,7 +6696,7 @@ func (x *JobInfo) String() string {
 func (*JobInfo) ProtoMessage() {}
 
 func (x *JobInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[81]
+	mi := &file_node_v1_node_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6497,7 +6709,7 @@ func (x *JobInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobInfo.ProtoReflect.Descriptor instead.
 func (*JobInfo) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{81}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *JobInfo) GetName() string {
@@ -6595,7 +6807,7 @@ type ListTombstonesRequest struct {
 
 func (x *ListTombstonesRequest) Reset() {
 	*x = ListTombstonesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[82]
+	mi := &file_node_v1_node_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6607,7 +6819,7 @@ func (x *ListTombstonesRequest) String() string {
 func (*ListTombstonesRequest) ProtoMessage() {}
 
 func (x *ListTombstonesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[82]
+	mi := &file_node_v1_node_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6620,7 +6832,7 @@ func (x *ListTombstonesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTombstonesRequest.ProtoReflect.Descriptor instead.
 func (*ListTombstonesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{82}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ListTombstonesRequest) GetGroupId() uint64 {
@@ -6652,7 +6864,7 @@ type ListTombstonesResponse struct {
 
 func (x *ListTombstonesResponse) Reset() {
 	*x = ListTombstonesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[83]
+	mi := &file_node_v1_node_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6664,7 +6876,7 @@ func (x *ListTombstonesResponse) String() string {
 func (*ListTombstonesResponse) ProtoMessage() {}
 
 func (x *ListTombstonesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[83]
+	mi := &file_node_v1_node_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6677,7 +6889,7 @@ func (x *ListTombstonesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTombstonesResponse.ProtoReflect.Descriptor instead.
 func (*ListTombstonesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{83}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ListTombstonesResponse) GetTombstones() []*TombstoneInfo {
@@ -6723,7 +6935,7 @@ type TombstoneInfo struct {
 
 func (x *TombstoneInfo) Reset() {
 	*x = TombstoneInfo{}
-	mi := &file_node_v1_node_proto_msgTypes[84]
+	mi := &file_node_v1_node_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6735,7 +6947,7 @@ func (x *TombstoneInfo) String() string {
 func (*TombstoneInfo) ProtoMessage() {}
 
 func (x *TombstoneInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[84]
+	mi := &file_node_v1_node_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6748,7 +6960,7 @@ func (x *TombstoneInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TombstoneInfo.ProtoReflect.Descriptor instead.
 func (*TombstoneInfo) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{84}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *TombstoneInfo) GetTombstone() *v12.Tombstones {
@@ -6790,7 +7002,7 @@ type PlanRetentionRequest struct {
 
 func (x *PlanRetentionRequest) Reset() {
 	*x = PlanRetentionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[85]
+	mi := &file_node_v1_node_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6802,7 +7014,7 @@ func (x *PlanRetentionRequest) String() string {
 func (*PlanRetentionRequest) ProtoMessage() {}
 
 func (x *PlanRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[85]
+	mi := &file_node_v1_node_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6815,7 +7027,7 @@ func (x *PlanRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRetentionRequest.ProtoReflect.Descriptor instead.
 func (*PlanRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{85}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *PlanRetentionRequest) GetGroupId() uint64 {
@@ -6852,7 +7064,7 @@ type PlanRetentionResponse struct {
 
 func (x *PlanRetentionResponse) Reset() {
 	*x = PlanRetentionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[86]
+	mi := &file_node_v1_node_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6864,7 +7076,7 @@ func (x *PlanRetentionResponse) String() string {
 func (*PlanRetentionResponse) ProtoMessage() {}
 
 func (x *PlanRetentionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[86]
+	mi := &file_node_v1_node_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6877,7 +7089,7 @@ func (x *PlanRetentionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRetentionResponse.ProtoReflect.Descriptor instead.
 func (*PlanRetentionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{86}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *PlanRetentionResponse) GetNow() int64 {
@@ -6945,7 +7157,7 @@ type RetentionPeriods struct {
 
 func (x *RetentionPeriods) Reset() {
 	*x = RetentionPeriods{}
-	mi := &file_node_v1_node_proto_msgTypes[87]
+	mi := &file_node_v1_node_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6957,7 +7169,7 @@ func (x *RetentionPeriods) String() string {
 func (*RetentionPeriods) ProtoMessage() {}
 
 func (x *RetentionPeriods) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[87]
+	mi := &file_node_v1_node_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6970,7 +7182,7 @@ func (x *RetentionPeriods) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionPeriods.ProtoReflect.Descriptor instead.
 func (*RetentionPeriods) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{87}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *RetentionPeriods) GetDefaultPeriod() int64 {
@@ -7011,7 +7223,7 @@ type TenantPeriod struct {
 
 func (x *TenantPeriod) Reset() {
 	*x = TenantPeriod{}
-	mi := &file_node_v1_node_proto_msgTypes[88]
+	mi := &file_node_v1_node_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7023,7 +7235,7 @@ func (x *TenantPeriod) String() string {
 func (*TenantPeriod) ProtoMessage() {}
 
 func (x *TenantPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[88]
+	mi := &file_node_v1_node_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7036,7 +7248,7 @@ func (x *TenantPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantPeriod.ProtoReflect.Descriptor instead.
 func (*TenantPeriod) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{88}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *TenantPeriod) GetTenant() string {
@@ -7065,7 +7277,7 @@ type ApproveRetentionRequest struct {
 
 func (x *ApproveRetentionRequest) Reset() {
 	*x = ApproveRetentionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[89]
+	mi := &file_node_v1_node_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7077,7 +7289,7 @@ func (x *ApproveRetentionRequest) String() string {
 func (*ApproveRetentionRequest) ProtoMessage() {}
 
 func (x *ApproveRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[89]
+	mi := &file_node_v1_node_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7090,7 +7302,7 @@ func (x *ApproveRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApproveRetentionRequest.ProtoReflect.Descriptor instead.
 func (*ApproveRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{89}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ApproveRetentionRequest) GetGroupId() uint64 {
@@ -7127,7 +7339,7 @@ type UndoRetentionRequest struct {
 
 func (x *UndoRetentionRequest) Reset() {
 	*x = UndoRetentionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[90]
+	mi := &file_node_v1_node_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7139,7 +7351,7 @@ func (x *UndoRetentionRequest) String() string {
 func (*UndoRetentionRequest) ProtoMessage() {}
 
 func (x *UndoRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[90]
+	mi := &file_node_v1_node_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7152,7 +7364,7 @@ func (x *UndoRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoRetentionRequest.ProtoReflect.Descriptor instead.
 func (*UndoRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{90}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *UndoRetentionRequest) GetGroupId() uint64 {
@@ -7186,7 +7398,7 @@ type UndoRetentionResponse struct {
 
 func (x *UndoRetentionResponse) Reset() {
 	*x = UndoRetentionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[91]
+	mi := &file_node_v1_node_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7198,7 +7410,7 @@ func (x *UndoRetentionResponse) String() string {
 func (*UndoRetentionResponse) ProtoMessage() {}
 
 func (x *UndoRetentionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[91]
+	mi := &file_node_v1_node_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7211,7 +7423,7 @@ func (x *UndoRetentionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoRetentionResponse.ProtoReflect.Descriptor instead.
 func (*UndoRetentionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{91}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *UndoRetentionResponse) GetOutcome() *v13.RetentionUndone {
@@ -7231,7 +7443,7 @@ type ApproveRetentionResponse struct {
 
 func (x *ApproveRetentionResponse) Reset() {
 	*x = ApproveRetentionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[92]
+	mi := &file_node_v1_node_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7243,7 +7455,7 @@ func (x *ApproveRetentionResponse) String() string {
 func (*ApproveRetentionResponse) ProtoMessage() {}
 
 func (x *ApproveRetentionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[92]
+	mi := &file_node_v1_node_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7256,7 +7468,7 @@ func (x *ApproveRetentionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApproveRetentionResponse.ProtoReflect.Descriptor instead.
 func (*ApproveRetentionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{92}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ApproveRetentionResponse) GetApproved() []*RetentionQuestion {
@@ -7282,7 +7494,7 @@ type RetentionVerdict struct {
 
 func (x *RetentionVerdict) Reset() {
 	*x = RetentionVerdict{}
-	mi := &file_node_v1_node_proto_msgTypes[93]
+	mi := &file_node_v1_node_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7294,7 +7506,7 @@ func (x *RetentionVerdict) String() string {
 func (*RetentionVerdict) ProtoMessage() {}
 
 func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[93]
+	mi := &file_node_v1_node_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7307,7 +7519,7 @@ func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionVerdict.ProtoReflect.Descriptor instead.
 func (*RetentionVerdict) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{93}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *RetentionVerdict) GetPartition() uint64 {
@@ -7364,7 +7576,7 @@ type ControlCompactionRequest struct {
 
 func (x *ControlCompactionRequest) Reset() {
 	*x = ControlCompactionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[94]
+	mi := &file_node_v1_node_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7376,7 +7588,7 @@ func (x *ControlCompactionRequest) String() string {
 func (*ControlCompactionRequest) ProtoMessage() {}
 
 func (x *ControlCompactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[94]
+	mi := &file_node_v1_node_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7389,7 +7601,7 @@ func (x *ControlCompactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlCompactionRequest.ProtoReflect.Descriptor instead.
 func (*ControlCompactionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{94}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ControlCompactionRequest) GetGroupId() uint64 {
@@ -7423,7 +7635,7 @@ type ControlCompactionResponse struct {
 
 func (x *ControlCompactionResponse) Reset() {
 	*x = ControlCompactionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[95]
+	mi := &file_node_v1_node_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7435,7 +7647,7 @@ func (x *ControlCompactionResponse) String() string {
 func (*ControlCompactionResponse) ProtoMessage() {}
 
 func (x *ControlCompactionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[95]
+	mi := &file_node_v1_node_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7448,7 +7660,7 @@ func (x *ControlCompactionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlCompactionResponse.ProtoReflect.Descriptor instead.
 func (*ControlCompactionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{95}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ControlCompactionResponse) GetChanged() bool {
@@ -7469,7 +7681,7 @@ type AcceptTransfersRequest struct {
 
 func (x *AcceptTransfersRequest) Reset() {
 	*x = AcceptTransfersRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[96]
+	mi := &file_node_v1_node_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7481,7 +7693,7 @@ func (x *AcceptTransfersRequest) String() string {
 func (*AcceptTransfersRequest) ProtoMessage() {}
 
 func (x *AcceptTransfersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[96]
+	mi := &file_node_v1_node_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7494,7 +7706,7 @@ func (x *AcceptTransfersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptTransfersRequest.ProtoReflect.Descriptor instead.
 func (*AcceptTransfersRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{96}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *AcceptTransfersRequest) GetGroupId() uint64 {
@@ -7527,7 +7739,7 @@ type AcceptTransfersResponse struct {
 
 func (x *AcceptTransfersResponse) Reset() {
 	*x = AcceptTransfersResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[97]
+	mi := &file_node_v1_node_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7539,7 +7751,7 @@ func (x *AcceptTransfersResponse) String() string {
 func (*AcceptTransfersResponse) ProtoMessage() {}
 
 func (x *AcceptTransfersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[97]
+	mi := &file_node_v1_node_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7552,7 +7764,7 @@ func (x *AcceptTransfersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptTransfersResponse.ProtoReflect.Descriptor instead.
 func (*AcceptTransfersResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{97}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *AcceptTransfersResponse) GetOutcomes() *v13.AcceptOutcomes {
@@ -7575,7 +7787,7 @@ type TransferStatusRequest struct {
 
 func (x *TransferStatusRequest) Reset() {
 	*x = TransferStatusRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[98]
+	mi := &file_node_v1_node_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7587,7 +7799,7 @@ func (x *TransferStatusRequest) String() string {
 func (*TransferStatusRequest) ProtoMessage() {}
 
 func (x *TransferStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[98]
+	mi := &file_node_v1_node_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7600,7 +7812,7 @@ func (x *TransferStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferStatusRequest.ProtoReflect.Descriptor instead.
 func (*TransferStatusRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{98}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *TransferStatusRequest) GetGroupId() uint64 {
@@ -7640,7 +7852,7 @@ type TransferStatusResponse struct {
 
 func (x *TransferStatusResponse) Reset() {
 	*x = TransferStatusResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[99]
+	mi := &file_node_v1_node_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7652,7 +7864,7 @@ func (x *TransferStatusResponse) String() string {
 func (*TransferStatusResponse) ProtoMessage() {}
 
 func (x *TransferStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[99]
+	mi := &file_node_v1_node_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7665,7 +7877,7 @@ func (x *TransferStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferStatusResponse.ProtoReflect.Descriptor instead.
 func (*TransferStatusResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{99}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *TransferStatusResponse) GetTransfers() uint64 {
@@ -7719,7 +7931,7 @@ type OutboxInfo struct {
 
 func (x *OutboxInfo) Reset() {
 	*x = OutboxInfo{}
-	mi := &file_node_v1_node_proto_msgTypes[100]
+	mi := &file_node_v1_node_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7731,7 +7943,7 @@ func (x *OutboxInfo) String() string {
 func (*OutboxInfo) ProtoMessage() {}
 
 func (x *OutboxInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[100]
+	mi := &file_node_v1_node_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7744,7 +7956,7 @@ func (x *OutboxInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutboxInfo.ProtoReflect.Descriptor instead.
 func (*OutboxInfo) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{100}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *OutboxInfo) GetStream() uint32 {
@@ -7801,7 +8013,7 @@ type ImportTombstonesRequest struct {
 
 func (x *ImportTombstonesRequest) Reset() {
 	*x = ImportTombstonesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[101]
+	mi := &file_node_v1_node_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7813,7 +8025,7 @@ func (x *ImportTombstonesRequest) String() string {
 func (*ImportTombstonesRequest) ProtoMessage() {}
 
 func (x *ImportTombstonesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[101]
+	mi := &file_node_v1_node_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7826,7 +8038,7 @@ func (x *ImportTombstonesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTombstonesRequest.ProtoReflect.Descriptor instead.
 func (*ImportTombstonesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{101}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ImportTombstonesRequest) GetGroupId() uint64 {
@@ -7860,7 +8072,7 @@ type ImportTombstonesResponse struct {
 
 func (x *ImportTombstonesResponse) Reset() {
 	*x = ImportTombstonesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[102]
+	mi := &file_node_v1_node_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7872,7 +8084,7 @@ func (x *ImportTombstonesResponse) String() string {
 func (*ImportTombstonesResponse) ProtoMessage() {}
 
 func (x *ImportTombstonesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[102]
+	mi := &file_node_v1_node_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7885,7 +8097,7 @@ func (x *ImportTombstonesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTombstonesResponse.ProtoReflect.Descriptor instead.
 func (*ImportTombstonesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{102}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ImportTombstonesResponse) GetOutcomes() []v13.ImportOutcome {
@@ -7907,7 +8119,7 @@ type RemoveBlocksRequest struct {
 
 func (x *RemoveBlocksRequest) Reset() {
 	*x = RemoveBlocksRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[103]
+	mi := &file_node_v1_node_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7919,7 +8131,7 @@ func (x *RemoveBlocksRequest) String() string {
 func (*RemoveBlocksRequest) ProtoMessage() {}
 
 func (x *RemoveBlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[103]
+	mi := &file_node_v1_node_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7932,7 +8144,7 @@ func (x *RemoveBlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBlocksRequest.ProtoReflect.Descriptor instead.
 func (*RemoveBlocksRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{103}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *RemoveBlocksRequest) GetGroupId() uint64 {
@@ -7965,7 +8177,7 @@ type RemoveBlocksResponse struct {
 
 func (x *RemoveBlocksResponse) Reset() {
 	*x = RemoveBlocksResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[104]
+	mi := &file_node_v1_node_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7977,7 +8189,7 @@ func (x *RemoveBlocksResponse) String() string {
 func (*RemoveBlocksResponse) ProtoMessage() {}
 
 func (x *RemoveBlocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[104]
+	mi := &file_node_v1_node_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7990,7 +8202,7 @@ func (x *RemoveBlocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBlocksResponse.ProtoReflect.Descriptor instead.
 func (*RemoveBlocksResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{104}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *RemoveBlocksResponse) GetOutcome() *v13.RemovalOutcome {
@@ -8013,7 +8225,7 @@ type DeleteTenantRequest struct {
 
 func (x *DeleteTenantRequest) Reset() {
 	*x = DeleteTenantRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[105]
+	mi := &file_node_v1_node_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8025,7 +8237,7 @@ func (x *DeleteTenantRequest) String() string {
 func (*DeleteTenantRequest) ProtoMessage() {}
 
 func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[105]
+	mi := &file_node_v1_node_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8038,7 +8250,7 @@ func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantRequest.ProtoReflect.Descriptor instead.
 func (*DeleteTenantRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{105}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *DeleteTenantRequest) GetGroupId() uint64 {
@@ -8080,7 +8292,7 @@ type DeleteTenantResponse struct {
 
 func (x *DeleteTenantResponse) Reset() {
 	*x = DeleteTenantResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[106]
+	mi := &file_node_v1_node_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8092,7 +8304,7 @@ func (x *DeleteTenantResponse) String() string {
 func (*DeleteTenantResponse) ProtoMessage() {}
 
 func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[106]
+	mi := &file_node_v1_node_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8105,7 +8317,7 @@ func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantResponse.ProtoReflect.Descriptor instead.
 func (*DeleteTenantResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{106}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *DeleteTenantResponse) GetBlocks() uint64 {
@@ -8130,7 +8342,7 @@ type GetDLQStatusRequest struct {
 
 func (x *GetDLQStatusRequest) Reset() {
 	*x = GetDLQStatusRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[107]
+	mi := &file_node_v1_node_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8142,7 +8354,7 @@ func (x *GetDLQStatusRequest) String() string {
 func (*GetDLQStatusRequest) ProtoMessage() {}
 
 func (x *GetDLQStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[107]
+	mi := &file_node_v1_node_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8155,7 +8367,7 @@ func (x *GetDLQStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetDLQStatusRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{107}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{111}
 }
 
 type GetDLQStatusResponse struct {
@@ -8188,7 +8400,7 @@ type GetDLQStatusResponse struct {
 
 func (x *GetDLQStatusResponse) Reset() {
 	*x = GetDLQStatusResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[108]
+	mi := &file_node_v1_node_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8200,7 +8412,7 @@ func (x *GetDLQStatusResponse) String() string {
 func (*GetDLQStatusResponse) ProtoMessage() {}
 
 func (x *GetDLQStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[108]
+	mi := &file_node_v1_node_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8213,7 +8425,7 @@ func (x *GetDLQStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetDLQStatusResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{108}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *GetDLQStatusResponse) GetObjects() string {
@@ -8326,7 +8538,7 @@ type DLQSweep struct {
 
 func (x *DLQSweep) Reset() {
 	*x = DLQSweep{}
-	mi := &file_node_v1_node_proto_msgTypes[109]
+	mi := &file_node_v1_node_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8338,7 +8550,7 @@ func (x *DLQSweep) String() string {
 func (*DLQSweep) ProtoMessage() {}
 
 func (x *DLQSweep) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[109]
+	mi := &file_node_v1_node_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8351,7 +8563,7 @@ func (x *DLQSweep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQSweep.ProtoReflect.Descriptor instead.
 func (*DLQSweep) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{109}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *DLQSweep) GetGroupId() uint64 {
@@ -8445,7 +8657,7 @@ type DLQFailure struct {
 
 func (x *DLQFailure) Reset() {
 	*x = DLQFailure{}
-	mi := &file_node_v1_node_proto_msgTypes[110]
+	mi := &file_node_v1_node_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8457,7 +8669,7 @@ func (x *DLQFailure) String() string {
 func (*DLQFailure) ProtoMessage() {}
 
 func (x *DLQFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[110]
+	mi := &file_node_v1_node_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8470,7 +8682,7 @@ func (x *DLQFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQFailure.ProtoReflect.Descriptor instead.
 func (*DLQFailure) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{110}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *DLQFailure) GetKey() string {
@@ -8513,7 +8725,7 @@ type DLQEntry struct {
 
 func (x *DLQEntry) Reset() {
 	*x = DLQEntry{}
-	mi := &file_node_v1_node_proto_msgTypes[111]
+	mi := &file_node_v1_node_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8525,7 +8737,7 @@ func (x *DLQEntry) String() string {
 func (*DLQEntry) ProtoMessage() {}
 
 func (x *DLQEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[111]
+	mi := &file_node_v1_node_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8538,7 +8750,7 @@ func (x *DLQEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQEntry.ProtoReflect.Descriptor instead.
 func (*DLQEntry) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{111}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *DLQEntry) GetKey() string {
@@ -8576,7 +8788,7 @@ type ListDLQRequest struct {
 
 func (x *ListDLQRequest) Reset() {
 	*x = ListDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[112]
+	mi := &file_node_v1_node_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8588,7 +8800,7 @@ func (x *ListDLQRequest) String() string {
 func (*ListDLQRequest) ProtoMessage() {}
 
 func (x *ListDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[112]
+	mi := &file_node_v1_node_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8601,7 +8813,7 @@ func (x *ListDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDLQRequest.ProtoReflect.Descriptor instead.
 func (*ListDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{112}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ListDLQRequest) GetRejected() bool {
@@ -8639,7 +8851,7 @@ type ListDLQResponse struct {
 
 func (x *ListDLQResponse) Reset() {
 	*x = ListDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[113]
+	mi := &file_node_v1_node_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8651,7 +8863,7 @@ func (x *ListDLQResponse) String() string {
 func (*ListDLQResponse) ProtoMessage() {}
 
 func (x *ListDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[113]
+	mi := &file_node_v1_node_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8664,7 +8876,7 @@ func (x *ListDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDLQResponse.ProtoReflect.Descriptor instead.
 func (*ListDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{113}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ListDLQResponse) GetEntries() []*DLQEntry {
@@ -8697,7 +8909,7 @@ type GetDLQEntryRequest struct {
 
 func (x *GetDLQEntryRequest) Reset() {
 	*x = GetDLQEntryRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[114]
+	mi := &file_node_v1_node_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8709,7 +8921,7 @@ func (x *GetDLQEntryRequest) String() string {
 func (*GetDLQEntryRequest) ProtoMessage() {}
 
 func (x *GetDLQEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[114]
+	mi := &file_node_v1_node_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8722,7 +8934,7 @@ func (x *GetDLQEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetDLQEntryRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{114}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *GetDLQEntryRequest) GetKey() string {
@@ -8750,7 +8962,7 @@ type GetDLQEntryResponse struct {
 
 func (x *GetDLQEntryResponse) Reset() {
 	*x = GetDLQEntryResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[115]
+	mi := &file_node_v1_node_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8762,7 +8974,7 @@ func (x *GetDLQEntryResponse) String() string {
 func (*GetDLQEntryResponse) ProtoMessage() {}
 
 func (x *GetDLQEntryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[115]
+	mi := &file_node_v1_node_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8775,7 +8987,7 @@ func (x *GetDLQEntryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQEntryResponse.ProtoReflect.Descriptor instead.
 func (*GetDLQEntryResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{115}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *GetDLQEntryResponse) GetEntry() *DLQEntry {
@@ -8833,7 +9045,7 @@ type RetryDLQRequest struct {
 
 func (x *RetryDLQRequest) Reset() {
 	*x = RetryDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[116]
+	mi := &file_node_v1_node_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8845,7 +9057,7 @@ func (x *RetryDLQRequest) String() string {
 func (*RetryDLQRequest) ProtoMessage() {}
 
 func (x *RetryDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[116]
+	mi := &file_node_v1_node_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8858,7 +9070,7 @@ func (x *RetryDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryDLQRequest.ProtoReflect.Descriptor instead.
 func (*RetryDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{116}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *RetryDLQRequest) GetKeys() []string {
@@ -8902,7 +9114,7 @@ type RetryDLQResponse struct {
 
 func (x *RetryDLQResponse) Reset() {
 	*x = RetryDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[117]
+	mi := &file_node_v1_node_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8914,7 +9126,7 @@ func (x *RetryDLQResponse) String() string {
 func (*RetryDLQResponse) ProtoMessage() {}
 
 func (x *RetryDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[117]
+	mi := &file_node_v1_node_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8927,7 +9139,7 @@ func (x *RetryDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryDLQResponse.ProtoReflect.Descriptor instead.
 func (*RetryDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{117}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *RetryDLQResponse) GetMoved() uint64 {
@@ -8964,7 +9176,7 @@ type PurgeDLQRequest struct {
 
 func (x *PurgeDLQRequest) Reset() {
 	*x = PurgeDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[118]
+	mi := &file_node_v1_node_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8976,7 +9188,7 @@ func (x *PurgeDLQRequest) String() string {
 func (*PurgeDLQRequest) ProtoMessage() {}
 
 func (x *PurgeDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[118]
+	mi := &file_node_v1_node_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8989,7 +9201,7 @@ func (x *PurgeDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDLQRequest.ProtoReflect.Descriptor instead.
 func (*PurgeDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{118}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *PurgeDLQRequest) GetKeys() []string {
@@ -9034,7 +9246,7 @@ type PurgeDLQResponse struct {
 
 func (x *PurgeDLQResponse) Reset() {
 	*x = PurgeDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[119]
+	mi := &file_node_v1_node_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9046,7 +9258,7 @@ func (x *PurgeDLQResponse) String() string {
 func (*PurgeDLQResponse) ProtoMessage() {}
 
 func (x *PurgeDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[119]
+	mi := &file_node_v1_node_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9059,7 +9271,7 @@ func (x *PurgeDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDLQResponse.ProtoReflect.Descriptor instead.
 func (*PurgeDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{119}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *PurgeDLQResponse) GetDeleted() uint64 {
@@ -9101,7 +9313,7 @@ type DLQFault struct {
 
 func (x *DLQFault) Reset() {
 	*x = DLQFault{}
-	mi := &file_node_v1_node_proto_msgTypes[120]
+	mi := &file_node_v1_node_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9113,7 +9325,7 @@ func (x *DLQFault) String() string {
 func (*DLQFault) ProtoMessage() {}
 
 func (x *DLQFault) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[120]
+	mi := &file_node_v1_node_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9126,7 +9338,7 @@ func (x *DLQFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQFault.ProtoReflect.Descriptor instead.
 func (*DLQFault) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{120}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *DLQFault) GetKey() string {
@@ -9151,7 +9363,7 @@ type SweepDLQRequest struct {
 
 func (x *SweepDLQRequest) Reset() {
 	*x = SweepDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[121]
+	mi := &file_node_v1_node_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9163,7 +9375,7 @@ func (x *SweepDLQRequest) String() string {
 func (*SweepDLQRequest) ProtoMessage() {}
 
 func (x *SweepDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[121]
+	mi := &file_node_v1_node_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9176,7 +9388,7 @@ func (x *SweepDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SweepDLQRequest.ProtoReflect.Descriptor instead.
 func (*SweepDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{121}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{125}
 }
 
 type SweepDLQResponse struct {
@@ -9189,7 +9401,7 @@ type SweepDLQResponse struct {
 
 func (x *SweepDLQResponse) Reset() {
 	*x = SweepDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[122]
+	mi := &file_node_v1_node_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9201,7 +9413,7 @@ func (x *SweepDLQResponse) String() string {
 func (*SweepDLQResponse) ProtoMessage() {}
 
 func (x *SweepDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[122]
+	mi := &file_node_v1_node_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9214,7 +9426,7 @@ func (x *SweepDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SweepDLQResponse.ProtoReflect.Descriptor instead.
 func (*SweepDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{122}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *SweepDLQResponse) GetGroups() uint32 {
@@ -9236,7 +9448,7 @@ type PlacementSamplesRequest struct {
 
 func (x *PlacementSamplesRequest) Reset() {
 	*x = PlacementSamplesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[123]
+	mi := &file_node_v1_node_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9248,7 +9460,7 @@ func (x *PlacementSamplesRequest) String() string {
 func (*PlacementSamplesRequest) ProtoMessage() {}
 
 func (x *PlacementSamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[123]
+	mi := &file_node_v1_node_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9261,7 +9473,7 @@ func (x *PlacementSamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementSamplesRequest.ProtoReflect.Descriptor instead.
 func (*PlacementSamplesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{123}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *PlacementSamplesRequest) GetAfter() uint64 {
@@ -9293,7 +9505,7 @@ type PlacementSamplesResponse struct {
 
 func (x *PlacementSamplesResponse) Reset() {
 	*x = PlacementSamplesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[124]
+	mi := &file_node_v1_node_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9305,7 +9517,7 @@ func (x *PlacementSamplesResponse) String() string {
 func (*PlacementSamplesResponse) ProtoMessage() {}
 
 func (x *PlacementSamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[124]
+	mi := &file_node_v1_node_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9318,7 +9530,7 @@ func (x *PlacementSamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementSamplesResponse.ProtoReflect.Descriptor instead.
 func (*PlacementSamplesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{124}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *PlacementSamplesResponse) GetProcessId() string {
@@ -9366,7 +9578,7 @@ type PlacementCounter struct {
 
 func (x *PlacementCounter) Reset() {
 	*x = PlacementCounter{}
-	mi := &file_node_v1_node_proto_msgTypes[125]
+	mi := &file_node_v1_node_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9378,7 +9590,7 @@ func (x *PlacementCounter) String() string {
 func (*PlacementCounter) ProtoMessage() {}
 
 func (x *PlacementCounter) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[125]
+	mi := &file_node_v1_node_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9391,7 +9603,7 @@ func (x *PlacementCounter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementCounter.ProtoReflect.Descriptor instead.
 func (*PlacementCounter) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{125}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *PlacementCounter) GetNumber() uint64 {
@@ -9451,7 +9663,7 @@ type DescribePlacementRequest struct {
 
 func (x *DescribePlacementRequest) Reset() {
 	*x = DescribePlacementRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[126]
+	mi := &file_node_v1_node_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9463,7 +9675,7 @@ func (x *DescribePlacementRequest) String() string {
 func (*DescribePlacementRequest) ProtoMessage() {}
 
 func (x *DescribePlacementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[126]
+	mi := &file_node_v1_node_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9476,7 +9688,7 @@ func (x *DescribePlacementRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribePlacementRequest.ProtoReflect.Descriptor instead.
 func (*DescribePlacementRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{126}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *DescribePlacementRequest) GetTenant() string {
@@ -9533,7 +9745,7 @@ type DescribePlacementResponse struct {
 
 func (x *DescribePlacementResponse) Reset() {
 	*x = DescribePlacementResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[127]
+	mi := &file_node_v1_node_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9545,7 +9757,7 @@ func (x *DescribePlacementResponse) String() string {
 func (*DescribePlacementResponse) ProtoMessage() {}
 
 func (x *DescribePlacementResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[127]
+	mi := &file_node_v1_node_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9558,7 +9770,7 @@ func (x *DescribePlacementResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribePlacementResponse.ProtoReflect.Descriptor instead.
 func (*DescribePlacementResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{127}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *DescribePlacementResponse) GetNodeId() string {
@@ -9655,7 +9867,7 @@ type PlacedDataset struct {
 
 func (x *PlacedDataset) Reset() {
 	*x = PlacedDataset{}
-	mi := &file_node_v1_node_proto_msgTypes[128]
+	mi := &file_node_v1_node_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9667,7 +9879,7 @@ func (x *PlacedDataset) String() string {
 func (*PlacedDataset) ProtoMessage() {}
 
 func (x *PlacedDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[128]
+	mi := &file_node_v1_node_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9680,7 +9892,7 @@ func (x *PlacedDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedDataset.ProtoReflect.Descriptor instead.
 func (*PlacedDataset) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{128}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *PlacedDataset) GetTenant() string {
@@ -9737,7 +9949,7 @@ type PlacedShard struct {
 
 func (x *PlacedShard) Reset() {
 	*x = PlacedShard{}
-	mi := &file_node_v1_node_proto_msgTypes[129]
+	mi := &file_node_v1_node_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9749,7 +9961,7 @@ func (x *PlacedShard) String() string {
 func (*PlacedShard) ProtoMessage() {}
 
 func (x *PlacedShard) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[129]
+	mi := &file_node_v1_node_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9762,7 +9974,7 @@ func (x *PlacedShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedShard.ProtoReflect.Descriptor instead.
 func (*PlacedShard) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{129}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *PlacedShard) GetId() uint32 {
@@ -9831,7 +10043,20 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x04cost\x18\x02 \x01(\v2\x19.skerry.node.v1.QueryCostR\x04cost\x12:\n" +
 	"\n" +
 	"watermarks\x18\x03 \x01(\v2\x1a.skerry.node.v1.WatermarksR\n" +
-	"watermarks\"\xaa\x01\n" +
+	"watermarks\"\x9d\x01\n" +
+	"\x13QueryStreamsRequest\x12\x19\n" +
+	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x123\n" +
+	"\x06ranges\x18\x02 \x03(\v2\x1b.skerry.cluster.v1.RangeRefR\x06ranges\x126\n" +
+	"\aqueries\x18\x03 \x03(\v2\x1c.skerry.node.v1.StreamsQueryR\aqueries\"a\n" +
+	"\fStreamsQuery\x122\n" +
+	"\x05query\x18\x01 \x01(\v2\x1c.skerry.node.v1.QueryRequestR\x05query\x12\x1d\n" +
+	"\n" +
+	"for_labels\x18\x02 \x01(\bR\tforLabels\"U\n" +
+	"\x14QueryStreamsResponse\x12=\n" +
+	"\tresponses\x18\x01 \x03(\v2\x1f.skerry.node.v1.StreamsResponseR\tresponses\"\x8b\x01\n" +
+	"\x0fStreamsResponse\x12;\n" +
+	"\x06blocks\x18\x01 \x01(\v2#.skerry.node.v1.QueryBlocksResponseR\x06blocks\x12;\n" +
+	"\x06labels\x18\x02 \x01(\v2#.skerry.node.v1.QueryLabelsResponseR\x06labels\"\xaa\x01\n" +
 	"\x13QueryLabelsResponse\x12(\n" +
 	"\x06labels\x18\x01 \x03(\v2\x10.types.v1.LabelsR\x06labels\x12-\n" +
 	"\x04cost\x18\x02 \x01(\v2\x19.skerry.node.v1.QueryCostR\x04cost\x12:\n" +
@@ -10578,12 +10803,13 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x19REPLICA_STATE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15REPLICA_STATE_RUNNING\x10\x01\x12\x1b\n" +
 	"\x17REPLICA_STATE_SUSPENDED\x10\x02\x12\x18\n" +
-	"\x14REPLICA_STATE_FAILED\x10\x032\xad%\n" +
+	"\x14REPLICA_STATE_FAILED\x10\x032\x8a&\n" +
 	"\vNodeService\x12O\n" +
 	"\bAddBlock\x12\x1f.skerry.node.v1.AddBlockRequest\x1a .skerry.node.v1.AddBlockResponse\"\x00\x12R\n" +
 	"\tGetBlocks\x12 .skerry.node.v1.GetBlocksRequest\x1a!.skerry.node.v1.GetBlocksResponse\"\x00\x12R\n" +
 	"\vQueryBlocks\x12\x1c.skerry.node.v1.QueryRequest\x1a#.skerry.node.v1.QueryBlocksResponse\"\x00\x12R\n" +
-	"\vQueryLabels\x12\x1c.skerry.node.v1.QueryRequest\x1a#.skerry.node.v1.QueryLabelsResponse\"\x00\x12X\n" +
+	"\vQueryLabels\x12\x1c.skerry.node.v1.QueryRequest\x1a#.skerry.node.v1.QueryLabelsResponse\"\x00\x12[\n" +
+	"\fQueryStreams\x12#.skerry.node.v1.QueryStreamsRequest\x1a$.skerry.node.v1.QueryStreamsResponse\"\x00\x12X\n" +
 	"\vListTenants\x12\".skerry.node.v1.ListTenantsRequest\x1a#.skerry.node.v1.ListTenantsResponse\"\x00\x12X\n" +
 	"\vTenantStats\x12\".skerry.node.v1.TenantStatsRequest\x1a#.skerry.node.v1.TenantStatsResponse\"\x00\x12d\n" +
 	"\x0fListTenantStats\x12&.skerry.node.v1.ListTenantStatsRequest\x1a'.skerry.node.v1.ListTenantStatsResponse\"\x00\x12O\n" +
@@ -10648,7 +10874,7 @@ func file_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 135)
+var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 139)
 var file_node_v1_node_proto_goTypes = []any{
 	(ReplicaState)(0),                          // 0: skerry.node.v1.ReplicaState
 	(ClockReport_Verdict)(0),                   // 1: skerry.node.v1.ClockReport.Verdict
@@ -10665,429 +10891,441 @@ var file_node_v1_node_proto_goTypes = []any{
 	(*QueryRequest)(nil),                       // 12: skerry.node.v1.QueryRequest
 	(*EncodedBlock)(nil),                       // 13: skerry.node.v1.EncodedBlock
 	(*QueryBlocksResponse)(nil),                // 14: skerry.node.v1.QueryBlocksResponse
-	(*QueryLabelsResponse)(nil),                // 15: skerry.node.v1.QueryLabelsResponse
-	(*Watermarks)(nil),                         // 16: skerry.node.v1.Watermarks
-	(*IssuedWatermark)(nil),                    // 17: skerry.node.v1.IssuedWatermark
-	(*AcceptedWatermark)(nil),                  // 18: skerry.node.v1.AcceptedWatermark
-	(*QueryCost)(nil),                          // 19: skerry.node.v1.QueryCost
-	(*ListTenantsRequest)(nil),                 // 20: skerry.node.v1.ListTenantsRequest
-	(*ListTenantsResponse)(nil),                // 21: skerry.node.v1.ListTenantsResponse
-	(*TenantStatsRequest)(nil),                 // 22: skerry.node.v1.TenantStatsRequest
-	(*TenantStatsResponse)(nil),                // 23: skerry.node.v1.TenantStatsResponse
-	(*ListTenantStatsRequest)(nil),             // 24: skerry.node.v1.ListTenantStatsRequest
-	(*ListTenantStatsResponse)(nil),            // 25: skerry.node.v1.ListTenantStatsResponse
-	(*RangeMapRequest)(nil),                    // 26: skerry.node.v1.RangeMapRequest
-	(*RangeMapResponse)(nil),                   // 27: skerry.node.v1.RangeMapResponse
-	(*GroupStatusRequest)(nil),                 // 28: skerry.node.v1.GroupStatusRequest
-	(*GroupStatusResponse)(nil),                // 29: skerry.node.v1.GroupStatusResponse
-	(*GroupReplica)(nil),                       // 30: skerry.node.v1.GroupReplica
-	(*ReplicaFailure)(nil),                     // 31: skerry.node.v1.ReplicaFailure
-	(*Membership)(nil),                         // 32: skerry.node.v1.Membership
-	(*HelloRequest)(nil),                       // 33: skerry.node.v1.HelloRequest
-	(*HelloResponse)(nil),                      // 34: skerry.node.v1.HelloResponse
-	(*WallClock)(nil),                          // 35: skerry.node.v1.WallClock
-	(*FoundRequest)(nil),                       // 36: skerry.node.v1.FoundRequest
-	(*FoundResponse)(nil),                      // 37: skerry.node.v1.FoundResponse
-	(*JoinRequest)(nil),                        // 38: skerry.node.v1.JoinRequest
-	(*JoinResponse)(nil),                       // 39: skerry.node.v1.JoinResponse
-	(*WatchMapRequest)(nil),                    // 40: skerry.node.v1.WatchMapRequest
-	(*HeartbeatRequest)(nil),                   // 41: skerry.node.v1.HeartbeatRequest
-	(*HeartbeatResponse)(nil),                  // 42: skerry.node.v1.HeartbeatResponse
-	(*ClockReference)(nil),                     // 43: skerry.node.v1.ClockReference
-	(*ClockReport)(nil),                        // 44: skerry.node.v1.ClockReport
-	(*NodeReport)(nil),                         // 45: skerry.node.v1.NodeReport
-	(*OwnerMemory)(nil),                        // 46: skerry.node.v1.OwnerMemory
-	(*BucketReport)(nil),                       // 47: skerry.node.v1.BucketReport
-	(*ReadReport)(nil),                         // 48: skerry.node.v1.ReadReport
-	(*CertificateReport)(nil),                  // 49: skerry.node.v1.CertificateReport
-	(*RetentionReport)(nil),                    // 50: skerry.node.v1.RetentionReport
-	(*UndeletedObjects)(nil),                   // 51: skerry.node.v1.UndeletedObjects
-	(*RetentionQuestion)(nil),                  // 52: skerry.node.v1.RetentionQuestion
-	(*DiskReport)(nil),                         // 53: skerry.node.v1.DiskReport
-	(*ClusterStateRequest)(nil),                // 54: skerry.node.v1.ClusterStateRequest
-	(*ClusterStateResponse)(nil),               // 55: skerry.node.v1.ClusterStateResponse
-	(*NodeLiveness)(nil),                       // 56: skerry.node.v1.NodeLiveness
-	(*Finding)(nil),                            // 57: skerry.node.v1.Finding
-	(*OperateRequest)(nil),                     // 58: skerry.node.v1.OperateRequest
-	(*CreateGroupsAction)(nil),                 // 59: skerry.node.v1.CreateGroupsAction
-	(*SplitAction)(nil),                        // 60: skerry.node.v1.SplitAction
-	(*MergeAction)(nil),                        // 61: skerry.node.v1.MergeAction
-	(*MoveAction)(nil),                         // 62: skerry.node.v1.MoveAction
-	(*RemoveGroupAction)(nil),                  // 63: skerry.node.v1.RemoveGroupAction
-	(*ControlOperationAction)(nil),             // 64: skerry.node.v1.ControlOperationAction
-	(*StepMoveRequest)(nil),                    // 65: skerry.node.v1.StepMoveRequest
-	(*StepMoveResponse)(nil),                   // 66: skerry.node.v1.StepMoveResponse
-	(*CopyRangeRequest)(nil),                   // 67: skerry.node.v1.CopyRangeRequest
-	(*CopyRangeResponse)(nil),                  // 68: skerry.node.v1.CopyRangeResponse
-	(*DigestMoveRequest)(nil),                  // 69: skerry.node.v1.DigestMoveRequest
-	(*DigestMoveResponse)(nil),                 // 70: skerry.node.v1.DigestMoveResponse
-	(*TransferLeaderAction)(nil),               // 71: skerry.node.v1.TransferLeaderAction
-	(*OperateResponse)(nil),                    // 72: skerry.node.v1.OperateResponse
-	(*ChangeMembershipRequest)(nil),            // 73: skerry.node.v1.ChangeMembershipRequest
-	(*ChangeMembershipResponse)(nil),           // 74: skerry.node.v1.ChangeMembershipResponse
-	(*GroupMembershipRequest)(nil),             // 75: skerry.node.v1.GroupMembershipRequest
-	(*GroupMembershipResponse)(nil),            // 76: skerry.node.v1.GroupMembershipResponse
-	(*TransferLeaderRequest)(nil),              // 77: skerry.node.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil),             // 78: skerry.node.v1.TransferLeaderResponse
-	(*ReplaceRangesRequest)(nil),               // 79: skerry.node.v1.ReplaceRangesRequest
-	(*ReplaceRangesResponse)(nil),              // 80: skerry.node.v1.ReplaceRangesResponse
-	(*PollCompactionRequest)(nil),              // 81: skerry.node.v1.PollCompactionRequest
-	(*PollCompactionResponse)(nil),             // 82: skerry.node.v1.PollCompactionResponse
-	(*DueWork)(nil),                            // 83: skerry.node.v1.DueWork
-	(*DueLevel)(nil),                           // 84: skerry.node.v1.DueLevel
-	(*LevelBacklog)(nil),                       // 85: skerry.node.v1.LevelBacklog
-	(*CompactionStatusRequest)(nil),            // 86: skerry.node.v1.CompactionStatusRequest
-	(*CompactionStatusResponse)(nil),           // 87: skerry.node.v1.CompactionStatusResponse
-	(*QueueKey)(nil),                           // 88: skerry.node.v1.QueueKey
-	(*JobInfo)(nil),                            // 89: skerry.node.v1.JobInfo
-	(*ListTombstonesRequest)(nil),              // 90: skerry.node.v1.ListTombstonesRequest
-	(*ListTombstonesResponse)(nil),             // 91: skerry.node.v1.ListTombstonesResponse
-	(*TombstoneInfo)(nil),                      // 92: skerry.node.v1.TombstoneInfo
-	(*PlanRetentionRequest)(nil),               // 93: skerry.node.v1.PlanRetentionRequest
-	(*PlanRetentionResponse)(nil),              // 94: skerry.node.v1.PlanRetentionResponse
-	(*RetentionPeriods)(nil),                   // 95: skerry.node.v1.RetentionPeriods
-	(*TenantPeriod)(nil),                       // 96: skerry.node.v1.TenantPeriod
-	(*ApproveRetentionRequest)(nil),            // 97: skerry.node.v1.ApproveRetentionRequest
-	(*UndoRetentionRequest)(nil),               // 98: skerry.node.v1.UndoRetentionRequest
-	(*UndoRetentionResponse)(nil),              // 99: skerry.node.v1.UndoRetentionResponse
-	(*ApproveRetentionResponse)(nil),           // 100: skerry.node.v1.ApproveRetentionResponse
-	(*RetentionVerdict)(nil),                   // 101: skerry.node.v1.RetentionVerdict
-	(*ControlCompactionRequest)(nil),           // 102: skerry.node.v1.ControlCompactionRequest
-	(*ControlCompactionResponse)(nil),          // 103: skerry.node.v1.ControlCompactionResponse
-	(*AcceptTransfersRequest)(nil),             // 104: skerry.node.v1.AcceptTransfersRequest
-	(*AcceptTransfersResponse)(nil),            // 105: skerry.node.v1.AcceptTransfersResponse
-	(*TransferStatusRequest)(nil),              // 106: skerry.node.v1.TransferStatusRequest
-	(*TransferStatusResponse)(nil),             // 107: skerry.node.v1.TransferStatusResponse
-	(*OutboxInfo)(nil),                         // 108: skerry.node.v1.OutboxInfo
-	(*ImportTombstonesRequest)(nil),            // 109: skerry.node.v1.ImportTombstonesRequest
-	(*ImportTombstonesResponse)(nil),           // 110: skerry.node.v1.ImportTombstonesResponse
-	(*RemoveBlocksRequest)(nil),                // 111: skerry.node.v1.RemoveBlocksRequest
-	(*RemoveBlocksResponse)(nil),               // 112: skerry.node.v1.RemoveBlocksResponse
-	(*DeleteTenantRequest)(nil),                // 113: skerry.node.v1.DeleteTenantRequest
-	(*DeleteTenantResponse)(nil),               // 114: skerry.node.v1.DeleteTenantResponse
-	(*GetDLQStatusRequest)(nil),                // 115: skerry.node.v1.GetDLQStatusRequest
-	(*GetDLQStatusResponse)(nil),               // 116: skerry.node.v1.GetDLQStatusResponse
-	(*DLQSweep)(nil),                           // 117: skerry.node.v1.DLQSweep
-	(*DLQFailure)(nil),                         // 118: skerry.node.v1.DLQFailure
-	(*DLQEntry)(nil),                           // 119: skerry.node.v1.DLQEntry
-	(*ListDLQRequest)(nil),                     // 120: skerry.node.v1.ListDLQRequest
-	(*ListDLQResponse)(nil),                    // 121: skerry.node.v1.ListDLQResponse
-	(*GetDLQEntryRequest)(nil),                 // 122: skerry.node.v1.GetDLQEntryRequest
-	(*GetDLQEntryResponse)(nil),                // 123: skerry.node.v1.GetDLQEntryResponse
-	(*RetryDLQRequest)(nil),                    // 124: skerry.node.v1.RetryDLQRequest
-	(*RetryDLQResponse)(nil),                   // 125: skerry.node.v1.RetryDLQResponse
-	(*PurgeDLQRequest)(nil),                    // 126: skerry.node.v1.PurgeDLQRequest
-	(*PurgeDLQResponse)(nil),                   // 127: skerry.node.v1.PurgeDLQResponse
-	(*DLQFault)(nil),                           // 128: skerry.node.v1.DLQFault
-	(*SweepDLQRequest)(nil),                    // 129: skerry.node.v1.SweepDLQRequest
-	(*SweepDLQResponse)(nil),                   // 130: skerry.node.v1.SweepDLQResponse
-	(*PlacementSamplesRequest)(nil),            // 131: skerry.node.v1.PlacementSamplesRequest
-	(*PlacementSamplesResponse)(nil),           // 132: skerry.node.v1.PlacementSamplesResponse
-	(*PlacementCounter)(nil),                   // 133: skerry.node.v1.PlacementCounter
-	(*DescribePlacementRequest)(nil),           // 134: skerry.node.v1.DescribePlacementRequest
-	(*DescribePlacementResponse)(nil),          // 135: skerry.node.v1.DescribePlacementResponse
-	(*PlacedDataset)(nil),                      // 136: skerry.node.v1.PlacedDataset
-	(*PlacedShard)(nil),                        // 137: skerry.node.v1.PlacedShard
-	nil,                                        // 138: skerry.node.v1.GroupReplica.SilentFollowersEntry
-	nil,                                        // 139: skerry.node.v1.Membership.VotersEntry
-	nil,                                        // 140: skerry.node.v1.Membership.LearnersEntry
-	nil,                                        // 141: skerry.node.v1.HeartbeatResponse.SilentEntry
-	nil,                                        // 142: skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	(*v1.RangeRef)(nil),                        // 143: skerry.cluster.v1.RangeRef
-	(*v11.Labels)(nil),                         // 144: types.v1.Labels
-	(*v12.TenantStats)(nil),                    // 145: metastore.v1.TenantStats
-	(*v1.RangeMap)(nil),                        // 146: skerry.cluster.v1.RangeMap
-	(*v1.Range)(nil),                           // 147: skerry.cluster.v1.Range
-	(*v13.Move)(nil),                           // 148: skerry.raftlog.v1.Move
-	(*v1.Node)(nil),                            // 149: skerry.cluster.v1.Node
-	(*v1.Operation)(nil),                       // 150: skerry.cluster.v1.Operation
-	(*RebalanceStatus)(nil),                    // 151: skerry.node.v1.RebalanceStatus
-	(*v13.SetNodeState)(nil),                   // 152: skerry.raftlog.v1.SetNodeState
-	(*v13.ChangeSettings)(nil),                 // 153: skerry.raftlog.v1.ChangeSettings
-	(*v13.ActivateFormat)(nil),                 // 154: skerry.raftlog.v1.ActivateFormat
-	(*v13.TakeOver)(nil),                       // 155: skerry.raftlog.v1.TakeOver
-	(*RebalanceAction)(nil),                    // 156: skerry.node.v1.RebalanceAction
-	(*v1.BackupRecord)(nil),                    // 157: skerry.cluster.v1.BackupRecord
-	(*v1.Restoration)(nil),                     // 158: skerry.cluster.v1.Restoration
-	(*v1.RebalanceGoal)(nil),                   // 159: skerry.cluster.v1.RebalanceGoal
-	(*v13.MoveStep)(nil),                       // 160: skerry.raftlog.v1.MoveStep
-	(*v13.MoveOutcome)(nil),                    // 161: skerry.raftlog.v1.MoveOutcome
-	(*v1.MoveProgress)(nil),                    // 162: skerry.cluster.v1.MoveProgress
-	(*v13.MovedSpan)(nil),                      // 163: skerry.raftlog.v1.MovedSpan
-	(*v13.ReplaceRanges)(nil),                  // 164: skerry.raftlog.v1.ReplaceRanges
-	(*v12.PollCompactionJobsRequest)(nil),      // 165: metastore.v1.PollCompactionJobsRequest
-	(*v12.PollCompactionJobsResponse)(nil),     // 166: metastore.v1.PollCompactionJobsResponse
-	(*v12.Tombstones)(nil),                     // 167: metastore.v1.Tombstones
-	(*v13.RetentionApproval)(nil),              // 168: skerry.raftlog.v1.RetentionApproval
-	(*v13.RetentionUndone)(nil),                // 169: skerry.raftlog.v1.RetentionUndone
-	(*v13.AcceptTransfers)(nil),                // 170: skerry.raftlog.v1.AcceptTransfers
-	(*v13.AcceptOutcomes)(nil),                 // 171: skerry.raftlog.v1.AcceptOutcomes
-	(v13.ImportOutcome)(0),                     // 172: skerry.raftlog.v1.ImportOutcome
-	(*v13.RemoveBlocks)(nil),                   // 173: skerry.raftlog.v1.RemoveBlocks
-	(*v13.RemovalOutcome)(nil),                 // 174: skerry.raftlog.v1.RemovalOutcome
-	(*adaptiveplacement.DatasetPlacement)(nil), // 175: adaptive_placement.DatasetPlacement
-	(*MeasureLoadRequest)(nil),                 // 176: skerry.node.v1.MeasureLoadRequest
-	(*ActivityRequest)(nil),                    // 177: skerry.node.v1.ActivityRequest
-	(*TenantSizesRequest)(nil),                 // 178: skerry.node.v1.TenantSizesRequest
-	(*PlanRebalanceRequest)(nil),               // 179: skerry.node.v1.PlanRebalanceRequest
-	(*PinRequest)(nil),                         // 180: skerry.node.v1.PinRequest
-	(*ReadTableRequest)(nil),                   // 181: skerry.node.v1.ReadTableRequest
-	(*RestoreGroupRequest)(nil),                // 182: skerry.node.v1.RestoreGroupRequest
-	(*RetireRequest)(nil),                      // 183: skerry.node.v1.RetireRequest
-	(*DigestReplicaRequest)(nil),               // 184: skerry.node.v1.DigestReplicaRequest
-	(*v1.MapUpdate)(nil),                       // 185: skerry.cluster.v1.MapUpdate
-	(*MeasureLoadResponse)(nil),                // 186: skerry.node.v1.MeasureLoadResponse
-	(*ActivityResponse)(nil),                   // 187: skerry.node.v1.ActivityResponse
-	(*TenantSizesResponse)(nil),                // 188: skerry.node.v1.TenantSizesResponse
-	(*PlanRebalanceResponse)(nil),              // 189: skerry.node.v1.PlanRebalanceResponse
-	(*PinResponse)(nil),                        // 190: skerry.node.v1.PinResponse
-	(*ReadTableResponse)(nil),                  // 191: skerry.node.v1.ReadTableResponse
-	(*RestoreGroupResponse)(nil),               // 192: skerry.node.v1.RestoreGroupResponse
-	(*RetireResponse)(nil),                     // 193: skerry.node.v1.RetireResponse
-	(*DigestReplicaResponse)(nil),              // 194: skerry.node.v1.DigestReplicaResponse
+	(*QueryStreamsRequest)(nil),                // 15: skerry.node.v1.QueryStreamsRequest
+	(*StreamsQuery)(nil),                       // 16: skerry.node.v1.StreamsQuery
+	(*QueryStreamsResponse)(nil),               // 17: skerry.node.v1.QueryStreamsResponse
+	(*StreamsResponse)(nil),                    // 18: skerry.node.v1.StreamsResponse
+	(*QueryLabelsResponse)(nil),                // 19: skerry.node.v1.QueryLabelsResponse
+	(*Watermarks)(nil),                         // 20: skerry.node.v1.Watermarks
+	(*IssuedWatermark)(nil),                    // 21: skerry.node.v1.IssuedWatermark
+	(*AcceptedWatermark)(nil),                  // 22: skerry.node.v1.AcceptedWatermark
+	(*QueryCost)(nil),                          // 23: skerry.node.v1.QueryCost
+	(*ListTenantsRequest)(nil),                 // 24: skerry.node.v1.ListTenantsRequest
+	(*ListTenantsResponse)(nil),                // 25: skerry.node.v1.ListTenantsResponse
+	(*TenantStatsRequest)(nil),                 // 26: skerry.node.v1.TenantStatsRequest
+	(*TenantStatsResponse)(nil),                // 27: skerry.node.v1.TenantStatsResponse
+	(*ListTenantStatsRequest)(nil),             // 28: skerry.node.v1.ListTenantStatsRequest
+	(*ListTenantStatsResponse)(nil),            // 29: skerry.node.v1.ListTenantStatsResponse
+	(*RangeMapRequest)(nil),                    // 30: skerry.node.v1.RangeMapRequest
+	(*RangeMapResponse)(nil),                   // 31: skerry.node.v1.RangeMapResponse
+	(*GroupStatusRequest)(nil),                 // 32: skerry.node.v1.GroupStatusRequest
+	(*GroupStatusResponse)(nil),                // 33: skerry.node.v1.GroupStatusResponse
+	(*GroupReplica)(nil),                       // 34: skerry.node.v1.GroupReplica
+	(*ReplicaFailure)(nil),                     // 35: skerry.node.v1.ReplicaFailure
+	(*Membership)(nil),                         // 36: skerry.node.v1.Membership
+	(*HelloRequest)(nil),                       // 37: skerry.node.v1.HelloRequest
+	(*HelloResponse)(nil),                      // 38: skerry.node.v1.HelloResponse
+	(*WallClock)(nil),                          // 39: skerry.node.v1.WallClock
+	(*FoundRequest)(nil),                       // 40: skerry.node.v1.FoundRequest
+	(*FoundResponse)(nil),                      // 41: skerry.node.v1.FoundResponse
+	(*JoinRequest)(nil),                        // 42: skerry.node.v1.JoinRequest
+	(*JoinResponse)(nil),                       // 43: skerry.node.v1.JoinResponse
+	(*WatchMapRequest)(nil),                    // 44: skerry.node.v1.WatchMapRequest
+	(*HeartbeatRequest)(nil),                   // 45: skerry.node.v1.HeartbeatRequest
+	(*HeartbeatResponse)(nil),                  // 46: skerry.node.v1.HeartbeatResponse
+	(*ClockReference)(nil),                     // 47: skerry.node.v1.ClockReference
+	(*ClockReport)(nil),                        // 48: skerry.node.v1.ClockReport
+	(*NodeReport)(nil),                         // 49: skerry.node.v1.NodeReport
+	(*OwnerMemory)(nil),                        // 50: skerry.node.v1.OwnerMemory
+	(*BucketReport)(nil),                       // 51: skerry.node.v1.BucketReport
+	(*ReadReport)(nil),                         // 52: skerry.node.v1.ReadReport
+	(*CertificateReport)(nil),                  // 53: skerry.node.v1.CertificateReport
+	(*RetentionReport)(nil),                    // 54: skerry.node.v1.RetentionReport
+	(*UndeletedObjects)(nil),                   // 55: skerry.node.v1.UndeletedObjects
+	(*RetentionQuestion)(nil),                  // 56: skerry.node.v1.RetentionQuestion
+	(*DiskReport)(nil),                         // 57: skerry.node.v1.DiskReport
+	(*ClusterStateRequest)(nil),                // 58: skerry.node.v1.ClusterStateRequest
+	(*ClusterStateResponse)(nil),               // 59: skerry.node.v1.ClusterStateResponse
+	(*NodeLiveness)(nil),                       // 60: skerry.node.v1.NodeLiveness
+	(*Finding)(nil),                            // 61: skerry.node.v1.Finding
+	(*OperateRequest)(nil),                     // 62: skerry.node.v1.OperateRequest
+	(*CreateGroupsAction)(nil),                 // 63: skerry.node.v1.CreateGroupsAction
+	(*SplitAction)(nil),                        // 64: skerry.node.v1.SplitAction
+	(*MergeAction)(nil),                        // 65: skerry.node.v1.MergeAction
+	(*MoveAction)(nil),                         // 66: skerry.node.v1.MoveAction
+	(*RemoveGroupAction)(nil),                  // 67: skerry.node.v1.RemoveGroupAction
+	(*ControlOperationAction)(nil),             // 68: skerry.node.v1.ControlOperationAction
+	(*StepMoveRequest)(nil),                    // 69: skerry.node.v1.StepMoveRequest
+	(*StepMoveResponse)(nil),                   // 70: skerry.node.v1.StepMoveResponse
+	(*CopyRangeRequest)(nil),                   // 71: skerry.node.v1.CopyRangeRequest
+	(*CopyRangeResponse)(nil),                  // 72: skerry.node.v1.CopyRangeResponse
+	(*DigestMoveRequest)(nil),                  // 73: skerry.node.v1.DigestMoveRequest
+	(*DigestMoveResponse)(nil),                 // 74: skerry.node.v1.DigestMoveResponse
+	(*TransferLeaderAction)(nil),               // 75: skerry.node.v1.TransferLeaderAction
+	(*OperateResponse)(nil),                    // 76: skerry.node.v1.OperateResponse
+	(*ChangeMembershipRequest)(nil),            // 77: skerry.node.v1.ChangeMembershipRequest
+	(*ChangeMembershipResponse)(nil),           // 78: skerry.node.v1.ChangeMembershipResponse
+	(*GroupMembershipRequest)(nil),             // 79: skerry.node.v1.GroupMembershipRequest
+	(*GroupMembershipResponse)(nil),            // 80: skerry.node.v1.GroupMembershipResponse
+	(*TransferLeaderRequest)(nil),              // 81: skerry.node.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil),             // 82: skerry.node.v1.TransferLeaderResponse
+	(*ReplaceRangesRequest)(nil),               // 83: skerry.node.v1.ReplaceRangesRequest
+	(*ReplaceRangesResponse)(nil),              // 84: skerry.node.v1.ReplaceRangesResponse
+	(*PollCompactionRequest)(nil),              // 85: skerry.node.v1.PollCompactionRequest
+	(*PollCompactionResponse)(nil),             // 86: skerry.node.v1.PollCompactionResponse
+	(*DueWork)(nil),                            // 87: skerry.node.v1.DueWork
+	(*DueLevel)(nil),                           // 88: skerry.node.v1.DueLevel
+	(*LevelBacklog)(nil),                       // 89: skerry.node.v1.LevelBacklog
+	(*CompactionStatusRequest)(nil),            // 90: skerry.node.v1.CompactionStatusRequest
+	(*CompactionStatusResponse)(nil),           // 91: skerry.node.v1.CompactionStatusResponse
+	(*QueueKey)(nil),                           // 92: skerry.node.v1.QueueKey
+	(*JobInfo)(nil),                            // 93: skerry.node.v1.JobInfo
+	(*ListTombstonesRequest)(nil),              // 94: skerry.node.v1.ListTombstonesRequest
+	(*ListTombstonesResponse)(nil),             // 95: skerry.node.v1.ListTombstonesResponse
+	(*TombstoneInfo)(nil),                      // 96: skerry.node.v1.TombstoneInfo
+	(*PlanRetentionRequest)(nil),               // 97: skerry.node.v1.PlanRetentionRequest
+	(*PlanRetentionResponse)(nil),              // 98: skerry.node.v1.PlanRetentionResponse
+	(*RetentionPeriods)(nil),                   // 99: skerry.node.v1.RetentionPeriods
+	(*TenantPeriod)(nil),                       // 100: skerry.node.v1.TenantPeriod
+	(*ApproveRetentionRequest)(nil),            // 101: skerry.node.v1.ApproveRetentionRequest
+	(*UndoRetentionRequest)(nil),               // 102: skerry.node.v1.UndoRetentionRequest
+	(*UndoRetentionResponse)(nil),              // 103: skerry.node.v1.UndoRetentionResponse
+	(*ApproveRetentionResponse)(nil),           // 104: skerry.node.v1.ApproveRetentionResponse
+	(*RetentionVerdict)(nil),                   // 105: skerry.node.v1.RetentionVerdict
+	(*ControlCompactionRequest)(nil),           // 106: skerry.node.v1.ControlCompactionRequest
+	(*ControlCompactionResponse)(nil),          // 107: skerry.node.v1.ControlCompactionResponse
+	(*AcceptTransfersRequest)(nil),             // 108: skerry.node.v1.AcceptTransfersRequest
+	(*AcceptTransfersResponse)(nil),            // 109: skerry.node.v1.AcceptTransfersResponse
+	(*TransferStatusRequest)(nil),              // 110: skerry.node.v1.TransferStatusRequest
+	(*TransferStatusResponse)(nil),             // 111: skerry.node.v1.TransferStatusResponse
+	(*OutboxInfo)(nil),                         // 112: skerry.node.v1.OutboxInfo
+	(*ImportTombstonesRequest)(nil),            // 113: skerry.node.v1.ImportTombstonesRequest
+	(*ImportTombstonesResponse)(nil),           // 114: skerry.node.v1.ImportTombstonesResponse
+	(*RemoveBlocksRequest)(nil),                // 115: skerry.node.v1.RemoveBlocksRequest
+	(*RemoveBlocksResponse)(nil),               // 116: skerry.node.v1.RemoveBlocksResponse
+	(*DeleteTenantRequest)(nil),                // 117: skerry.node.v1.DeleteTenantRequest
+	(*DeleteTenantResponse)(nil),               // 118: skerry.node.v1.DeleteTenantResponse
+	(*GetDLQStatusRequest)(nil),                // 119: skerry.node.v1.GetDLQStatusRequest
+	(*GetDLQStatusResponse)(nil),               // 120: skerry.node.v1.GetDLQStatusResponse
+	(*DLQSweep)(nil),                           // 121: skerry.node.v1.DLQSweep
+	(*DLQFailure)(nil),                         // 122: skerry.node.v1.DLQFailure
+	(*DLQEntry)(nil),                           // 123: skerry.node.v1.DLQEntry
+	(*ListDLQRequest)(nil),                     // 124: skerry.node.v1.ListDLQRequest
+	(*ListDLQResponse)(nil),                    // 125: skerry.node.v1.ListDLQResponse
+	(*GetDLQEntryRequest)(nil),                 // 126: skerry.node.v1.GetDLQEntryRequest
+	(*GetDLQEntryResponse)(nil),                // 127: skerry.node.v1.GetDLQEntryResponse
+	(*RetryDLQRequest)(nil),                    // 128: skerry.node.v1.RetryDLQRequest
+	(*RetryDLQResponse)(nil),                   // 129: skerry.node.v1.RetryDLQResponse
+	(*PurgeDLQRequest)(nil),                    // 130: skerry.node.v1.PurgeDLQRequest
+	(*PurgeDLQResponse)(nil),                   // 131: skerry.node.v1.PurgeDLQResponse
+	(*DLQFault)(nil),                           // 132: skerry.node.v1.DLQFault
+	(*SweepDLQRequest)(nil),                    // 133: skerry.node.v1.SweepDLQRequest
+	(*SweepDLQResponse)(nil),                   // 134: skerry.node.v1.SweepDLQResponse
+	(*PlacementSamplesRequest)(nil),            // 135: skerry.node.v1.PlacementSamplesRequest
+	(*PlacementSamplesResponse)(nil),           // 136: skerry.node.v1.PlacementSamplesResponse
+	(*PlacementCounter)(nil),                   // 137: skerry.node.v1.PlacementCounter
+	(*DescribePlacementRequest)(nil),           // 138: skerry.node.v1.DescribePlacementRequest
+	(*DescribePlacementResponse)(nil),          // 139: skerry.node.v1.DescribePlacementResponse
+	(*PlacedDataset)(nil),                      // 140: skerry.node.v1.PlacedDataset
+	(*PlacedShard)(nil),                        // 141: skerry.node.v1.PlacedShard
+	nil,                                        // 142: skerry.node.v1.GroupReplica.SilentFollowersEntry
+	nil,                                        // 143: skerry.node.v1.Membership.VotersEntry
+	nil,                                        // 144: skerry.node.v1.Membership.LearnersEntry
+	nil,                                        // 145: skerry.node.v1.HeartbeatResponse.SilentEntry
+	nil,                                        // 146: skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	(*v1.RangeRef)(nil),                        // 147: skerry.cluster.v1.RangeRef
+	(*v11.Labels)(nil),                         // 148: types.v1.Labels
+	(*v12.TenantStats)(nil),                    // 149: metastore.v1.TenantStats
+	(*v1.RangeMap)(nil),                        // 150: skerry.cluster.v1.RangeMap
+	(*v1.Range)(nil),                           // 151: skerry.cluster.v1.Range
+	(*v13.Move)(nil),                           // 152: skerry.raftlog.v1.Move
+	(*v1.Node)(nil),                            // 153: skerry.cluster.v1.Node
+	(*v1.Operation)(nil),                       // 154: skerry.cluster.v1.Operation
+	(*RebalanceStatus)(nil),                    // 155: skerry.node.v1.RebalanceStatus
+	(*v13.SetNodeState)(nil),                   // 156: skerry.raftlog.v1.SetNodeState
+	(*v13.ChangeSettings)(nil),                 // 157: skerry.raftlog.v1.ChangeSettings
+	(*v13.ActivateFormat)(nil),                 // 158: skerry.raftlog.v1.ActivateFormat
+	(*v13.TakeOver)(nil),                       // 159: skerry.raftlog.v1.TakeOver
+	(*RebalanceAction)(nil),                    // 160: skerry.node.v1.RebalanceAction
+	(*v1.BackupRecord)(nil),                    // 161: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),                     // 162: skerry.cluster.v1.Restoration
+	(*v1.RebalanceGoal)(nil),                   // 163: skerry.cluster.v1.RebalanceGoal
+	(*v13.MoveStep)(nil),                       // 164: skerry.raftlog.v1.MoveStep
+	(*v13.MoveOutcome)(nil),                    // 165: skerry.raftlog.v1.MoveOutcome
+	(*v1.MoveProgress)(nil),                    // 166: skerry.cluster.v1.MoveProgress
+	(*v13.MovedSpan)(nil),                      // 167: skerry.raftlog.v1.MovedSpan
+	(*v13.ReplaceRanges)(nil),                  // 168: skerry.raftlog.v1.ReplaceRanges
+	(*v12.PollCompactionJobsRequest)(nil),      // 169: metastore.v1.PollCompactionJobsRequest
+	(*v12.PollCompactionJobsResponse)(nil),     // 170: metastore.v1.PollCompactionJobsResponse
+	(*v12.Tombstones)(nil),                     // 171: metastore.v1.Tombstones
+	(*v13.RetentionApproval)(nil),              // 172: skerry.raftlog.v1.RetentionApproval
+	(*v13.RetentionUndone)(nil),                // 173: skerry.raftlog.v1.RetentionUndone
+	(*v13.AcceptTransfers)(nil),                // 174: skerry.raftlog.v1.AcceptTransfers
+	(*v13.AcceptOutcomes)(nil),                 // 175: skerry.raftlog.v1.AcceptOutcomes
+	(v13.ImportOutcome)(0),                     // 176: skerry.raftlog.v1.ImportOutcome
+	(*v13.RemoveBlocks)(nil),                   // 177: skerry.raftlog.v1.RemoveBlocks
+	(*v13.RemovalOutcome)(nil),                 // 178: skerry.raftlog.v1.RemovalOutcome
+	(*adaptiveplacement.DatasetPlacement)(nil), // 179: adaptive_placement.DatasetPlacement
+	(*MeasureLoadRequest)(nil),                 // 180: skerry.node.v1.MeasureLoadRequest
+	(*ActivityRequest)(nil),                    // 181: skerry.node.v1.ActivityRequest
+	(*TenantSizesRequest)(nil),                 // 182: skerry.node.v1.TenantSizesRequest
+	(*PlanRebalanceRequest)(nil),               // 183: skerry.node.v1.PlanRebalanceRequest
+	(*PinRequest)(nil),                         // 184: skerry.node.v1.PinRequest
+	(*ReadTableRequest)(nil),                   // 185: skerry.node.v1.ReadTableRequest
+	(*RestoreGroupRequest)(nil),                // 186: skerry.node.v1.RestoreGroupRequest
+	(*RetireRequest)(nil),                      // 187: skerry.node.v1.RetireRequest
+	(*DigestReplicaRequest)(nil),               // 188: skerry.node.v1.DigestReplicaRequest
+	(*v1.MapUpdate)(nil),                       // 189: skerry.cluster.v1.MapUpdate
+	(*MeasureLoadResponse)(nil),                // 190: skerry.node.v1.MeasureLoadResponse
+	(*ActivityResponse)(nil),                   // 191: skerry.node.v1.ActivityResponse
+	(*TenantSizesResponse)(nil),                // 192: skerry.node.v1.TenantSizesResponse
+	(*PlanRebalanceResponse)(nil),              // 193: skerry.node.v1.PlanRebalanceResponse
+	(*PinResponse)(nil),                        // 194: skerry.node.v1.PinResponse
+	(*ReadTableResponse)(nil),                  // 195: skerry.node.v1.ReadTableResponse
+	(*RestoreGroupResponse)(nil),               // 196: skerry.node.v1.RestoreGroupResponse
+	(*RetireResponse)(nil),                     // 197: skerry.node.v1.RetireResponse
+	(*DigestReplicaResponse)(nil),              // 198: skerry.node.v1.DigestReplicaResponse
 }
 var file_node_v1_node_proto_depIdxs = []int32{
-	143, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	143, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	143, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	147, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	147, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	147, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
 	13,  // 3: skerry.node.v1.QueryBlocksResponse.blocks:type_name -> skerry.node.v1.EncodedBlock
-	19,  // 4: skerry.node.v1.QueryBlocksResponse.cost:type_name -> skerry.node.v1.QueryCost
-	16,  // 5: skerry.node.v1.QueryBlocksResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	144, // 6: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
-	19,  // 7: skerry.node.v1.QueryLabelsResponse.cost:type_name -> skerry.node.v1.QueryCost
-	16,  // 8: skerry.node.v1.QueryLabelsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	17,  // 9: skerry.node.v1.Watermarks.issued:type_name -> skerry.node.v1.IssuedWatermark
-	18,  // 10: skerry.node.v1.Watermarks.accepted:type_name -> skerry.node.v1.AcceptedWatermark
-	143, // 11: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	143, // 12: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	145, // 13: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
-	16,  // 14: skerry.node.v1.TenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	143, // 15: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	145, // 16: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
-	16,  // 17: skerry.node.v1.ListTenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	146, // 18: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	30,  // 19: skerry.node.v1.GroupStatusResponse.replicas:type_name -> skerry.node.v1.GroupReplica
-	53,  // 20: skerry.node.v1.GroupStatusResponse.disk:type_name -> skerry.node.v1.DiskReport
-	147, // 21: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
-	32,  // 22: skerry.node.v1.GroupReplica.membership:type_name -> skerry.node.v1.Membership
-	0,   // 23: skerry.node.v1.GroupReplica.state:type_name -> skerry.node.v1.ReplicaState
-	148, // 24: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
-	31,  // 25: skerry.node.v1.GroupReplica.failure:type_name -> skerry.node.v1.ReplicaFailure
-	138, // 26: skerry.node.v1.GroupReplica.silent_followers:type_name -> skerry.node.v1.GroupReplica.SilentFollowersEntry
-	139, // 27: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
-	140, // 28: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
-	149, // 29: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
-	149, // 30: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
-	149, // 31: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
-	146, // 32: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
-	35,  // 33: skerry.node.v1.HelloResponse.clock:type_name -> skerry.node.v1.WallClock
-	146, // 34: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
-	149, // 35: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
-	146, // 36: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	45,  // 37: skerry.node.v1.HeartbeatRequest.report:type_name -> skerry.node.v1.NodeReport
-	43,  // 38: skerry.node.v1.HeartbeatResponse.clock:type_name -> skerry.node.v1.ClockReference
-	141, // 39: skerry.node.v1.HeartbeatResponse.silent:type_name -> skerry.node.v1.HeartbeatResponse.SilentEntry
-	46,  // 40: skerry.node.v1.HeartbeatResponse.owner_memory:type_name -> skerry.node.v1.OwnerMemory
-	1,   // 41: skerry.node.v1.ClockReport.verdict:type_name -> skerry.node.v1.ClockReport.Verdict
-	149, // 42: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
-	30,  // 43: skerry.node.v1.NodeReport.replicas:type_name -> skerry.node.v1.GroupReplica
-	53,  // 44: skerry.node.v1.NodeReport.disk:type_name -> skerry.node.v1.DiskReport
-	50,  // 45: skerry.node.v1.NodeReport.retention:type_name -> skerry.node.v1.RetentionReport
-	44,  // 46: skerry.node.v1.NodeReport.clock:type_name -> skerry.node.v1.ClockReport
-	49,  // 47: skerry.node.v1.NodeReport.certificates:type_name -> skerry.node.v1.CertificateReport
-	48,  // 48: skerry.node.v1.NodeReport.reads:type_name -> skerry.node.v1.ReadReport
-	47,  // 49: skerry.node.v1.NodeReport.bucket:type_name -> skerry.node.v1.BucketReport
-	46,  // 50: skerry.node.v1.NodeReport.owner_memory:type_name -> skerry.node.v1.OwnerMemory
-	52,  // 51: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
-	51,  // 52: skerry.node.v1.RetentionReport.undeleted:type_name -> skerry.node.v1.UndeletedObjects
-	2,   // 53: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
-	3,   // 54: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
-	146, // 55: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	150, // 56: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
-	56,  // 57: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
-	57,  // 58: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
-	151, // 59: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
-	45,  // 60: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
-	4,   // 61: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
-	152, // 62: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
-	59,  // 63: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
-	60,  // 64: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
-	61,  // 65: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
-	71,  // 66: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
-	153, // 67: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
-	154, // 68: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
-	155, // 69: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
-	62,  // 70: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
-	64,  // 71: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
-	63,  // 72: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
-	156, // 73: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
-	157, // 74: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
-	158, // 75: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
-	158, // 76: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
-	159, // 77: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
-	5,   // 78: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
-	160, // 79: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
-	161, // 80: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
-	150, // 81: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
-	162, // 82: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
-	148, // 83: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
-	163, // 84: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
-	6,   // 85: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
-	32,  // 86: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
-	164, // 87: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
-	147, // 88: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
-	165, // 89: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
-	166, // 90: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
-	85,  // 91: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
-	83,  // 92: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
-	84,  // 93: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
-	85,  // 94: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
-	88,  // 95: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
-	89,  // 96: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
-	92,  // 97: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
-	142, // 98: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	167, // 99: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
-	101, // 100: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
-	101, // 101: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
-	52,  // 102: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
-	95,  // 103: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
-	96,  // 104: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
-	168, // 105: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
-	169, // 106: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
-	52,  // 107: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
-	7,   // 108: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	143, // 109: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	170, // 110: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
-	171, // 111: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
-	108, // 112: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
-	143, // 113: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	167, // 114: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
-	172, // 115: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	143, // 116: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	173, // 117: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
-	174, // 118: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
-	143, // 119: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	117, // 120: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
-	118, // 121: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
-	119, // 122: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
-	119, // 123: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
-	128, // 124: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	128, // 125: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	133, // 126: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
-	136, // 127: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
-	175, // 128: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
-	137, // 129: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
-	8,   // 130: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
-	10,  // 131: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
-	12,  // 132: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
-	12,  // 133: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
-	20,  // 134: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
-	22,  // 135: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
-	24,  // 136: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
-	26,  // 137: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
-	28,  // 138: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
-	81,  // 139: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
-	86,  // 140: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
-	90,  // 141: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
-	93,  // 142: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
-	97,  // 143: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
-	98,  // 144: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
-	113, // 145: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
-	102, // 146: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
-	104, // 147: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
-	109, // 148: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
-	111, // 149: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	106, // 150: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
-	115, // 151: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
-	120, // 152: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
-	122, // 153: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
-	124, // 154: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
-	126, // 155: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
-	129, // 156: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
-	33,  // 157: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
-	36,  // 158: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
-	38,  // 159: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
-	40,  // 160: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
-	41,  // 161: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
-	54,  // 162: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
-	58,  // 163: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
-	73,  // 164: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
-	75,  // 165: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
-	77,  // 166: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
-	79,  // 167: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
-	65,  // 168: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
-	67,  // 169: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
-	69,  // 170: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
-	176, // 171: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
-	177, // 172: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
-	178, // 173: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
-	179, // 174: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	180, // 175: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
-	181, // 176: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	182, // 177: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	111, // 178: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	183, // 179: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
-	184, // 180: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
-	131, // 181: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
-	134, // 182: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
-	9,   // 183: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
-	11,  // 184: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
-	14,  // 185: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
-	15,  // 186: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
-	21,  // 187: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
-	23,  // 188: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
-	25,  // 189: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
-	27,  // 190: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
-	29,  // 191: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
-	82,  // 192: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
-	87,  // 193: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
-	91,  // 194: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
-	94,  // 195: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
-	100, // 196: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
-	99,  // 197: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
-	114, // 198: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
-	103, // 199: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
-	105, // 200: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
-	110, // 201: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
-	112, // 202: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	107, // 203: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
-	116, // 204: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
-	121, // 205: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
-	123, // 206: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
-	125, // 207: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
-	127, // 208: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
-	130, // 209: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
-	34,  // 210: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
-	37,  // 211: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
-	39,  // 212: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
-	185, // 213: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
-	42,  // 214: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
-	55,  // 215: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
-	72,  // 216: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
-	74,  // 217: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
-	76,  // 218: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
-	78,  // 219: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
-	80,  // 220: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
-	66,  // 221: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
-	68,  // 222: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
-	70,  // 223: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
-	186, // 224: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
-	187, // 225: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
-	188, // 226: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
-	189, // 227: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	190, // 228: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
-	191, // 229: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	192, // 230: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	112, // 231: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	193, // 232: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
-	194, // 233: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
-	132, // 234: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
-	135, // 235: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
-	183, // [183:236] is the sub-list for method output_type
-	130, // [130:183] is the sub-list for method input_type
-	130, // [130:130] is the sub-list for extension type_name
-	130, // [130:130] is the sub-list for extension extendee
-	0,   // [0:130] is the sub-list for field type_name
+	23,  // 4: skerry.node.v1.QueryBlocksResponse.cost:type_name -> skerry.node.v1.QueryCost
+	20,  // 5: skerry.node.v1.QueryBlocksResponse.watermarks:type_name -> skerry.node.v1.Watermarks
+	147, // 6: skerry.node.v1.QueryStreamsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	16,  // 7: skerry.node.v1.QueryStreamsRequest.queries:type_name -> skerry.node.v1.StreamsQuery
+	12,  // 8: skerry.node.v1.StreamsQuery.query:type_name -> skerry.node.v1.QueryRequest
+	18,  // 9: skerry.node.v1.QueryStreamsResponse.responses:type_name -> skerry.node.v1.StreamsResponse
+	14,  // 10: skerry.node.v1.StreamsResponse.blocks:type_name -> skerry.node.v1.QueryBlocksResponse
+	19,  // 11: skerry.node.v1.StreamsResponse.labels:type_name -> skerry.node.v1.QueryLabelsResponse
+	148, // 12: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
+	23,  // 13: skerry.node.v1.QueryLabelsResponse.cost:type_name -> skerry.node.v1.QueryCost
+	20,  // 14: skerry.node.v1.QueryLabelsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
+	21,  // 15: skerry.node.v1.Watermarks.issued:type_name -> skerry.node.v1.IssuedWatermark
+	22,  // 16: skerry.node.v1.Watermarks.accepted:type_name -> skerry.node.v1.AcceptedWatermark
+	147, // 17: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	147, // 18: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	149, // 19: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	20,  // 20: skerry.node.v1.TenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
+	147, // 21: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	149, // 22: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	20,  // 23: skerry.node.v1.ListTenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
+	150, // 24: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	34,  // 25: skerry.node.v1.GroupStatusResponse.replicas:type_name -> skerry.node.v1.GroupReplica
+	57,  // 26: skerry.node.v1.GroupStatusResponse.disk:type_name -> skerry.node.v1.DiskReport
+	151, // 27: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
+	36,  // 28: skerry.node.v1.GroupReplica.membership:type_name -> skerry.node.v1.Membership
+	0,   // 29: skerry.node.v1.GroupReplica.state:type_name -> skerry.node.v1.ReplicaState
+	152, // 30: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
+	35,  // 31: skerry.node.v1.GroupReplica.failure:type_name -> skerry.node.v1.ReplicaFailure
+	142, // 32: skerry.node.v1.GroupReplica.silent_followers:type_name -> skerry.node.v1.GroupReplica.SilentFollowersEntry
+	143, // 33: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
+	144, // 34: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
+	153, // 35: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
+	153, // 36: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
+	153, // 37: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
+	150, // 38: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
+	39,  // 39: skerry.node.v1.HelloResponse.clock:type_name -> skerry.node.v1.WallClock
+	150, // 40: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
+	153, // 41: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
+	150, // 42: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	49,  // 43: skerry.node.v1.HeartbeatRequest.report:type_name -> skerry.node.v1.NodeReport
+	47,  // 44: skerry.node.v1.HeartbeatResponse.clock:type_name -> skerry.node.v1.ClockReference
+	145, // 45: skerry.node.v1.HeartbeatResponse.silent:type_name -> skerry.node.v1.HeartbeatResponse.SilentEntry
+	50,  // 46: skerry.node.v1.HeartbeatResponse.owner_memory:type_name -> skerry.node.v1.OwnerMemory
+	1,   // 47: skerry.node.v1.ClockReport.verdict:type_name -> skerry.node.v1.ClockReport.Verdict
+	153, // 48: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
+	34,  // 49: skerry.node.v1.NodeReport.replicas:type_name -> skerry.node.v1.GroupReplica
+	57,  // 50: skerry.node.v1.NodeReport.disk:type_name -> skerry.node.v1.DiskReport
+	54,  // 51: skerry.node.v1.NodeReport.retention:type_name -> skerry.node.v1.RetentionReport
+	48,  // 52: skerry.node.v1.NodeReport.clock:type_name -> skerry.node.v1.ClockReport
+	53,  // 53: skerry.node.v1.NodeReport.certificates:type_name -> skerry.node.v1.CertificateReport
+	52,  // 54: skerry.node.v1.NodeReport.reads:type_name -> skerry.node.v1.ReadReport
+	51,  // 55: skerry.node.v1.NodeReport.bucket:type_name -> skerry.node.v1.BucketReport
+	50,  // 56: skerry.node.v1.NodeReport.owner_memory:type_name -> skerry.node.v1.OwnerMemory
+	56,  // 57: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
+	55,  // 58: skerry.node.v1.RetentionReport.undeleted:type_name -> skerry.node.v1.UndeletedObjects
+	2,   // 59: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
+	3,   // 60: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
+	150, // 61: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	154, // 62: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
+	60,  // 63: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
+	61,  // 64: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
+	155, // 65: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
+	49,  // 66: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
+	4,   // 67: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
+	156, // 68: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
+	63,  // 69: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
+	64,  // 70: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
+	65,  // 71: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
+	75,  // 72: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
+	157, // 73: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
+	158, // 74: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
+	159, // 75: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
+	66,  // 76: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
+	68,  // 77: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
+	67,  // 78: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
+	160, // 79: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
+	161, // 80: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	162, // 81: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
+	162, // 82: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	163, // 83: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
+	5,   // 84: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
+	164, // 85: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
+	165, // 86: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
+	154, // 87: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
+	166, // 88: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
+	152, // 89: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
+	167, // 90: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
+	6,   // 91: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
+	36,  // 92: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
+	168, // 93: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
+	151, // 94: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
+	169, // 95: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
+	170, // 96: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
+	89,  // 97: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
+	87,  // 98: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
+	88,  // 99: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
+	89,  // 100: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
+	92,  // 101: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
+	93,  // 102: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
+	96,  // 103: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
+	146, // 104: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	171, // 105: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
+	105, // 106: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
+	105, // 107: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
+	56,  // 108: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
+	99,  // 109: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
+	100, // 110: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
+	172, // 111: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	173, // 112: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	56,  // 113: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
+	7,   // 114: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
+	147, // 115: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	174, // 116: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
+	175, // 117: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
+	112, // 118: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
+	147, // 119: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	171, // 120: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
+	176, // 121: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	147, // 122: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	177, // 123: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
+	178, // 124: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
+	147, // 125: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	121, // 126: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
+	122, // 127: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
+	123, // 128: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
+	123, // 129: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
+	132, // 130: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	132, // 131: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	137, // 132: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
+	140, // 133: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
+	179, // 134: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
+	141, // 135: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
+	8,   // 136: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
+	10,  // 137: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
+	12,  // 138: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
+	12,  // 139: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
+	15,  // 140: skerry.node.v1.NodeService.QueryStreams:input_type -> skerry.node.v1.QueryStreamsRequest
+	24,  // 141: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
+	26,  // 142: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
+	28,  // 143: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
+	30,  // 144: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
+	32,  // 145: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
+	85,  // 146: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
+	90,  // 147: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
+	94,  // 148: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
+	97,  // 149: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
+	101, // 150: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
+	102, // 151: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
+	117, // 152: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
+	106, // 153: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
+	108, // 154: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
+	113, // 155: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
+	115, // 156: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	110, // 157: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
+	119, // 158: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
+	124, // 159: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
+	126, // 160: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
+	128, // 161: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
+	130, // 162: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
+	133, // 163: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
+	37,  // 164: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
+	40,  // 165: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
+	42,  // 166: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
+	44,  // 167: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
+	45,  // 168: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
+	58,  // 169: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
+	62,  // 170: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
+	77,  // 171: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
+	79,  // 172: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
+	81,  // 173: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
+	83,  // 174: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
+	69,  // 175: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
+	71,  // 176: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
+	73,  // 177: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
+	180, // 178: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
+	181, // 179: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
+	182, // 180: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	183, // 181: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	184, // 182: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
+	185, // 183: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	186, // 184: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	115, // 185: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	187, // 186: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
+	188, // 187: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
+	135, // 188: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
+	138, // 189: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
+	9,   // 190: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
+	11,  // 191: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
+	14,  // 192: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
+	19,  // 193: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
+	17,  // 194: skerry.node.v1.NodeService.QueryStreams:output_type -> skerry.node.v1.QueryStreamsResponse
+	25,  // 195: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
+	27,  // 196: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
+	29,  // 197: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
+	31,  // 198: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
+	33,  // 199: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
+	86,  // 200: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
+	91,  // 201: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
+	95,  // 202: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
+	98,  // 203: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
+	104, // 204: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
+	103, // 205: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
+	118, // 206: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
+	107, // 207: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
+	109, // 208: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
+	114, // 209: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
+	116, // 210: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	111, // 211: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
+	120, // 212: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
+	125, // 213: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
+	127, // 214: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
+	129, // 215: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
+	131, // 216: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
+	134, // 217: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
+	38,  // 218: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
+	41,  // 219: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
+	43,  // 220: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
+	189, // 221: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
+	46,  // 222: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
+	59,  // 223: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
+	76,  // 224: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
+	78,  // 225: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
+	80,  // 226: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
+	82,  // 227: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
+	84,  // 228: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
+	70,  // 229: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
+	72,  // 230: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
+	74,  // 231: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
+	190, // 232: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
+	191, // 233: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
+	192, // 234: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	193, // 235: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	194, // 236: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
+	195, // 237: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	196, // 238: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	116, // 239: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	197, // 240: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
+	198, // 241: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
+	136, // 242: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
+	139, // 243: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
+	190, // [190:244] is the sub-list for method output_type
+	136, // [136:190] is the sub-list for method input_type
+	136, // [136:136] is the sub-list for extension type_name
+	136, // [136:136] is the sub-list for extension extendee
+	0,   // [0:136] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_node_proto_init() }
@@ -11098,7 +11336,7 @@ func file_node_v1_node_proto_init() {
 	file_node_v1_activity_proto_init()
 	file_node_v1_backup_proto_init()
 	file_node_v1_rebalance_proto_init()
-	file_node_v1_node_proto_msgTypes[50].OneofWrappers = []any{
+	file_node_v1_node_proto_msgTypes[54].OneofWrappers = []any{
 		(*OperateRequest_SetNodeState)(nil),
 		(*OperateRequest_CreateGroups)(nil),
 		(*OperateRequest_Split)(nil),
@@ -11123,7 +11361,7 @@ func file_node_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_node_proto_rawDesc), len(file_node_v1_node_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   135,
+			NumMessages:   139,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

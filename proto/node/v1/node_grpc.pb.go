@@ -27,6 +27,7 @@ const (
 	NodeService_GetBlocks_FullMethodName         = "/skerry.node.v1.NodeService/GetBlocks"
 	NodeService_QueryBlocks_FullMethodName       = "/skerry.node.v1.NodeService/QueryBlocks"
 	NodeService_QueryLabels_FullMethodName       = "/skerry.node.v1.NodeService/QueryLabels"
+	NodeService_QueryStreams_FullMethodName      = "/skerry.node.v1.NodeService/QueryStreams"
 	NodeService_ListTenants_FullMethodName       = "/skerry.node.v1.NodeService/ListTenants"
 	NodeService_TenantStats_FullMethodName       = "/skerry.node.v1.NodeService/TenantStats"
 	NodeService_ListTenantStats_FullMethodName   = "/skerry.node.v1.NodeService/ListTenantStats"
@@ -90,6 +91,8 @@ type NodeServiceClient interface {
 	QueryBlocks(ctx context.Context, in *QueryRequest, opts ...grpc.CallOption) (*QueryBlocksResponse, error)
 	// QueryLabels finds distinct label projections.
 	QueryLabels(ctx context.Context, in *QueryRequest, opts ...grpc.CallOption) (*QueryLabelsResponse, error)
+	// QueryStreams runs up to 64 small queries on one state of a group. Nodes of release 0.1.0 and earlier do not know it.
+	QueryStreams(ctx context.Context, in *QueryStreamsRequest, opts ...grpc.CallOption) (*QueryStreamsResponse, error)
 	// ListTenants lists the tenants that have data in the spans.
 	ListTenants(ctx context.Context, in *ListTenantsRequest, opts ...grpc.CallOption) (*ListTenantsResponse, error)
 	// TenantStats returns the time range of one tenant's data in the spans.
@@ -238,6 +241,16 @@ func (c *nodeServiceClient) QueryLabels(ctx context.Context, in *QueryRequest, o
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(QueryLabelsResponse)
 	err := c.cc.Invoke(ctx, NodeService_QueryLabels_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeServiceClient) QueryStreams(ctx context.Context, in *QueryStreamsRequest, opts ...grpc.CallOption) (*QueryStreamsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(QueryStreamsResponse)
+	err := c.cc.Invoke(ctx, NodeService_QueryStreams_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -755,6 +768,8 @@ type NodeServiceServer interface {
 	QueryBlocks(context.Context, *QueryRequest) (*QueryBlocksResponse, error)
 	// QueryLabels finds distinct label projections.
 	QueryLabels(context.Context, *QueryRequest) (*QueryLabelsResponse, error)
+	// QueryStreams runs up to 64 small queries on one state of a group. Nodes of release 0.1.0 and earlier do not know it.
+	QueryStreams(context.Context, *QueryStreamsRequest) (*QueryStreamsResponse, error)
 	// ListTenants lists the tenants that have data in the spans.
 	ListTenants(context.Context, *ListTenantsRequest) (*ListTenantsResponse, error)
 	// TenantStats returns the time range of one tenant's data in the spans.
@@ -879,6 +894,9 @@ func (UnimplementedNodeServiceServer) QueryBlocks(context.Context, *QueryRequest
 }
 func (UnimplementedNodeServiceServer) QueryLabels(context.Context, *QueryRequest) (*QueryLabelsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method QueryLabels not implemented")
+}
+func (UnimplementedNodeServiceServer) QueryStreams(context.Context, *QueryStreamsRequest) (*QueryStreamsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method QueryStreams not implemented")
 }
 func (UnimplementedNodeServiceServer) ListTenants(context.Context, *ListTenantsRequest) (*ListTenantsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListTenants not implemented")
@@ -1115,6 +1133,24 @@ func _NodeService_QueryLabels_Handler(srv interface{}, ctx context.Context, dec 
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(NodeServiceServer).QueryLabels(ctx, req.(*QueryRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _NodeService_QueryStreams_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(QueryStreamsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).QueryStreams(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_QueryStreams_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).QueryStreams(ctx, req.(*QueryStreamsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -2016,6 +2052,10 @@ var NodeService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "QueryLabels",
 			Handler:    _NodeService_QueryLabels_Handler,
+		},
+		{
+			MethodName: "QueryStreams",
+			Handler:    _NodeService_QueryStreams_Handler,
 		},
 		{
 			MethodName: "ListTenants",

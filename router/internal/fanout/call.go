@@ -30,6 +30,7 @@ var (
 	GetBlocksCall       = Call{Name: "GetBlockMetadata", target: hedgedReplica}
 	QueryCall           = Call{Name: "QueryMetadata", target: hedgedReplica}
 	QueryLabelsCall     = Call{Name: "QueryMetadataLabels", target: hedgedReplica}
+	QueryStreamsCall    = Call{Name: "QueryStreams", target: hedgedReplica}
 	GetTenantsCall      = Call{Name: "GetTenants", target: hedgedReplica}
 	GetTenantCall       = Call{Name: "GetTenant", target: hedgedReplica, persists: true}
 	ListTenantStatsCall = Call{Name: "ListTenantStats"}
@@ -38,7 +39,8 @@ var (
 
 // Calls for the polls of compaction-workers.
 var (
-	ReportCall = Call{Name: "PollCompaction/reports", target: onlyLeader}
+	// A report that is sent again goes to the end of its group's queue, so a slow attempt is not abandoned.
+	ReportCall = Call{Name: "PollCompaction/reports", target: onlyLeader, once: true}
 	OfferCall  = Call{Name: "PollCompaction/offer", target: onlyLeader, once: true}
 	ProbeCall  = Call{Name: "PollCompaction/probe", target: onlyLeader, once: true}
 )

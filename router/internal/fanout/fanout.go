@@ -269,10 +269,10 @@ func (j *job) divide(ctx context.Context, parts []Part, pauses backoff.Backoff) 
 	var failed sync.Once
 	var first error
 	serve := func(p Part) {
-		switch err := j.guarded(ctx, p.spans(), pauses); {
+		switch err := j.guarded(ctx, p.Spans(), pauses); {
 		case err == nil:
 		case j.lost != nil:
-			j.lost(p.spans(), err)
+			j.lost(p.Spans(), err)
 		default:
 			failed.Do(func() { first = err })
 			cancel()
@@ -324,7 +324,8 @@ func Cover(m *clusterv1.Map, spans []Span) []Part {
 	return parts
 }
 
-func (p Part) spans() []Span {
+// Spans returns the spans that the Part covers.
+func (p Part) Spans() []Span {
 	spans := make([]Span, len(p.Refs))
 	for i, ref := range p.Refs {
 		spans[i] = Span{ref.GetKeyspace(), ref.GetLo(), ref.GetHi()}

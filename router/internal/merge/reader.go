@@ -67,7 +67,8 @@ type agreement struct {
 	into   Collected
 	cost   *fanout.Cost
 	strict bool
-	all    []fanout.Span // the spans of a complete read
+	all    []fanout.Span                 // the spans of a complete read
+	rest   func() ([]fanout.Span, error) // see Plan.Rest; nil once it has been called
 
 	answers  atomic.Int32 // number of responses from groups
 	rereads  int          // rereads since the last complete read
@@ -78,6 +79,12 @@ type agreement struct {
 
 // next returns the spans to read again, or none if the result is complete.
 func (a *agreement) next() ([]fanout.Span, error) {
+	if rest := a.rest; rest != nil {
+		a.rest = nil
+		if spans, err := rest(); len(spans) > 0 || err != nil {
+			return spans, err
+		}
+	}
 	if behind := a.into.stale(); len(behind.streams)+len(behind.tenants) > 0 {
 		return a.reread(behind)
 	}
@@ -137,13 +144,20 @@ func (a *agreement) exhausted(reason, format string, args ...any) error {
 	return fanout.Spent(status.Errorf(codes.Unavailable, format, args...))
 }
 
-// Read runs a query until the collected responses are consistent. If strict is set, the result is one snapshot of all queried streams
-// and tenants. The cost may be nil.
-func (r *Reader) Read(
-	ctx context.Context, call fanout.Call, budget time.Duration, spans []fanout.Span, strict bool, cost *fanout.Cost, into Collected, ask fanout.Ask,
-) error {
-	a := &agreement{Reader: r, call: call.Name, into: into, cost: cost, all: spans, strict: strict}
-	err := r.fanout.Rounds(ctx, call, budget, spans, cost, a.next,
+// Plan says what a query reads.
+type Plan struct {
+	Spans []fanout.Span
+	// Strict asks for one snapshot of all spans.
+	Strict bool
+	// Rest is optional, and not for strict queries. It is called after the spans have been read. It adds the responses that the query
+	// has from elsewhere, and returns further spans to read.
+	Rest func() ([]fanout.Span, error)
+}
+
+// Read runs a query until the collected responses are consistent. The cost may be nil.
+func (r *Reader) Read(ctx context.Context, call fanout.Call, budget time.Duration, plan Plan, cost *fanout.Cost, into Collected, ask fanout.Ask) error {
+	a := &agreement{Reader: r, call: call.Name, into: into, cost: cost, all: plan.Spans, strict: plan.Strict, rest: plan.Rest}
+	err := r.fanout.Rounds(ctx, call, budget, plan.Spans, cost, a.next,
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
 			take, err := ask(ctx, node, p)
 			return func() error {
@@ -211,6 +225,9 @@ func (a *Size) Add(bytes int) error {
 	}
 	return nil
 }
+
+// Used returns the bytes that the response has so far.
+func (a *Size) Used() int { return int(a.used.Load()) }
 
 // release subtracts bytes that Add has counted.
 func (a *Size) release(bytes int) { a.used.Add(-int64(bytes)) }

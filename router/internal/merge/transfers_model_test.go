@@ -68,6 +68,8 @@ type model struct {
 	labels                                         bool // query labels instead of blocks
 	noLower, noUpper, noHiding                     bool
 	anyOrder, loseWatermark, acceptTwice, noMerges bool
+	// These break the rules of shared rounds. With the rules, a round's read of the stream is like the query's own, or is no read at all.
+	joinRunning, marksLater, aloneIsEmpty bool
 }
 
 type modelStep struct {
@@ -166,17 +168,37 @@ func (m model) transferSteps(s modelState, x uint8, add func(string, func(*model
 	}
 }
 
+// arrive records what a query that arrives now must and must not find.
+func (m model) arrive(s *modelState) {
+	s.mustNot = s.retired(m)
+	for i := range m.segments {
+		if s.source.segments[i] != absent {
+			s.must |= 1 << i
+		}
+	}
+}
+
+func (m model) roundSteps(s modelState, add func(string, func(*modelState))) {
+	if started := s.readSource || s.readTenant; !started || m.joinRunning {
+		add("an identical query joins, and will get the same result", m.arrive)
+	}
+	if !s.readSource {
+		add("the round leaves the query alone", func(n *modelState) { n.readSource = m.aloneIsEmpty })
+	}
+	if s.readSource && m.marksLater {
+		add("the round reads the watermarks", func(n *modelState) { n.seenSource.issued, n.seenSource.finished = s.source.issued, s.source.finished })
+	}
+}
+
 func (m model) readerSteps(s modelState, add func(string, func(*modelState))) {
+	if s.reading {
+		m.roundSteps(s, add)
+	}
 	switch {
 	case !s.reading:
 		add("a query begins", func(n *modelState) {
 			n.reading = true
-			n.mustNot = s.retired(m)
-			for i := range m.segments {
-				if s.source.segments[i] != absent {
-					n.must |= 1 << i
-				}
-			}
+			m.arrive(n)
 		})
 	case s.readSource && s.readTenant:
 		add("the query ends or reads again", func(n *modelState) {
@@ -415,6 +437,9 @@ func TestTransfersNeedEveryRule(t *testing.T) {
 		"hiding of what is accepted":      {model{noHiding: true}, "duplicate"},
 		"acceptance in order":             {model{anyOrder: true}, "missing"},
 		"acceptance once":                 {model{acceptTwice: true}, "back again"},
+		"no joining of a running round":   {model{joinRunning: true}, "missing"},
+		"one snapshot for a round":        {model{marksLater: true}, "duplicate"},
+		"alone is not empty":              {model{aloneIsEmpty: true}, "missing"},
 		"watermarks that move along":      {model{loseWatermark: true}, "duplicate"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -43,7 +43,7 @@ func (r *Reads) QueryBlocks(ctx context.Context, request *nodev1.QueryRequest) (
 		query.Context, query.Grown, query.Worked = ctx, grown, what.effort.Add
 		return statemachine.QueryBlocks(query)
 	})
-	r.queried(request, answer.GetCost())
+	r.queried(request.GetGroupId(), answer.GetCost())
 	return answer, err
 }
 
@@ -57,7 +57,7 @@ func (r *Reads) QueryLabels(ctx context.Context, request *nodev1.QueryRequest) (
 		query.Context, query.Grown, query.Worked = ctx, grown, what.effort.Add
 		return statemachine.QueryLabels(query)
 	})
-	r.queried(request, answer.GetCost())
+	r.queried(request.GetGroupId(), answer.GetCost())
 	return answer, err
 }
 
@@ -79,8 +79,8 @@ func readingOf(request *nodev1.QueryRequest, kind string) reading {
 }
 
 // queried records the cost of a query. The cost is nil if the query failed.
-func (r *Reads) queried(request *nodev1.QueryRequest, cost *nodev1.QueryCost) {
-	if g, err := r.options.Groups.Replica(request.GetGroupId()); err == nil {
+func (r *Reads) queried(group uint64, cost *nodev1.QueryCost) {
+	if g, err := r.options.Groups.Replica(group); err == nil {
 		g.Queried(cost)
 	}
 }

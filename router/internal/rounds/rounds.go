@@ -1,0 +1,269 @@
+// Package rounds lets concurrent queries share their calls to the groups with streams. Every query reads all those groups, and most of
+// the cost of such a call is the same for one query as for many. A round is one call to each of these groups, for all queries that
+// arrived during the previous round:
+//
+//	queries   a     b c d        e
+//	rounds    |──1──|──2─────────|──3──|      a: 1   b, c, d: 2   e: 3
+//
+// Identical queries of a round share their whole result. See "Shared rounds" in router/DESIGN.md.
+package rounds
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	typesv1 "github.com/skerrydb/skerry/proto/types/v1"
+	"github.com/skerrydb/skerry/proto/wirecodec"
+	"github.com/skerrydb/skerry/router/internal/fanout"
+	"github.com/skerrydb/skerry/router/internal/tasks"
+)
+
+const (
+	// timeout limits a round, and so what a query can lose by waiting for one.
+	timeout = time.Second
+	// maxQueryBytes is the size of the largest query that may join a round.
+	maxQueryBytes = 4 << 10
+	// Rounds pause for shortPause after one that served less than half of its queries, and for longPause after a node did not know the call.
+	shortPause, longPause = time.Second, time.Minute
+)
+
+// Result is the merged response of a query. Identical queries share it, so nobody may change it.
+type Result struct {
+	Blocks [][]byte
+	Labels []*typesv1.Labels
+	// Bytes is the memory that the result holds.
+	Bytes int
+}
+
+// Rounds runs the rounds of a router.
+type Rounds struct {
+	fanout     *fanout.Fanout
+	background *tasks.Group
+	queries    *prometheus.CounterVec
+	sizes      prometheus.Histogram
+
+	mu          sync.Mutex
+	inProgress  int    // calls of Do that have not returned
+	running     int    // rounds that have started and not ended
+	next        *round // the round that has not started yet; nil if no query waits
+	pausedUntil time.Time
+}
+
+type round struct {
+	queries        []*nodev1.StreamsQuery
+	seats          []*Seat // one for each query
+	byQuery        map[string]*Seat
+	started, ended chan struct{}
+}
+
+// Seat is the place of one distinct query in a round.
+type Seat struct {
+	round *round
+	// parts is complete when the round has ended. It is empty if the round has failed.
+	parts []Part
+	// result and err are set before done is closed. Both are nil if the query's caller has left, or the query was refused for load.
+	result *Result
+	err    error
+	done   chan struct{}
+}
+
+// Part is what one group returned for one query. A nil Response, or one with neither blocks nor labels, means that the query must
+// read the group's spans alone.
+type Part struct {
+	fanout.Part
+	Response *nodev1.StreamsResponse
+}
+
+// New returns the rounds of a router.
+func New(fanout *fanout.Fanout, background *tasks.Group) *Rounds {
+	return &Rounds{
+		fanout: fanout, background: background,
+		queries: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "skerry_router_shared_queries_total",
+			Help: "Queries that joined a shared round of calls to the groups with streams, by outcome: served, " +
+				"alone (the query had to call some groups itself) or identical (it got the result of another query).",
+		}, []string{"outcome"}),
+		sizes: prometheus.NewHistogram(prometheus.HistogramOpts{
+			Name: "skerry_router_shared_round_queries", Help: "Distinct queries in one shared round of calls to the groups with streams.",
+			Buckets: prometheus.ExponentialBuckets(1, 2, 7),
+		}),
+	}
+}
+
+// Collectors returns the package's metrics.
+func (r *Rounds) Collectors() []prometheus.Collector {
+	return []prometheus.Collector{r.queries, r.sizes}
+}
+
+// Do returns the result of a query. It calls read, unless an identical query delivers the result. If read gets a seat, it must take
+// the streams' responses from there. With a nil seat it reads everything itself.
+func (r *Rounds) Do(ctx context.Context, query *nodev1.StreamsQuery, read func(*Seat) (*Result, error)) (*Result, error) {
+	seat, first := r.join(query)
+	defer r.leave()
+	if seat == nil {
+		return read(nil)
+	}
+	if !first {
+		if err := await(ctx, seat.done); err != nil {
+			return nil, err
+		}
+		if seat.err != nil {
+			return nil, seat.err
+		}
+		if seat.result == nil || !wirecodec.ShareOf(ctx).TryTake(int64(seat.result.Bytes)) {
+			return read(nil) // Independent: this caller may wait longer than the first one
+		}
+		r.queries.WithLabelValues("identical").Inc()
+		return seat.result, nil
+	}
+	defer close(seat.done)
+	// Fresh: identical queries may join until the round starts, so nothing may be read for them before.
+	if err := await(ctx, seat.round.started); err != nil {
+		return nil, err
+	}
+	result, err := read(seat)
+	if code := status.Code(err); code != codes.Canceled && code != codes.DeadlineExceeded && !fanout.IsOverload(err) && ctx.Err() == nil {
+		seat.result, seat.err = result, err
+	}
+	return result, err
+}
+
+// Collect waits for the end of the round, and passes each group's response to take. It returns the spans that are still to be read.
+func (s *Seat) Collect(ctx context.Context, take func(Part) error) (alone []fanout.Span, err error) {
+	if err := await(ctx, s.round.ended); err != nil {
+		return nil, err
+	}
+	if len(s.parts) == 0 {
+		return []fanout.Span{fanout.AllStreams()}, nil
+	}
+	for _, p := range s.parts {
+		if p.isAlone() {
+			alone = append(alone, p.Spans()...)
+		} else if err := take(p); err != nil {
+			return nil, err
+		}
+	}
+	return alone, nil
+}
+
+func (p Part) isAlone() bool { return p.Response.GetBlocks() == nil && p.Response.GetLabels() == nil }
+
+func await(ctx context.Context, closed <-chan struct{}) error {
+	select {
+	case <-closed:
+		return nil
+	case <-ctx.Done():
+		return status.FromContextError(ctx.Err()).Err()
+	}
+}
+
+// join gives a query a seat in the next round, and reports whether it is the first in that seat. A query gets no seat if it is the only
+// one in progress, because it would share its round with nobody.
+func (r *Rounds) join(query *nodev1.StreamsQuery) (seat *Seat, first bool) {
+	key, err := query.MarshalVT()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.inProgress++
+	if r.inProgress == 1 || err != nil || len(key) > maxQueryBytes || time.Now().Before(r.pausedUntil) {
+		return nil, false
+	}
+	if r.next == nil {
+		r.next = &round{byQuery: map[string]*Seat{}, started: make(chan struct{}), ended: make(chan struct{})}
+	}
+	next := r.next
+	if seat := next.byQuery[string(key)]; seat != nil {
+		return seat, false
+	}
+	seat = &Seat{round: next, done: make(chan struct{})}
+	next.byQuery[string(key)], next.queries, next.seats = seat, append(next.queries, query), append(next.seats, seat)
+	if r.running == 0 || len(next.queries) == nodev1.MaxStreamsQueries {
+		r.next = nil
+		if !r.background.Start(func(ctx context.Context) { r.runFrom(ctx, next) }) {
+			close(next.started)
+			close(next.ended)
+			return seat, true
+		}
+		r.running++
+	}
+	return seat, true
+}
+
+func (r *Rounds) leave() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.inProgress--
+}
+
+// runFrom runs a round, and then further rounds until no query waits.
+func (r *Rounds) runFrom(ctx context.Context, current *round) {
+	for current != nil {
+		close(current.started)
+		pause := r.run(ctx, current)
+		r.mu.Lock()
+		if until := time.Now().Add(pause); pause > 0 && until.After(r.pausedUntil) {
+			r.pausedUntil = until
+		}
+		close(current.ended)
+		if current, r.next = r.next, nil; current == nil {
+			r.running--
+		}
+		r.mu.Unlock()
+	}
+}
+
+// run calls the groups and deals out their responses. It returns how long rounds should pause.
+func (r *Rounds) run(ctx context.Context, current *round) (pause time.Duration) {
+	var mu sync.Mutex
+	ask := func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
+		response, err := node.QueryStreams(ctx, &nodev1.QueryStreamsRequest{GroupId: p.Group, Ranges: p.Refs, Queries: current.queries})
+		older := status.Code(err) == codes.Unimplemented
+		if err != nil && !older {
+			return nil, err
+		}
+		p.Received(response.SizeVT())
+		return func() error {
+			mu.Lock()
+			defer mu.Unlock()
+			if older {
+				pause = longPause
+			}
+			for i, seat := range current.seats {
+				part := Part{Part: p}
+				if i < len(response.GetResponses()) {
+					part.Response = response.GetResponses()[i]
+				}
+				seat.parts = append(seat.parts, part)
+			}
+			return nil
+		}, nil
+	}
+	// The round ends before the fanout's own timeout, because it is no failed request: its queries go on alone.
+	limited, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	err := r.fanout.Guard(fanout.QueryStreamsCall.Name, func() error {
+		return r.fanout.Run(limited, fanout.QueryStreamsCall, 2*timeout, []fanout.Span{fanout.AllStreams()}, ask)
+	})
+	alone := 0
+	for _, seat := range current.seats {
+		if err != nil {
+			seat.parts = nil
+		}
+		if err != nil || slices.ContainsFunc(seat.parts, Part.isAlone) {
+			alone++
+		}
+	}
+	r.sizes.Observe(float64(len(current.seats)))
+	r.queries.WithLabelValues("alone").Add(float64(alone))
+	r.queries.WithLabelValues("served").Add(float64(len(current.seats) - alone))
+	if 2*alone > len(current.seats) {
+		pause = max(pause, shortPause)
+	}
+	return pause
+}

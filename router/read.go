@@ -1,0 +1,121 @@
+package router
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"go.opentelemetry.io/otel/trace"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/router/internal/fanout"
+	"github.com/skerrydb/skerry/router/internal/merge"
+	"github.com/skerrydb/skerry/router/internal/receive"
+	"github.com/skerrydb/skerry/router/internal/rounds"
+)
+
+// query returns the merged result of a query for blocks or for labels.
+func (r *Router) query(ctx context.Context, s *selection, forLabels bool) (*rounds.Result, error) {
+	q := r.newReading(s, forLabels)
+	read := func(seat *rounds.Seat) (*rounds.Result, error) { return q.run(ctx, seat) }
+	// A query that is explained or traced must show calls of its own.
+	watched := receive.HeaderSet(ctx, ExplainHeader) || trace.SpanFromContext(ctx).IsRecording()
+	if watched || len(s.tenants) > 1 || s.tenants[0] == "" || receive.HeaderSet(ctx, StrictHeader) {
+		return read(nil)
+	}
+	return r.rounds.Do(ctx, &nodev1.StreamsQuery{Query: s.of(s.tenants), ForLabels: forLabels}, read)
+}
+
+func planOf(ctx context.Context, spans []fanout.Span) merge.Plan {
+	return merge.Plan{Spans: spans, Strict: receive.HeaderSet(ctx, StrictHeader)}
+}
+
+// reading is a query in progress. It collects either blocks or labels; the other field is nil.
+type reading struct {
+	*Router
+	selection *selection
+	began     time.Time
+	size      *merge.Size
+	cost      *fanout.Cost
+	blocks    *merge.Blocks
+	labels    *merge.Labels
+}
+
+func (r *Router) newReading(s *selection, forLabels bool) *reading {
+	q := &reading{Router: r, selection: s, began: time.Now(), size: merge.NewSize(r.options.MaxAnswerBytes), cost: fanout.NewCost()}
+	if forLabels {
+		q.labels = merge.NewLabels(q.size)
+	} else {
+		q.blocks = merge.NewBlocks(q.size)
+	}
+	return q
+}
+
+// run reads the groups that own the selected spans until their responses are consistent with each other, and reports the query's
+// cost. With a seat, the streams' first responses come from a shared round.
+func (q *reading) run(whole context.Context, seat *rounds.Seat) (*rounds.Result, error) {
+	call, into := fanout.QueryCall, merge.Collected(q.blocks)
+	if q.labels != nil {
+		call, into = fanout.QueryLabelsCall, q.labels
+	}
+	left := q.options.QueryBudget - time.Since(q.began)
+	err := q.build(whole, call, q.selection.tenants[0], left, func(ctx context.Context, call fanout.Call, timeout time.Duration) error {
+		plan := planOf(ctx, q.selection.spans)
+		if shared := seat; shared != nil {
+			seat, plan.Spans = nil, plan.Spans[:len(plan.Spans)-1] // a query that starts again reads everything itself
+			plan.Rest = func() ([]fanout.Span, error) {
+				return shared.Collect(ctx, func(p rounds.Part) error { return q.take(whole, nil, p.Group, p.Response, p.Response.SizeVT()) })
+			}
+		}
+		return q.reader.Read(ctx, call, timeout, plan, q.cost, into, func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
+			response, err := q.ask(ctx, node, p)
+			// Pass the request's context, because the context of a node call is cancelled before the responses are merged.
+			return func() error { return q.take(whole, node, p.Group, response, p.Received(response.SizeVT())) }, err
+		})
+	})
+	q.report(whole, call.Name, q.selection, q.cost.Explain(), err)
+	if err != nil {
+		return nil, err
+	}
+	if q.labels != nil {
+		return &rounds.Result{Labels: q.labels.Answer(), Bytes: q.size.Used()}, nil
+	}
+	blocks, err := q.blocks.Answer()
+	if err != nil {
+		return nil, err
+	}
+	return &rounds.Result{Blocks: blocks, Bytes: q.size.Used()}, nil
+}
+
+// ask sends the query alone to one node.
+func (q *reading) ask(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (response *nodev1.StreamsResponse, err error) {
+	limit := q.size.Limit(ctx, node)
+	response = &nodev1.StreamsResponse{}
+	if request := q.selection.ask(p, limit.Bytes); q.labels != nil {
+		response.Labels, err = node.QueryLabels(ctx, request)
+	} else {
+		response.Blocks, err = node.QueryBlocks(ctx, request)
+	}
+	traceCost(ctx, response.Cost())
+	return response, limit.Explain(err)
+}
+
+// take stores a group's response, which has the given size. The node is nil if the response came in a shared round.
+func (q *reading) take(ctx context.Context, node nodev1.NodeServiceClient, group uint64, response *nodev1.StreamsResponse, bytes int) error {
+	q.cost.Answered(group, response.Cost())
+	if q.labels != nil {
+		bytes *= 4 // decoded labels take more memory than their encoding
+	}
+	if err := merge.TakeIn(ctx, node, bytes); err != nil {
+		return err
+	}
+	if q.labels != nil {
+		return q.labels.Add(response.GetLabels())
+	}
+	if !slices.IsSortedFunc(response.GetBlocks().GetBlocks(), merge.CompareBlocks) {
+		return status.Errorf(codes.Internal, "group %d returned unsorted blocks", group)
+	}
+	return q.blocks.Add(response.GetBlocks())
+}

@@ -1,0 +1,107 @@
+package reads
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/load"
+	"github.com/skerrydb/skerry/shardgroup/internal/turns"
+	"github.com/skerrydb/skerry/statemachine"
+)
+
+// All queries of a QueryStreams call wait for the last one, so each gets little, and the call not much more. Work is counted in tested
+// blocks, not in time: under a CPU quota any query may be stopped for a tenth of a second.
+const (
+	sharedQueryBytes, sharedCallBytes = 64 << 10, 1 << 20
+	sharedQueryWork, sharedCallWork   = 16 << 10, 128 << 10
+)
+
+// errAlone ends a query that exceeds its part of a shared call.
+var errAlone = errors.New("the query needs a call of its own")
+
+// QueryStreams runs small queries after one read index round, on one snapshot. A query that is too large, or fails, gets an empty
+// response. The router then sends it alone, where its tenant's limits apply and its error is reported.
+func (r *Reads) QueryStreams(ctx context.Context, request *nodev1.QueryStreamsRequest) (*nodev1.QueryStreamsResponse, error) {
+	queries, group := request.GetQueries(), request.GetGroupId()
+	if len(queries) > nodev1.MaxStreamsQueries {
+		return nil, fault.ToStatus(fmt.Errorf("%w: %d queries in a call, at most %d are allowed", fault.ErrBadRequest, len(queries), nodev1.MaxStreamsQueries), group)
+	}
+	what := reading{group: group, ranges: request.GetRanges(), who: readKind{kind: queryBlocks}}
+	return read[*nodev1.QueryStreamsResponse](ctx, r, what, func(ctx context.Context, _ growth) statemachine.Query {
+		return statemachine.Together(func(lookup func(statemachine.Query) (any, error)) (any, error) {
+			call := &sharedCall{Reads: r, request: request, turn: ctx.(*turns.Read), lookup: lookup}
+			response := &nodev1.QueryStreamsResponse{Responses: make([]*nodev1.StreamsResponse, len(queries))}
+			for i, query := range queries {
+				one, err := call.run(query)
+				if refusal := (*statemachine.RouteRefusal)(nil); errors.As(err, &refusal) || err != nil && ctx.Err() != nil {
+					return nil, err
+				}
+				if response.Responses[i] = one; err != nil {
+					response.Responses[i] = &nodev1.StreamsResponse{}
+				}
+			}
+			return response, nil
+		})
+	})
+}
+
+// sharedCall is a QueryStreams call in progress, with what its queries have used so far.
+type sharedCall struct {
+	*Reads
+	request     *nodev1.QueryStreamsRequest
+	turn        *turns.Read
+	lookup      func(statemachine.Query) (any, error)
+	bytes, work uint64
+}
+
+func (c *sharedCall) run(q *nodev1.StreamsQuery) (*nodev1.StreamsResponse, error) {
+	if c.bytes >= sharedCallBytes || c.work >= sharedCallWork {
+		return nil, errAlone
+	}
+	query, err := blockQuery(q.GetQuery())
+	if err != nil {
+		return nil, err
+	}
+	query.Ranges, query.MaxBytes = c.request.GetRanges(), sharedQueryBytes
+	if most := c.limits.of(readingOf(q.GetQuery(), queryBlocks).who).AnswerBytes; most != nil {
+		query.MaxBytes = min(query.MaxBytes, max(1, *most))
+	}
+	effort, began, limited := &load.Effort{}, c.turn.Spent(), &boundedTurn{Read: c.turn}
+	query.Context, query.Worked = limited, func(keyspace clusterv1.Keyspace, work uint64) {
+		effort.Add(keyspace, work)
+		limited.work, c.work = limited.work+work, c.work+work
+	}
+	asked := statemachine.Query(statemachine.QueryBlocks(query))
+	if q.GetForLabels() {
+		asked = statemachine.QueryLabels(query)
+	}
+	found, err := c.lookup(asked)
+	if err != nil {
+		return nil, err
+	}
+	c.options.Meter.Read(query.Ranges, effort, c.turn.Spent()-began)
+	response := &nodev1.StreamsResponse{}
+	response.Blocks, _ = found.(*nodev1.QueryBlocksResponse)
+	response.Labels, _ = found.(*nodev1.QueryLabelsResponse)
+	c.queried(c.request.GetGroupId(), response.Cost())
+	c.bytes += uint64(response.SizeVT())
+	return response, nil
+}
+
+// boundedTurn is the context of one query in a shared call. It ends the query after too much work.
+type boundedTurn struct {
+	*turns.Read
+	work uint64
+}
+
+// AwaitTurn is called every few rows, also by scans that report their work only at their end. So each call counts as some work.
+func (b *boundedTurn) AwaitTurn() error {
+	if b.work += 64; b.work > sharedQueryWork {
+		return errAlone
+	}
+	return b.Read.AwaitTurn()
+}

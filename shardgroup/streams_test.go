@@ -1,0 +1,57 @@
+package shardgroup_test
+
+import (
+	"testing"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// Each query of a shared call gets what it would get alone, or nothing at all if it is large or invalid.
+func TestStreamsAreQueriedTogether(t *testing.T) {
+	simulated(t, func(t *testing.T, cl *cluster) {
+		cl.foundByOptions(1, 1, peerless)
+		node := cl.node("a")
+		m := rangeMapSoon(t, node)
+		for serial := range 700 {
+			add(t, node, m, testBlock(serial, "", 1, 0, map[bool]string{true: "small", false: "large"}[serial < 3]))
+		}
+		of := func(tenant, selector string) *nodev1.QueryRequest {
+			request := everything(m)
+			request.Tenants, request.Selector = []string{tenant}, selector
+			return request
+		}
+		small := of("small", "{}")
+		request := &nodev1.QueryStreamsRequest{GroupId: dataGroup, Ranges: small.GetRanges(), Queries: []*nodev1.StreamsQuery{
+			{Query: of("large", "{}")}, {Query: of("small", "{")}, {Query: small}, {Query: small, ForLabels: true}, {Query: of("nobody", "{}")},
+		}}
+		response, err := node.Service().QueryStreams(t.Context(), request)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := response.GetResponses()
+		if got[0].SizeVT() > 0 || got[1].SizeVT() > 0 {
+			t.Errorf("the large query gets %d bytes, and the invalid one %d: want both left alone", got[0].SizeVT(), got[1].SizeVT())
+		}
+		blocks, _ := node.Service().QueryBlocks(t.Context(), small)
+		labels, _ := node.Service().QueryLabels(t.Context(), small)
+		blocks.Cost, labels.Cost = got[2].Cost(), got[3].Cost()
+		if len(blocks.GetBlocks()) != 3 || !proto.Equal(got[2].GetBlocks(), blocks) || !proto.Equal(got[3].GetLabels(), labels) {
+			t.Errorf("together: %v and %v; alone: %v and %v", got[2], got[3], blocks, labels)
+		}
+		if got[4].GetBlocks() == nil {
+			t.Error("a query that finds nothing is left alone")
+		}
+		request.Ranges[0].Epoch++
+		if _, err := node.Service().QueryStreams(t.Context(), request); len(status.Convert(err).Details()) != 1 {
+			t.Errorf("with another epoch: %v, want a routing error", err)
+		}
+		request.Queries = make([]*nodev1.StreamsQuery, nodev1.MaxStreamsQueries+1)
+		if _, err := node.Service().QueryStreams(t.Context(), request); status.Code(err) != codes.InvalidArgument {
+			t.Errorf("with too many queries: %v", err)
+		}
+	})
+}
