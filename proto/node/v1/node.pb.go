@@ -138,6 +138,61 @@ func (ClockReport_Verdict) EnumDescriptor() ([]byte, []int) {
 	return file_node_v1_node_proto_rawDescGZIP(), []int{40, 0}
 }
 
+type BrokenBlock_Problem int32
+
+const (
+	BrokenBlock_PROBLEM_UNSPECIFIED BrokenBlock_Problem = 0
+	// The bucket does not have the object.
+	BrokenBlock_PROBLEM_ABSENT BrokenBlock_Problem = 1
+	// The object's size differs from the size in the index.
+	BrokenBlock_PROBLEM_RESIZED BrokenBlock_Problem = 2
+	// Compaction jobs fail even if the block is their only source.
+	BrokenBlock_PROBLEM_FAILS_COMPACTION BrokenBlock_Problem = 3
+)
+
+// Enum value maps for BrokenBlock_Problem.
+var (
+	BrokenBlock_Problem_name = map[int32]string{
+		0: "PROBLEM_UNSPECIFIED",
+		1: "PROBLEM_ABSENT",
+		2: "PROBLEM_RESIZED",
+		3: "PROBLEM_FAILS_COMPACTION",
+	}
+	BrokenBlock_Problem_value = map[string]int32{
+		"PROBLEM_UNSPECIFIED":      0,
+		"PROBLEM_ABSENT":           1,
+		"PROBLEM_RESIZED":          2,
+		"PROBLEM_FAILS_COMPACTION": 3,
+	}
+)
+
+func (x BrokenBlock_Problem) Enum() *BrokenBlock_Problem {
+	p := new(BrokenBlock_Problem)
+	*p = x
+	return p
+}
+
+func (x BrokenBlock_Problem) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (BrokenBlock_Problem) Descriptor() protoreflect.EnumDescriptor {
+	return file_node_v1_node_proto_enumTypes[2].Descriptor()
+}
+
+func (BrokenBlock_Problem) Type() protoreflect.EnumType {
+	return &file_node_v1_node_proto_enumTypes[2]
+}
+
+func (x BrokenBlock_Problem) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use BrokenBlock_Problem.Descriptor instead.
+func (BrokenBlock_Problem) EnumDescriptor() ([]byte, []int) {
+	return file_node_v1_node_proto_rawDescGZIP(), []int{42, 0}
+}
+
 type DiskReport_Level int32
 
 const (
@@ -176,11 +231,11 @@ func (x DiskReport_Level) String() string {
 }
 
 func (DiskReport_Level) Descriptor() protoreflect.EnumDescriptor {
-	return file_node_v1_node_proto_enumTypes[2].Descriptor()
+	return file_node_v1_node_proto_enumTypes[3].Descriptor()
 }
 
 func (DiskReport_Level) Type() protoreflect.EnumType {
-	return &file_node_v1_node_proto_enumTypes[2]
+	return &file_node_v1_node_proto_enumTypes[3]
 }
 
 func (x DiskReport_Level) Number() protoreflect.EnumNumber {
@@ -189,7 +244,7 @@ func (x DiskReport_Level) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DiskReport_Level.Descriptor instead.
 func (DiskReport_Level) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{49, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{50, 0}
 }
 
 type DiskReport_Health int32
@@ -230,11 +285,11 @@ func (x DiskReport_Health) String() string {
 }
 
 func (DiskReport_Health) Descriptor() protoreflect.EnumDescriptor {
-	return file_node_v1_node_proto_enumTypes[3].Descriptor()
+	return file_node_v1_node_proto_enumTypes[4].Descriptor()
 }
 
 func (DiskReport_Health) Type() protoreflect.EnumType {
-	return &file_node_v1_node_proto_enumTypes[3]
+	return &file_node_v1_node_proto_enumTypes[4]
 }
 
 func (x DiskReport_Health) Number() protoreflect.EnumNumber {
@@ -243,7 +298,7 @@ func (x DiskReport_Health) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DiskReport_Health.Descriptor instead.
 func (DiskReport_Health) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{49, 1}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{50, 1}
 }
 
 type Finding_Severity int32
@@ -285,11 +340,11 @@ func (x Finding_Severity) String() string {
 }
 
 func (Finding_Severity) Descriptor() protoreflect.EnumDescriptor {
-	return file_node_v1_node_proto_enumTypes[4].Descriptor()
+	return file_node_v1_node_proto_enumTypes[5].Descriptor()
 }
 
 func (Finding_Severity) Type() protoreflect.EnumType {
-	return &file_node_v1_node_proto_enumTypes[4]
+	return &file_node_v1_node_proto_enumTypes[5]
 }
 
 func (x Finding_Severity) Number() protoreflect.EnumNumber {
@@ -298,7 +353,7 @@ func (x Finding_Severity) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Finding_Severity.Descriptor instead.
 func (Finding_Severity) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{53, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{54, 0}
 }
 
 type ControlOperationAction_Action int32
@@ -338,11 +393,11 @@ func (x ControlOperationAction_Action) String() string {
 }
 
 func (ControlOperationAction_Action) Descriptor() protoreflect.EnumDescriptor {
-	return file_node_v1_node_proto_enumTypes[5].Descriptor()
+	return file_node_v1_node_proto_enumTypes[6].Descriptor()
 }
 
 func (ControlOperationAction_Action) Type() protoreflect.EnumType {
-	return &file_node_v1_node_proto_enumTypes[5]
+	return &file_node_v1_node_proto_enumTypes[6]
 }
 
 func (x ControlOperationAction_Action) Number() protoreflect.EnumNumber {
@@ -351,7 +406,7 @@ func (x ControlOperationAction_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlOperationAction_Action.Descriptor instead.
 func (ControlOperationAction_Action) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{60, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{61, 0}
 }
 
 type ChangeMembershipRequest_Change int32
@@ -391,11 +446,11 @@ func (x ChangeMembershipRequest_Change) String() string {
 }
 
 func (ChangeMembershipRequest_Change) Descriptor() protoreflect.EnumDescriptor {
-	return file_node_v1_node_proto_enumTypes[6].Descriptor()
+	return file_node_v1_node_proto_enumTypes[7].Descriptor()
 }
 
 func (ChangeMembershipRequest_Change) Type() protoreflect.EnumType {
-	return &file_node_v1_node_proto_enumTypes[6]
+	return &file_node_v1_node_proto_enumTypes[7]
 }
 
 func (x ChangeMembershipRequest_Change) Number() protoreflect.EnumNumber {
@@ -404,7 +459,7 @@ func (x ChangeMembershipRequest_Change) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeMembershipRequest_Change.Descriptor instead.
 func (ChangeMembershipRequest_Change) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{69, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{70, 0}
 }
 
 type ControlCompactionRequest_Action int32
@@ -449,11 +504,11 @@ func (x ControlCompactionRequest_Action) String() string {
 }
 
 func (ControlCompactionRequest_Action) Descriptor() protoreflect.EnumDescriptor {
-	return file_node_v1_node_proto_enumTypes[7].Descriptor()
+	return file_node_v1_node_proto_enumTypes[8].Descriptor()
 }
 
 func (ControlCompactionRequest_Action) Type() protoreflect.EnumType {
-	return &file_node_v1_node_proto_enumTypes[7]
+	return &file_node_v1_node_proto_enumTypes[8]
 }
 
 func (x ControlCompactionRequest_Action) Number() protoreflect.EnumNumber {
@@ -462,7 +517,7 @@ func (x ControlCompactionRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlCompactionRequest_Action.Descriptor instead.
 func (ControlCompactionRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{98, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{99, 0}
 }
 
 type AddBlockRequest struct {
@@ -3220,8 +3275,10 @@ type NodeReport struct {
 	BucketClaimError string `protobuf:"bytes,23,opt,name=bucket_claim_error,json=bucketClaimError,proto3" json:"bucket_claim_error,omitempty"`
 	// An object in the bucket whose data the index lacks. Only the directory's leader looks for one, after a takeover.
 	UnindexedObject string `protobuf:"bytes,24,opt,name=unindexed_object,json=unindexedObject,proto3" json:"unindexed_object,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Up to 10 blocks of the groups that the node leads.
+	BrokenBlocks  []*BrokenBlock `protobuf:"bytes,30,rep,name=broken_blocks,json=brokenBlocks,proto3" json:"broken_blocks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeReport) Reset() {
@@ -3394,6 +3451,66 @@ func (x *NodeReport) GetUnindexedObject() string {
 	return ""
 }
 
+func (x *NodeReport) GetBrokenBlocks() []*BrokenBlock {
+	if x != nil {
+		return x.BrokenBlocks
+	}
+	return nil
+}
+
+// BrokenBlock is an indexed block whose object is lost or seems to be damaged.
+type BrokenBlock struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Object        string                 `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"`
+	Problem       BrokenBlock_Problem    `protobuf:"varint,2,opt,name=problem,proto3,enum=skerry.node.v1.BrokenBlock_Problem" json:"problem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BrokenBlock) Reset() {
+	*x = BrokenBlock{}
+	mi := &file_node_v1_node_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BrokenBlock) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BrokenBlock) ProtoMessage() {}
+
+func (x *BrokenBlock) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_node_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BrokenBlock.ProtoReflect.Descriptor instead.
+func (*BrokenBlock) Descriptor() ([]byte, []int) {
+	return file_node_v1_node_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *BrokenBlock) GetObject() string {
+	if x != nil {
+		return x.Object
+	}
+	return ""
+}
+
+func (x *BrokenBlock) GetProblem() BrokenBlock_Problem {
+	if x != nil {
+		return x.Problem
+	}
+	return BrokenBlock_PROBLEM_UNSPECIFIED
+}
+
 // OwnerMemory is what a cluster remembers about its bucket. Each node stores a copy, and heartbeats spread the newest values.
 type OwnerMemory struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3411,7 +3528,7 @@ type OwnerMemory struct {
 
 func (x *OwnerMemory) Reset() {
 	*x = OwnerMemory{}
-	mi := &file_node_v1_node_proto_msgTypes[42]
+	mi := &file_node_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3423,7 +3540,7 @@ func (x *OwnerMemory) String() string {
 func (*OwnerMemory) ProtoMessage() {}
 
 func (x *OwnerMemory) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[42]
+	mi := &file_node_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3436,7 +3553,7 @@ func (x *OwnerMemory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerMemory.ProtoReflect.Descriptor instead.
 func (*OwnerMemory) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{42}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *OwnerMemory) GetRecord() []byte {
@@ -3490,7 +3607,7 @@ type BucketReport struct {
 
 func (x *BucketReport) Reset() {
 	*x = BucketReport{}
-	mi := &file_node_v1_node_proto_msgTypes[43]
+	mi := &file_node_v1_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3502,7 +3619,7 @@ func (x *BucketReport) String() string {
 func (*BucketReport) ProtoMessage() {}
 
 func (x *BucketReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[43]
+	mi := &file_node_v1_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3515,7 +3632,7 @@ func (x *BucketReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketReport.ProtoReflect.Descriptor instead.
 func (*BucketReport) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{43}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *BucketReport) GetOwner() string {
@@ -3585,7 +3702,7 @@ type ReadReport struct {
 
 func (x *ReadReport) Reset() {
 	*x = ReadReport{}
-	mi := &file_node_v1_node_proto_msgTypes[44]
+	mi := &file_node_v1_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3597,7 +3714,7 @@ func (x *ReadReport) String() string {
 func (*ReadReport) ProtoMessage() {}
 
 func (x *ReadReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[44]
+	mi := &file_node_v1_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3610,7 +3727,7 @@ func (x *ReadReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadReport.ProtoReflect.Descriptor instead.
 func (*ReadReport) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{44}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ReadReport) GetTenant() string {
@@ -3670,7 +3787,7 @@ type CertificateReport struct {
 
 func (x *CertificateReport) Reset() {
 	*x = CertificateReport{}
-	mi := &file_node_v1_node_proto_msgTypes[45]
+	mi := &file_node_v1_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3682,7 +3799,7 @@ func (x *CertificateReport) String() string {
 func (*CertificateReport) ProtoMessage() {}
 
 func (x *CertificateReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[45]
+	mi := &file_node_v1_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3695,7 +3812,7 @@ func (x *CertificateReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateReport.ProtoReflect.Descriptor instead.
 func (*CertificateReport) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{45}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *CertificateReport) GetFile() string {
@@ -3753,7 +3870,7 @@ type RetentionReport struct {
 
 func (x *RetentionReport) Reset() {
 	*x = RetentionReport{}
-	mi := &file_node_v1_node_proto_msgTypes[46]
+	mi := &file_node_v1_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3765,7 +3882,7 @@ func (x *RetentionReport) String() string {
 func (*RetentionReport) ProtoMessage() {}
 
 func (x *RetentionReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[46]
+	mi := &file_node_v1_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3778,7 +3895,7 @@ func (x *RetentionReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionReport.ProtoReflect.Descriptor instead.
 func (*RetentionReport) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{46}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RetentionReport) GetDefaultPeriod() int64 {
@@ -3865,7 +3982,7 @@ type UndeletedObjects struct {
 
 func (x *UndeletedObjects) Reset() {
 	*x = UndeletedObjects{}
-	mi := &file_node_v1_node_proto_msgTypes[47]
+	mi := &file_node_v1_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3877,7 +3994,7 @@ func (x *UndeletedObjects) String() string {
 func (*UndeletedObjects) ProtoMessage() {}
 
 func (x *UndeletedObjects) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[47]
+	mi := &file_node_v1_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3890,7 +4007,7 @@ func (x *UndeletedObjects) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeletedObjects.ProtoReflect.Descriptor instead.
 func (*UndeletedObjects) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{47}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *UndeletedObjects) GetGroupId() uint64 {
@@ -3938,7 +4055,7 @@ type RetentionQuestion struct {
 
 func (x *RetentionQuestion) Reset() {
 	*x = RetentionQuestion{}
-	mi := &file_node_v1_node_proto_msgTypes[48]
+	mi := &file_node_v1_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3950,7 +4067,7 @@ func (x *RetentionQuestion) String() string {
 func (*RetentionQuestion) ProtoMessage() {}
 
 func (x *RetentionQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[48]
+	mi := &file_node_v1_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3963,7 +4080,7 @@ func (x *RetentionQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionQuestion.ProtoReflect.Descriptor instead.
 func (*RetentionQuestion) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{48}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RetentionQuestion) GetGroupId() uint64 {
@@ -4047,7 +4164,7 @@ type DiskReport struct {
 
 func (x *DiskReport) Reset() {
 	*x = DiskReport{}
-	mi := &file_node_v1_node_proto_msgTypes[49]
+	mi := &file_node_v1_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4059,7 +4176,7 @@ func (x *DiskReport) String() string {
 func (*DiskReport) ProtoMessage() {}
 
 func (x *DiskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[49]
+	mi := &file_node_v1_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4072,7 +4189,7 @@ func (x *DiskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskReport.ProtoReflect.Descriptor instead.
 func (*DiskReport) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{49}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *DiskReport) GetFreeBytes() uint64 {
@@ -4132,7 +4249,7 @@ type ClusterStateRequest struct {
 
 func (x *ClusterStateRequest) Reset() {
 	*x = ClusterStateRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[50]
+	mi := &file_node_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4144,7 +4261,7 @@ func (x *ClusterStateRequest) String() string {
 func (*ClusterStateRequest) ProtoMessage() {}
 
 func (x *ClusterStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[50]
+	mi := &file_node_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4157,7 +4274,7 @@ func (x *ClusterStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStateRequest.ProtoReflect.Descriptor instead.
 func (*ClusterStateRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 type ClusterStateResponse struct {
@@ -4178,7 +4295,7 @@ type ClusterStateResponse struct {
 
 func (x *ClusterStateResponse) Reset() {
 	*x = ClusterStateResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[51]
+	mi := &file_node_v1_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4190,7 +4307,7 @@ func (x *ClusterStateResponse) String() string {
 func (*ClusterStateResponse) ProtoMessage() {}
 
 func (x *ClusterStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[51]
+	mi := &file_node_v1_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4203,7 +4320,7 @@ func (x *ClusterStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStateResponse.ProtoReflect.Descriptor instead.
 func (*ClusterStateResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ClusterStateResponse) GetMap() *v1.RangeMap {
@@ -4274,7 +4391,7 @@ type NodeLiveness struct {
 
 func (x *NodeLiveness) Reset() {
 	*x = NodeLiveness{}
-	mi := &file_node_v1_node_proto_msgTypes[52]
+	mi := &file_node_v1_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4286,7 +4403,7 @@ func (x *NodeLiveness) String() string {
 func (*NodeLiveness) ProtoMessage() {}
 
 func (x *NodeLiveness) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[52]
+	mi := &file_node_v1_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4299,7 +4416,7 @@ func (x *NodeLiveness) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLiveness.ProtoReflect.Descriptor instead.
 func (*NodeLiveness) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{52}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *NodeLiveness) GetNodeId() string {
@@ -4362,7 +4479,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_node_v1_node_proto_msgTypes[53]
+	mi := &file_node_v1_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4374,7 +4491,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[53]
+	mi := &file_node_v1_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4387,7 +4504,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{53}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Finding) GetSeverity() Finding_Severity {
@@ -4471,7 +4588,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[54]
+	mi := &file_node_v1_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4483,7 +4600,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[54]
+	mi := &file_node_v1_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4496,7 +4613,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{54}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *OperateRequest) GetDryRun() bool {
@@ -4822,7 +4939,7 @@ type CreateGroupsAction struct {
 
 func (x *CreateGroupsAction) Reset() {
 	*x = CreateGroupsAction{}
-	mi := &file_node_v1_node_proto_msgTypes[55]
+	mi := &file_node_v1_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4834,7 +4951,7 @@ func (x *CreateGroupsAction) String() string {
 func (*CreateGroupsAction) ProtoMessage() {}
 
 func (x *CreateGroupsAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[55]
+	mi := &file_node_v1_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4847,7 +4964,7 @@ func (x *CreateGroupsAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGroupsAction.ProtoReflect.Descriptor instead.
 func (*CreateGroupsAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{55}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *CreateGroupsAction) GetCount() uint32 {
@@ -4876,7 +4993,7 @@ type SplitAction struct {
 
 func (x *SplitAction) Reset() {
 	*x = SplitAction{}
-	mi := &file_node_v1_node_proto_msgTypes[56]
+	mi := &file_node_v1_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4888,7 +5005,7 @@ func (x *SplitAction) String() string {
 func (*SplitAction) ProtoMessage() {}
 
 func (x *SplitAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[56]
+	mi := &file_node_v1_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4901,7 +5018,7 @@ func (x *SplitAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitAction.ProtoReflect.Descriptor instead.
 func (*SplitAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{56}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SplitAction) GetRangeId() uint64 {
@@ -4928,7 +5045,7 @@ type MergeAction struct {
 
 func (x *MergeAction) Reset() {
 	*x = MergeAction{}
-	mi := &file_node_v1_node_proto_msgTypes[57]
+	mi := &file_node_v1_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4940,7 +5057,7 @@ func (x *MergeAction) String() string {
 func (*MergeAction) ProtoMessage() {}
 
 func (x *MergeAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[57]
+	mi := &file_node_v1_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4953,7 +5070,7 @@ func (x *MergeAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeAction.ProtoReflect.Descriptor instead.
 func (*MergeAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{57}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *MergeAction) GetRangeId() uint64 {
@@ -4974,7 +5091,7 @@ type MoveAction struct {
 
 func (x *MoveAction) Reset() {
 	*x = MoveAction{}
-	mi := &file_node_v1_node_proto_msgTypes[58]
+	mi := &file_node_v1_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4986,7 +5103,7 @@ func (x *MoveAction) String() string {
 func (*MoveAction) ProtoMessage() {}
 
 func (x *MoveAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[58]
+	mi := &file_node_v1_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4999,7 +5116,7 @@ func (x *MoveAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveAction.ProtoReflect.Descriptor instead.
 func (*MoveAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{58}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *MoveAction) GetRangeId() uint64 {
@@ -5028,7 +5145,7 @@ type RemoveGroupAction struct {
 
 func (x *RemoveGroupAction) Reset() {
 	*x = RemoveGroupAction{}
-	mi := &file_node_v1_node_proto_msgTypes[59]
+	mi := &file_node_v1_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5040,7 +5157,7 @@ func (x *RemoveGroupAction) String() string {
 func (*RemoveGroupAction) ProtoMessage() {}
 
 func (x *RemoveGroupAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[59]
+	mi := &file_node_v1_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5053,7 +5170,7 @@ func (x *RemoveGroupAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveGroupAction.ProtoReflect.Descriptor instead.
 func (*RemoveGroupAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{59}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RemoveGroupAction) GetGroupId() uint64 {
@@ -5081,7 +5198,7 @@ type ControlOperationAction struct {
 
 func (x *ControlOperationAction) Reset() {
 	*x = ControlOperationAction{}
-	mi := &file_node_v1_node_proto_msgTypes[60]
+	mi := &file_node_v1_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5093,7 +5210,7 @@ func (x *ControlOperationAction) String() string {
 func (*ControlOperationAction) ProtoMessage() {}
 
 func (x *ControlOperationAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[60]
+	mi := &file_node_v1_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5106,7 +5223,7 @@ func (x *ControlOperationAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlOperationAction.ProtoReflect.Descriptor instead.
 func (*ControlOperationAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{60}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ControlOperationAction) GetOperationId() uint64 {
@@ -5133,7 +5250,7 @@ type StepMoveRequest struct {
 
 func (x *StepMoveRequest) Reset() {
 	*x = StepMoveRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[61]
+	mi := &file_node_v1_node_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5145,7 +5262,7 @@ func (x *StepMoveRequest) String() string {
 func (*StepMoveRequest) ProtoMessage() {}
 
 func (x *StepMoveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[61]
+	mi := &file_node_v1_node_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5158,7 +5275,7 @@ func (x *StepMoveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMoveRequest.ProtoReflect.Descriptor instead.
 func (*StepMoveRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{61}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *StepMoveRequest) GetGroupId() uint64 {
@@ -5188,7 +5305,7 @@ type StepMoveResponse struct {
 
 func (x *StepMoveResponse) Reset() {
 	*x = StepMoveResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[62]
+	mi := &file_node_v1_node_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5200,7 +5317,7 @@ func (x *StepMoveResponse) String() string {
 func (*StepMoveResponse) ProtoMessage() {}
 
 func (x *StepMoveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[62]
+	mi := &file_node_v1_node_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5213,7 +5330,7 @@ func (x *StepMoveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMoveResponse.ProtoReflect.Descriptor instead.
 func (*StepMoveResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{62}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *StepMoveResponse) GetOutcome() *v13.MoveOutcome {
@@ -5252,7 +5369,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[63]
+	mi := &file_node_v1_node_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5264,7 +5381,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[63]
+	mi := &file_node_v1_node_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5277,7 +5394,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{63}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *CopyRangeRequest) GetOperation() *v1.Operation {
@@ -5323,7 +5440,7 @@ type CopyRangeResponse struct {
 
 func (x *CopyRangeResponse) Reset() {
 	*x = CopyRangeResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[64]
+	mi := &file_node_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5335,7 +5452,7 @@ func (x *CopyRangeResponse) String() string {
 func (*CopyRangeResponse) ProtoMessage() {}
 
 func (x *CopyRangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[64]
+	mi := &file_node_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5348,7 +5465,7 @@ func (x *CopyRangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeResponse.ProtoReflect.Descriptor instead.
 func (*CopyRangeResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{64}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *CopyRangeResponse) GetProgress() *v1.MoveProgress {
@@ -5390,7 +5507,7 @@ type DigestMoveRequest struct {
 
 func (x *DigestMoveRequest) Reset() {
 	*x = DigestMoveRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[65]
+	mi := &file_node_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5402,7 +5519,7 @@ func (x *DigestMoveRequest) String() string {
 func (*DigestMoveRequest) ProtoMessage() {}
 
 func (x *DigestMoveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[65]
+	mi := &file_node_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5415,7 +5532,7 @@ func (x *DigestMoveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestMoveRequest.ProtoReflect.Descriptor instead.
 func (*DigestMoveRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{65}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *DigestMoveRequest) GetGroupId() uint64 {
@@ -5450,7 +5567,7 @@ type DigestMoveResponse struct {
 
 func (x *DigestMoveResponse) Reset() {
 	*x = DigestMoveResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[66]
+	mi := &file_node_v1_node_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5462,7 +5579,7 @@ func (x *DigestMoveResponse) String() string {
 func (*DigestMoveResponse) ProtoMessage() {}
 
 func (x *DigestMoveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[66]
+	mi := &file_node_v1_node_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5475,7 +5592,7 @@ func (x *DigestMoveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestMoveResponse.ProtoReflect.Descriptor instead.
 func (*DigestMoveResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{66}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *DigestMoveResponse) GetDigest() []byte {
@@ -5504,7 +5621,7 @@ type TransferLeaderAction struct {
 
 func (x *TransferLeaderAction) Reset() {
 	*x = TransferLeaderAction{}
-	mi := &file_node_v1_node_proto_msgTypes[67]
+	mi := &file_node_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5516,7 +5633,7 @@ func (x *TransferLeaderAction) String() string {
 func (*TransferLeaderAction) ProtoMessage() {}
 
 func (x *TransferLeaderAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[67]
+	mi := &file_node_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5529,7 +5646,7 @@ func (x *TransferLeaderAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderAction.ProtoReflect.Descriptor instead.
 func (*TransferLeaderAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{67}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *TransferLeaderAction) GetGroupId() uint64 {
@@ -5562,7 +5679,7 @@ type OperateResponse struct {
 
 func (x *OperateResponse) Reset() {
 	*x = OperateResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[68]
+	mi := &file_node_v1_node_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5574,7 +5691,7 @@ func (x *OperateResponse) String() string {
 func (*OperateResponse) ProtoMessage() {}
 
 func (x *OperateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[68]
+	mi := &file_node_v1_node_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5587,7 +5704,7 @@ func (x *OperateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateResponse.ProtoReflect.Descriptor instead.
 func (*OperateResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{68}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *OperateResponse) GetChanged() bool {
@@ -5647,7 +5764,7 @@ type ChangeMembershipRequest struct {
 
 func (x *ChangeMembershipRequest) Reset() {
 	*x = ChangeMembershipRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[69]
+	mi := &file_node_v1_node_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5659,7 +5776,7 @@ func (x *ChangeMembershipRequest) String() string {
 func (*ChangeMembershipRequest) ProtoMessage() {}
 
 func (x *ChangeMembershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[69]
+	mi := &file_node_v1_node_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5672,7 +5789,7 @@ func (x *ChangeMembershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembershipRequest.ProtoReflect.Descriptor instead.
 func (*ChangeMembershipRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{69}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ChangeMembershipRequest) GetGroupId() uint64 {
@@ -5718,7 +5835,7 @@ type ChangeMembershipResponse struct {
 
 func (x *ChangeMembershipResponse) Reset() {
 	*x = ChangeMembershipResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[70]
+	mi := &file_node_v1_node_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5730,7 +5847,7 @@ func (x *ChangeMembershipResponse) String() string {
 func (*ChangeMembershipResponse) ProtoMessage() {}
 
 func (x *ChangeMembershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[70]
+	mi := &file_node_v1_node_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5743,7 +5860,7 @@ func (x *ChangeMembershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembershipResponse.ProtoReflect.Descriptor instead.
 func (*ChangeMembershipResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{70}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{71}
 }
 
 type GroupMembershipRequest struct {
@@ -5755,7 +5872,7 @@ type GroupMembershipRequest struct {
 
 func (x *GroupMembershipRequest) Reset() {
 	*x = GroupMembershipRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[71]
+	mi := &file_node_v1_node_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5767,7 +5884,7 @@ func (x *GroupMembershipRequest) String() string {
 func (*GroupMembershipRequest) ProtoMessage() {}
 
 func (x *GroupMembershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[71]
+	mi := &file_node_v1_node_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5780,7 +5897,7 @@ func (x *GroupMembershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupMembershipRequest.ProtoReflect.Descriptor instead.
 func (*GroupMembershipRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{71}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *GroupMembershipRequest) GetGroupId() uint64 {
@@ -5799,7 +5916,7 @@ type GroupMembershipResponse struct {
 
 func (x *GroupMembershipResponse) Reset() {
 	*x = GroupMembershipResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[72]
+	mi := &file_node_v1_node_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5811,7 +5928,7 @@ func (x *GroupMembershipResponse) String() string {
 func (*GroupMembershipResponse) ProtoMessage() {}
 
 func (x *GroupMembershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[72]
+	mi := &file_node_v1_node_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5824,7 +5941,7 @@ func (x *GroupMembershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupMembershipResponse.ProtoReflect.Descriptor instead.
 func (*GroupMembershipResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{72}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *GroupMembershipResponse) GetMembership() *Membership {
@@ -5844,7 +5961,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[73]
+	mi := &file_node_v1_node_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5856,7 +5973,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[73]
+	mi := &file_node_v1_node_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5869,7 +5986,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{73}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *TransferLeaderRequest) GetGroupId() uint64 {
@@ -5894,7 +6011,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[74]
+	mi := &file_node_v1_node_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5906,7 +6023,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[74]
+	mi := &file_node_v1_node_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5919,7 +6036,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{74}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{75}
 }
 
 type ReplaceRangesRequest struct {
@@ -5932,7 +6049,7 @@ type ReplaceRangesRequest struct {
 
 func (x *ReplaceRangesRequest) Reset() {
 	*x = ReplaceRangesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[75]
+	mi := &file_node_v1_node_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5944,7 +6061,7 @@ func (x *ReplaceRangesRequest) String() string {
 func (*ReplaceRangesRequest) ProtoMessage() {}
 
 func (x *ReplaceRangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[75]
+	mi := &file_node_v1_node_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5957,7 +6074,7 @@ func (x *ReplaceRangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceRangesRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceRangesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{75}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ReplaceRangesRequest) GetGroupId() uint64 {
@@ -5986,7 +6103,7 @@ type ReplaceRangesResponse struct {
 
 func (x *ReplaceRangesResponse) Reset() {
 	*x = ReplaceRangesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[76]
+	mi := &file_node_v1_node_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5998,7 +6115,7 @@ func (x *ReplaceRangesResponse) String() string {
 func (*ReplaceRangesResponse) ProtoMessage() {}
 
 func (x *ReplaceRangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[76]
+	mi := &file_node_v1_node_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6011,7 +6128,7 @@ func (x *ReplaceRangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceRangesResponse.ProtoReflect.Descriptor instead.
 func (*ReplaceRangesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{76}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ReplaceRangesResponse) GetRefusal() string {
@@ -6048,7 +6165,7 @@ type PollCompactionRequest struct {
 
 func (x *PollCompactionRequest) Reset() {
 	*x = PollCompactionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[77]
+	mi := &file_node_v1_node_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6060,7 +6177,7 @@ func (x *PollCompactionRequest) String() string {
 func (*PollCompactionRequest) ProtoMessage() {}
 
 func (x *PollCompactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[77]
+	mi := &file_node_v1_node_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6073,7 +6190,7 @@ func (x *PollCompactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollCompactionRequest.ProtoReflect.Descriptor instead.
 func (*PollCompactionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{77}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *PollCompactionRequest) GetGroupId() uint64 {
@@ -6135,7 +6252,7 @@ type PollCompactionResponse struct {
 
 func (x *PollCompactionResponse) Reset() {
 	*x = PollCompactionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[78]
+	mi := &file_node_v1_node_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6147,7 +6264,7 @@ func (x *PollCompactionResponse) String() string {
 func (*PollCompactionResponse) ProtoMessage() {}
 
 func (x *PollCompactionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[78]
+	mi := &file_node_v1_node_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6160,7 +6277,7 @@ func (x *PollCompactionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollCompactionResponse.ProtoReflect.Descriptor instead.
 func (*PollCompactionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{78}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *PollCompactionResponse) GetPoll() *v12.PollCompactionJobsResponse {
@@ -6212,7 +6329,7 @@ type DueWork struct {
 
 func (x *DueWork) Reset() {
 	*x = DueWork{}
-	mi := &file_node_v1_node_proto_msgTypes[79]
+	mi := &file_node_v1_node_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6224,7 +6341,7 @@ func (x *DueWork) String() string {
 func (*DueWork) ProtoMessage() {}
 
 func (x *DueWork) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[79]
+	mi := &file_node_v1_node_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6237,7 +6354,7 @@ func (x *DueWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DueWork.ProtoReflect.Descriptor instead.
 func (*DueWork) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{79}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *DueWork) GetLevels() []*DueLevel {
@@ -6268,7 +6385,7 @@ type DueLevel struct {
 
 func (x *DueLevel) Reset() {
 	*x = DueLevel{}
-	mi := &file_node_v1_node_proto_msgTypes[80]
+	mi := &file_node_v1_node_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6280,7 +6397,7 @@ func (x *DueLevel) String() string {
 func (*DueLevel) ProtoMessage() {}
 
 func (x *DueLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[80]
+	mi := &file_node_v1_node_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6293,7 +6410,7 @@ func (x *DueLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DueLevel.ProtoReflect.Descriptor instead.
 func (*DueLevel) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{80}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *DueLevel) GetLevel() uint32 {
@@ -6339,7 +6456,7 @@ type LevelBacklog struct {
 
 func (x *LevelBacklog) Reset() {
 	*x = LevelBacklog{}
-	mi := &file_node_v1_node_proto_msgTypes[81]
+	mi := &file_node_v1_node_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6351,7 +6468,7 @@ func (x *LevelBacklog) String() string {
 func (*LevelBacklog) ProtoMessage() {}
 
 func (x *LevelBacklog) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[81]
+	mi := &file_node_v1_node_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6364,7 +6481,7 @@ func (x *LevelBacklog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LevelBacklog.ProtoReflect.Descriptor instead.
 func (*LevelBacklog) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{81}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *LevelBacklog) GetLevel() uint32 {
@@ -6427,7 +6544,7 @@ type CompactionStatusRequest struct {
 
 func (x *CompactionStatusRequest) Reset() {
 	*x = CompactionStatusRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[82]
+	mi := &file_node_v1_node_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6439,7 +6556,7 @@ func (x *CompactionStatusRequest) String() string {
 func (*CompactionStatusRequest) ProtoMessage() {}
 
 func (x *CompactionStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[82]
+	mi := &file_node_v1_node_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6452,7 +6569,7 @@ func (x *CompactionStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactionStatusRequest.ProtoReflect.Descriptor instead.
 func (*CompactionStatusRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{82}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *CompactionStatusRequest) GetGroupId() uint64 {
@@ -6489,7 +6606,7 @@ type CompactionStatusResponse struct {
 
 func (x *CompactionStatusResponse) Reset() {
 	*x = CompactionStatusResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[83]
+	mi := &file_node_v1_node_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6501,7 +6618,7 @@ func (x *CompactionStatusResponse) String() string {
 func (*CompactionStatusResponse) ProtoMessage() {}
 
 func (x *CompactionStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[83]
+	mi := &file_node_v1_node_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6514,7 +6631,7 @@ func (x *CompactionStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactionStatusResponse.ProtoReflect.Descriptor instead.
 func (*CompactionStatusResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{83}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *CompactionStatusResponse) GetLevels() []*LevelBacklog {
@@ -6590,7 +6707,7 @@ type QueueKey struct {
 
 func (x *QueueKey) Reset() {
 	*x = QueueKey{}
-	mi := &file_node_v1_node_proto_msgTypes[84]
+	mi := &file_node_v1_node_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6602,7 +6719,7 @@ func (x *QueueKey) String() string {
 func (*QueueKey) ProtoMessage() {}
 
 func (x *QueueKey) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[84]
+	mi := &file_node_v1_node_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6615,7 +6732,7 @@ func (x *QueueKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueKey.ProtoReflect.Descriptor instead.
 func (*QueueKey) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{84}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *QueueKey) GetTenant() string {
@@ -6684,7 +6801,7 @@ type JobInfo struct {
 
 func (x *JobInfo) Reset() {
 	*x = JobInfo{}
-	mi := &file_node_v1_node_proto_msgTypes[85]
+	mi := &file_node_v1_node_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6696,7 +6813,7 @@ func (x *JobInfo) String() string {
 func (*JobInfo) ProtoMessage() {}
 
 func (x *JobInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[85]
+	mi := &file_node_v1_node_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6709,7 +6826,7 @@ func (x *JobInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobInfo.ProtoReflect.Descriptor instead.
 func (*JobInfo) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{85}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *JobInfo) GetName() string {
@@ -6807,7 +6924,7 @@ type ListTombstonesRequest struct {
 
 func (x *ListTombstonesRequest) Reset() {
 	*x = ListTombstonesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[86]
+	mi := &file_node_v1_node_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6819,7 +6936,7 @@ func (x *ListTombstonesRequest) String() string {
 func (*ListTombstonesRequest) ProtoMessage() {}
 
 func (x *ListTombstonesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[86]
+	mi := &file_node_v1_node_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6832,7 +6949,7 @@ func (x *ListTombstonesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTombstonesRequest.ProtoReflect.Descriptor instead.
 func (*ListTombstonesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{86}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ListTombstonesRequest) GetGroupId() uint64 {
@@ -6864,7 +6981,7 @@ type ListTombstonesResponse struct {
 
 func (x *ListTombstonesResponse) Reset() {
 	*x = ListTombstonesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[87]
+	mi := &file_node_v1_node_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6876,7 +6993,7 @@ func (x *ListTombstonesResponse) String() string {
 func (*ListTombstonesResponse) ProtoMessage() {}
 
 func (x *ListTombstonesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[87]
+	mi := &file_node_v1_node_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6889,7 +7006,7 @@ func (x *ListTombstonesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTombstonesResponse.ProtoReflect.Descriptor instead.
 func (*ListTombstonesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{87}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ListTombstonesResponse) GetTombstones() []*TombstoneInfo {
@@ -6935,7 +7052,7 @@ type TombstoneInfo struct {
 
 func (x *TombstoneInfo) Reset() {
 	*x = TombstoneInfo{}
-	mi := &file_node_v1_node_proto_msgTypes[88]
+	mi := &file_node_v1_node_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6947,7 +7064,7 @@ func (x *TombstoneInfo) String() string {
 func (*TombstoneInfo) ProtoMessage() {}
 
 func (x *TombstoneInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[88]
+	mi := &file_node_v1_node_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6960,7 +7077,7 @@ func (x *TombstoneInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TombstoneInfo.ProtoReflect.Descriptor instead.
 func (*TombstoneInfo) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{88}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *TombstoneInfo) GetTombstone() *v12.Tombstones {
@@ -7002,7 +7119,7 @@ type PlanRetentionRequest struct {
 
 func (x *PlanRetentionRequest) Reset() {
 	*x = PlanRetentionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[89]
+	mi := &file_node_v1_node_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7014,7 +7131,7 @@ func (x *PlanRetentionRequest) String() string {
 func (*PlanRetentionRequest) ProtoMessage() {}
 
 func (x *PlanRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[89]
+	mi := &file_node_v1_node_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7027,7 +7144,7 @@ func (x *PlanRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRetentionRequest.ProtoReflect.Descriptor instead.
 func (*PlanRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{89}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *PlanRetentionRequest) GetGroupId() uint64 {
@@ -7064,7 +7181,7 @@ type PlanRetentionResponse struct {
 
 func (x *PlanRetentionResponse) Reset() {
 	*x = PlanRetentionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[90]
+	mi := &file_node_v1_node_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7076,7 +7193,7 @@ func (x *PlanRetentionResponse) String() string {
 func (*PlanRetentionResponse) ProtoMessage() {}
 
 func (x *PlanRetentionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[90]
+	mi := &file_node_v1_node_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7089,7 +7206,7 @@ func (x *PlanRetentionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRetentionResponse.ProtoReflect.Descriptor instead.
 func (*PlanRetentionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{90}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *PlanRetentionResponse) GetNow() int64 {
@@ -7157,7 +7274,7 @@ type RetentionPeriods struct {
 
 func (x *RetentionPeriods) Reset() {
 	*x = RetentionPeriods{}
-	mi := &file_node_v1_node_proto_msgTypes[91]
+	mi := &file_node_v1_node_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7169,7 +7286,7 @@ func (x *RetentionPeriods) String() string {
 func (*RetentionPeriods) ProtoMessage() {}
 
 func (x *RetentionPeriods) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[91]
+	mi := &file_node_v1_node_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7182,7 +7299,7 @@ func (x *RetentionPeriods) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionPeriods.ProtoReflect.Descriptor instead.
 func (*RetentionPeriods) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{91}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *RetentionPeriods) GetDefaultPeriod() int64 {
@@ -7223,7 +7340,7 @@ type TenantPeriod struct {
 
 func (x *TenantPeriod) Reset() {
 	*x = TenantPeriod{}
-	mi := &file_node_v1_node_proto_msgTypes[92]
+	mi := &file_node_v1_node_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7235,7 +7352,7 @@ func (x *TenantPeriod) String() string {
 func (*TenantPeriod) ProtoMessage() {}
 
 func (x *TenantPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[92]
+	mi := &file_node_v1_node_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7248,7 +7365,7 @@ func (x *TenantPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantPeriod.ProtoReflect.Descriptor instead.
 func (*TenantPeriod) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{92}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *TenantPeriod) GetTenant() string {
@@ -7277,7 +7394,7 @@ type ApproveRetentionRequest struct {
 
 func (x *ApproveRetentionRequest) Reset() {
 	*x = ApproveRetentionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[93]
+	mi := &file_node_v1_node_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7289,7 +7406,7 @@ func (x *ApproveRetentionRequest) String() string {
 func (*ApproveRetentionRequest) ProtoMessage() {}
 
 func (x *ApproveRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[93]
+	mi := &file_node_v1_node_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7302,7 +7419,7 @@ func (x *ApproveRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApproveRetentionRequest.ProtoReflect.Descriptor instead.
 func (*ApproveRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{93}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ApproveRetentionRequest) GetGroupId() uint64 {
@@ -7339,7 +7456,7 @@ type UndoRetentionRequest struct {
 
 func (x *UndoRetentionRequest) Reset() {
 	*x = UndoRetentionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[94]
+	mi := &file_node_v1_node_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7351,7 +7468,7 @@ func (x *UndoRetentionRequest) String() string {
 func (*UndoRetentionRequest) ProtoMessage() {}
 
 func (x *UndoRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[94]
+	mi := &file_node_v1_node_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7364,7 +7481,7 @@ func (x *UndoRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoRetentionRequest.ProtoReflect.Descriptor instead.
 func (*UndoRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{94}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *UndoRetentionRequest) GetGroupId() uint64 {
@@ -7398,7 +7515,7 @@ type UndoRetentionResponse struct {
 
 func (x *UndoRetentionResponse) Reset() {
 	*x = UndoRetentionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[95]
+	mi := &file_node_v1_node_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7410,7 +7527,7 @@ func (x *UndoRetentionResponse) String() string {
 func (*UndoRetentionResponse) ProtoMessage() {}
 
 func (x *UndoRetentionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[95]
+	mi := &file_node_v1_node_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7423,7 +7540,7 @@ func (x *UndoRetentionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoRetentionResponse.ProtoReflect.Descriptor instead.
 func (*UndoRetentionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{95}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *UndoRetentionResponse) GetOutcome() *v13.RetentionUndone {
@@ -7443,7 +7560,7 @@ type ApproveRetentionResponse struct {
 
 func (x *ApproveRetentionResponse) Reset() {
 	*x = ApproveRetentionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[96]
+	mi := &file_node_v1_node_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7455,7 +7572,7 @@ func (x *ApproveRetentionResponse) String() string {
 func (*ApproveRetentionResponse) ProtoMessage() {}
 
 func (x *ApproveRetentionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[96]
+	mi := &file_node_v1_node_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7468,7 +7585,7 @@ func (x *ApproveRetentionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApproveRetentionResponse.ProtoReflect.Descriptor instead.
 func (*ApproveRetentionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{96}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ApproveRetentionResponse) GetApproved() []*RetentionQuestion {
@@ -7494,7 +7611,7 @@ type RetentionVerdict struct {
 
 func (x *RetentionVerdict) Reset() {
 	*x = RetentionVerdict{}
-	mi := &file_node_v1_node_proto_msgTypes[97]
+	mi := &file_node_v1_node_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7506,7 +7623,7 @@ func (x *RetentionVerdict) String() string {
 func (*RetentionVerdict) ProtoMessage() {}
 
 func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[97]
+	mi := &file_node_v1_node_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7519,7 +7636,7 @@ func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionVerdict.ProtoReflect.Descriptor instead.
 func (*RetentionVerdict) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{97}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *RetentionVerdict) GetPartition() uint64 {
@@ -7576,7 +7693,7 @@ type ControlCompactionRequest struct {
 
 func (x *ControlCompactionRequest) Reset() {
 	*x = ControlCompactionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[98]
+	mi := &file_node_v1_node_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7588,7 +7705,7 @@ func (x *ControlCompactionRequest) String() string {
 func (*ControlCompactionRequest) ProtoMessage() {}
 
 func (x *ControlCompactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[98]
+	mi := &file_node_v1_node_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7601,7 +7718,7 @@ func (x *ControlCompactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlCompactionRequest.ProtoReflect.Descriptor instead.
 func (*ControlCompactionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{98}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ControlCompactionRequest) GetGroupId() uint64 {
@@ -7635,7 +7752,7 @@ type ControlCompactionResponse struct {
 
 func (x *ControlCompactionResponse) Reset() {
 	*x = ControlCompactionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[99]
+	mi := &file_node_v1_node_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7647,7 +7764,7 @@ func (x *ControlCompactionResponse) String() string {
 func (*ControlCompactionResponse) ProtoMessage() {}
 
 func (x *ControlCompactionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[99]
+	mi := &file_node_v1_node_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7660,7 +7777,7 @@ func (x *ControlCompactionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlCompactionResponse.ProtoReflect.Descriptor instead.
 func (*ControlCompactionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{99}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ControlCompactionResponse) GetChanged() bool {
@@ -7681,7 +7798,7 @@ type AcceptTransfersRequest struct {
 
 func (x *AcceptTransfersRequest) Reset() {
 	*x = AcceptTransfersRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[100]
+	mi := &file_node_v1_node_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7693,7 +7810,7 @@ func (x *AcceptTransfersRequest) String() string {
 func (*AcceptTransfersRequest) ProtoMessage() {}
 
 func (x *AcceptTransfersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[100]
+	mi := &file_node_v1_node_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7706,7 +7823,7 @@ func (x *AcceptTransfersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptTransfersRequest.ProtoReflect.Descriptor instead.
 func (*AcceptTransfersRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{100}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *AcceptTransfersRequest) GetGroupId() uint64 {
@@ -7739,7 +7856,7 @@ type AcceptTransfersResponse struct {
 
 func (x *AcceptTransfersResponse) Reset() {
 	*x = AcceptTransfersResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[101]
+	mi := &file_node_v1_node_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7751,7 +7868,7 @@ func (x *AcceptTransfersResponse) String() string {
 func (*AcceptTransfersResponse) ProtoMessage() {}
 
 func (x *AcceptTransfersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[101]
+	mi := &file_node_v1_node_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7764,7 +7881,7 @@ func (x *AcceptTransfersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptTransfersResponse.ProtoReflect.Descriptor instead.
 func (*AcceptTransfersResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{101}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *AcceptTransfersResponse) GetOutcomes() *v13.AcceptOutcomes {
@@ -7787,7 +7904,7 @@ type TransferStatusRequest struct {
 
 func (x *TransferStatusRequest) Reset() {
 	*x = TransferStatusRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[102]
+	mi := &file_node_v1_node_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7799,7 +7916,7 @@ func (x *TransferStatusRequest) String() string {
 func (*TransferStatusRequest) ProtoMessage() {}
 
 func (x *TransferStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[102]
+	mi := &file_node_v1_node_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7812,7 +7929,7 @@ func (x *TransferStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferStatusRequest.ProtoReflect.Descriptor instead.
 func (*TransferStatusRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{102}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *TransferStatusRequest) GetGroupId() uint64 {
@@ -7852,7 +7969,7 @@ type TransferStatusResponse struct {
 
 func (x *TransferStatusResponse) Reset() {
 	*x = TransferStatusResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[103]
+	mi := &file_node_v1_node_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7864,7 +7981,7 @@ func (x *TransferStatusResponse) String() string {
 func (*TransferStatusResponse) ProtoMessage() {}
 
 func (x *TransferStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[103]
+	mi := &file_node_v1_node_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7877,7 +7994,7 @@ func (x *TransferStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferStatusResponse.ProtoReflect.Descriptor instead.
 func (*TransferStatusResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{103}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *TransferStatusResponse) GetTransfers() uint64 {
@@ -7931,7 +8048,7 @@ type OutboxInfo struct {
 
 func (x *OutboxInfo) Reset() {
 	*x = OutboxInfo{}
-	mi := &file_node_v1_node_proto_msgTypes[104]
+	mi := &file_node_v1_node_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7943,7 +8060,7 @@ func (x *OutboxInfo) String() string {
 func (*OutboxInfo) ProtoMessage() {}
 
 func (x *OutboxInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[104]
+	mi := &file_node_v1_node_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7956,7 +8073,7 @@ func (x *OutboxInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutboxInfo.ProtoReflect.Descriptor instead.
 func (*OutboxInfo) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{104}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *OutboxInfo) GetStream() uint32 {
@@ -8013,7 +8130,7 @@ type ImportTombstonesRequest struct {
 
 func (x *ImportTombstonesRequest) Reset() {
 	*x = ImportTombstonesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[105]
+	mi := &file_node_v1_node_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8025,7 +8142,7 @@ func (x *ImportTombstonesRequest) String() string {
 func (*ImportTombstonesRequest) ProtoMessage() {}
 
 func (x *ImportTombstonesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[105]
+	mi := &file_node_v1_node_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8038,7 +8155,7 @@ func (x *ImportTombstonesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTombstonesRequest.ProtoReflect.Descriptor instead.
 func (*ImportTombstonesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{105}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ImportTombstonesRequest) GetGroupId() uint64 {
@@ -8072,7 +8189,7 @@ type ImportTombstonesResponse struct {
 
 func (x *ImportTombstonesResponse) Reset() {
 	*x = ImportTombstonesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[106]
+	mi := &file_node_v1_node_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8084,7 +8201,7 @@ func (x *ImportTombstonesResponse) String() string {
 func (*ImportTombstonesResponse) ProtoMessage() {}
 
 func (x *ImportTombstonesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[106]
+	mi := &file_node_v1_node_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8097,7 +8214,7 @@ func (x *ImportTombstonesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTombstonesResponse.ProtoReflect.Descriptor instead.
 func (*ImportTombstonesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{106}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ImportTombstonesResponse) GetOutcomes() []v13.ImportOutcome {
@@ -8119,7 +8236,7 @@ type RemoveBlocksRequest struct {
 
 func (x *RemoveBlocksRequest) Reset() {
 	*x = RemoveBlocksRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[107]
+	mi := &file_node_v1_node_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8131,7 +8248,7 @@ func (x *RemoveBlocksRequest) String() string {
 func (*RemoveBlocksRequest) ProtoMessage() {}
 
 func (x *RemoveBlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[107]
+	mi := &file_node_v1_node_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8144,7 +8261,7 @@ func (x *RemoveBlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBlocksRequest.ProtoReflect.Descriptor instead.
 func (*RemoveBlocksRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{107}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *RemoveBlocksRequest) GetGroupId() uint64 {
@@ -8177,7 +8294,7 @@ type RemoveBlocksResponse struct {
 
 func (x *RemoveBlocksResponse) Reset() {
 	*x = RemoveBlocksResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[108]
+	mi := &file_node_v1_node_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8189,7 +8306,7 @@ func (x *RemoveBlocksResponse) String() string {
 func (*RemoveBlocksResponse) ProtoMessage() {}
 
 func (x *RemoveBlocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[108]
+	mi := &file_node_v1_node_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8202,7 +8319,7 @@ func (x *RemoveBlocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBlocksResponse.ProtoReflect.Descriptor instead.
 func (*RemoveBlocksResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{108}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *RemoveBlocksResponse) GetOutcome() *v13.RemovalOutcome {
@@ -8225,7 +8342,7 @@ type DeleteTenantRequest struct {
 
 func (x *DeleteTenantRequest) Reset() {
 	*x = DeleteTenantRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[109]
+	mi := &file_node_v1_node_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8237,7 +8354,7 @@ func (x *DeleteTenantRequest) String() string {
 func (*DeleteTenantRequest) ProtoMessage() {}
 
 func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[109]
+	mi := &file_node_v1_node_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8250,7 +8367,7 @@ func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantRequest.ProtoReflect.Descriptor instead.
 func (*DeleteTenantRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{109}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *DeleteTenantRequest) GetGroupId() uint64 {
@@ -8292,7 +8409,7 @@ type DeleteTenantResponse struct {
 
 func (x *DeleteTenantResponse) Reset() {
 	*x = DeleteTenantResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[110]
+	mi := &file_node_v1_node_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8304,7 +8421,7 @@ func (x *DeleteTenantResponse) String() string {
 func (*DeleteTenantResponse) ProtoMessage() {}
 
 func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[110]
+	mi := &file_node_v1_node_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8317,7 +8434,7 @@ func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantResponse.ProtoReflect.Descriptor instead.
 func (*DeleteTenantResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{110}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *DeleteTenantResponse) GetBlocks() uint64 {
@@ -8342,7 +8459,7 @@ type GetDLQStatusRequest struct {
 
 func (x *GetDLQStatusRequest) Reset() {
 	*x = GetDLQStatusRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[111]
+	mi := &file_node_v1_node_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8354,7 +8471,7 @@ func (x *GetDLQStatusRequest) String() string {
 func (*GetDLQStatusRequest) ProtoMessage() {}
 
 func (x *GetDLQStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[111]
+	mi := &file_node_v1_node_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8367,7 +8484,7 @@ func (x *GetDLQStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetDLQStatusRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{111}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{112}
 }
 
 type GetDLQStatusResponse struct {
@@ -8400,7 +8517,7 @@ type GetDLQStatusResponse struct {
 
 func (x *GetDLQStatusResponse) Reset() {
 	*x = GetDLQStatusResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[112]
+	mi := &file_node_v1_node_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8412,7 +8529,7 @@ func (x *GetDLQStatusResponse) String() string {
 func (*GetDLQStatusResponse) ProtoMessage() {}
 
 func (x *GetDLQStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[112]
+	mi := &file_node_v1_node_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8425,7 +8542,7 @@ func (x *GetDLQStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetDLQStatusResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{112}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *GetDLQStatusResponse) GetObjects() string {
@@ -8538,7 +8655,7 @@ type DLQSweep struct {
 
 func (x *DLQSweep) Reset() {
 	*x = DLQSweep{}
-	mi := &file_node_v1_node_proto_msgTypes[113]
+	mi := &file_node_v1_node_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8550,7 +8667,7 @@ func (x *DLQSweep) String() string {
 func (*DLQSweep) ProtoMessage() {}
 
 func (x *DLQSweep) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[113]
+	mi := &file_node_v1_node_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8563,7 +8680,7 @@ func (x *DLQSweep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQSweep.ProtoReflect.Descriptor instead.
 func (*DLQSweep) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{113}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *DLQSweep) GetGroupId() uint64 {
@@ -8657,7 +8774,7 @@ type DLQFailure struct {
 
 func (x *DLQFailure) Reset() {
 	*x = DLQFailure{}
-	mi := &file_node_v1_node_proto_msgTypes[114]
+	mi := &file_node_v1_node_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8669,7 +8786,7 @@ func (x *DLQFailure) String() string {
 func (*DLQFailure) ProtoMessage() {}
 
 func (x *DLQFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[114]
+	mi := &file_node_v1_node_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8682,7 +8799,7 @@ func (x *DLQFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQFailure.ProtoReflect.Descriptor instead.
 func (*DLQFailure) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{114}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *DLQFailure) GetKey() string {
@@ -8725,7 +8842,7 @@ type DLQEntry struct {
 
 func (x *DLQEntry) Reset() {
 	*x = DLQEntry{}
-	mi := &file_node_v1_node_proto_msgTypes[115]
+	mi := &file_node_v1_node_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8737,7 +8854,7 @@ func (x *DLQEntry) String() string {
 func (*DLQEntry) ProtoMessage() {}
 
 func (x *DLQEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[115]
+	mi := &file_node_v1_node_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8750,7 +8867,7 @@ func (x *DLQEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQEntry.ProtoReflect.Descriptor instead.
 func (*DLQEntry) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{115}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *DLQEntry) GetKey() string {
@@ -8788,7 +8905,7 @@ type ListDLQRequest struct {
 
 func (x *ListDLQRequest) Reset() {
 	*x = ListDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[116]
+	mi := &file_node_v1_node_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8800,7 +8917,7 @@ func (x *ListDLQRequest) String() string {
 func (*ListDLQRequest) ProtoMessage() {}
 
 func (x *ListDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[116]
+	mi := &file_node_v1_node_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8813,7 +8930,7 @@ func (x *ListDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDLQRequest.ProtoReflect.Descriptor instead.
 func (*ListDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{116}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ListDLQRequest) GetRejected() bool {
@@ -8851,7 +8968,7 @@ type ListDLQResponse struct {
 
 func (x *ListDLQResponse) Reset() {
 	*x = ListDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[117]
+	mi := &file_node_v1_node_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8863,7 +8980,7 @@ func (x *ListDLQResponse) String() string {
 func (*ListDLQResponse) ProtoMessage() {}
 
 func (x *ListDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[117]
+	mi := &file_node_v1_node_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8876,7 +8993,7 @@ func (x *ListDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDLQResponse.ProtoReflect.Descriptor instead.
 func (*ListDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{117}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ListDLQResponse) GetEntries() []*DLQEntry {
@@ -8909,7 +9026,7 @@ type GetDLQEntryRequest struct {
 
 func (x *GetDLQEntryRequest) Reset() {
 	*x = GetDLQEntryRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[118]
+	mi := &file_node_v1_node_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8921,7 +9038,7 @@ func (x *GetDLQEntryRequest) String() string {
 func (*GetDLQEntryRequest) ProtoMessage() {}
 
 func (x *GetDLQEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[118]
+	mi := &file_node_v1_node_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8934,7 +9051,7 @@ func (x *GetDLQEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetDLQEntryRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{118}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *GetDLQEntryRequest) GetKey() string {
@@ -8962,7 +9079,7 @@ type GetDLQEntryResponse struct {
 
 func (x *GetDLQEntryResponse) Reset() {
 	*x = GetDLQEntryResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[119]
+	mi := &file_node_v1_node_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8974,7 +9091,7 @@ func (x *GetDLQEntryResponse) String() string {
 func (*GetDLQEntryResponse) ProtoMessage() {}
 
 func (x *GetDLQEntryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[119]
+	mi := &file_node_v1_node_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8987,7 +9104,7 @@ func (x *GetDLQEntryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQEntryResponse.ProtoReflect.Descriptor instead.
 func (*GetDLQEntryResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{119}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *GetDLQEntryResponse) GetEntry() *DLQEntry {
@@ -9045,7 +9162,7 @@ type RetryDLQRequest struct {
 
 func (x *RetryDLQRequest) Reset() {
 	*x = RetryDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[120]
+	mi := &file_node_v1_node_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9057,7 +9174,7 @@ func (x *RetryDLQRequest) String() string {
 func (*RetryDLQRequest) ProtoMessage() {}
 
 func (x *RetryDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[120]
+	mi := &file_node_v1_node_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9070,7 +9187,7 @@ func (x *RetryDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryDLQRequest.ProtoReflect.Descriptor instead.
 func (*RetryDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{120}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *RetryDLQRequest) GetKeys() []string {
@@ -9114,7 +9231,7 @@ type RetryDLQResponse struct {
 
 func (x *RetryDLQResponse) Reset() {
 	*x = RetryDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[121]
+	mi := &file_node_v1_node_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9126,7 +9243,7 @@ func (x *RetryDLQResponse) String() string {
 func (*RetryDLQResponse) ProtoMessage() {}
 
 func (x *RetryDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[121]
+	mi := &file_node_v1_node_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9139,7 +9256,7 @@ func (x *RetryDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryDLQResponse.ProtoReflect.Descriptor instead.
 func (*RetryDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{121}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *RetryDLQResponse) GetMoved() uint64 {
@@ -9176,7 +9293,7 @@ type PurgeDLQRequest struct {
 
 func (x *PurgeDLQRequest) Reset() {
 	*x = PurgeDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[122]
+	mi := &file_node_v1_node_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9188,7 +9305,7 @@ func (x *PurgeDLQRequest) String() string {
 func (*PurgeDLQRequest) ProtoMessage() {}
 
 func (x *PurgeDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[122]
+	mi := &file_node_v1_node_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9201,7 +9318,7 @@ func (x *PurgeDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDLQRequest.ProtoReflect.Descriptor instead.
 func (*PurgeDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{122}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *PurgeDLQRequest) GetKeys() []string {
@@ -9246,7 +9363,7 @@ type PurgeDLQResponse struct {
 
 func (x *PurgeDLQResponse) Reset() {
 	*x = PurgeDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[123]
+	mi := &file_node_v1_node_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9258,7 +9375,7 @@ func (x *PurgeDLQResponse) String() string {
 func (*PurgeDLQResponse) ProtoMessage() {}
 
 func (x *PurgeDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[123]
+	mi := &file_node_v1_node_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9271,7 +9388,7 @@ func (x *PurgeDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDLQResponse.ProtoReflect.Descriptor instead.
 func (*PurgeDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{123}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *PurgeDLQResponse) GetDeleted() uint64 {
@@ -9313,7 +9430,7 @@ type DLQFault struct {
 
 func (x *DLQFault) Reset() {
 	*x = DLQFault{}
-	mi := &file_node_v1_node_proto_msgTypes[124]
+	mi := &file_node_v1_node_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9325,7 +9442,7 @@ func (x *DLQFault) String() string {
 func (*DLQFault) ProtoMessage() {}
 
 func (x *DLQFault) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[124]
+	mi := &file_node_v1_node_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9338,7 +9455,7 @@ func (x *DLQFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQFault.ProtoReflect.Descriptor instead.
 func (*DLQFault) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{124}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *DLQFault) GetKey() string {
@@ -9363,7 +9480,7 @@ type SweepDLQRequest struct {
 
 func (x *SweepDLQRequest) Reset() {
 	*x = SweepDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[125]
+	mi := &file_node_v1_node_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9375,7 +9492,7 @@ func (x *SweepDLQRequest) String() string {
 func (*SweepDLQRequest) ProtoMessage() {}
 
 func (x *SweepDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[125]
+	mi := &file_node_v1_node_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9388,7 +9505,7 @@ func (x *SweepDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SweepDLQRequest.ProtoReflect.Descriptor instead.
 func (*SweepDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{125}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{126}
 }
 
 type SweepDLQResponse struct {
@@ -9401,7 +9518,7 @@ type SweepDLQResponse struct {
 
 func (x *SweepDLQResponse) Reset() {
 	*x = SweepDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[126]
+	mi := &file_node_v1_node_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9413,7 +9530,7 @@ func (x *SweepDLQResponse) String() string {
 func (*SweepDLQResponse) ProtoMessage() {}
 
 func (x *SweepDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[126]
+	mi := &file_node_v1_node_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9426,7 +9543,7 @@ func (x *SweepDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SweepDLQResponse.ProtoReflect.Descriptor instead.
 func (*SweepDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{126}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *SweepDLQResponse) GetGroups() uint32 {
@@ -9448,7 +9565,7 @@ type PlacementSamplesRequest struct {
 
 func (x *PlacementSamplesRequest) Reset() {
 	*x = PlacementSamplesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[127]
+	mi := &file_node_v1_node_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9460,7 +9577,7 @@ func (x *PlacementSamplesRequest) String() string {
 func (*PlacementSamplesRequest) ProtoMessage() {}
 
 func (x *PlacementSamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[127]
+	mi := &file_node_v1_node_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9473,7 +9590,7 @@ func (x *PlacementSamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementSamplesRequest.ProtoReflect.Descriptor instead.
 func (*PlacementSamplesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{127}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *PlacementSamplesRequest) GetAfter() uint64 {
@@ -9505,7 +9622,7 @@ type PlacementSamplesResponse struct {
 
 func (x *PlacementSamplesResponse) Reset() {
 	*x = PlacementSamplesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[128]
+	mi := &file_node_v1_node_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9517,7 +9634,7 @@ func (x *PlacementSamplesResponse) String() string {
 func (*PlacementSamplesResponse) ProtoMessage() {}
 
 func (x *PlacementSamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[128]
+	mi := &file_node_v1_node_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9530,7 +9647,7 @@ func (x *PlacementSamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementSamplesResponse.ProtoReflect.Descriptor instead.
 func (*PlacementSamplesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{128}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *PlacementSamplesResponse) GetProcessId() string {
@@ -9578,7 +9695,7 @@ type PlacementCounter struct {
 
 func (x *PlacementCounter) Reset() {
 	*x = PlacementCounter{}
-	mi := &file_node_v1_node_proto_msgTypes[129]
+	mi := &file_node_v1_node_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9590,7 +9707,7 @@ func (x *PlacementCounter) String() string {
 func (*PlacementCounter) ProtoMessage() {}
 
 func (x *PlacementCounter) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[129]
+	mi := &file_node_v1_node_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9603,7 +9720,7 @@ func (x *PlacementCounter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementCounter.ProtoReflect.Descriptor instead.
 func (*PlacementCounter) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{129}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *PlacementCounter) GetNumber() uint64 {
@@ -9663,7 +9780,7 @@ type DescribePlacementRequest struct {
 
 func (x *DescribePlacementRequest) Reset() {
 	*x = DescribePlacementRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[130]
+	mi := &file_node_v1_node_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9675,7 +9792,7 @@ func (x *DescribePlacementRequest) String() string {
 func (*DescribePlacementRequest) ProtoMessage() {}
 
 func (x *DescribePlacementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[130]
+	mi := &file_node_v1_node_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9688,7 +9805,7 @@ func (x *DescribePlacementRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribePlacementRequest.ProtoReflect.Descriptor instead.
 func (*DescribePlacementRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{130}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *DescribePlacementRequest) GetTenant() string {
@@ -9745,7 +9862,7 @@ type DescribePlacementResponse struct {
 
 func (x *DescribePlacementResponse) Reset() {
 	*x = DescribePlacementResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[131]
+	mi := &file_node_v1_node_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9757,7 +9874,7 @@ func (x *DescribePlacementResponse) String() string {
 func (*DescribePlacementResponse) ProtoMessage() {}
 
 func (x *DescribePlacementResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[131]
+	mi := &file_node_v1_node_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9770,7 +9887,7 @@ func (x *DescribePlacementResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribePlacementResponse.ProtoReflect.Descriptor instead.
 func (*DescribePlacementResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{131}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *DescribePlacementResponse) GetNodeId() string {
@@ -9867,7 +9984,7 @@ type PlacedDataset struct {
 
 func (x *PlacedDataset) Reset() {
 	*x = PlacedDataset{}
-	mi := &file_node_v1_node_proto_msgTypes[132]
+	mi := &file_node_v1_node_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9879,7 +9996,7 @@ func (x *PlacedDataset) String() string {
 func (*PlacedDataset) ProtoMessage() {}
 
 func (x *PlacedDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[132]
+	mi := &file_node_v1_node_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9892,7 +10009,7 @@ func (x *PlacedDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedDataset.ProtoReflect.Descriptor instead.
 func (*PlacedDataset) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{132}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *PlacedDataset) GetTenant() string {
@@ -9949,7 +10066,7 @@ type PlacedShard struct {
 
 func (x *PlacedShard) Reset() {
 	*x = PlacedShard{}
-	mi := &file_node_v1_node_proto_msgTypes[133]
+	mi := &file_node_v1_node_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9961,7 +10078,7 @@ func (x *PlacedShard) String() string {
 func (*PlacedShard) ProtoMessage() {}
 
 func (x *PlacedShard) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[133]
+	mi := &file_node_v1_node_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9974,7 +10091,7 @@ func (x *PlacedShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedShard.ProtoReflect.Descriptor instead.
 func (*PlacedShard) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{133}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *PlacedShard) GetId() uint32 {
@@ -10229,7 +10346,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eVERDICT_AGREES\x10\x01\x12\x11\n" +
 	"\rVERDICT_WRONG\x10\x02\x12\x11\n" +
-	"\rVERDICT_SPLIT\x10\x03\"\x9b\a\n" +
+	"\rVERDICT_SPLIT\x10\x03\"\xdd\a\n" +
 	"\n" +
 	"NodeReport\x12+\n" +
 	"\x04node\x18\x01 \x01(\v2\x17.skerry.cluster.v1.NodeR\x04node\x12\x1d\n" +
@@ -10255,7 +10372,16 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\rwants_to_stop\x18\x15 \x01(\bR\vwantsToStop\x12>\n" +
 	"\fowner_memory\x18\x16 \x01(\v2\x1b.skerry.node.v1.OwnerMemoryR\vownerMemory\x12,\n" +
 	"\x12bucket_claim_error\x18\x17 \x01(\tR\x10bucketClaimError\x12)\n" +
-	"\x10unindexed_object\x18\x18 \x01(\tR\x0funindexedObject\"\x8e\x01\n" +
+	"\x10unindexed_object\x18\x18 \x01(\tR\x0funindexedObject\x12@\n" +
+	"\rbroken_blocks\x18\x1e \x03(\v2\x1b.skerry.node.v1.BrokenBlockR\fbrokenBlocks\"\xcf\x01\n" +
+	"\vBrokenBlock\x12\x16\n" +
+	"\x06object\x18\x01 \x01(\tR\x06object\x12=\n" +
+	"\aproblem\x18\x02 \x01(\x0e2#.skerry.node.v1.BrokenBlock.ProblemR\aproblem\"i\n" +
+	"\aProblem\x12\x17\n" +
+	"\x13PROBLEM_UNSPECIFIED\x10\x00\x12\x12\n" +
+	"\x0ePROBLEM_ABSENT\x10\x01\x12\x13\n" +
+	"\x0fPROBLEM_RESIZED\x10\x02\x12\x1c\n" +
+	"\x18PROBLEM_FAILS_COMPACTION\x10\x03\"\x8e\x01\n" +
 	"\vOwnerMemory\x12\x16\n" +
 	"\x06record\x18\x01 \x01(\fR\x06record\x12\x17\n" +
 	"\aseen_at\x18\x02 \x01(\x03R\x06seenAt\x12%\n" +
@@ -10873,459 +10999,463 @@ func file_node_v1_node_proto_rawDescGZIP() []byte {
 	return file_node_v1_node_proto_rawDescData
 }
 
-var file_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 139)
+var file_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
+var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 140)
 var file_node_v1_node_proto_goTypes = []any{
 	(ReplicaState)(0),                          // 0: skerry.node.v1.ReplicaState
 	(ClockReport_Verdict)(0),                   // 1: skerry.node.v1.ClockReport.Verdict
-	(DiskReport_Level)(0),                      // 2: skerry.node.v1.DiskReport.Level
-	(DiskReport_Health)(0),                     // 3: skerry.node.v1.DiskReport.Health
-	(Finding_Severity)(0),                      // 4: skerry.node.v1.Finding.Severity
-	(ControlOperationAction_Action)(0),         // 5: skerry.node.v1.ControlOperationAction.Action
-	(ChangeMembershipRequest_Change)(0),        // 6: skerry.node.v1.ChangeMembershipRequest.Change
-	(ControlCompactionRequest_Action)(0),       // 7: skerry.node.v1.ControlCompactionRequest.Action
-	(*AddBlockRequest)(nil),                    // 8: skerry.node.v1.AddBlockRequest
-	(*AddBlockResponse)(nil),                   // 9: skerry.node.v1.AddBlockResponse
-	(*GetBlocksRequest)(nil),                   // 10: skerry.node.v1.GetBlocksRequest
-	(*GetBlocksResponse)(nil),                  // 11: skerry.node.v1.GetBlocksResponse
-	(*QueryRequest)(nil),                       // 12: skerry.node.v1.QueryRequest
-	(*EncodedBlock)(nil),                       // 13: skerry.node.v1.EncodedBlock
-	(*QueryBlocksResponse)(nil),                // 14: skerry.node.v1.QueryBlocksResponse
-	(*QueryStreamsRequest)(nil),                // 15: skerry.node.v1.QueryStreamsRequest
-	(*StreamsQuery)(nil),                       // 16: skerry.node.v1.StreamsQuery
-	(*QueryStreamsResponse)(nil),               // 17: skerry.node.v1.QueryStreamsResponse
-	(*StreamsResponse)(nil),                    // 18: skerry.node.v1.StreamsResponse
-	(*QueryLabelsResponse)(nil),                // 19: skerry.node.v1.QueryLabelsResponse
-	(*Watermarks)(nil),                         // 20: skerry.node.v1.Watermarks
-	(*IssuedWatermark)(nil),                    // 21: skerry.node.v1.IssuedWatermark
-	(*AcceptedWatermark)(nil),                  // 22: skerry.node.v1.AcceptedWatermark
-	(*QueryCost)(nil),                          // 23: skerry.node.v1.QueryCost
-	(*ListTenantsRequest)(nil),                 // 24: skerry.node.v1.ListTenantsRequest
-	(*ListTenantsResponse)(nil),                // 25: skerry.node.v1.ListTenantsResponse
-	(*TenantStatsRequest)(nil),                 // 26: skerry.node.v1.TenantStatsRequest
-	(*TenantStatsResponse)(nil),                // 27: skerry.node.v1.TenantStatsResponse
-	(*ListTenantStatsRequest)(nil),             // 28: skerry.node.v1.ListTenantStatsRequest
-	(*ListTenantStatsResponse)(nil),            // 29: skerry.node.v1.ListTenantStatsResponse
-	(*RangeMapRequest)(nil),                    // 30: skerry.node.v1.RangeMapRequest
-	(*RangeMapResponse)(nil),                   // 31: skerry.node.v1.RangeMapResponse
-	(*GroupStatusRequest)(nil),                 // 32: skerry.node.v1.GroupStatusRequest
-	(*GroupStatusResponse)(nil),                // 33: skerry.node.v1.GroupStatusResponse
-	(*GroupReplica)(nil),                       // 34: skerry.node.v1.GroupReplica
-	(*ReplicaFailure)(nil),                     // 35: skerry.node.v1.ReplicaFailure
-	(*Membership)(nil),                         // 36: skerry.node.v1.Membership
-	(*HelloRequest)(nil),                       // 37: skerry.node.v1.HelloRequest
-	(*HelloResponse)(nil),                      // 38: skerry.node.v1.HelloResponse
-	(*WallClock)(nil),                          // 39: skerry.node.v1.WallClock
-	(*FoundRequest)(nil),                       // 40: skerry.node.v1.FoundRequest
-	(*FoundResponse)(nil),                      // 41: skerry.node.v1.FoundResponse
-	(*JoinRequest)(nil),                        // 42: skerry.node.v1.JoinRequest
-	(*JoinResponse)(nil),                       // 43: skerry.node.v1.JoinResponse
-	(*WatchMapRequest)(nil),                    // 44: skerry.node.v1.WatchMapRequest
-	(*HeartbeatRequest)(nil),                   // 45: skerry.node.v1.HeartbeatRequest
-	(*HeartbeatResponse)(nil),                  // 46: skerry.node.v1.HeartbeatResponse
-	(*ClockReference)(nil),                     // 47: skerry.node.v1.ClockReference
-	(*ClockReport)(nil),                        // 48: skerry.node.v1.ClockReport
-	(*NodeReport)(nil),                         // 49: skerry.node.v1.NodeReport
-	(*OwnerMemory)(nil),                        // 50: skerry.node.v1.OwnerMemory
-	(*BucketReport)(nil),                       // 51: skerry.node.v1.BucketReport
-	(*ReadReport)(nil),                         // 52: skerry.node.v1.ReadReport
-	(*CertificateReport)(nil),                  // 53: skerry.node.v1.CertificateReport
-	(*RetentionReport)(nil),                    // 54: skerry.node.v1.RetentionReport
-	(*UndeletedObjects)(nil),                   // 55: skerry.node.v1.UndeletedObjects
-	(*RetentionQuestion)(nil),                  // 56: skerry.node.v1.RetentionQuestion
-	(*DiskReport)(nil),                         // 57: skerry.node.v1.DiskReport
-	(*ClusterStateRequest)(nil),                // 58: skerry.node.v1.ClusterStateRequest
-	(*ClusterStateResponse)(nil),               // 59: skerry.node.v1.ClusterStateResponse
-	(*NodeLiveness)(nil),                       // 60: skerry.node.v1.NodeLiveness
-	(*Finding)(nil),                            // 61: skerry.node.v1.Finding
-	(*OperateRequest)(nil),                     // 62: skerry.node.v1.OperateRequest
-	(*CreateGroupsAction)(nil),                 // 63: skerry.node.v1.CreateGroupsAction
-	(*SplitAction)(nil),                        // 64: skerry.node.v1.SplitAction
-	(*MergeAction)(nil),                        // 65: skerry.node.v1.MergeAction
-	(*MoveAction)(nil),                         // 66: skerry.node.v1.MoveAction
-	(*RemoveGroupAction)(nil),                  // 67: skerry.node.v1.RemoveGroupAction
-	(*ControlOperationAction)(nil),             // 68: skerry.node.v1.ControlOperationAction
-	(*StepMoveRequest)(nil),                    // 69: skerry.node.v1.StepMoveRequest
-	(*StepMoveResponse)(nil),                   // 70: skerry.node.v1.StepMoveResponse
-	(*CopyRangeRequest)(nil),                   // 71: skerry.node.v1.CopyRangeRequest
-	(*CopyRangeResponse)(nil),                  // 72: skerry.node.v1.CopyRangeResponse
-	(*DigestMoveRequest)(nil),                  // 73: skerry.node.v1.DigestMoveRequest
-	(*DigestMoveResponse)(nil),                 // 74: skerry.node.v1.DigestMoveResponse
-	(*TransferLeaderAction)(nil),               // 75: skerry.node.v1.TransferLeaderAction
-	(*OperateResponse)(nil),                    // 76: skerry.node.v1.OperateResponse
-	(*ChangeMembershipRequest)(nil),            // 77: skerry.node.v1.ChangeMembershipRequest
-	(*ChangeMembershipResponse)(nil),           // 78: skerry.node.v1.ChangeMembershipResponse
-	(*GroupMembershipRequest)(nil),             // 79: skerry.node.v1.GroupMembershipRequest
-	(*GroupMembershipResponse)(nil),            // 80: skerry.node.v1.GroupMembershipResponse
-	(*TransferLeaderRequest)(nil),              // 81: skerry.node.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil),             // 82: skerry.node.v1.TransferLeaderResponse
-	(*ReplaceRangesRequest)(nil),               // 83: skerry.node.v1.ReplaceRangesRequest
-	(*ReplaceRangesResponse)(nil),              // 84: skerry.node.v1.ReplaceRangesResponse
-	(*PollCompactionRequest)(nil),              // 85: skerry.node.v1.PollCompactionRequest
-	(*PollCompactionResponse)(nil),             // 86: skerry.node.v1.PollCompactionResponse
-	(*DueWork)(nil),                            // 87: skerry.node.v1.DueWork
-	(*DueLevel)(nil),                           // 88: skerry.node.v1.DueLevel
-	(*LevelBacklog)(nil),                       // 89: skerry.node.v1.LevelBacklog
-	(*CompactionStatusRequest)(nil),            // 90: skerry.node.v1.CompactionStatusRequest
-	(*CompactionStatusResponse)(nil),           // 91: skerry.node.v1.CompactionStatusResponse
-	(*QueueKey)(nil),                           // 92: skerry.node.v1.QueueKey
-	(*JobInfo)(nil),                            // 93: skerry.node.v1.JobInfo
-	(*ListTombstonesRequest)(nil),              // 94: skerry.node.v1.ListTombstonesRequest
-	(*ListTombstonesResponse)(nil),             // 95: skerry.node.v1.ListTombstonesResponse
-	(*TombstoneInfo)(nil),                      // 96: skerry.node.v1.TombstoneInfo
-	(*PlanRetentionRequest)(nil),               // 97: skerry.node.v1.PlanRetentionRequest
-	(*PlanRetentionResponse)(nil),              // 98: skerry.node.v1.PlanRetentionResponse
-	(*RetentionPeriods)(nil),                   // 99: skerry.node.v1.RetentionPeriods
-	(*TenantPeriod)(nil),                       // 100: skerry.node.v1.TenantPeriod
-	(*ApproveRetentionRequest)(nil),            // 101: skerry.node.v1.ApproveRetentionRequest
-	(*UndoRetentionRequest)(nil),               // 102: skerry.node.v1.UndoRetentionRequest
-	(*UndoRetentionResponse)(nil),              // 103: skerry.node.v1.UndoRetentionResponse
-	(*ApproveRetentionResponse)(nil),           // 104: skerry.node.v1.ApproveRetentionResponse
-	(*RetentionVerdict)(nil),                   // 105: skerry.node.v1.RetentionVerdict
-	(*ControlCompactionRequest)(nil),           // 106: skerry.node.v1.ControlCompactionRequest
-	(*ControlCompactionResponse)(nil),          // 107: skerry.node.v1.ControlCompactionResponse
-	(*AcceptTransfersRequest)(nil),             // 108: skerry.node.v1.AcceptTransfersRequest
-	(*AcceptTransfersResponse)(nil),            // 109: skerry.node.v1.AcceptTransfersResponse
-	(*TransferStatusRequest)(nil),              // 110: skerry.node.v1.TransferStatusRequest
-	(*TransferStatusResponse)(nil),             // 111: skerry.node.v1.TransferStatusResponse
-	(*OutboxInfo)(nil),                         // 112: skerry.node.v1.OutboxInfo
-	(*ImportTombstonesRequest)(nil),            // 113: skerry.node.v1.ImportTombstonesRequest
-	(*ImportTombstonesResponse)(nil),           // 114: skerry.node.v1.ImportTombstonesResponse
-	(*RemoveBlocksRequest)(nil),                // 115: skerry.node.v1.RemoveBlocksRequest
-	(*RemoveBlocksResponse)(nil),               // 116: skerry.node.v1.RemoveBlocksResponse
-	(*DeleteTenantRequest)(nil),                // 117: skerry.node.v1.DeleteTenantRequest
-	(*DeleteTenantResponse)(nil),               // 118: skerry.node.v1.DeleteTenantResponse
-	(*GetDLQStatusRequest)(nil),                // 119: skerry.node.v1.GetDLQStatusRequest
-	(*GetDLQStatusResponse)(nil),               // 120: skerry.node.v1.GetDLQStatusResponse
-	(*DLQSweep)(nil),                           // 121: skerry.node.v1.DLQSweep
-	(*DLQFailure)(nil),                         // 122: skerry.node.v1.DLQFailure
-	(*DLQEntry)(nil),                           // 123: skerry.node.v1.DLQEntry
-	(*ListDLQRequest)(nil),                     // 124: skerry.node.v1.ListDLQRequest
-	(*ListDLQResponse)(nil),                    // 125: skerry.node.v1.ListDLQResponse
-	(*GetDLQEntryRequest)(nil),                 // 126: skerry.node.v1.GetDLQEntryRequest
-	(*GetDLQEntryResponse)(nil),                // 127: skerry.node.v1.GetDLQEntryResponse
-	(*RetryDLQRequest)(nil),                    // 128: skerry.node.v1.RetryDLQRequest
-	(*RetryDLQResponse)(nil),                   // 129: skerry.node.v1.RetryDLQResponse
-	(*PurgeDLQRequest)(nil),                    // 130: skerry.node.v1.PurgeDLQRequest
-	(*PurgeDLQResponse)(nil),                   // 131: skerry.node.v1.PurgeDLQResponse
-	(*DLQFault)(nil),                           // 132: skerry.node.v1.DLQFault
-	(*SweepDLQRequest)(nil),                    // 133: skerry.node.v1.SweepDLQRequest
-	(*SweepDLQResponse)(nil),                   // 134: skerry.node.v1.SweepDLQResponse
-	(*PlacementSamplesRequest)(nil),            // 135: skerry.node.v1.PlacementSamplesRequest
-	(*PlacementSamplesResponse)(nil),           // 136: skerry.node.v1.PlacementSamplesResponse
-	(*PlacementCounter)(nil),                   // 137: skerry.node.v1.PlacementCounter
-	(*DescribePlacementRequest)(nil),           // 138: skerry.node.v1.DescribePlacementRequest
-	(*DescribePlacementResponse)(nil),          // 139: skerry.node.v1.DescribePlacementResponse
-	(*PlacedDataset)(nil),                      // 140: skerry.node.v1.PlacedDataset
-	(*PlacedShard)(nil),                        // 141: skerry.node.v1.PlacedShard
-	nil,                                        // 142: skerry.node.v1.GroupReplica.SilentFollowersEntry
-	nil,                                        // 143: skerry.node.v1.Membership.VotersEntry
-	nil,                                        // 144: skerry.node.v1.Membership.LearnersEntry
-	nil,                                        // 145: skerry.node.v1.HeartbeatResponse.SilentEntry
-	nil,                                        // 146: skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	(*v1.RangeRef)(nil),                        // 147: skerry.cluster.v1.RangeRef
-	(*v11.Labels)(nil),                         // 148: types.v1.Labels
-	(*v12.TenantStats)(nil),                    // 149: metastore.v1.TenantStats
-	(*v1.RangeMap)(nil),                        // 150: skerry.cluster.v1.RangeMap
-	(*v1.Range)(nil),                           // 151: skerry.cluster.v1.Range
-	(*v13.Move)(nil),                           // 152: skerry.raftlog.v1.Move
-	(*v1.Node)(nil),                            // 153: skerry.cluster.v1.Node
-	(*v1.Operation)(nil),                       // 154: skerry.cluster.v1.Operation
-	(*RebalanceStatus)(nil),                    // 155: skerry.node.v1.RebalanceStatus
-	(*v13.SetNodeState)(nil),                   // 156: skerry.raftlog.v1.SetNodeState
-	(*v13.ChangeSettings)(nil),                 // 157: skerry.raftlog.v1.ChangeSettings
-	(*v13.ActivateFormat)(nil),                 // 158: skerry.raftlog.v1.ActivateFormat
-	(*v13.TakeOver)(nil),                       // 159: skerry.raftlog.v1.TakeOver
-	(*RebalanceAction)(nil),                    // 160: skerry.node.v1.RebalanceAction
-	(*v1.BackupRecord)(nil),                    // 161: skerry.cluster.v1.BackupRecord
-	(*v1.Restoration)(nil),                     // 162: skerry.cluster.v1.Restoration
-	(*v1.RebalanceGoal)(nil),                   // 163: skerry.cluster.v1.RebalanceGoal
-	(*v13.MoveStep)(nil),                       // 164: skerry.raftlog.v1.MoveStep
-	(*v13.MoveOutcome)(nil),                    // 165: skerry.raftlog.v1.MoveOutcome
-	(*v1.MoveProgress)(nil),                    // 166: skerry.cluster.v1.MoveProgress
-	(*v13.MovedSpan)(nil),                      // 167: skerry.raftlog.v1.MovedSpan
-	(*v13.ReplaceRanges)(nil),                  // 168: skerry.raftlog.v1.ReplaceRanges
-	(*v12.PollCompactionJobsRequest)(nil),      // 169: metastore.v1.PollCompactionJobsRequest
-	(*v12.PollCompactionJobsResponse)(nil),     // 170: metastore.v1.PollCompactionJobsResponse
-	(*v12.Tombstones)(nil),                     // 171: metastore.v1.Tombstones
-	(*v13.RetentionApproval)(nil),              // 172: skerry.raftlog.v1.RetentionApproval
-	(*v13.RetentionUndone)(nil),                // 173: skerry.raftlog.v1.RetentionUndone
-	(*v13.AcceptTransfers)(nil),                // 174: skerry.raftlog.v1.AcceptTransfers
-	(*v13.AcceptOutcomes)(nil),                 // 175: skerry.raftlog.v1.AcceptOutcomes
-	(v13.ImportOutcome)(0),                     // 176: skerry.raftlog.v1.ImportOutcome
-	(*v13.RemoveBlocks)(nil),                   // 177: skerry.raftlog.v1.RemoveBlocks
-	(*v13.RemovalOutcome)(nil),                 // 178: skerry.raftlog.v1.RemovalOutcome
-	(*adaptiveplacement.DatasetPlacement)(nil), // 179: adaptive_placement.DatasetPlacement
-	(*MeasureLoadRequest)(nil),                 // 180: skerry.node.v1.MeasureLoadRequest
-	(*ActivityRequest)(nil),                    // 181: skerry.node.v1.ActivityRequest
-	(*TenantSizesRequest)(nil),                 // 182: skerry.node.v1.TenantSizesRequest
-	(*PlanRebalanceRequest)(nil),               // 183: skerry.node.v1.PlanRebalanceRequest
-	(*PinRequest)(nil),                         // 184: skerry.node.v1.PinRequest
-	(*ReadTableRequest)(nil),                   // 185: skerry.node.v1.ReadTableRequest
-	(*RestoreGroupRequest)(nil),                // 186: skerry.node.v1.RestoreGroupRequest
-	(*RetireRequest)(nil),                      // 187: skerry.node.v1.RetireRequest
-	(*DigestReplicaRequest)(nil),               // 188: skerry.node.v1.DigestReplicaRequest
-	(*v1.MapUpdate)(nil),                       // 189: skerry.cluster.v1.MapUpdate
-	(*MeasureLoadResponse)(nil),                // 190: skerry.node.v1.MeasureLoadResponse
-	(*ActivityResponse)(nil),                   // 191: skerry.node.v1.ActivityResponse
-	(*TenantSizesResponse)(nil),                // 192: skerry.node.v1.TenantSizesResponse
-	(*PlanRebalanceResponse)(nil),              // 193: skerry.node.v1.PlanRebalanceResponse
-	(*PinResponse)(nil),                        // 194: skerry.node.v1.PinResponse
-	(*ReadTableResponse)(nil),                  // 195: skerry.node.v1.ReadTableResponse
-	(*RestoreGroupResponse)(nil),               // 196: skerry.node.v1.RestoreGroupResponse
-	(*RetireResponse)(nil),                     // 197: skerry.node.v1.RetireResponse
-	(*DigestReplicaResponse)(nil),              // 198: skerry.node.v1.DigestReplicaResponse
+	(BrokenBlock_Problem)(0),                   // 2: skerry.node.v1.BrokenBlock.Problem
+	(DiskReport_Level)(0),                      // 3: skerry.node.v1.DiskReport.Level
+	(DiskReport_Health)(0),                     // 4: skerry.node.v1.DiskReport.Health
+	(Finding_Severity)(0),                      // 5: skerry.node.v1.Finding.Severity
+	(ControlOperationAction_Action)(0),         // 6: skerry.node.v1.ControlOperationAction.Action
+	(ChangeMembershipRequest_Change)(0),        // 7: skerry.node.v1.ChangeMembershipRequest.Change
+	(ControlCompactionRequest_Action)(0),       // 8: skerry.node.v1.ControlCompactionRequest.Action
+	(*AddBlockRequest)(nil),                    // 9: skerry.node.v1.AddBlockRequest
+	(*AddBlockResponse)(nil),                   // 10: skerry.node.v1.AddBlockResponse
+	(*GetBlocksRequest)(nil),                   // 11: skerry.node.v1.GetBlocksRequest
+	(*GetBlocksResponse)(nil),                  // 12: skerry.node.v1.GetBlocksResponse
+	(*QueryRequest)(nil),                       // 13: skerry.node.v1.QueryRequest
+	(*EncodedBlock)(nil),                       // 14: skerry.node.v1.EncodedBlock
+	(*QueryBlocksResponse)(nil),                // 15: skerry.node.v1.QueryBlocksResponse
+	(*QueryStreamsRequest)(nil),                // 16: skerry.node.v1.QueryStreamsRequest
+	(*StreamsQuery)(nil),                       // 17: skerry.node.v1.StreamsQuery
+	(*QueryStreamsResponse)(nil),               // 18: skerry.node.v1.QueryStreamsResponse
+	(*StreamsResponse)(nil),                    // 19: skerry.node.v1.StreamsResponse
+	(*QueryLabelsResponse)(nil),                // 20: skerry.node.v1.QueryLabelsResponse
+	(*Watermarks)(nil),                         // 21: skerry.node.v1.Watermarks
+	(*IssuedWatermark)(nil),                    // 22: skerry.node.v1.IssuedWatermark
+	(*AcceptedWatermark)(nil),                  // 23: skerry.node.v1.AcceptedWatermark
+	(*QueryCost)(nil),                          // 24: skerry.node.v1.QueryCost
+	(*ListTenantsRequest)(nil),                 // 25: skerry.node.v1.ListTenantsRequest
+	(*ListTenantsResponse)(nil),                // 26: skerry.node.v1.ListTenantsResponse
+	(*TenantStatsRequest)(nil),                 // 27: skerry.node.v1.TenantStatsRequest
+	(*TenantStatsResponse)(nil),                // 28: skerry.node.v1.TenantStatsResponse
+	(*ListTenantStatsRequest)(nil),             // 29: skerry.node.v1.ListTenantStatsRequest
+	(*ListTenantStatsResponse)(nil),            // 30: skerry.node.v1.ListTenantStatsResponse
+	(*RangeMapRequest)(nil),                    // 31: skerry.node.v1.RangeMapRequest
+	(*RangeMapResponse)(nil),                   // 32: skerry.node.v1.RangeMapResponse
+	(*GroupStatusRequest)(nil),                 // 33: skerry.node.v1.GroupStatusRequest
+	(*GroupStatusResponse)(nil),                // 34: skerry.node.v1.GroupStatusResponse
+	(*GroupReplica)(nil),                       // 35: skerry.node.v1.GroupReplica
+	(*ReplicaFailure)(nil),                     // 36: skerry.node.v1.ReplicaFailure
+	(*Membership)(nil),                         // 37: skerry.node.v1.Membership
+	(*HelloRequest)(nil),                       // 38: skerry.node.v1.HelloRequest
+	(*HelloResponse)(nil),                      // 39: skerry.node.v1.HelloResponse
+	(*WallClock)(nil),                          // 40: skerry.node.v1.WallClock
+	(*FoundRequest)(nil),                       // 41: skerry.node.v1.FoundRequest
+	(*FoundResponse)(nil),                      // 42: skerry.node.v1.FoundResponse
+	(*JoinRequest)(nil),                        // 43: skerry.node.v1.JoinRequest
+	(*JoinResponse)(nil),                       // 44: skerry.node.v1.JoinResponse
+	(*WatchMapRequest)(nil),                    // 45: skerry.node.v1.WatchMapRequest
+	(*HeartbeatRequest)(nil),                   // 46: skerry.node.v1.HeartbeatRequest
+	(*HeartbeatResponse)(nil),                  // 47: skerry.node.v1.HeartbeatResponse
+	(*ClockReference)(nil),                     // 48: skerry.node.v1.ClockReference
+	(*ClockReport)(nil),                        // 49: skerry.node.v1.ClockReport
+	(*NodeReport)(nil),                         // 50: skerry.node.v1.NodeReport
+	(*BrokenBlock)(nil),                        // 51: skerry.node.v1.BrokenBlock
+	(*OwnerMemory)(nil),                        // 52: skerry.node.v1.OwnerMemory
+	(*BucketReport)(nil),                       // 53: skerry.node.v1.BucketReport
+	(*ReadReport)(nil),                         // 54: skerry.node.v1.ReadReport
+	(*CertificateReport)(nil),                  // 55: skerry.node.v1.CertificateReport
+	(*RetentionReport)(nil),                    // 56: skerry.node.v1.RetentionReport
+	(*UndeletedObjects)(nil),                   // 57: skerry.node.v1.UndeletedObjects
+	(*RetentionQuestion)(nil),                  // 58: skerry.node.v1.RetentionQuestion
+	(*DiskReport)(nil),                         // 59: skerry.node.v1.DiskReport
+	(*ClusterStateRequest)(nil),                // 60: skerry.node.v1.ClusterStateRequest
+	(*ClusterStateResponse)(nil),               // 61: skerry.node.v1.ClusterStateResponse
+	(*NodeLiveness)(nil),                       // 62: skerry.node.v1.NodeLiveness
+	(*Finding)(nil),                            // 63: skerry.node.v1.Finding
+	(*OperateRequest)(nil),                     // 64: skerry.node.v1.OperateRequest
+	(*CreateGroupsAction)(nil),                 // 65: skerry.node.v1.CreateGroupsAction
+	(*SplitAction)(nil),                        // 66: skerry.node.v1.SplitAction
+	(*MergeAction)(nil),                        // 67: skerry.node.v1.MergeAction
+	(*MoveAction)(nil),                         // 68: skerry.node.v1.MoveAction
+	(*RemoveGroupAction)(nil),                  // 69: skerry.node.v1.RemoveGroupAction
+	(*ControlOperationAction)(nil),             // 70: skerry.node.v1.ControlOperationAction
+	(*StepMoveRequest)(nil),                    // 71: skerry.node.v1.StepMoveRequest
+	(*StepMoveResponse)(nil),                   // 72: skerry.node.v1.StepMoveResponse
+	(*CopyRangeRequest)(nil),                   // 73: skerry.node.v1.CopyRangeRequest
+	(*CopyRangeResponse)(nil),                  // 74: skerry.node.v1.CopyRangeResponse
+	(*DigestMoveRequest)(nil),                  // 75: skerry.node.v1.DigestMoveRequest
+	(*DigestMoveResponse)(nil),                 // 76: skerry.node.v1.DigestMoveResponse
+	(*TransferLeaderAction)(nil),               // 77: skerry.node.v1.TransferLeaderAction
+	(*OperateResponse)(nil),                    // 78: skerry.node.v1.OperateResponse
+	(*ChangeMembershipRequest)(nil),            // 79: skerry.node.v1.ChangeMembershipRequest
+	(*ChangeMembershipResponse)(nil),           // 80: skerry.node.v1.ChangeMembershipResponse
+	(*GroupMembershipRequest)(nil),             // 81: skerry.node.v1.GroupMembershipRequest
+	(*GroupMembershipResponse)(nil),            // 82: skerry.node.v1.GroupMembershipResponse
+	(*TransferLeaderRequest)(nil),              // 83: skerry.node.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil),             // 84: skerry.node.v1.TransferLeaderResponse
+	(*ReplaceRangesRequest)(nil),               // 85: skerry.node.v1.ReplaceRangesRequest
+	(*ReplaceRangesResponse)(nil),              // 86: skerry.node.v1.ReplaceRangesResponse
+	(*PollCompactionRequest)(nil),              // 87: skerry.node.v1.PollCompactionRequest
+	(*PollCompactionResponse)(nil),             // 88: skerry.node.v1.PollCompactionResponse
+	(*DueWork)(nil),                            // 89: skerry.node.v1.DueWork
+	(*DueLevel)(nil),                           // 90: skerry.node.v1.DueLevel
+	(*LevelBacklog)(nil),                       // 91: skerry.node.v1.LevelBacklog
+	(*CompactionStatusRequest)(nil),            // 92: skerry.node.v1.CompactionStatusRequest
+	(*CompactionStatusResponse)(nil),           // 93: skerry.node.v1.CompactionStatusResponse
+	(*QueueKey)(nil),                           // 94: skerry.node.v1.QueueKey
+	(*JobInfo)(nil),                            // 95: skerry.node.v1.JobInfo
+	(*ListTombstonesRequest)(nil),              // 96: skerry.node.v1.ListTombstonesRequest
+	(*ListTombstonesResponse)(nil),             // 97: skerry.node.v1.ListTombstonesResponse
+	(*TombstoneInfo)(nil),                      // 98: skerry.node.v1.TombstoneInfo
+	(*PlanRetentionRequest)(nil),               // 99: skerry.node.v1.PlanRetentionRequest
+	(*PlanRetentionResponse)(nil),              // 100: skerry.node.v1.PlanRetentionResponse
+	(*RetentionPeriods)(nil),                   // 101: skerry.node.v1.RetentionPeriods
+	(*TenantPeriod)(nil),                       // 102: skerry.node.v1.TenantPeriod
+	(*ApproveRetentionRequest)(nil),            // 103: skerry.node.v1.ApproveRetentionRequest
+	(*UndoRetentionRequest)(nil),               // 104: skerry.node.v1.UndoRetentionRequest
+	(*UndoRetentionResponse)(nil),              // 105: skerry.node.v1.UndoRetentionResponse
+	(*ApproveRetentionResponse)(nil),           // 106: skerry.node.v1.ApproveRetentionResponse
+	(*RetentionVerdict)(nil),                   // 107: skerry.node.v1.RetentionVerdict
+	(*ControlCompactionRequest)(nil),           // 108: skerry.node.v1.ControlCompactionRequest
+	(*ControlCompactionResponse)(nil),          // 109: skerry.node.v1.ControlCompactionResponse
+	(*AcceptTransfersRequest)(nil),             // 110: skerry.node.v1.AcceptTransfersRequest
+	(*AcceptTransfersResponse)(nil),            // 111: skerry.node.v1.AcceptTransfersResponse
+	(*TransferStatusRequest)(nil),              // 112: skerry.node.v1.TransferStatusRequest
+	(*TransferStatusResponse)(nil),             // 113: skerry.node.v1.TransferStatusResponse
+	(*OutboxInfo)(nil),                         // 114: skerry.node.v1.OutboxInfo
+	(*ImportTombstonesRequest)(nil),            // 115: skerry.node.v1.ImportTombstonesRequest
+	(*ImportTombstonesResponse)(nil),           // 116: skerry.node.v1.ImportTombstonesResponse
+	(*RemoveBlocksRequest)(nil),                // 117: skerry.node.v1.RemoveBlocksRequest
+	(*RemoveBlocksResponse)(nil),               // 118: skerry.node.v1.RemoveBlocksResponse
+	(*DeleteTenantRequest)(nil),                // 119: skerry.node.v1.DeleteTenantRequest
+	(*DeleteTenantResponse)(nil),               // 120: skerry.node.v1.DeleteTenantResponse
+	(*GetDLQStatusRequest)(nil),                // 121: skerry.node.v1.GetDLQStatusRequest
+	(*GetDLQStatusResponse)(nil),               // 122: skerry.node.v1.GetDLQStatusResponse
+	(*DLQSweep)(nil),                           // 123: skerry.node.v1.DLQSweep
+	(*DLQFailure)(nil),                         // 124: skerry.node.v1.DLQFailure
+	(*DLQEntry)(nil),                           // 125: skerry.node.v1.DLQEntry
+	(*ListDLQRequest)(nil),                     // 126: skerry.node.v1.ListDLQRequest
+	(*ListDLQResponse)(nil),                    // 127: skerry.node.v1.ListDLQResponse
+	(*GetDLQEntryRequest)(nil),                 // 128: skerry.node.v1.GetDLQEntryRequest
+	(*GetDLQEntryResponse)(nil),                // 129: skerry.node.v1.GetDLQEntryResponse
+	(*RetryDLQRequest)(nil),                    // 130: skerry.node.v1.RetryDLQRequest
+	(*RetryDLQResponse)(nil),                   // 131: skerry.node.v1.RetryDLQResponse
+	(*PurgeDLQRequest)(nil),                    // 132: skerry.node.v1.PurgeDLQRequest
+	(*PurgeDLQResponse)(nil),                   // 133: skerry.node.v1.PurgeDLQResponse
+	(*DLQFault)(nil),                           // 134: skerry.node.v1.DLQFault
+	(*SweepDLQRequest)(nil),                    // 135: skerry.node.v1.SweepDLQRequest
+	(*SweepDLQResponse)(nil),                   // 136: skerry.node.v1.SweepDLQResponse
+	(*PlacementSamplesRequest)(nil),            // 137: skerry.node.v1.PlacementSamplesRequest
+	(*PlacementSamplesResponse)(nil),           // 138: skerry.node.v1.PlacementSamplesResponse
+	(*PlacementCounter)(nil),                   // 139: skerry.node.v1.PlacementCounter
+	(*DescribePlacementRequest)(nil),           // 140: skerry.node.v1.DescribePlacementRequest
+	(*DescribePlacementResponse)(nil),          // 141: skerry.node.v1.DescribePlacementResponse
+	(*PlacedDataset)(nil),                      // 142: skerry.node.v1.PlacedDataset
+	(*PlacedShard)(nil),                        // 143: skerry.node.v1.PlacedShard
+	nil,                                        // 144: skerry.node.v1.GroupReplica.SilentFollowersEntry
+	nil,                                        // 145: skerry.node.v1.Membership.VotersEntry
+	nil,                                        // 146: skerry.node.v1.Membership.LearnersEntry
+	nil,                                        // 147: skerry.node.v1.HeartbeatResponse.SilentEntry
+	nil,                                        // 148: skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	(*v1.RangeRef)(nil),                        // 149: skerry.cluster.v1.RangeRef
+	(*v11.Labels)(nil),                         // 150: types.v1.Labels
+	(*v12.TenantStats)(nil),                    // 151: metastore.v1.TenantStats
+	(*v1.RangeMap)(nil),                        // 152: skerry.cluster.v1.RangeMap
+	(*v1.Range)(nil),                           // 153: skerry.cluster.v1.Range
+	(*v13.Move)(nil),                           // 154: skerry.raftlog.v1.Move
+	(*v1.Node)(nil),                            // 155: skerry.cluster.v1.Node
+	(*v1.Operation)(nil),                       // 156: skerry.cluster.v1.Operation
+	(*RebalanceStatus)(nil),                    // 157: skerry.node.v1.RebalanceStatus
+	(*v13.SetNodeState)(nil),                   // 158: skerry.raftlog.v1.SetNodeState
+	(*v13.ChangeSettings)(nil),                 // 159: skerry.raftlog.v1.ChangeSettings
+	(*v13.ActivateFormat)(nil),                 // 160: skerry.raftlog.v1.ActivateFormat
+	(*v13.TakeOver)(nil),                       // 161: skerry.raftlog.v1.TakeOver
+	(*RebalanceAction)(nil),                    // 162: skerry.node.v1.RebalanceAction
+	(*v1.BackupRecord)(nil),                    // 163: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),                     // 164: skerry.cluster.v1.Restoration
+	(*v1.RebalanceGoal)(nil),                   // 165: skerry.cluster.v1.RebalanceGoal
+	(*v13.MoveStep)(nil),                       // 166: skerry.raftlog.v1.MoveStep
+	(*v13.MoveOutcome)(nil),                    // 167: skerry.raftlog.v1.MoveOutcome
+	(*v1.MoveProgress)(nil),                    // 168: skerry.cluster.v1.MoveProgress
+	(*v13.MovedSpan)(nil),                      // 169: skerry.raftlog.v1.MovedSpan
+	(*v13.ReplaceRanges)(nil),                  // 170: skerry.raftlog.v1.ReplaceRanges
+	(*v12.PollCompactionJobsRequest)(nil),      // 171: metastore.v1.PollCompactionJobsRequest
+	(*v12.PollCompactionJobsResponse)(nil),     // 172: metastore.v1.PollCompactionJobsResponse
+	(*v12.Tombstones)(nil),                     // 173: metastore.v1.Tombstones
+	(*v13.RetentionApproval)(nil),              // 174: skerry.raftlog.v1.RetentionApproval
+	(*v13.RetentionUndone)(nil),                // 175: skerry.raftlog.v1.RetentionUndone
+	(*v13.AcceptTransfers)(nil),                // 176: skerry.raftlog.v1.AcceptTransfers
+	(*v13.AcceptOutcomes)(nil),                 // 177: skerry.raftlog.v1.AcceptOutcomes
+	(v13.ImportOutcome)(0),                     // 178: skerry.raftlog.v1.ImportOutcome
+	(*v13.RemoveBlocks)(nil),                   // 179: skerry.raftlog.v1.RemoveBlocks
+	(*v13.RemovalOutcome)(nil),                 // 180: skerry.raftlog.v1.RemovalOutcome
+	(*adaptiveplacement.DatasetPlacement)(nil), // 181: adaptive_placement.DatasetPlacement
+	(*MeasureLoadRequest)(nil),                 // 182: skerry.node.v1.MeasureLoadRequest
+	(*ActivityRequest)(nil),                    // 183: skerry.node.v1.ActivityRequest
+	(*TenantSizesRequest)(nil),                 // 184: skerry.node.v1.TenantSizesRequest
+	(*PlanRebalanceRequest)(nil),               // 185: skerry.node.v1.PlanRebalanceRequest
+	(*PinRequest)(nil),                         // 186: skerry.node.v1.PinRequest
+	(*ReadTableRequest)(nil),                   // 187: skerry.node.v1.ReadTableRequest
+	(*RestoreGroupRequest)(nil),                // 188: skerry.node.v1.RestoreGroupRequest
+	(*RetireRequest)(nil),                      // 189: skerry.node.v1.RetireRequest
+	(*DigestReplicaRequest)(nil),               // 190: skerry.node.v1.DigestReplicaRequest
+	(*v1.MapUpdate)(nil),                       // 191: skerry.cluster.v1.MapUpdate
+	(*MeasureLoadResponse)(nil),                // 192: skerry.node.v1.MeasureLoadResponse
+	(*ActivityResponse)(nil),                   // 193: skerry.node.v1.ActivityResponse
+	(*TenantSizesResponse)(nil),                // 194: skerry.node.v1.TenantSizesResponse
+	(*PlanRebalanceResponse)(nil),              // 195: skerry.node.v1.PlanRebalanceResponse
+	(*PinResponse)(nil),                        // 196: skerry.node.v1.PinResponse
+	(*ReadTableResponse)(nil),                  // 197: skerry.node.v1.ReadTableResponse
+	(*RestoreGroupResponse)(nil),               // 198: skerry.node.v1.RestoreGroupResponse
+	(*RetireResponse)(nil),                     // 199: skerry.node.v1.RetireResponse
+	(*DigestReplicaResponse)(nil),              // 200: skerry.node.v1.DigestReplicaResponse
 }
 var file_node_v1_node_proto_depIdxs = []int32{
-	147, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	147, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	147, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	13,  // 3: skerry.node.v1.QueryBlocksResponse.blocks:type_name -> skerry.node.v1.EncodedBlock
-	23,  // 4: skerry.node.v1.QueryBlocksResponse.cost:type_name -> skerry.node.v1.QueryCost
-	20,  // 5: skerry.node.v1.QueryBlocksResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	147, // 6: skerry.node.v1.QueryStreamsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	16,  // 7: skerry.node.v1.QueryStreamsRequest.queries:type_name -> skerry.node.v1.StreamsQuery
-	12,  // 8: skerry.node.v1.StreamsQuery.query:type_name -> skerry.node.v1.QueryRequest
-	18,  // 9: skerry.node.v1.QueryStreamsResponse.responses:type_name -> skerry.node.v1.StreamsResponse
-	14,  // 10: skerry.node.v1.StreamsResponse.blocks:type_name -> skerry.node.v1.QueryBlocksResponse
-	19,  // 11: skerry.node.v1.StreamsResponse.labels:type_name -> skerry.node.v1.QueryLabelsResponse
-	148, // 12: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
-	23,  // 13: skerry.node.v1.QueryLabelsResponse.cost:type_name -> skerry.node.v1.QueryCost
-	20,  // 14: skerry.node.v1.QueryLabelsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	21,  // 15: skerry.node.v1.Watermarks.issued:type_name -> skerry.node.v1.IssuedWatermark
-	22,  // 16: skerry.node.v1.Watermarks.accepted:type_name -> skerry.node.v1.AcceptedWatermark
-	147, // 17: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	147, // 18: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	149, // 19: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
-	20,  // 20: skerry.node.v1.TenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	147, // 21: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	149, // 22: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
-	20,  // 23: skerry.node.v1.ListTenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	150, // 24: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	34,  // 25: skerry.node.v1.GroupStatusResponse.replicas:type_name -> skerry.node.v1.GroupReplica
-	57,  // 26: skerry.node.v1.GroupStatusResponse.disk:type_name -> skerry.node.v1.DiskReport
-	151, // 27: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
-	36,  // 28: skerry.node.v1.GroupReplica.membership:type_name -> skerry.node.v1.Membership
+	149, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	149, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	149, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	14,  // 3: skerry.node.v1.QueryBlocksResponse.blocks:type_name -> skerry.node.v1.EncodedBlock
+	24,  // 4: skerry.node.v1.QueryBlocksResponse.cost:type_name -> skerry.node.v1.QueryCost
+	21,  // 5: skerry.node.v1.QueryBlocksResponse.watermarks:type_name -> skerry.node.v1.Watermarks
+	149, // 6: skerry.node.v1.QueryStreamsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	17,  // 7: skerry.node.v1.QueryStreamsRequest.queries:type_name -> skerry.node.v1.StreamsQuery
+	13,  // 8: skerry.node.v1.StreamsQuery.query:type_name -> skerry.node.v1.QueryRequest
+	19,  // 9: skerry.node.v1.QueryStreamsResponse.responses:type_name -> skerry.node.v1.StreamsResponse
+	15,  // 10: skerry.node.v1.StreamsResponse.blocks:type_name -> skerry.node.v1.QueryBlocksResponse
+	20,  // 11: skerry.node.v1.StreamsResponse.labels:type_name -> skerry.node.v1.QueryLabelsResponse
+	150, // 12: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
+	24,  // 13: skerry.node.v1.QueryLabelsResponse.cost:type_name -> skerry.node.v1.QueryCost
+	21,  // 14: skerry.node.v1.QueryLabelsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
+	22,  // 15: skerry.node.v1.Watermarks.issued:type_name -> skerry.node.v1.IssuedWatermark
+	23,  // 16: skerry.node.v1.Watermarks.accepted:type_name -> skerry.node.v1.AcceptedWatermark
+	149, // 17: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	149, // 18: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	151, // 19: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	21,  // 20: skerry.node.v1.TenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
+	149, // 21: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	151, // 22: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	21,  // 23: skerry.node.v1.ListTenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
+	152, // 24: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	35,  // 25: skerry.node.v1.GroupStatusResponse.replicas:type_name -> skerry.node.v1.GroupReplica
+	59,  // 26: skerry.node.v1.GroupStatusResponse.disk:type_name -> skerry.node.v1.DiskReport
+	153, // 27: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
+	37,  // 28: skerry.node.v1.GroupReplica.membership:type_name -> skerry.node.v1.Membership
 	0,   // 29: skerry.node.v1.GroupReplica.state:type_name -> skerry.node.v1.ReplicaState
-	152, // 30: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
-	35,  // 31: skerry.node.v1.GroupReplica.failure:type_name -> skerry.node.v1.ReplicaFailure
-	142, // 32: skerry.node.v1.GroupReplica.silent_followers:type_name -> skerry.node.v1.GroupReplica.SilentFollowersEntry
-	143, // 33: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
-	144, // 34: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
-	153, // 35: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
-	153, // 36: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
-	153, // 37: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
-	150, // 38: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
-	39,  // 39: skerry.node.v1.HelloResponse.clock:type_name -> skerry.node.v1.WallClock
-	150, // 40: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
-	153, // 41: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
-	150, // 42: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	49,  // 43: skerry.node.v1.HeartbeatRequest.report:type_name -> skerry.node.v1.NodeReport
-	47,  // 44: skerry.node.v1.HeartbeatResponse.clock:type_name -> skerry.node.v1.ClockReference
-	145, // 45: skerry.node.v1.HeartbeatResponse.silent:type_name -> skerry.node.v1.HeartbeatResponse.SilentEntry
-	50,  // 46: skerry.node.v1.HeartbeatResponse.owner_memory:type_name -> skerry.node.v1.OwnerMemory
+	154, // 30: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
+	36,  // 31: skerry.node.v1.GroupReplica.failure:type_name -> skerry.node.v1.ReplicaFailure
+	144, // 32: skerry.node.v1.GroupReplica.silent_followers:type_name -> skerry.node.v1.GroupReplica.SilentFollowersEntry
+	145, // 33: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
+	146, // 34: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
+	155, // 35: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
+	155, // 36: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
+	155, // 37: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
+	152, // 38: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
+	40,  // 39: skerry.node.v1.HelloResponse.clock:type_name -> skerry.node.v1.WallClock
+	152, // 40: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
+	155, // 41: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
+	152, // 42: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	50,  // 43: skerry.node.v1.HeartbeatRequest.report:type_name -> skerry.node.v1.NodeReport
+	48,  // 44: skerry.node.v1.HeartbeatResponse.clock:type_name -> skerry.node.v1.ClockReference
+	147, // 45: skerry.node.v1.HeartbeatResponse.silent:type_name -> skerry.node.v1.HeartbeatResponse.SilentEntry
+	52,  // 46: skerry.node.v1.HeartbeatResponse.owner_memory:type_name -> skerry.node.v1.OwnerMemory
 	1,   // 47: skerry.node.v1.ClockReport.verdict:type_name -> skerry.node.v1.ClockReport.Verdict
-	153, // 48: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
-	34,  // 49: skerry.node.v1.NodeReport.replicas:type_name -> skerry.node.v1.GroupReplica
-	57,  // 50: skerry.node.v1.NodeReport.disk:type_name -> skerry.node.v1.DiskReport
-	54,  // 51: skerry.node.v1.NodeReport.retention:type_name -> skerry.node.v1.RetentionReport
-	48,  // 52: skerry.node.v1.NodeReport.clock:type_name -> skerry.node.v1.ClockReport
-	53,  // 53: skerry.node.v1.NodeReport.certificates:type_name -> skerry.node.v1.CertificateReport
-	52,  // 54: skerry.node.v1.NodeReport.reads:type_name -> skerry.node.v1.ReadReport
-	51,  // 55: skerry.node.v1.NodeReport.bucket:type_name -> skerry.node.v1.BucketReport
-	50,  // 56: skerry.node.v1.NodeReport.owner_memory:type_name -> skerry.node.v1.OwnerMemory
-	56,  // 57: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
-	55,  // 58: skerry.node.v1.RetentionReport.undeleted:type_name -> skerry.node.v1.UndeletedObjects
-	2,   // 59: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
-	3,   // 60: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
-	150, // 61: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	154, // 62: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
-	60,  // 63: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
-	61,  // 64: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
-	155, // 65: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
-	49,  // 66: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
-	4,   // 67: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
-	156, // 68: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
-	63,  // 69: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
-	64,  // 70: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
-	65,  // 71: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
-	75,  // 72: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
-	157, // 73: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
-	158, // 74: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
-	159, // 75: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
-	66,  // 76: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
-	68,  // 77: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
-	67,  // 78: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
-	160, // 79: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
-	161, // 80: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
-	162, // 81: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
-	162, // 82: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
-	163, // 83: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
-	5,   // 84: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
-	164, // 85: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
-	165, // 86: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
-	154, // 87: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
-	166, // 88: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
-	152, // 89: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
-	167, // 90: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
-	6,   // 91: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
-	36,  // 92: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
-	168, // 93: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
-	151, // 94: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
-	169, // 95: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
-	170, // 96: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
-	89,  // 97: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
-	87,  // 98: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
-	88,  // 99: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
-	89,  // 100: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
-	92,  // 101: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
-	93,  // 102: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
-	96,  // 103: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
-	146, // 104: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	171, // 105: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
-	105, // 106: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
-	105, // 107: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
-	56,  // 108: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
-	99,  // 109: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
-	100, // 110: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
-	172, // 111: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
-	173, // 112: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
-	56,  // 113: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
-	7,   // 114: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	147, // 115: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	174, // 116: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
-	175, // 117: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
-	112, // 118: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
-	147, // 119: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	171, // 120: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
-	176, // 121: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	147, // 122: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	177, // 123: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
-	178, // 124: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
-	147, // 125: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	121, // 126: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
-	122, // 127: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
-	123, // 128: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
-	123, // 129: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
-	132, // 130: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	132, // 131: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	137, // 132: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
-	140, // 133: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
-	179, // 134: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
-	141, // 135: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
-	8,   // 136: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
-	10,  // 137: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
-	12,  // 138: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
-	12,  // 139: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
-	15,  // 140: skerry.node.v1.NodeService.QueryStreams:input_type -> skerry.node.v1.QueryStreamsRequest
-	24,  // 141: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
-	26,  // 142: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
-	28,  // 143: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
-	30,  // 144: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
-	32,  // 145: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
-	85,  // 146: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
-	90,  // 147: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
-	94,  // 148: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
-	97,  // 149: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
-	101, // 150: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
-	102, // 151: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
-	117, // 152: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
-	106, // 153: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
-	108, // 154: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
-	113, // 155: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
-	115, // 156: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	110, // 157: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
-	119, // 158: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
-	124, // 159: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
-	126, // 160: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
-	128, // 161: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
-	130, // 162: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
-	133, // 163: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
-	37,  // 164: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
-	40,  // 165: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
-	42,  // 166: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
-	44,  // 167: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
-	45,  // 168: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
-	58,  // 169: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
-	62,  // 170: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
-	77,  // 171: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
-	79,  // 172: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
-	81,  // 173: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
-	83,  // 174: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
-	69,  // 175: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
-	71,  // 176: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
-	73,  // 177: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
-	180, // 178: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
-	181, // 179: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
-	182, // 180: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
-	183, // 181: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	184, // 182: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
-	185, // 183: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	186, // 184: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	115, // 185: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	187, // 186: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
-	188, // 187: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
-	135, // 188: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
-	138, // 189: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
-	9,   // 190: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
-	11,  // 191: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
-	14,  // 192: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
-	19,  // 193: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
-	17,  // 194: skerry.node.v1.NodeService.QueryStreams:output_type -> skerry.node.v1.QueryStreamsResponse
-	25,  // 195: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
-	27,  // 196: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
-	29,  // 197: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
-	31,  // 198: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
-	33,  // 199: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
-	86,  // 200: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
-	91,  // 201: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
-	95,  // 202: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
-	98,  // 203: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
-	104, // 204: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
-	103, // 205: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
-	118, // 206: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
-	107, // 207: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
-	109, // 208: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
-	114, // 209: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
-	116, // 210: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	111, // 211: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
-	120, // 212: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
-	125, // 213: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
-	127, // 214: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
-	129, // 215: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
-	131, // 216: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
-	134, // 217: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
-	38,  // 218: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
-	41,  // 219: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
-	43,  // 220: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
-	189, // 221: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
-	46,  // 222: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
-	59,  // 223: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
-	76,  // 224: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
-	78,  // 225: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
-	80,  // 226: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
-	82,  // 227: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
-	84,  // 228: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
-	70,  // 229: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
-	72,  // 230: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
-	74,  // 231: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
-	190, // 232: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
-	191, // 233: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
-	192, // 234: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
-	193, // 235: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	194, // 236: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
-	195, // 237: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	196, // 238: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	116, // 239: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	197, // 240: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
-	198, // 241: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
-	136, // 242: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
-	139, // 243: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
-	190, // [190:244] is the sub-list for method output_type
-	136, // [136:190] is the sub-list for method input_type
-	136, // [136:136] is the sub-list for extension type_name
-	136, // [136:136] is the sub-list for extension extendee
-	0,   // [0:136] is the sub-list for field type_name
+	155, // 48: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
+	35,  // 49: skerry.node.v1.NodeReport.replicas:type_name -> skerry.node.v1.GroupReplica
+	59,  // 50: skerry.node.v1.NodeReport.disk:type_name -> skerry.node.v1.DiskReport
+	56,  // 51: skerry.node.v1.NodeReport.retention:type_name -> skerry.node.v1.RetentionReport
+	49,  // 52: skerry.node.v1.NodeReport.clock:type_name -> skerry.node.v1.ClockReport
+	55,  // 53: skerry.node.v1.NodeReport.certificates:type_name -> skerry.node.v1.CertificateReport
+	54,  // 54: skerry.node.v1.NodeReport.reads:type_name -> skerry.node.v1.ReadReport
+	53,  // 55: skerry.node.v1.NodeReport.bucket:type_name -> skerry.node.v1.BucketReport
+	52,  // 56: skerry.node.v1.NodeReport.owner_memory:type_name -> skerry.node.v1.OwnerMemory
+	51,  // 57: skerry.node.v1.NodeReport.broken_blocks:type_name -> skerry.node.v1.BrokenBlock
+	2,   // 58: skerry.node.v1.BrokenBlock.problem:type_name -> skerry.node.v1.BrokenBlock.Problem
+	58,  // 59: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
+	57,  // 60: skerry.node.v1.RetentionReport.undeleted:type_name -> skerry.node.v1.UndeletedObjects
+	3,   // 61: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
+	4,   // 62: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
+	152, // 63: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	156, // 64: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
+	62,  // 65: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
+	63,  // 66: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
+	157, // 67: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
+	50,  // 68: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
+	5,   // 69: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
+	158, // 70: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
+	65,  // 71: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
+	66,  // 72: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
+	67,  // 73: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
+	77,  // 74: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
+	159, // 75: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
+	160, // 76: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
+	161, // 77: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
+	68,  // 78: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
+	70,  // 79: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
+	69,  // 80: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
+	162, // 81: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
+	163, // 82: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	164, // 83: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
+	164, // 84: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	165, // 85: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
+	6,   // 86: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
+	166, // 87: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
+	167, // 88: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
+	156, // 89: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
+	168, // 90: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
+	154, // 91: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
+	169, // 92: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
+	7,   // 93: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
+	37,  // 94: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
+	170, // 95: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
+	153, // 96: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
+	171, // 97: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
+	172, // 98: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
+	91,  // 99: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
+	89,  // 100: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
+	90,  // 101: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
+	91,  // 102: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
+	94,  // 103: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
+	95,  // 104: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
+	98,  // 105: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
+	148, // 106: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	173, // 107: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
+	107, // 108: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
+	107, // 109: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
+	58,  // 110: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
+	101, // 111: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
+	102, // 112: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
+	174, // 113: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	175, // 114: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	58,  // 115: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
+	8,   // 116: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
+	149, // 117: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	176, // 118: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
+	177, // 119: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
+	114, // 120: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
+	149, // 121: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	173, // 122: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
+	178, // 123: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	149, // 124: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	179, // 125: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
+	180, // 126: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
+	149, // 127: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	123, // 128: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
+	124, // 129: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
+	125, // 130: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
+	125, // 131: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
+	134, // 132: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	134, // 133: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	139, // 134: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
+	142, // 135: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
+	181, // 136: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
+	143, // 137: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
+	9,   // 138: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
+	11,  // 139: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
+	13,  // 140: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
+	13,  // 141: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
+	16,  // 142: skerry.node.v1.NodeService.QueryStreams:input_type -> skerry.node.v1.QueryStreamsRequest
+	25,  // 143: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
+	27,  // 144: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
+	29,  // 145: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
+	31,  // 146: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
+	33,  // 147: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
+	87,  // 148: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
+	92,  // 149: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
+	96,  // 150: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
+	99,  // 151: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
+	103, // 152: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
+	104, // 153: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
+	119, // 154: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
+	108, // 155: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
+	110, // 156: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
+	115, // 157: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
+	117, // 158: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	112, // 159: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
+	121, // 160: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
+	126, // 161: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
+	128, // 162: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
+	130, // 163: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
+	132, // 164: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
+	135, // 165: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
+	38,  // 166: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
+	41,  // 167: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
+	43,  // 168: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
+	45,  // 169: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
+	46,  // 170: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
+	60,  // 171: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
+	64,  // 172: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
+	79,  // 173: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
+	81,  // 174: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
+	83,  // 175: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
+	85,  // 176: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
+	71,  // 177: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
+	73,  // 178: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
+	75,  // 179: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
+	182, // 180: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
+	183, // 181: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
+	184, // 182: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	185, // 183: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	186, // 184: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
+	187, // 185: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	188, // 186: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	117, // 187: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	189, // 188: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
+	190, // 189: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
+	137, // 190: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
+	140, // 191: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
+	10,  // 192: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
+	12,  // 193: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
+	15,  // 194: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
+	20,  // 195: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
+	18,  // 196: skerry.node.v1.NodeService.QueryStreams:output_type -> skerry.node.v1.QueryStreamsResponse
+	26,  // 197: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
+	28,  // 198: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
+	30,  // 199: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
+	32,  // 200: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
+	34,  // 201: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
+	88,  // 202: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
+	93,  // 203: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
+	97,  // 204: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
+	100, // 205: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
+	106, // 206: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
+	105, // 207: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
+	120, // 208: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
+	109, // 209: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
+	111, // 210: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
+	116, // 211: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
+	118, // 212: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	113, // 213: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
+	122, // 214: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
+	127, // 215: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
+	129, // 216: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
+	131, // 217: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
+	133, // 218: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
+	136, // 219: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
+	39,  // 220: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
+	42,  // 221: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
+	44,  // 222: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
+	191, // 223: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
+	47,  // 224: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
+	61,  // 225: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
+	78,  // 226: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
+	80,  // 227: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
+	82,  // 228: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
+	84,  // 229: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
+	86,  // 230: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
+	72,  // 231: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
+	74,  // 232: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
+	76,  // 233: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
+	192, // 234: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
+	193, // 235: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
+	194, // 236: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	195, // 237: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	196, // 238: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
+	197, // 239: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	198, // 240: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	118, // 241: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	199, // 242: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
+	200, // 243: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
+	138, // 244: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
+	141, // 245: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
+	192, // [192:246] is the sub-list for method output_type
+	138, // [138:192] is the sub-list for method input_type
+	138, // [138:138] is the sub-list for extension type_name
+	138, // [138:138] is the sub-list for extension extendee
+	0,   // [0:138] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_node_proto_init() }
@@ -11336,7 +11466,7 @@ func file_node_v1_node_proto_init() {
 	file_node_v1_activity_proto_init()
 	file_node_v1_backup_proto_init()
 	file_node_v1_rebalance_proto_init()
-	file_node_v1_node_proto_msgTypes[54].OneofWrappers = []any{
+	file_node_v1_node_proto_msgTypes[55].OneofWrappers = []any{
 		(*OperateRequest_SetNodeState)(nil),
 		(*OperateRequest_CreateGroups)(nil),
 		(*OperateRequest_Split)(nil),
@@ -11360,8 +11490,8 @@ func file_node_v1_node_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_node_proto_rawDesc), len(file_node_v1_node_proto_rawDesc)),
-			NumEnums:      8,
-			NumMessages:   139,
+			NumEnums:      9,
+			NumMessages:   140,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
