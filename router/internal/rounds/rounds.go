@@ -30,6 +30,9 @@ const (
 	timeout = time.Second
 	// maxQueryBytes is the size of the largest query that may join a round.
 	maxQueryBytes = 4 << 10
+	// The more groups a round calls, the more queries should share it. So a round that had several queries is followed by a gap as long
+	// as the round, but at most gapPerGroup for each group beyond two, and at most longestGap.
+	gapPerGroup, longestGap = 5 * time.Millisecond, 20 * time.Millisecond
 	// Rounds pause for shortPause after one that served less than half of its queries, and for longPause after a node did not know the call.
 	shortPause, longPause = time.Second, time.Minute
 )
@@ -205,12 +208,18 @@ func (r *Rounds) leave() {
 func (r *Rounds) runFrom(ctx context.Context, current *round) {
 	for current != nil {
 		close(current.started)
+		began := time.Now()
 		pause := r.run(ctx, current)
 		r.mu.Lock()
 		if until := time.Now().Add(pause); pause > 0 && until.After(r.pausedUntil) {
 			r.pausedUntil = until
 		}
+		r.mu.Unlock()
 		close(current.ended)
+		if groups := len(current.seats[0].parts); groups > 2 && len(current.seats) > 1 {
+			time.Sleep(min(time.Since(began), time.Duration(groups-2)*gapPerGroup, longestGap))
+		}
+		r.mu.Lock()
 		if current, r.next = r.next, nil; current == nil {
 			r.running--
 		}
