@@ -1,6 +1,7 @@
 package shardgroup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -150,48 +151,24 @@ const (
 )
 
 func (o Options) withDefaults() Options {
-	if o.RaftAddress == "" {
-		o.RaftAddress = defaultRaftAddress
-	}
-	if o.Groups == 0 {
-		o.Groups = defaultGroups
-	}
-	if o.StreamGroups == 0 {
-		o.StreamGroups = clusterv1.DefaultStreamGroups(o.Groups)
-	}
-	if o.RTT == 0 {
-		o.RTT = defaultRTT
-	}
-	if o.OverridesInterval == 0 {
-		o.OverridesInterval = overrides.Interval
-	}
-	if o.IndexCacheBytes == 0 {
-		o.IndexCacheBytes = defaultIndexCache
-	}
-	if o.MaxReads == 0 {
-		o.MaxReads = defaultMaxReads
-	}
-	if o.MaxQueuedReads == 0 {
-		o.MaxQueuedReads = defaultMaxQueuedReads
-	}
-	if o.MaxAnswersBytes == 0 {
-		o.MaxAnswersBytes = defaultMaxAnswersBytes
-	}
-	if o.QueryTimeout == 0 {
-		o.QueryTimeout = defaultQueryTimeout
-	}
+	o.RaftAddress = cmp.Or(o.RaftAddress, defaultRaftAddress)
+	o.Groups = cmp.Or(o.Groups, defaultGroups)
+	o.StreamGroups = cmp.Or(o.StreamGroups, clusterv1.DefaultStreamGroups(o.Groups))
+	o.RTT = cmp.Or(o.RTT, defaultRTT)
+	o.OverridesInterval = cmp.Or(o.OverridesInterval, overrides.Interval)
+	o.IndexCacheBytes = cmp.Or(o.IndexCacheBytes, defaultIndexCache)
+	o.MaxReads = cmp.Or(o.MaxReads, defaultMaxReads)
+	o.MaxQueuedReads = cmp.Or(o.MaxQueuedReads, defaultMaxQueuedReads)
+	o.MaxAnswersBytes = cmp.Or(o.MaxAnswersBytes, defaultMaxAnswersBytes)
+	o.QueryTimeout = cmp.Or(o.QueryTimeout, defaultQueryTimeout)
 	if reflect.ValueOf(o.Compaction).IsZero() {
 		o.Compaction = schedule.Defaults()
 	}
 	if reflect.ValueOf(o.Retention).IsZero() {
 		o.Retention = retention.Defaults()
 	}
-	if o.RetentionInterval == 0 {
-		o.RetentionInterval = defaultRetentionInterval
-	}
-	if o.HeartbeatInterval == 0 {
-		o.HeartbeatInterval = defaultHeartbeatInterval
-	}
+	o.RetentionInterval = cmp.Or(o.RetentionInterval, defaultRetentionInterval)
+	o.HeartbeatInterval = cmp.Or(o.HeartbeatInterval, defaultHeartbeatInterval)
 	if o.Peers == nil {
 		o.Peers = func(address string) (nodev1.NodeServiceClient, error) {
 			return nil, fmt.Errorf("%w: cannot reach the node at %s: no peer client is configured", fault.ErrNotReady, address)

@@ -1,6 +1,7 @@
 package generate
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -53,9 +54,7 @@ func (s Settings) youngBlocks() uint64 {
 
 // withDeploymentDefaults derives the number of blocks from the days and the tenants, so that scaling either keeps the shape's density.
 func (s Settings) withDeploymentDefaults(f *form) Settings {
-	if s.TenantShards == 0 {
-		s.TenantShards = min(f.tenantShards, s.Shards)
-	}
+	s.TenantShards = cmp.Or(s.TenantShards, min(f.tenantShards, s.Shards))
 	if s.Blocks == 0 && min(s.Tenants, s.Shards, s.TenantShards) > 0 {
 		s.Blocks = uint64(max(1, math.Round(s.Days*f.blocksPerDay)))*s.slots() + s.youngBlocks()
 	}

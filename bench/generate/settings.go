@@ -10,6 +10,7 @@
 package generate
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -51,22 +52,12 @@ const (
 
 // WithDefaults returns the settings with defaults in place of zero values.
 func (s Settings) WithDefaults(now time.Time) Settings {
-	if s.Shape == "" {
-		s.Shape = Standard
-	}
+	s.Shape = cmp.Or(s.Shape, Standard)
 	f, _ := s.Shape.form()
-	if s.Days == 0 {
-		s.Days = f.days
-	}
-	if s.End == 0 {
-		s.End = DefaultEnd(now)
-	}
-	if s.Tenants == 0 {
-		s.Tenants = f.tenants
-	}
-	if s.Shards == 0 {
-		s.Shards = f.shards
-	}
+	s.Days = cmp.Or(s.Days, f.days)
+	s.End = cmp.Or(s.End, DefaultEnd(now))
+	s.Tenants = cmp.Or(s.Tenants, f.tenants)
+	s.Shards = cmp.Or(s.Shards, f.shards)
 	if s.Shape.Deployment() {
 		return s.withDeploymentDefaults(&f)
 	}

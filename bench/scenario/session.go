@@ -5,6 +5,7 @@
 package scenario
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -229,10 +230,5 @@ func (s *Session) settle(ctx context.Context) error {
 		})
 	}
 	running.Wait()
-	for _, fault := range faults {
-		if fault != nil {
-			return fault
-		}
-	}
-	return nil
+	return cmp.Or(faults...)
 }

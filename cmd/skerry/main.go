@@ -77,16 +77,13 @@ func run(ctx context.Context, std cli.Streams, args []string) int {
 		return exitOK
 	}
 	fmt.Fprintln(std.Err, "skerry:", output.OneLine(redact.Message(err.Error(), args)))
-	var usage *flags.UsageError
-	if errors.As(err, &usage) {
+	if _, ok := errors.AsType[*flags.UsageError](err); ok {
 		return exitUsage
 	}
-	var fault *server.FaultError
-	if errors.As(err, &fault) {
+	if _, ok := errors.AsType[*server.FaultError](err); ok {
 		return exitFault
 	}
-	var pending *cli.PendingError
-	if errors.As(err, &pending) {
+	if _, ok := errors.AsType[*cli.PendingError](err); ok {
 		return exitPending
 	}
 	return exitFailure

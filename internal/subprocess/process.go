@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -290,10 +291,5 @@ func (p *Process) Crashes() ([]string, error) {
 }
 
 func isCrash(line string) bool {
-	for _, begin := range crashes {
-		if strings.HasPrefix(line, begin) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(crashes, func(prefix string) bool { return strings.HasPrefix(line, prefix) })
 }

@@ -28,8 +28,7 @@ type unreadableReplica struct {
 // readFailed wraps the error from reading a pinned state. Nodes of all releases return INTERNAL if their store has failed; in that
 // case the next attempt reads another replica.
 func (w *writer) readFailed(state *nodev1.PinnedGroup, err error) error {
-	var failed *nodeError
-	if errors.As(err, &failed) && status.Code(failed) == codes.Internal {
+	if failed, ok := errors.AsType[*nodeError](err); ok && status.Code(failed) == codes.Internal {
 		w.avoid(state, err)
 	}
 	return fmt.Errorf("%w: group %d: %w", errRetryable, state.GetGroupId(), err)

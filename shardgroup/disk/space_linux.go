@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"cmp"
 	"os"
 	"syscall"
 )
@@ -12,9 +13,7 @@ func space(directory string) (free, total uint64, err error) {
 		switch err := syscall.Statfs(directory, &stat); err {
 		case nil:
 			block := uint64(stat.Frsize)
-			if block == 0 {
-				block = uint64(stat.Bsize)
-			}
+			block = cmp.Or(block, uint64(stat.Bsize))
 			return stat.Bavail * block, stat.Blocks * block, nil
 		case syscall.EINTR:
 		default:

@@ -1,6 +1,7 @@
 package dlq
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -85,27 +86,13 @@ const (
 )
 
 func (o Options) withDefaults() Options {
-	if o.Workers == 0 {
-		o.Workers = defaultWorkers
-	}
-	if o.Bytes == 0 {
-		o.Bytes = defaultBytes
-	}
-	if o.Timeout == 0 {
-		o.Timeout = 30 * time.Second
-	}
-	if o.ListTimeout == 0 {
-		o.ListTimeout = 45 * time.Second
-	}
-	if o.BackoffMin == 0 {
-		o.BackoffMin = o.Interval
-	}
-	if o.BackoffMax == 0 {
-		o.BackoffMax = 40 * o.Interval
-	}
-	if o.Folders == 0 {
-		o.Folders = defaultFolders
-	}
+	o.Workers = cmp.Or(o.Workers, defaultWorkers)
+	o.Bytes = cmp.Or(o.Bytes, defaultBytes)
+	o.Timeout = cmp.Or(o.Timeout, 30*time.Second)
+	o.ListTimeout = cmp.Or(o.ListTimeout, 45*time.Second)
+	o.BackoffMin = cmp.Or(o.BackoffMin, o.Interval)
+	o.BackoffMax = cmp.Or(o.BackoffMax, 40*o.Interval)
+	o.Folders = cmp.Or(o.Folders, defaultFolders)
 	if o.Now == nil {
 		o.Now = time.Now
 	}

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"net"
 	"strconv"
 	"time"
@@ -47,9 +48,7 @@ func (f *Factory) Create(host config.NodeHostConfig, messages raftio.MessageHand
 
 func (f *Factory) create(host config.NodeHostConfig, messages raftio.MessageHandler, chunks raftio.ChunkHandler) *Transport {
 	listen := f.options.ListenAddress
-	if listen == "" {
-		listen = host.GetListenAddress()
-	}
+	listen = cmp.Or(listen, host.GetListenAddress())
 	return newTransport(f, listen, hello{deployment: host.GetDeploymentID(), address: host.RaftAddress}, messages, chunks)
 }
 

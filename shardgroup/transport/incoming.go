@@ -99,8 +99,7 @@ func (t *Transport) refuse(log *zap.Logger, err error) {
 		return
 	case errors.Is(err, errTLS):
 		reason, line = refusedTLS, "refused a Raft connection: TLS failed"
-		var invalid x509.CertificateInvalidError
-		if errors.As(err, &invalid) && invalid.Reason == x509.Expired {
+		if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
 			line += ": the caller's certificate is expired or not yet valid by this node's clock: correct the clock if it is wrong, or renew the certificate"
 		}
 	case errors.Is(err, ErrForeign):

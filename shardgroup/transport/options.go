@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -111,9 +112,7 @@ func (o Options) clientTLS(target string) (*tls.Config, error) {
 }
 
 func (o Options) withDefaults() Options {
-	if o.ConnectionsMax == 0 {
-		o.ConnectionsMax = defaultConnectionsMax
-	}
+	o.ConnectionsMax = cmp.Or(o.ConnectionsMax, defaultConnectionsMax)
 	return o
 }
 

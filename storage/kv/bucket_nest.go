@@ -2,6 +2,7 @@ package kv
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 )
 
@@ -169,12 +170,8 @@ func (tx *Tx) firstRows(s span, limit int) (keys [][]byte, all bool) {
 
 // MoveBucket moves the nested bucket with the given name from src to dst. A nil src or dst means the root. See Bucket.MoveBucket.
 func (tx *Tx) MoveBucket(child []byte, src, dst *Bucket) error {
-	if src == nil {
-		src = &tx.root
-	}
-	if dst == nil {
-		dst = &tx.root
-	}
+	src = cmp.Or(src, &tx.root)
+	dst = cmp.Or(dst, &tx.root)
 	return src.MoveBucket(child, dst)
 }
 

@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"runtime"
@@ -120,18 +121,10 @@ func (o EngineOptions) Validate() error {
 }
 
 func (o EngineOptions) withDefaults() EngineOptions {
-	if o.CacheBytes == 0 {
-		o.CacheBytes = defaultCacheBytes
-	}
-	if o.MemTableBytes == 0 {
-		o.MemTableBytes = defaultMemTableBytes
-	}
-	if o.MaxOpenFiles == 0 {
-		o.MaxOpenFiles = defaultMaxOpenFiles
-	}
-	if o.Logger == nil {
-		o.Logger = zap.NewNop()
-	}
+	o.CacheBytes = cmp.Or(o.CacheBytes, defaultCacheBytes)
+	o.MemTableBytes = cmp.Or(o.MemTableBytes, defaultMemTableBytes)
+	o.MaxOpenFiles = cmp.Or(o.MaxOpenFiles, defaultMaxOpenFiles)
+	o.Logger = cmp.Or(o.Logger, zap.NewNop())
 	if o.FS == nil {
 		o.FS, o.slowDiskAfter = vfs.Default, slowDiskAfter
 	}

@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -58,9 +59,7 @@ const (
 // directory, and returns ErrTimeout after Options.Timeout. It returns ErrInvalid if the path holds something other than a
 // database. Unless NoSync is set, a commit that has returned survives a crash of the machine.
 func Open(path string, mode os.FileMode, options *Options) (*DB, error) {
-	if options == nil {
-		options = DefaultOptions
-	}
+	options = cmp.Or(options, DefaultOptions)
 	if err := makeDir(path, mode, options.ReadOnly); err != nil {
 		return nil, err
 	}

@@ -1,11 +1,13 @@
 package objects
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"iter"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -50,9 +52,7 @@ func Retrying(bucket Bucket, options RetryOptions, metrics prometheus.Registerer
 	if options.FirstWait <= 0 {
 		options.FirstWait = 100 * time.Millisecond
 	}
-	if options.ThrottleLimit == 0 {
-		options.ThrottleLimit = 4 * time.Duration(options.Attempts) * options.Timeout
-	}
+	options.ThrottleLimit = cmp.Or(options.ThrottleLimit, 4*time.Duration(options.Attempts)*options.Timeout)
 	retries := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "skerry_objects_retries_total", Help: "Retries of object store operations, by operation.",
 	}, []string{"operation"})
@@ -61,12 +61,8 @@ func Retrying(bucket Bucket, options RetryOptions, metrics prometheus.Registerer
 
 // isTransient reports whether err is transient, so that a retry may succeed.
 func isTransient(err error) bool {
-	for _, lasting := range []error{ErrNotFound, ErrExists, ErrTooLarge, ErrName, ErrRange, ErrRefused, ErrUnsupported} {
-		if errors.Is(err, lasting) {
-			return false
-		}
-	}
-	return err != nil
+	permanent := []error{ErrNotFound, ErrExists, ErrTooLarge, ErrName, ErrRange, ErrRefused, ErrUnsupported}
+	return err != nil && !slices.ContainsFunc(permanent, func(target error) bool { return errors.Is(err, target) })
 }
 
 // sleep waits for the given duration. It returns false if the context ends first.

@@ -1,6 +1,7 @@
 package objects
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -63,9 +64,7 @@ type Answer struct {
 
 func (a *Answer) Error() string {
 	message := a.Message
-	if message == "" {
-		message = http.StatusText(a.Status)
-	}
+	message = cmp.Or(message, http.StatusText(a.Status))
 	if a.Code == "" {
 		return fmt.Sprintf("%.500s (status %d)", message, a.Status)
 	}

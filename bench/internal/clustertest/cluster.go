@@ -82,15 +82,9 @@ func addresses() (prefix [3]byte, first int) {
 
 // NewCluster prepares a cluster without starting any process. The caller must call Close.
 func NewCluster(options ClusterOptions) (*Cluster, error) {
-	if options.Founders == 0 {
-		options.Founders = 3
-	}
-	if options.Groups == 0 {
-		options.Groups = 2
-	}
-	if options.RTT == 0 {
-		options.RTT = 20 * time.Millisecond
-	}
+	options.Founders = cmp.Or(options.Founders, 3)
+	options.Groups = cmp.Or(options.Groups, 2)
+	options.RTT = cmp.Or(options.RTT, 20*time.Millisecond)
 	if count := options.Founders + options.Spares; count >= hostsEach {
 		return nil, fmt.Errorf("the test cluster would have %d nodes, want fewer than %d", count, hostsEach)
 	}

@@ -1,6 +1,7 @@
 package clustertest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -113,14 +114,10 @@ func nodesUp(state *nodev1.ClusterStateResponse) (int, error) {
 // wanted checks that a group is active and has the number of voters that it should have.
 func wanted(m *clusterv1.RangeMap, group *clusterv1.Group, up int) error {
 	voters := m.GetCluster().GetSettings().GetReplicationFactor()
-	if voters == 0 {
-		voters = 3
-	}
+	voters = cmp.Or(voters, 3)
 	if group.GetGroupId() == clusterv1.DirectoryGroup {
 		voters = m.GetCluster().GetSettings().GetDirectoryReplicas()
-		if voters == 0 {
-			voters = 5
-		}
+		voters = cmp.Or(voters, 5)
 	}
 	want := min(int(voters), up)
 	if want%2 == 0 {

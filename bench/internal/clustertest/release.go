@@ -115,8 +115,7 @@ func in(ctx context.Context, folder, name string, args ...string) (string, error
 	command.Env = append(os.Environ(), "GOWORK=off", flags, "GOGC=800", "GOMEMLIMIT=2GiB")
 	output, err := command.Output()
 	if err != nil {
-		var exit *exec.ExitError
-		if errors.As(err, &exit) {
+		if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 			err = fmt.Errorf("%w: %s", err, tail(exit.Stderr))
 		}
 		return "", fmt.Errorf("%s %s: %w", name, args[0], err)

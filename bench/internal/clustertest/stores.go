@@ -30,8 +30,7 @@ func (c *Cluster) Run(ctx context.Context, args ...string) (string, error) {
 
 func runSkerry(ctx context.Context, binary string, args ...string) (string, error) {
 	output, err := exec.CommandContext(ctx, binary, args...).Output()
-	var exit *exec.ExitError
-	if errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		err = fmt.Errorf("skerry %s: %w: %s\n%s", strings.Join(args, " "), err, tail(output), tail(exit.Stderr))
 	}
 	return string(output), err

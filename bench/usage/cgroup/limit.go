@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"math"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -103,7 +104,7 @@ func groups(files fs.FS, process, controller string) []group {
 		kind, names := "cgroup2", version2
 		if parts[1] != "" {
 			kind, names = "cgroup", version1
-			if !contains(parts[1], controller) {
+			if !slices.Contains(strings.Split(parts[1], ","), controller) {
 				continue
 			}
 		}
@@ -121,7 +122,7 @@ func groups(files fs.FS, process, controller string) []group {
 func mounted(line, kind, controller string) (root, at string, ok bool) {
 	before, after, _ := strings.Cut(line, " - ")
 	mount, source := strings.Fields(before), strings.Fields(after)
-	if len(mount) < 5 || len(source) < 3 || source[0] != kind || kind == "cgroup" && !contains(source[2], controller) {
+	if len(mount) < 5 || len(source) < 3 || source[0] != kind || kind == "cgroup" && !slices.Contains(strings.Split(source[2], ","), controller) {
 		return "", "", false
 	}
 	return mount[3], strings.TrimPrefix(path.Clean(mount[4]), "/"), true
@@ -138,15 +139,6 @@ func below(group, root string) string {
 		return ""
 	}
 	return rest
-}
-
-func contains(list, word string) bool {
-	for one := range strings.SplitSeq(list, ",") {
-		if one == word {
-			return true
-		}
-	}
-	return false
 }
 
 // machine returns the total memory of the machine in bytes.

@@ -68,8 +68,7 @@ func Dispatch(ctx context.Context, std Streams, table []Command, args []string) 
 		return flags.Usagef("unknown command %q; see: skerry help", args[0])
 	}
 	err := command.execute(ctx, std, rest)
-	var usage *flags.UsageError
-	if errors.As(err, &usage) {
+	if _, ok := errors.AsType[*flags.UsageError](err); ok {
 		return flags.Usagef("%s: %w; see: skerry %s -help", command.Name, err, command.Name)
 	}
 	return err

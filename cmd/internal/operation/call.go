@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -109,12 +110,8 @@ func (e *Error) Unfounded() bool {
 // Unreachable reports whether the connection to the server failed. The gRPC code cannot show this, because a server that is
 // reachable but cannot reach other nodes returns the same code. So Unreachable checks the start of the message.
 func (e *Error) Unreachable() bool {
-	for _, made := range []string{"connection error", "connection refused", "name resolver error", "error reading server preface"} {
-		if strings.HasPrefix(e.Status.Message(), made) {
-			return true
-		}
-	}
-	return false
+	prefixes := []string{"connection error", "connection refused", "name resolver error", "error reading server preface"}
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(e.Status.Message(), prefix) })
 }
 
 // OtherProtocol returns advice for a connection error that is caused by a TLS or protocol mismatch. For other errors it returns

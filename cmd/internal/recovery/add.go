@@ -96,8 +96,7 @@ func (i *clusterIndex) addAsWriter(ctx context.Context, blocks []*metastorev1.Bl
 }
 
 func invalidArgument(err error) (reason string, is bool) {
-	var failed *operation.Error
-	if errors.As(err, &failed) && failed.Status.Code() == codes.InvalidArgument {
+	if failed, ok := errors.AsType[*operation.Error](err); ok && failed.Status.Code() == codes.InvalidArgument {
 		return failed.Short(), true
 	}
 	return "", false

@@ -86,8 +86,7 @@ func (i *initialization) establish(ctx context.Context) error {
 		}
 	}
 	plan, err := planFounding(nodes, i.layout)
-	var exists *existsError
-	if i.Unattended && errors.As(err, &exists) {
+	if exists, ok := errors.AsType[*existsError](err); i.Unattended && ok {
 		return i.stepf("\nCluster %s exists: nothing to do.\n", exists.clusterID)
 	}
 	if err != nil {

@@ -70,7 +70,7 @@ func (o operator) Operate(ctx context.Context, request *nodev1.OperateRequest) (
 func (o operator) operateWithRetry(ctx context.Context, request *nodev1.OperateRequest) (response *nodev1.OperateResponse, last error) {
 	_ = retry.Transient(ctx, 3*o.Client.Timeout, func() error { // the variable "last" keeps the error, with its hints for the user
 		response, last = o.Operate(ctx, request)
-		if failed := (*operation.Error)(nil); errors.As(last, &failed) {
+		if failed, ok := errors.AsType[*operation.Error](last); ok {
 			return failed.Status.Err()
 		}
 		return last
@@ -113,7 +113,7 @@ func (o operator) controlGroups(ctx context.Context, action nodev1.ControlCompac
 	}
 	err = retry.Transient(ctx, o.Client.Timeout, func() error {
 		answer, err := call(ctx, o.Client, o.Admin.ControlCompaction, &adminv1.ControlCompactionRequest{Action: action, GroupIds: groups})
-		if failed := (*operation.Error)(nil); errors.As(err, &failed) && failed.Status.Code() == codes.FailedPrecondition {
+		if failed, ok := errors.AsType[*operation.Error](err); ok && failed.Status.Code() == codes.FailedPrecondition {
 			return status.Error(codes.Unavailable, failed.Status.Message()) // retry, since the router's map may be stale
 		}
 		for _, g := range answer.GetGroups() {

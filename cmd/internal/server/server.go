@@ -129,8 +129,7 @@ func run(ctx context.Context, settings config.Server, stdout io.Writer, log *zap
 		return errors.Join(err, s.stop())
 	}
 	err := s.serve(ctx, stdout, failed)
-	var fault *FaultError
-	if errors.As(err, &fault) {
+	if _, ok := errors.AsType[*FaultError](err); ok {
 		// Skip the graceful shutdown, which would hang forever on a stalled disk.
 		return err
 	}

@@ -1,6 +1,7 @@
 package adaptive
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -35,12 +36,8 @@ const (
 
 // WithDefaults returns the options with defaults in place of unset values.
 func (o Options) WithDefaults() Options {
-	if o.Interval == 0 {
-		o.Interval = defaultInterval
-	}
-	if o.PutTimeout == 0 {
-		o.PutTimeout = defaultPutTimeout
-	}
+	o.Interval = cmp.Or(o.Interval, defaultInterval)
+	o.PutTimeout = cmp.Or(o.PutTimeout, defaultPutTimeout)
 	if o.Config == (adaptive.Config{}) {
 		o.Config = adaptive.Defaults()
 	}

@@ -210,9 +210,7 @@ func (o *operating) split(ctx context.Context, want *nodev1.SplitAction) (*nodev
 		return nil, fmt.Errorf("%w: there is no range %d: see skerry ranges", fault.ErrBadRequest, want.GetRangeId())
 	}
 	at := want.GetAt()
-	if at == 0 {
-		at = middle(r)
-	}
+	at = cmp.Or(at, middle(r))
 	steps := []string{fmt.Sprintf("range %d of group %d is split at %016x; no data moves", r.GetRangeId(), r.GetGroupId(), at)}
 	return o.change(ctx, steps, &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_StartSplit{
 		StartSplit: &raftlogv1.StartSplit{RangeId: r.GetRangeId(), Epoch: r.GetEpoch(), At: at}}})

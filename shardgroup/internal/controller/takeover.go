@@ -2,6 +2,7 @@ package controller
 
 import (
 	"context"
+	"slices"
 
 	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -55,10 +56,5 @@ func holdsBlocks(p placement.Picture) bool {
 			}
 		}
 	}
-	for _, group := range p.Map.GetGroups() {
-		if !empty[group.GetGroupId()] {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(p.Map.GetGroups(), func(group *clusterv1.Group) bool { return !empty[group.GetGroupId()] })
 }

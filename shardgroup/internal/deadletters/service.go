@@ -160,9 +160,7 @@ func (l *DeadLetters) ListDLQ(ctx context.Context, request *nodev1.ListDLQReques
 		return nil, err
 	}
 	limit := int(request.GetLimit())
-	if limit == 0 {
-		limit = lettersListed
-	}
+	limit = cmp.Or(limit, lettersListed)
 	if limit > lettersListedMax {
 		return nil, status.Errorf(codes.InvalidArgument, "the requested limit is %d, but at most %d dead letters can be listed", limit, lettersListedMax)
 	}

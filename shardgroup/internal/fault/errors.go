@@ -97,8 +97,7 @@ func ToStatus(err error, groupID uint64) error {
 	if err == nil {
 		return nil
 	}
-	var refusal *statemachine.RouteRefusal
-	if errors.As(err, &refusal) {
+	if refusal, ok := errors.AsType[*statemachine.RouteRefusal](err); ok {
 		return routeStatus(routeCode(refusal.Detail.GetReason()), err.Error(), refusal.Detail)
 	}
 	if errors.Is(err, ErrRemoved) {
@@ -123,8 +122,7 @@ func ToStatus(err error, groupID uint64) error {
 			return status.Error(row.code, err.Error())
 		}
 		detail := &clusterv1.RouteError{Reason: row.reason, GroupId: groupID}
-		var hinted *hintedError
-		if errors.As(err, &hinted) {
+		if hinted, ok := errors.AsType[*hintedError](err); ok {
 			detail.LeaderNodeId = hinted.leader
 		}
 		return routeStatus(row.code, err.Error(), detail)

@@ -62,8 +62,7 @@ func (m *Member) Ready() error {
 // waiting explains why the node has no cluster yet. If a cluster exists, the text must not suggest creating another one.
 func (j *joiner) waiting() error {
 	fault := j.attempts.last()
-	var outside *outsideError
-	if errors.As(fault, &outside) {
+	if outside, ok := errors.AsType[*outsideError](fault); ok {
 		return outside
 	}
 	return fmt.Errorf("set -join to join an existing cluster, or create a cluster with skerry init%s", because(fault))

@@ -57,8 +57,7 @@ func (r *machine) stopped() error { return r.host.Stopped(r.replica.GroupID, r.r
 func (r *machine) stop(f failure) {
 	f.groupID, f.replicaID = r.replica.GroupID, r.replica.ID
 	var details []zap.Field
-	var panicked *panicError
-	if errors.As(f.cause, &panicked) {
+	if panicked, ok := errors.AsType[*panicError](f.cause); ok {
 		details = append(details, zap.ByteString("stack", panicked.stack))
 	}
 	r.host.fail(&f, details...)

@@ -69,7 +69,7 @@ type refusals struct {
 // refuse records that a group's snapshot was refused, and when to retry.
 func (r *refusals) refuse(groupID uint64, fault error) {
 	given := refusal{fault: fault, needs: math.MaxUint64}
-	if full := (*noRoomError)(nil); errors.As(fault, &full) {
+	if full, ok := errors.AsType[*noRoomError](fault); ok {
 		given.fault, given.needs = full, full.needs
 	}
 	r.mu.Lock()

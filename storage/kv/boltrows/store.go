@@ -1,6 +1,7 @@
 package boltrows
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -61,12 +62,8 @@ var _ rowstore.Store = (*Store)(nil)
 
 // Open opens the store in dir, and creates the directory if it is missing.
 func Open(dir string, options Options) (*Store, error) {
-	if options.MapBytes == 0 {
-		options.MapBytes = mapBytes
-	}
-	if options.ReplaceBytes == 0 {
-		options.ReplaceBytes = replaceBytes
-	}
+	options.MapBytes = cmp.Or(options.MapBytes, mapBytes)
+	options.ReplaceBytes = cmp.Or(options.ReplaceBytes, replaceBytes)
 	if err := os.MkdirAll(dir, directoryMode); err != nil {
 		return nil, err
 	}

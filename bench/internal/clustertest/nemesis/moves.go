@@ -96,8 +96,7 @@ func (n *Nemesis) resume(ctx context.Context) error {
 			err = n.control(ctx, operation.GetOperationId(), nodev1.ControlOperationAction_ACTION_RESUME)
 		}
 	}
-	var nothing *noEffectError
-	if errors.As(err, &nothing) {
+	if _, ok := errors.AsType[*noEffectError](err); ok {
 		return nil
 	}
 	return err

@@ -80,12 +80,8 @@ type Nemesis struct {
 
 // New returns a Nemesis for a cluster. founders is the number of the cluster's initial nodes.
 func New(cluster *clustertest.Cluster, founders int, options Options) (*Nemesis, error) {
-	if options.Pause == 0 {
-		options.Pause = 700 * time.Millisecond
-	}
-	if options.Ahead == 0 {
-		options.Ahead = 30 * time.Hour
-	}
+	options.Pause = cmp.Or(options.Pause, 700*time.Millisecond)
+	options.Ahead = cmp.Or(options.Ahead, 30*time.Hour)
 	n := &Nemesis{
 		cluster: cluster, options: options, random: rand.New(rand.NewPCG(options.Seed, 1)), begun: time.Now(),
 		ids: map[*clustertest.Node]string{}, pendingStates: map[string]clusterv1.NodeState{}, counts: map[string]int{},

@@ -127,8 +127,7 @@ func drain(ctx context.Context, n *Nemesis) (string, func() error, error) {
 func (n *Nemesis) sendPendingStates(ctx context.Context) error {
 	for id, state := range n.pendingStates {
 		err := n.setState(ctx, id, state)
-		var nothing *noEffectError
-		if errors.As(err, &nothing) {
+		if _, ok := errors.AsType[*noEffectError](err); ok {
 			n.write(event{Fault: "owed", On: id, Result: err.Error()})
 			continue
 		}

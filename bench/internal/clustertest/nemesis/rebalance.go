@@ -42,7 +42,7 @@ func (n *Nemesis) rebalancing(ctx context.Context, on bool) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.counts["rebalances"] = max(n.counts["rebalances"], int(state.GetRebalance().GetRebalance().GetId()))
-	if nothing := (*noEffectError)(nil); errors.As(err, &nothing) {
+	if _, ok := errors.AsType[*noEffectError](err); ok {
 		return nil
 	}
 	return err

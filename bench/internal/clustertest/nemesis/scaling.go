@@ -50,8 +50,7 @@ func (n *Nemesis) scale(ctx context.Context) error {
 	}
 	for range n.cluster.Nodes {
 		on, _, err := step(ctx, n)
-		var refused *noEffectError
-		if errors.As(err, &refused) {
+		if _, ok := errors.AsType[*noEffectError](err); ok {
 			return nil
 		}
 		if err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -72,12 +73,8 @@ const causeLines = 60
 
 // ofDisk reports whether a log shows that a disk error made the process exit.
 func ofDisk(log string) bool {
-	for _, cause := range []string{"no space left on device", "read-only file system", "input/output error", "the disk of "} {
-		if strings.Contains(log, cause) {
-			return true
-		}
-	}
-	return false
+	causes := []string{"no space left on device", "read-only file system", "input/output error", "the disk of "}
+	return slices.ContainsFunc(causes, func(cause string) bool { return strings.Contains(log, cause) })
 }
 
 // exitTimeout is how long to wait for a process that may be about to exit.

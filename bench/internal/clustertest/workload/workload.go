@@ -10,6 +10,7 @@
 package workload
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -62,15 +63,9 @@ func (o Options) withDefaults() Options {
 	number(&o.Writers, 4)
 	number(&o.Readers, 4)
 	number(&o.Workers, 2)
-	if o.Pace == 0 {
-		o.Pace = 10 * time.Millisecond
-	}
-	if o.ReadPace == 0 {
-		o.ReadPace = o.Pace
-	}
-	if o.Timeout == 0 {
-		o.Timeout = 5 * time.Second
-	}
+	o.Pace = cmp.Or(o.Pace, 10*time.Millisecond)
+	o.ReadPace = cmp.Or(o.ReadPace, o.Pace)
+	o.Timeout = cmp.Or(o.Timeout, 5*time.Second)
 	return o
 }
 

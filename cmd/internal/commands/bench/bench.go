@@ -168,8 +168,7 @@ func (f *benchFlags) file(name string, settings generate.Settings) *result.File 
 
 // finish writes the results, even if the run failed.
 func (f *benchFlags) finish(ctx context.Context, std cli.Streams, file *result.File, err error) error {
-	var usage *flags.UsageError
-	if errors.As(err, &usage) {
+	if _, ok := errors.AsType[*flags.UsageError](err); ok {
 		return err
 	}
 	if err != nil && ctx.Err() != nil {

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -104,9 +105,7 @@ func (f *benchScale) parts() ([]benchPart, error) {
 		return nil, err
 	}
 	days := f.workload.Days
-	if days == 0 {
-		days = 1
-	}
+	days = cmp.Or(days, 1)
 	var parts []benchPart
 	for _, blocks := range sizes {
 		f.workload.Days = days

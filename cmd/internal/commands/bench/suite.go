@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -118,9 +119,7 @@ func (f *benchSuite) parts() ([]benchPart, error) {
 // chosenSize returns the -size preset, adjusted by the other flags.
 func (f *benchSuite) chosenSize() (suite.Size, error) {
 	size := f.sized(suite.Sizes()[f.size.Value])
-	if f.workload.Days == 0 {
-		f.workload.Days = size.Days
-	}
+	f.workload.Days = cmp.Or(f.workload.Days, size.Days)
 	if len(f.pids) > 0 && (len(f.targets) == 0 || !f.deployment()) {
 		return size, flags.Usagef("-pid needs a -target, and -shape dense or sparse")
 	}

@@ -71,9 +71,7 @@ func askPlacement(ctx context.Context, c *client.Client, conn *grpc.ClientConn, 
 			return nil, err
 		}
 		got := response.GetPage()
-		if got == nil {
-			got = &nodev1.DescribePlacementResponse{}
-		}
+		got = cmp.Or(got, &nodev1.DescribePlacementResponse{})
 		if all != nil {
 			got.Datasets = append(all.Datasets, got.Datasets...)
 		}

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"io"
@@ -67,9 +68,7 @@ func setUpSettingsSet(set *flag.FlagSet) cli.Action {
 		}
 		return ch.RunOnState(ctx, std, func(state clusterstate.State) (*change.Plan, error) {
 			before := state.GetMap().GetCluster().GetSettings()
-			if before == nil {
-				before = &clusterv1.Settings{}
-			}
+			before = cmp.Or(before, &clusterv1.Settings{})
 			settings := &clusterv1.Settings{}
 			proto.Merge(settings, before)
 			if err := clustersettings.Change(settings, args); err != nil {

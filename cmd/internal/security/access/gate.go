@@ -13,6 +13,7 @@ package access
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -72,12 +73,8 @@ type Gate struct {
 
 // New returns a Gate that reloads its access file until Close. The file must be valid now. log and registerer may be nil.
 func New(options Options, log *zap.Logger, registerer prometheus.Registerer) (*Gate, error) {
-	if options.ReloadInterval == 0 {
-		options.ReloadInterval = DefaultReloadInterval
-	}
-	if log == nil {
-		log = zap.NewNop()
-	}
+	options.ReloadInterval = cmp.Or(options.ReloadInterval, DefaultReloadInterval)
+	log = cmp.Or(log, zap.NewNop())
 	g := &Gate{
 		options: options, registerer: registerer, stopped: make(chan struct{}),
 		// Sample the log, so that a flood of denied calls cannot fill the disk. The metric still counts all of them.

@@ -10,6 +10,7 @@
 package audit
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -47,12 +48,8 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	if o.MaxBytes == 0 {
-		o.MaxBytes = DefaultMaxBytes
-	}
-	if o.Keep == 0 {
-		o.Keep = DefaultKeep
-	}
+	o.MaxBytes = cmp.Or(o.MaxBytes, DefaultMaxBytes)
+	o.Keep = cmp.Or(o.Keep, DefaultKeep)
 	if o.Audited == nil {
 		o.Audited = func(method string) bool {
 			switch method {
@@ -112,9 +109,7 @@ func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*
 	if err := options.Validate(); err != nil {
 		return nil, err
 	}
-	if log == nil {
-		log = zap.NewNop()
-	}
+	log = cmp.Or(log, zap.NewNop())
 	l := &Log{
 		options: options.withDefaults(), log: log, registerer: registerer,
 		records: prometheus.NewCounterVec(prometheus.CounterOpts{

@@ -11,6 +11,7 @@ package certs
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/x509"
 	"fmt"
@@ -51,12 +52,8 @@ type Reloader struct {
 
 // Open reads the files, which must be valid, and reloads them periodically until Close. log and registerer may be nil.
 func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*Reloader, error) {
-	if options.ReloadInterval == 0 {
-		options.ReloadInterval = DefaultReloadInterval
-	}
-	if log == nil {
-		log = zap.NewNop()
-	}
+	options.ReloadInterval = cmp.Or(options.ReloadInterval, DefaultReloadInterval)
+	log = cmp.Or(log, zap.NewNop())
 	first, err := options.load(time.Now())
 	if err != nil {
 		return nil, err

@@ -8,6 +8,7 @@
 package connections
 
 import (
+	"cmp"
 	"container/list"
 	"net"
 	"sync"
@@ -63,9 +64,7 @@ type conn struct {
 
 // Bound wraps a listener with a limit on its connections.
 func Bound(listener net.Listener, options Options, log *zap.Logger, metrics *Metrics) *Listener {
-	if options.IdleLeast == 0 {
-		options.IdleLeast = idleLeast
-	}
+	options.IdleLeast = cmp.Or(options.IdleLeast, idleLeast)
 	metrics.most.WithLabelValues(options.Port).Set(float64(options.Max))
 	return &Listener{
 		Listener: listener, options: options, log: rare(log), conns: map[net.Addr]*conn{},
