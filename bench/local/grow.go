@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/skerrydb/skerry/bench/internal/sleep"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -54,10 +55,8 @@ func (c *Cluster) awaitCalm(ctx context.Context) (even time.Time, err error) {
 		if now := spread(state); err != nil || now != last || len(state.GetPlan()) > 0 {
 			even, last = time.Now(), now
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, growthPoll) {
 			return even, context.Cause(ctx)
-		case <-time.After(growthPoll):
 		}
 	}
 	return even, nil

@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/skerrydb/skerry/bench/internal/sleep"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -122,10 +123,8 @@ func (r *Range) Move(ctx context.Context) (Moved, error) {
 			return moved, errors.Join(fmt.Errorf("the cluster has gone %s without reporting the status of operation %d; see: skerry operations",
 				silenceLimit, id), err)
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, lookEach) {
 			return moved, ctx.Err()
-		case <-time.After(lookEach):
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skerrydb/skerry/bench/internal/sleep"
 	"github.com/skerrydb/skerry/bench/pace"
 	"github.com/skerrydb/skerry/bench/result"
 	"github.com/skerrydb/skerry/bench/scenario"
@@ -137,9 +138,7 @@ func (r *run) restart(ctx context.Context) error {
 func (r *run) awaitIdle(ctx context.Context) error {
 	for deadline := time.Now().Add(idleTimeout); len(r.PIDs) > 0 && time.Now().Before(deadline); {
 		start := r.cpuNow()
-		select {
-		case <-time.After(idleWindow):
-		case <-ctx.Done():
+		if !sleep.For(ctx, idleWindow) {
 			return ctx.Err()
 		}
 		if used := r.cpuNow().since(start); slices.Max(used.nodes) < idleCPUs*used.seconds {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/bench/generate"
+	"github.com/skerrydb/skerry/bench/internal/sleep"
 	"github.com/skerrydb/skerry/bench/pace"
 	"github.com/skerrydb/skerry/bench/result"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -251,7 +252,7 @@ func (s *Session) awaitStart(ctx context.Context, restart func() error) error {
 		if err == nil {
 			return nil
 		}
-		wait(limited, startPause)
+		sleep.For(limited, startPause)
 		if limited.Err() != nil {
 			return fmt.Errorf("no successful response within %s: %w", startTimeout, err)
 		}

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/skerrydb/skerry/bench/internal/sleep"
 	"github.com/skerrydb/skerry/bench/pace"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -84,9 +85,7 @@ func (s *Session) insist(ctx context.Context, caller int, request *metastorev1.A
 		if err == nil || time.Since(began) > retryTimeout {
 			return err
 		}
-		select {
-		case <-time.After(insistPause):
-		case <-ctx.Done():
+		if !sleep.For(ctx, insistPause) {
 			return errors.Join(err, ctx.Err())
 		}
 	}

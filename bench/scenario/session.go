@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skerrydb/skerry/bench/generate"
+	"github.com/skerrydb/skerry/bench/internal/sleep"
 	"github.com/skerrydb/skerry/bench/pace"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -166,9 +167,7 @@ func (s *Session) addAtLast(ctx context.Context, caller int, request *metastorev
 		if err == nil || time.Since(began) > retryTimeout {
 			return err
 		}
-		select {
-		case <-time.After(retryPause):
-		case <-ctx.Done():
+		if !sleep.For(ctx, retryPause) {
 			return ctx.Err()
 		}
 	}

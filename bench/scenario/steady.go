@@ -10,6 +10,7 @@ import (
 
 	"github.com/skerrydb/skerry/bench/check"
 	"github.com/skerrydb/skerry/bench/generate"
+	"github.com/skerrydb/skerry/bench/internal/sleep"
 	"github.com/skerrydb/skerry/bench/pace"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -112,10 +113,10 @@ func (s *Session) Steady(ctx context.Context, o SteadyOptions) (SteadyResult, er
 			return write(ctx, caller, n)
 		})
 	})
-	wait(ctx, o.Warmup)
+	sleep.For(ctx, o.Warmup)
 	o.Started()
 	start, addedBefore, before := time.Now(), added.Load(), s.tally.work()
-	wait(ctx, o.Duration)
+	sleep.For(ctx, o.Duration)
 	r.Seconds, r.Added, r.Work = time.Since(start).Seconds(), added.Load()-addedBefore, s.tally.work()
 	o.Ended()
 	r.Segments -= before.Segments
@@ -131,11 +132,4 @@ func (s *Session) Steady(ctx context.Context, o SteadyOptions) (SteadyResult, er
 		return r, err
 	}
 	return r, s.settle(ctx)
-}
-
-func wait(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }

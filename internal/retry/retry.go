@@ -15,20 +15,23 @@ func Transient(ctx context.Context, timeout time.Duration, attempt func() error)
 	began := time.Now()
 	for wait := 20 * time.Millisecond; ; wait = min(2*wait, time.Second) {
 		err := attempt()
-		if !isTransient(err) || time.Since(began) > timeout {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(wait):
-		}
-		if ctx.Err() != nil {
+		if !IsTransient(err) || time.Since(began) > timeout || !Pause(ctx, wait) {
 			return err
 		}
 	}
 }
 
-func isTransient(err error) bool {
+// Pause waits for the given time, or until the context ends. It reports whether the context is still live.
+func Pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return ctx.Err() == nil
+}
+
+// IsTransient reports whether an error has a status that a leader change or a starting node can cause.
+func IsTransient(err error) bool {
 	switch status.Code(err) {
 	case codes.Unavailable, codes.DeadlineExceeded, codes.Aborted, codes.ResourceExhausted:
 		return true

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/retry"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -81,7 +82,7 @@ func newCut(ctx context.Context, reach Reach, m *clusterv1.RangeMap, lost []uint
 		return nil, err
 	}
 	c.renewing.Go(func() {
-		for ; ctx.Err() == nil; _ = pause(ctx, sessionRenewal) {
+		for ; ctx.Err() == nil; retry.Pause(ctx, sessionRenewal) {
 			c.pinAll(ctx, func(string) *nodev1.PinRequest { return &nodev1.PinRequest{} }) // the first renewal also resumes the delivery of transfers
 		}
 	})

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/retry"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -52,8 +53,8 @@ func (s Store) locked(ctx context.Context, cluster string, progress Progress, do
 		}
 		release()
 		progress("waiting for another backup of the cluster to finish; the lock of a killed backup expires after a minute", 0, 0)
-		if err := pause(ctx, mathrand.N(2*time.Second)); err != nil {
-			return err
+		if !retry.Pause(ctx, mathrand.N(2*time.Second)) {
+			return ctx.Err()
 		}
 	}
 	var renewing sync.WaitGroup
@@ -63,7 +64,7 @@ func (s Store) locked(ctx context.Context, cluster string, progress Progress, do
 	lost := time.AfterFunc(lockLost, func() { cancel(errLockLost) })
 	defer lost.Stop()
 	renewing.Go(func() {
-		for pause(held, lockRenewal) == nil {
+		for retry.Pause(held, lockRenewal) {
 			if s.Bucket.Put(held, folder+own, []byte("\n")) == nil {
 				lost.Reset(lockLost)
 			}
@@ -128,8 +129,8 @@ func (s Store) awaitListed(ctx context.Context, cluster, own string) (map[string
 		if _, listed := locks[own]; listed || err != nil || time.Since(began) > listingWait {
 			return locks, err
 		}
-		if err := pause(ctx, 250*time.Millisecond); err != nil {
-			return nil, err
+		if !retry.Pause(ctx, 250*time.Millisecond) {
+			return nil, ctx.Err()
 		}
 	}
 }
@@ -160,12 +161,4 @@ func (s Store) delete(ctx context.Context, name string) error {
 		return err
 	}
 	return nil
-}
-
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err()
 }

@@ -59,8 +59,8 @@ func (s Store) Take(ctx context.Context, o Options) (b Backup, err error) {
 				return s.cleanUpIfFull(ctx, m.GetCluster().GetClusterId(), err)
 			}
 			o.Progress("trying again: "+err.Error(), 0, 0)
-			if err := pause(ctx, time.Duration(attempt)*200*time.Millisecond); err != nil {
-				return err
+			if !retry.Pause(ctx, time.Duration(attempt)*200*time.Millisecond) {
+				return ctx.Err()
 			}
 		}
 	})

@@ -19,6 +19,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
+	"github.com/skerrydb/skerry/internal/retry"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -132,7 +133,7 @@ type slowHolder struct {
 
 func (b slowHolder) Put(ctx context.Context, name string, content []byte) error {
 	if name == holderOf(clusterA) {
-		_ = pause(ctx, b.delay)
+		retry.Pause(ctx, b.delay)
 	}
 	return b.Bucket.Put(ctx, name, content)
 }
@@ -156,7 +157,8 @@ func TestLockWithLaggingListings(t *testing.T) {
 					if inside.Add(1) > 1 {
 						return errors.New("two writers hold the lock")
 					}
-					return pause(ctx, listingWait+5*time.Second)
+					retry.Pause(ctx, listingWait+5*time.Second)
+					return ctx.Err()
 				})
 				if err != nil {
 					t.Error(err)

@@ -13,6 +13,7 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -152,10 +153,7 @@ func (r *Recovery) Lead(ctx context.Context, group uint64) {
 
 // Kick requests an immediate sweep of the groups that are due for one.
 func (r *Recovery) Kick() {
-	select {
-	case r.kick <- struct{}{}:
-	default:
-	}
+	loops.Wake(r.kick)
 }
 
 // Sweep requests an immediate sweep of all entries, including entries that are in backoff. It returns the number of groups that will
@@ -185,10 +183,8 @@ func (r *Recovery) Run(ctx context.Context) {
 		case <-r.kick:
 		}
 		r.sweep(ctx)
-		select {
-		case <-ctx.Done():
+		if !loops.Pause(ctx, min(listPause, r.options.Interval)) {
 			return
-		case <-time.After(min(listPause, r.options.Interval)):
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skerrydb/skerry/internal/once"
 	"github.com/skerrydb/skerry/proto/blockobject"
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -216,10 +217,7 @@ func (b *budget) give(weight int64) {
 	b.mu.Lock()
 	b.free += weight
 	b.mu.Unlock()
-	select {
-	case b.freed <- struct{}{}:
-	default:
-	}
+	loops.Wake(b.freed)
 }
 
 var errStopped = errors.New("the sweep was stopped")

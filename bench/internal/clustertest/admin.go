@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/bench/internal/sleep"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -86,10 +87,8 @@ func (c *Cluster) asked(ctx context.Context, call func(context.Context, adminv1.
 				return last
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, 50*time.Millisecond) {
 			return last
-		case <-time.After(50 * time.Millisecond):
 		}
 	}
 }

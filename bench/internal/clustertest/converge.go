@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/bench/internal/sleep"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -41,10 +42,8 @@ func (c *Cluster) AwaitConverged(ctx context.Context, maxWait time.Duration) err
 		if err != nil && (ctx.Err() == nil || last == nil) {
 			last = err
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, 100*time.Millisecond) {
 			return fmt.Errorf("the cluster did not converge within %v: %w", maxWait, last)
-		case <-time.After(100 * time.Millisecond):
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/cmd/internal/operation"
 	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
+	"github.com/skerrydb/skerry/internal/retry"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -80,7 +81,7 @@ func ask[Request, Response any](ctx context.Context, c *Client, method func(cont
 		default:
 			return nil, err
 		}
-		if pause(ctx, indexFirstWait<<attempt) != nil {
+		if !retry.Pause(ctx, indexFirstWait<<attempt) {
 			return nil, operation.ErrInterrupted
 		}
 	}

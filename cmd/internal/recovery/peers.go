@@ -16,6 +16,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/operation"
 	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
 	"github.com/skerrydb/skerry/internal/netfault"
+	"github.com/skerrydb/skerry/internal/retry"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -83,23 +84,13 @@ func (c *Client) retryCall(ctx context.Context, peer *peer, what string, timeout
 		if ctx.Err() != nil {
 			return operation.ErrInterrupted
 		}
-		if s := status.Convert(err); s.Code() != codes.Unavailable || pause(reach, pollInterval) != nil {
+		if s := status.Convert(err); s.Code() != codes.Unavailable || !retry.Pause(reach, pollInterval) {
 			return &peerError{peer.address, what, s, timeout}
 		}
 	}
 }
 
 const pollInterval = 200 * time.Millisecond
-
-// pause waits between two attempts, or until ctx ends.
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
-}
 
 // awaitReady returns when all nodes serve.
 func (i *initialization) awaitReady(ctx context.Context, peers peers) error {
@@ -111,7 +102,7 @@ func (i *initialization) awaitReady(ctx context.Context, peers peers) error {
 			if err == nil && answer.GetStatus() == healthv1.HealthCheckResponse_SERVING {
 				break
 			}
-			if pause(limited, pollInterval) != nil {
+			if !retry.Pause(limited, pollInterval) {
 				if ctx.Err() != nil {
 					return operation.ErrInterrupted
 				}

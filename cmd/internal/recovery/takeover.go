@@ -101,7 +101,7 @@ func (t *TakeOver) run(ctx context.Context, c *Client, conn *grpc.ClientConn) (c
 	report, err := t.catchUp(ctx, index)
 	for attempt := 1; err == nil && report.Verdicts[rebuild.Busy] > 0 && attempt < busyAttempts; attempt++ {
 		c.say("%s still being transferred between groups: retrying", operation.Plural(report.Verdicts[rebuild.Busy], "block"))
-		if pause(ctx, busyPause) != nil {
+		if !retry.Pause(ctx, busyPause) {
 			return false, operation.ErrInterrupted
 		}
 		report, err = t.catchUp(ctx, index)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/cmd/internal/operation"
+	"github.com/skerrydb/skerry/internal/retry"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 )
 
@@ -54,7 +55,7 @@ func (c *Client) UndoRetention(ctx context.Context, o UndoOptions) (*ScanReport,
 	if report != nil && report.youngResults {
 		// Retention may have removed a block that compaction had only just made. Such an object is old enough after this wait.
 		c.Progress.Warn(fmt.Sprintf("some objects are younger than -min-age: looking again in %s", s.MinAge))
-		if pause(ctx, s.MinAge) != nil {
+		if !retry.Pause(ctx, s.MinAge) {
 			return report, errors.Join(silent, operation.ErrInterrupted)
 		}
 		added := report.Verdicts[rebuild.Added]

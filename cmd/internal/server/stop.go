@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/internal/retry"
 )
 
 // awaitStop returns a channel that is closed once the given context has ended, the shutdown delay has passed, and the node can
@@ -18,10 +20,7 @@ func (s *server) awaitStop(told context.Context) (<-chan struct{}, context.Cance
 	mayStop := make(chan struct{})
 	forget := context.AfterFunc(told, func() {
 		defer close(mayStop)
-		select {
-		case <-time.After(s.settings.ShutdownDelay):
-		case <-ctx.Done():
-		}
+		retry.Pause(ctx, s.settings.ShutdownDelay)
 		if s.node == nil || s.settings.QuorumWait == 0 {
 			return
 		}

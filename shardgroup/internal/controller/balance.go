@@ -47,11 +47,7 @@ func (b *balancer) run(ctx context.Context) {
 		if b.balance(ctx) {
 			wait = controlPause
 		}
-		select {
-		case <-ctx.Done():
-		case <-b.due:
-		case <-time.After(wait):
-		}
+		loops.PauseUnless(ctx, wait, b.due)
 	}
 }
 

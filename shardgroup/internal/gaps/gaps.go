@@ -24,6 +24,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 	"github.com/skerrydb/skerry/shardgroup/internal/owner"
 	"github.com/skerrydb/skerry/shardgroup/internal/peers"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -68,12 +69,7 @@ func (f *Finder) Gap() string {
 func (f *Finder) Lead(ctx context.Context) {
 	defer f.gap.Store(nil)
 	var w walk
-	for pause := idlePoll; ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(pause):
-		}
+	for pause := idlePoll; loops.Pause(ctx, pause); {
 		period := f.options.Bucket.Unchecked()
 		if period.Empty() || !period.Before.Equal(w.period.Before) {
 			w = walk{Finder: f}

@@ -6,12 +6,23 @@ import (
 	"time"
 )
 
-// Pause waits, unless the context ends first.
-func Pause(ctx context.Context, d time.Duration) {
+// Pause waits for the given time, or until the context ends. It reports whether the context is still live.
+func Pause(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():
 	case <-time.After(d):
 	}
+	return ctx.Err() == nil
+}
+
+// PauseUnless is like Pause, but also ends when the channel is signalled; see Wake.
+func PauseUnless(ctx context.Context, d time.Duration, woken <-chan struct{}) bool {
+	select {
+	case <-ctx.Done():
+	case <-woken:
+	case <-time.After(d):
+	}
+	return ctx.Err() == nil
 }
 
 // Wake signals a channel of capacity 1 without blocking.

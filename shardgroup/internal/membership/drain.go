@@ -12,6 +12,7 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
@@ -134,10 +135,8 @@ func handOver(ctx context.Context, voters []uint64, leads func() bool, ask func(
 			refusal = err
 		}
 		for deadline := time.Now().Add(handoverTimeout); leads() && time.Now().Before(deadline); {
-			select {
-			case <-ctx.Done():
+			if !loops.Pause(ctx, 5*time.Millisecond) {
 				return errors.Join(ctx.Err(), refusal)
-			case <-time.After(5 * time.Millisecond):
 			}
 		}
 	}

@@ -49,11 +49,7 @@ func (f *follower) followLocal(ctx context.Context, g *raft.Replica) {
 			f.takeMap(m)
 		}
 	}
-	select {
-	case <-ctx.Done():
-	case <-f.applied:
-	case <-time.After(followInterval):
-	}
+	loops.PauseUnless(ctx, followInterval, f.applied)
 }
 
 // takeMap installs a map if it is newer than the node's current map.

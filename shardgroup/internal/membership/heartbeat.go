@@ -64,16 +64,7 @@ func (m *Member) Silences() map[string]time.Duration {
 // sendHeartbeats sends reports to the directory's leader periodically, and immediately when there is a new leader.
 func (r *reporter) sendHeartbeats(ctx context.Context) {
 	wait, retry := r.options.HeartbeatInterval, heartbeatRetry
-	for {
-		timer := time.NewTimer(wait)
-		select {
-		case <-ctx.Done():
-			timer.Stop()
-			return
-		case <-timer.C:
-		case <-r.beat:
-			timer.Stop()
-		}
+	for loops.PauseUnless(ctx, wait, r.beat) {
 		if begin := time.Now(); r.sendHeartbeat(ctx) {
 			wait, retry = max(0, r.interval()-time.Since(begin)), heartbeatRetry
 		} else {

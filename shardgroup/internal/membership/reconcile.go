@@ -36,11 +36,7 @@ func (r *reconciler) reconcile(ctx context.Context) {
 		if m := r.cluster.Map(); m != nil && !r.reconcileOnce(ctx, m) {
 			wait = reconcileRetry
 		}
-		select {
-		case <-ctx.Done():
-		case <-r.kick:
-		case <-time.After(wait):
-		}
+		loops.PauseUnless(ctx, wait, r.kick)
 	}
 }
 

@@ -53,7 +53,7 @@ type CopyOptions struct {
 func CopyDefaults() CopyOptions {
 	return CopyOptions{
 		ChunkBytes: 512 << 10, CheckBytes: 1 << 20, FollowEach: 250 * time.Millisecond, FenceRows: 200, FenceTimeout: time.Second, Attempts: 3,
-		Now: time.Now, Pause: loops.Pause, WithTimeout: context.WithTimeout,
+		Now: time.Now, WithTimeout: context.WithTimeout, Pause: func(ctx context.Context, d time.Duration) { loops.Pause(ctx, d) },
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
 
 // leadership tracks the leader of a group. When this replica becomes the leader, it claims a new leader epoch through the log before
@@ -125,10 +126,8 @@ func (l *leadership) tenure(ctx context.Context, term uint64) {
 			return
 		}
 		l.log.Debug("claiming leadership failed, will retry", zap.Uint64("term", term), zap.Error(err))
-		select {
-		case <-ctx.Done():
+		if !loops.Pause(ctx, claimRetry) {
 			return
-		case <-time.After(claimRetry):
 		}
 	}
 }

@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/bench/internal/clustertest"
+	"github.com/skerrydb/skerry/bench/internal/sleep"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
@@ -197,7 +198,7 @@ func (n *Nemesis) Run(ctx context.Context) error {
 		if err := n.strike(ctx, n.draw()); err != nil {
 			return err
 		}
-		sleep(ctx, n.between(n.options.Pause/2, n.options.Pause*3/2))
+		sleep.For(ctx, n.between(n.options.Pause/2, n.options.Pause*3/2))
 	}
 	return nil
 }
@@ -253,7 +254,7 @@ func (n *Nemesis) strike(ctx context.Context, k kind) error {
 			beside, err = n.begin(ctx, companion)
 		}
 	}
-	sleep(ctx, hold-time.Since(began))
+	sleep.For(ctx, hold-time.Since(began))
 	if beside != nil {
 		err = errors.Join(err, beside())
 	}
@@ -375,11 +376,4 @@ func hosts(nodes []*clustertest.Node) []string {
 		list = append(list, node.Name)
 	}
 	return list
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }

@@ -26,6 +26,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/bench/internal/sleep"
 	"github.com/skerrydb/skerry/internal/history"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -174,12 +175,7 @@ type client struct {
 
 // pause sleeps for a random time of up to twice the mean.
 func (c *client) pause(ctx context.Context, mean time.Duration) {
-	timer := time.NewTimer(time.Duration(c.random.Int64N(2*int64(mean) + 1)))
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
+	sleep.For(ctx, time.Duration(c.random.Int64N(2*int64(mean)+1)))
 }
 
 func (c *client) conn() *grpc.ClientConn { return c.conns[c.random.IntN(len(c.conns))] }

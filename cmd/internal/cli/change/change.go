@@ -19,6 +19,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/internal/retry"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -263,14 +264,12 @@ func (ch *Runner) Await(ask *Asker, std cli.Streams, w *Plan, answer *nodev1.Ope
 			left = "cannot get the progress: " + err.Error()
 		}
 		progress.Write(left)
-		select {
-		case <-limited.Done():
+		if !retry.Pause(limited, pause) {
 			if ask.Context.Err() != nil {
 				return fmt.Errorf("%w, but the change continues: see: %s", client.ErrInterrupted, w.Watch)
 			}
 			return &cli.PendingError{Text: fmt.Sprintf("not complete after %s: %s; the change continues: see: %s, or keep waiting with %s",
 				ch.waitTimeout, output.OneLine(left), w.Watch, again)}
-		case <-time.After(pause):
 		}
 	}
 }
@@ -283,13 +282,6 @@ func silent(err error) bool {
 
 // isTransient reports whether an error is transient, such as one caused by a leader change.
 func isTransient(err error) bool {
-	var failed *client.Error
-	if !errors.As(err, &failed) {
-		return false
-	}
-	switch failed.Status.Code() {
-	case codes.Unavailable, codes.DeadlineExceeded, codes.Aborted, codes.ResourceExhausted:
-		return true
-	}
-	return false
+	failed, ok := errors.AsType[*client.Error](err)
+	return ok && retry.IsTransient(failed.Status.Err())
 }

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/retry"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/proto/wirecodec"
@@ -41,9 +42,7 @@ func (n *WaitingNode) Hello(context.Context, *nodev1.HelloRequest) (*nodev1.Hell
 }
 
 func (n *WaitingNode) Found(ctx context.Context, request *nodev1.FoundRequest) (*nodev1.FoundResponse, error) {
-	select {
-	case <-time.After(n.Slow):
-	case <-ctx.Done():
+	if !retry.Pause(ctx, n.Slow) {
 		return nil, ctx.Err()
 	}
 	n.mu.Lock()

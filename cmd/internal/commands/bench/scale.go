@@ -104,8 +104,7 @@ func (f *benchScale) parts() ([]benchPart, error) {
 	if err != nil {
 		return nil, err
 	}
-	days := f.workload.Days
-	days = cmp.Or(days, 1)
+	days := cmp.Or(f.workload.Days, 1)
 	var parts []benchPart
 	for _, blocks := range sizes {
 		f.workload.Days = days

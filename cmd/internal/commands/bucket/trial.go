@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/retry"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -162,10 +163,8 @@ func (t *trial) lists(ctx context.Context, options objects.ListOptions, want ...
 		if len(got) >= len(want) || look == trialListAttempts {
 			return errorUnless(nil, slices.Equal(got, want), fmt.Sprintf("the list has %q instead of %q", got, want))
 		}
-		select {
-		case <-ctx.Done():
+		if !retry.Pause(ctx, trialListPause) {
 			return ctx.Err()
-		case <-time.After(trialListPause):
 		}
 	}
 }
