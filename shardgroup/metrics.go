@@ -1,10 +1,12 @@
 package shardgroup
 
 import (
+	"slices"
 	"strconv"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/skerrydb/skerry/internal/collectors"
 	"github.com/skerrydb/skerry/shardgroup/internal/adaptive"
 	"github.com/skerrydb/skerry/shardgroup/internal/controller"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
@@ -33,35 +35,24 @@ type metrics struct {
 }
 
 func newMetrics(registerer prometheus.Registerer) *metrics {
-	m := &metrics{registerer: registerer, raft: raft.NewMetrics()}
-	m.mapVersion = prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "skerry_node_map_version", Help: "Version of the node's range map. If it lags other nodes for minutes, the node cannot reach the directory.",
-	})
-	m.misdirected = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "skerry_node_misdirected_calls_total",
-		Help: "Calls that the node refused, by reason: stranger (addressed to another node that had this address before), " +
-			"or nameless (the call named no target node).",
-	}, []string{"reason"})
-	m.heartbeats = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "skerry_node_heartbeats_total",
-		Help: "Heartbeats to the directory's leader, by result (ok, failed). Steady failures mean that the node is cut off or the directory has no leader.",
-	}, []string{"result"})
-	m.reporting = prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "skerry_node_reporting", Help: "1 if the directory's leader accepted the node's last heartbeat. If it is 0 on all nodes, the directory has no leader.",
-	})
-	m.actions = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "skerry_controller_steps_total",
-		Help: "Steps that the controller ran to bring the cluster to its desired state. If steps keep failing, see skerry operations.",
-	}, []string{"kind", "result"})
-	m.moves = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "skerry_controller_moves_total", Help: "Range moves that the controller finished, by outcome (moved, given_up).",
-	}, []string{"outcome"})
-	m.collectors = append(m.raft.Collectors(), m.mapVersion, m.misdirected, m.heartbeats, m.actions, m.moves, m.reporting, &m.health)
-	m.adaptive = adaptive.NewMetrics()
-	m.collectors = append(m.collectors, m.adaptive.Collectors()...)
-	m.balance = controller.NewBalanceMetrics()
-	m.collectors = append(m.collectors, m.balance.Collectors()...)
-	registerer.MustRegister(m.collectors...)
+	m := &metrics{registerer: registerer, raft: raft.NewMetrics(), adaptive: adaptive.NewMetrics(), balance: controller.NewBalanceMetrics()}
+	var set collectors.Set
+	m.mapVersion = set.Gauge("skerry_node_map_version",
+		"Version of the node's range map. If it lags other nodes for minutes, the node cannot reach the directory.")
+	m.misdirected = set.CounterVec("skerry_node_misdirected_calls_total",
+		"Calls that the node refused, by reason: stranger (addressed to another node that had this address before), "+
+			"or nameless (the call named no target node).", "reason")
+	m.heartbeats = set.CounterVec("skerry_node_heartbeats_total",
+		"Heartbeats to the directory's leader, by result (ok, failed). Steady failures mean that the node is cut off or the directory has no leader.",
+		"result")
+	m.reporting = set.Gauge("skerry_node_reporting",
+		"1 if the directory's leader accepted the node's last heartbeat. If it is 0 on all nodes, the directory has no leader.")
+	m.actions = set.CounterVec("skerry_controller_steps_total",
+		"Steps that the controller ran to bring the cluster to its desired state. If steps keep failing, see skerry operations.",
+		"kind", "result")
+	m.moves = set.CounterVec("skerry_controller_moves_total", "Range moves that the controller finished, by outcome (moved, given_up).", "outcome")
+	collectors.Add(&set, &m.health)
+	m.add(slices.Concat(m.raft.Collectors(), set.Collectors(), m.adaptive.Collectors(), m.balance.Collectors())...)
 	return m
 }
 
@@ -80,9 +71,9 @@ func (m *metrics) watchIndexCache(cache *statemachine.Cache) {
 }
 
 // add registers collectors until the node is closed.
-func (m *metrics) add(collectors ...prometheus.Collector) {
-	m.registerer.MustRegister(collectors...)
-	m.collectors = append(m.collectors, collectors...)
+func (m *metrics) add(more ...prometheus.Collector) {
+	m.registerer.MustRegister(more...)
+	m.collectors = append(m.collectors, more...)
 }
 
 func (m *metrics) reported(taken bool) {

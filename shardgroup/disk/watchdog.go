@@ -10,8 +10,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
-
-	"github.com/skerrydb/skerry/internal/collectors"
 )
 
 // Watchdog watches the disks of directories. All methods may be called
@@ -66,7 +64,7 @@ func Watch(directories []string, options Options, log *zap.Logger, registerer pr
 		w.synced[directory] = &syncs{}
 		w.metrics.show(directory, w.statuses[directory])
 	}
-	if err := collectors.Register(registerer, w.metrics.collectors()...); err != nil {
+	if err := w.metrics.Register(registerer); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -117,7 +115,7 @@ func (w *Watchdog) Close() {
 		case <-timer.C:
 			w.log.Error("a disk hangs: shutting down without waiting for its probe")
 		}
-		collectors.Unregister(w.registerer, w.metrics.collectors()...)
+		w.metrics.Unregister(w.registerer)
 	})
 }
 

@@ -126,12 +126,12 @@ func New(bucket objects.Bucket, cluster Cluster, options Options, log *zap.Logge
 		bucket: bucket, cluster: cluster, options: options.withDefaults(), log: log,
 		kick: make(chan struct{}, 1), lanes: map[uint64]*lane{},
 	}
-	r.metrics = newMetrics(r)
-	return r, r.metrics.register(registerer)
+	r.metrics = newMetrics(r, registerer)
+	return r, r.metrics.Register(registerer)
 }
 
 // Close unregisters the metrics. Run and all calls of Lead must have returned.
-func (r *Recovery) Close() { r.metrics.unregister() }
+func (r *Recovery) Close() { r.metrics.Unregister(r.metrics.registerer) }
 
 // Lead recovers the entries of a group until ctx ends, which must happen when the leadership ends. Lead returns after all its work has
 // stopped.

@@ -45,6 +45,7 @@ type File struct {
 	paths      []string
 	log        *zap.Logger
 	registerer prometheus.Registerer
+	metrics    *collectors.Set
 
 	successful, successAt, inDoubt prometheus.Gauge
 
@@ -62,32 +63,24 @@ type File struct {
 // Open reads one or more files (see Paths) for the first time. An unusable file does not make Open fail: the error is logged, and
 // Periods returns it until the file is fixed. Close unregisters the metrics.
 func Open(path string, log *zap.Logger, registerer prometheus.Registerer) (*File, error) {
+	set := new(collectors.Set)
 	f := &File{
-		paths: Paths(path), log: log.With(zap.String("file", path)), registerer: registerer,
-		successful: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_overrides_last_reload_successful",
-			Help: "1 if the overrides file had no errors at the last reload. If it is 0, skerry doctor shows which line has the error.",
-		}),
-		successAt: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_overrides_last_reload_success_timestamp_seconds", Help: "Time of the last reload of the overrides file without errors; 0 for never.",
-		}),
-		inDoubt: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_overrides_tenants_in_doubt", Help: "Tenants whose retention is suspended because of errors in the overrides file.",
-		}),
+		paths: Paths(path), log: log.With(zap.String("file", path)), registerer: registerer, metrics: set,
+		successful: set.Gauge("skerry_overrides_last_reload_successful",
+			"1 if the overrides file had no errors at the last reload. If it is 0, skerry doctor shows which line has the error."),
+		successAt: set.Gauge("skerry_overrides_last_reload_success_timestamp_seconds",
+			"Time of the last reload of the overrides file without errors; 0 for never."),
+		inDoubt: set.Gauge("skerry_overrides_tenants_in_doubt", "Tenants whose retention is suspended because of errors in the overrides file."),
 	}
-	if err := collectors.Register(registerer, f.collectors()...); err != nil {
+	if err := set.Register(registerer); err != nil {
 		return nil, err
 	}
 	f.Reload()
 	return f, nil
 }
 
-func (f *File) collectors() []prometheus.Collector {
-	return []prometheus.Collector{f.successful, f.successAt, f.inDoubt}
-}
-
 // Close unregisters the metrics.
-func (f *File) Close() { collectors.Unregister(f.registerer, f.collectors()...) }
+func (f *File) Close() { f.metrics.Unregister(f.registerer) }
 
 // Run reloads the file on every tick, until the context ends.
 func (f *File) Run(ctx context.Context, ticks <-chan time.Time) {

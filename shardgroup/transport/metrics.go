@@ -1,9 +1,14 @@
 package transport
 
-import "github.com/prometheus/client_golang/prometheus"
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/skerrydb/skerry/internal/collectors"
+)
 
 // metrics belong to one transport.
 type metrics struct {
+	*collectors.Set
 	sentBytes, receivedBytes   *prometheus.CounterVec
 	sentFrames, receivedFrames *prometheus.CounterVec
 	connections                *prometheus.GaugeVec
@@ -15,34 +20,28 @@ type metrics struct {
 }
 
 func newMetrics() *metrics {
+	set := new(collectors.Set)
 	counter := func(name, help, label string) *prometheus.CounterVec {
-		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: "skerry_raft_transport_" + name, Help: help}, []string{label})
+		return set.CounterVec("skerry_raft_transport_"+name, help, label)
 	}
 	m := &metrics{
+		Set:            set,
 		sentBytes:      counter("sent_bytes_total", "Bytes of frames sent to other nodes, excluding TLS overhead.", "kind"),
 		receivedBytes:  counter("received_bytes_total", "Bytes of frames received from other nodes, excluding TLS overhead.", "kind"),
 		sentFrames:     counter("sent_frames_total", "Batches of messages and chunks of snapshots sent to other nodes.", "kind"),
 		receivedFrames: counter("received_frames_total", "Batches of messages and chunks of snapshots received from other nodes.", "kind"),
-		connections: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "skerry_raft_transport_connections", Help: "Open connections with other nodes, including those still in the handshake.",
-		}, []string{"direction"}),
-		failedDials: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_raft_transport_failed_dials_total",
-			Help: "Failed connection attempts to other nodes. Steady growth means that a node is down or its Raft address is wrong.",
-		}),
+		connections: set.GaugeVec("skerry_raft_transport_connections",
+			"Open connections with other nodes, including those still in the handshake.", "direction"),
+		failedDials: set.Counter("skerry_raft_transport_failed_dials_total",
+			"Failed connection attempts to other nodes. Steady growth means that a node is down or its Raft address is wrong."),
 		refused: counter("refused_connections_total",
 			"Incoming connections refused: too many (limit), TLS failed (tls), not of this cluster (cluster), another version (version), "+
 				"not a Raft peer, or no hello message in time (hello).", "reason"),
-		badFrames: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_raft_transport_bad_frames_total",
-			Help: "Incoming connections closed because of a frame that was damaged, too large or unexpected. If it grows, check the network.",
-		}),
-		repeats: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_raft_transport_repeats_dropped_total", Help: "Large messages dropped as duplicates of a message just sent to the same replica.",
-		}),
-		reconnects: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_raft_transport_reconnects_total", Help: "Closed connections that were re-established to send a message.",
-		}),
+		badFrames: set.Counter("skerry_raft_transport_bad_frames_total",
+			"Incoming connections closed because of a frame that was damaged, too large or unexpected. If it grows, check the network."),
+		repeats: set.Counter("skerry_raft_transport_repeats_dropped_total",
+			"Large messages dropped as duplicates of a message just sent to the same replica."),
+		reconnects: set.Counter("skerry_raft_transport_reconnects_total", "Closed connections that were re-established to send a message."),
 	}
 	// Create all series now, because rate() needs an initial value.
 	for _, k := range []kind{messageKind, snapshotKind} {
@@ -69,12 +68,6 @@ const (
 	refusedVersion = "version"
 	refusedHello   = "hello"
 )
-
-func (m *metrics) collectors() []prometheus.Collector {
-	return []prometheus.Collector{
-		m.sentBytes, m.receivedBytes, m.sentFrames, m.receivedFrames, m.connections, m.failedDials, m.refused, m.badFrames, m.repeats, m.reconnects,
-	}
-}
 
 func (m *metrics) sent(k kind, bytes int) {
 	m.sentFrames.WithLabelValues(k.String()).Inc()

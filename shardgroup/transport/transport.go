@@ -12,7 +12,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
-	"github.com/skerrydb/skerry/internal/collectors"
 	"github.com/skerrydb/skerry/internal/dns"
 )
 
@@ -81,13 +80,13 @@ func (t *Transport) Start() error {
 	if err != nil {
 		return fmt.Errorf("listen for Raft: %w", err)
 	}
-	if err := collectors.Register(t.registerer, t.metrics.collectors()...); err != nil {
+	if err := t.metrics.Register(t.registerer); err != nil {
 		return errors.Join(err, listener.Close())
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.closed || t.listener != nil {
-		collectors.Unregister(t.registerer, t.metrics.collectors()...)
+		t.metrics.Unregister(t.registerer)
 		return errors.Join(ErrClosed, listener.Close())
 	}
 	t.listener = listener
@@ -128,7 +127,7 @@ func (t *Transport) Close() error {
 	t.mu.Unlock()
 	t.wg.Wait()
 	if t.listener != nil {
-		collectors.Unregister(t.registerer, t.metrics.collectors()...)
+		t.metrics.Unregister(t.registerer)
 	}
 	return err
 }

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/skerrydb/skerry/internal/collectors"
 )
 
 // These are the values of the operation label in metrics.
@@ -40,35 +42,25 @@ type metered struct {
 // Metered returns a bucket that counts and times operations. ErrNotFound, ErrExists and cancellation by the caller do not
 // count as failures.
 func Metered(bucket Bucket, metrics prometheus.Registerer) (Bucket, error) {
-	labels := []string{"operation"}
+	set := new(collectors.Set)
 	m := &metered{
-		inner: bucket, objstore: newObjstoreMetrics(),
-		operations: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_objects_operations_total", Help: "Operations on the object store, by operation.",
-		}, labels),
-		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_objects_operation_failures_total",
-			Help: "Object store failures, excluding not-found and already-exists. Failures block dead letter recovery; see the log.",
-		}, labels),
-		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name:    "skerry_objects_operation_duration_seconds",
-			Help:    "Duration of object store operations, including retries and backoff. For listings, it excludes the time spent processing entries.",
-			Buckets: prometheus.ExponentialBuckets(0.001, 2, 16),
-		}, labels),
-		read:    prometheus.NewCounter(prometheus.CounterOpts{Name: "skerry_objects_read_bytes_total", Help: "Bytes of objects read from the object store."}),
-		written: prometheus.NewCounter(prometheus.CounterOpts{Name: "skerry_objects_written_bytes_total", Help: "Bytes of objects written to the object store."}),
-		listed:  prometheus.NewCounter(prometheus.CounterOpts{Name: "skerry_objects_listed_entries_total", Help: "Entries returned by object store listings."}),
+		inner: bucket, objstore: newObjstoreMetrics(set),
+		operations: set.CounterVec("skerry_objects_operations_total", "Operations on the object store, by operation.", "operation"),
+		failures: set.CounterVec("skerry_objects_operation_failures_total",
+			"Object store failures, excluding not-found and already-exists. Failures block dead letter recovery; see the log.", "operation"),
+		durations: set.HistogramVec("skerry_objects_operation_duration_seconds",
+			"Duration of object store operations, including retries and backoff. For listings, it excludes the time spent processing entries.",
+			prometheus.ExponentialBuckets(0.001, 2, 16), "operation"),
+		read:    set.Counter("skerry_objects_read_bytes_total", "Bytes of objects read from the object store."),
+		written: set.Counter("skerry_objects_written_bytes_total", "Bytes of objects written to the object store."),
+		listed:  set.Counter("skerry_objects_listed_entries_total", "Entries returned by object store listings."),
 	}
 	for _, operation := range operations {
 		m.operations.WithLabelValues(operation)
 		m.failures.WithLabelValues(operation)
 	}
-	for _, collector := range []prometheus.Collector{
-		m.operations, m.failures, m.durations, m.read, m.written, m.listed, m.objstore.operations, m.objstore.failures, m.objstore.durations,
-	} {
-		if err := metrics.Register(collector); err != nil {
-			return nil, err
-		}
+	if err := set.Register(metrics); err != nil {
+		return nil, err
 	}
 	return m, nil
 }

@@ -5,6 +5,8 @@ import (
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/skerrydb/skerry/internal/collectors"
 )
 
 // maxSeries limits the series of each per-dataset or per-shard metric. The objects in the bucket always have the full data.
@@ -13,6 +15,7 @@ const maxSeries = 20_000
 // Metrics holds a node's placement metrics, whether or not the node is the manager. Pyroscope's dashboards query the metrics with the
 // prefix pyroscope_.
 type Metrics struct {
+	*collectors.Set
 	updates, pulls, writes, dropped *prometheus.CounterVec
 
 	counters    atomic.Pointer[Counters]
@@ -36,11 +39,13 @@ const (
 
 // NewMetrics returns metrics that are not registered yet.
 func NewMetrics() *Metrics {
+	set := new(collectors.Set)
 	vector := func(name, help string, labels ...string) *prometheus.CounterVec {
-		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: "skerry_adaptive_placement_" + name + "_total", Help: help}, labels)
+		return set.CounterVec("skerry_adaptive_placement_"+name+"_total", help, labels...)
 	}
 	dataset := []string{"tenant", "dataset"}
 	m := &Metrics{
+		Set: set,
 		updates: vector("updates", "Updates of the placement rules, by result: ok, partial (written without some nodes' counts), "+
 			"waits (a new placement manager is not writing yet), idle (not written because no blocks are added), failed, superseded (leader change).", "result"),
 		pulls:  vector("pulls", "Requests to nodes for their per-dataset byte counters. After failures the rules underestimate the usage.", "result"),
@@ -66,12 +71,8 @@ func NewMetrics() *Metrics {
 	} {
 		m.gauges[name] = prometheus.NewDesc(name, help, nil, nil)
 	}
+	collectors.Add(set, state{m})
 	return m
-}
-
-// Collectors returns the collectors to register.
-func (m *Metrics) Collectors() []prometheus.Collector {
-	return []prometheus.Collector{m.updates, m.pulls, m.writes, m.dropped, state{m}}
 }
 
 // Watch exports the number of the node's counters as a metric.

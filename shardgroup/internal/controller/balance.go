@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/skerrydb/skerry/internal/collectors"
 	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -121,30 +122,25 @@ func (b *balancer) status(p placement.Picture, operations []*clusterv1.Operation
 
 // BalanceMetrics holds the metrics of rebalancing. The values are 0 on every node except the directory's leader.
 type BalanceMetrics struct {
+	*collectors.Set
 	skew          *prometheus.GaugeVec
 	advised, left prometheus.Gauge
 }
 
 // NewBalanceMetrics returns a node's rebalancing metrics.
 func NewBalanceMetrics() *BalanceMetrics {
+	set := new(collectors.Set)
 	m := &BalanceMetrics{
-		skew: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "skerry_rebalance_skew_ratio", Help: "Highest load or size of a group, divided by the mean; 1 is even. Always 0 except on the directory's leader.",
-		}, []string{"of"}),
-		advised: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_rebalance_advised_moves", Help: "Range moves that would fix a lasting imbalance between groups. If above 0, run skerry rebalance plan.",
-		}),
-		left: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_rebalance_pending_moves", Help: "Unfinished moves of the current rebalance. If constant for hours, run skerry rebalance status.",
-		}),
+		Set: set,
+		skew: set.GaugeVec("skerry_rebalance_skew_ratio",
+			"Highest load or size of a group, divided by the mean; 1 is even. Always 0 except on the directory's leader.", "of"),
+		advised: set.Gauge("skerry_rebalance_advised_moves",
+			"Range moves that would fix a lasting imbalance between groups. If above 0, run skerry rebalance plan."),
+		left: set.Gauge("skerry_rebalance_pending_moves",
+			"Unfinished moves of the current rebalance. If constant for hours, run skerry rebalance status."),
 	}
 	m.show(nil)
 	return m
-}
-
-// Collectors returns the collectors to register.
-func (m *BalanceMetrics) Collectors() []prometheus.Collector {
-	return []prometheus.Collector{m.skew, m.advised, m.left}
 }
 
 func (m *BalanceMetrics) show(status *nodev1.RebalanceStatus) {

@@ -127,6 +127,4 @@ func (l *DeadLetters) Close() {
 }
 
 // Collectors returns the metrics of dead letters that wait for an operator.
-func (l *DeadLetters) Collectors() []prometheus.Collector {
-	return []prometheus.Collector{l.metrics.rejected, l.metrics.left}
-}
+func (l *DeadLetters) Collectors() []prometheus.Collector { return l.metrics.Collectors() }

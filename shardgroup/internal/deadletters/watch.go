@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/internal/collectors"
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
 
@@ -17,18 +18,20 @@ const (
 )
 
 // metrics describes the dead letters that wait for an operator. The values are 0 on every node except the directory's leader.
-type metrics struct{ rejected, left prometheus.Gauge }
+type metrics struct {
+	*collectors.Set
+	rejected, left prometheus.Gauge
+}
 
 func newMetrics() metrics {
+	set := new(collectors.Set)
 	return metrics{
-		rejected: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_dlq_rejected_entries",
-			Help: "Rejected dead letters, counted up to 1,000 by the directory's leader. If above 0, run skerry dlq list -rejected.",
-		}),
-		left: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_dlq_left_entry_age_seconds", Help: "Age of the oldest dead letter left to another metastore, " +
-				"as seen by the directory's leader. If the age reaches minutes, no metastore is recovering dead letters; see skerry dlq take-over.",
-		}),
+		Set: set,
+		rejected: set.Gauge("skerry_dlq_rejected_entries",
+			"Rejected dead letters, counted up to 1,000 by the directory's leader. If above 0, run skerry dlq list -rejected."),
+		left: set.Gauge("skerry_dlq_left_entry_age_seconds",
+			"Age of the oldest dead letter left to another metastore, "+
+				"as seen by the directory's leader. If the age reaches minutes, no metastore is recovering dead letters; see skerry dlq take-over."),
 	}
 }
 

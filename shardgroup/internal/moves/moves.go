@@ -69,4 +69,4 @@ func (m *Moves) Rest() float64 {
 }
 
 // Collectors returns the metrics of moves.
-func (m *Moves) Collectors() []prometheus.Collector { return m.metrics.collectors() }
+func (m *Moves) Collectors() []prometheus.Collector { return m.metrics.Collectors() }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/skerrydb/skerry/internal/collectors"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
@@ -15,6 +16,7 @@ import (
 // Metrics are the metrics of a node's replicas. Names with the prefix pyroscope_metastore_ exist for Pyroscope's dashboards.
 // Per-group metrics have Skerry's own names.
 type Metrics struct {
+	*collectors.Set
 	raftState    *prometheus.GaugeVec
 	groupLeading *prometheus.GaugeVec
 	elections    *prometheus.CounterVec
@@ -56,6 +58,7 @@ type readMetrics struct {
 }
 
 func NewMetrics() *Metrics {
+	set := new(collectors.Set)
 	native := func(name, help string) prometheus.HistogramOpts {
 		return prometheus.HistogramOpts{
 			Name: name, Help: help,
@@ -63,106 +66,70 @@ func NewMetrics() *Metrics {
 			NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 50, NativeHistogramMinResetDuration: time.Hour,
 		}
 	}
-	latency := func(name, help string) prometheus.Histogram { return prometheus.NewHistogram(native(name, help)) }
+	latency := func(name, help string) prometheus.Histogram {
+		return collectors.Add(set, prometheus.NewHistogram(native(name, help)))
+	}
 	m := &Metrics{
-		raftState: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "pyroscope_metastore_raft_state",
-			Help: "Always 1. The state label is Leader if the node leads any group, and Follower otherwise. One series per process.",
-		}, []string{"state"}),
-		groupLeading: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "skerry_group_leader", Help: "1 if the node's replica leads the group. A group without a leader serves nothing.",
-		}, []string{"group"}),
-		elections: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_group_leaderships_total",
-			Help: "Times that the node's replica became the group's leader. Frequent changes without restarts point to an unstable network or disk.",
-		}, []string{"group"}),
-		fsmApply: prometheus.NewHistogramVec(native("pyroscope_metastore_fsm_apply_command_duration_seconds",
+		Set: set,
+		raftState: set.GaugeVec("pyroscope_metastore_raft_state",
+			"Always 1. The state label is Leader if the node leads any group, and Follower otherwise. One series per process.", "state"),
+		groupLeading: set.GaugeVec("skerry_group_leader",
+			"1 if the node's replica leads the group. A group without a leader serves nothing.", "group"),
+		elections: set.CounterVec("skerry_group_leaderships_total",
+			"Times that the node's replica became the group's leader. Frequent changes without restarts point to an unstable network or disk.",
+			"group"),
+		fsmApply: collectors.Add(set, prometheus.NewHistogramVec(native("pyroscope_metastore_fsm_apply_command_duration_seconds",
 			"Time to apply a batch of entries, by the highest command type in the batch: 1 AddBlock, 3 compaction, 4 retention, 0 others. "+
-				"High values mean too little CPU or an overloaded store."), []string{"command"}),
+				"High values mean too little CPU or an overloaded store."), []string{"command"})),
 		recording: latency("pyroscope_metastore_boltdb_persist_snapshot_duration_seconds",
 			"Time to flush the store and write snapshot records, which let Raft drop old entries. Several seconds indicate a slow disk."),
-		recorded: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "pyroscope_metastore_boltdb_persist_snapshot_size_bytes",
-			Help: "Size of the store, measured when snapshot records were last written, or at startup.",
-		}),
-		fsmEntries: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "skerry_group_update_entries", Help: "Raft entries applied in one storage transaction.",
-			Buckets: prometheus.ExponentialBuckets(1, 2, 11),
-		}),
+		recorded: set.Gauge("pyroscope_metastore_boltdb_persist_snapshot_size_bytes",
+			"Size of the store, measured when snapshot records were last written, or at startup."),
+		fsmEntries: set.Histogram("skerry_group_update_entries",
+			"Raft entries applied in one storage transaction.", prometheus.ExponentialBuckets(1, 2, 11)),
 		writeMetrics: writeMetrics{
 			applyCommand: latency("pyroscope_metastore_raft_apply_command_duration_seconds", "Time from proposing an entry until it is applied."),
-			commitTimes: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-				Name:    "skerry_group_commit_duration_seconds",
-				Help:    "Time from proposing an entry until it is applied. If it is high although disks are fast, check the network and the CPU.",
-				Buckets: prometheus.ExponentialBuckets(0.001, 3, 9),
-			}, []string{"group"}),
-			batchCommands: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-				Name: "skerry_group_entry_commands", Help: "Commands coalesced into one Raft entry. It rises with load.",
-				Buckets: prometheus.ExponentialBuckets(1, 2, 11),
-			}, []string{"group"}),
-			waiting: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-				Name: "skerry_group_waiting_commands",
-				Help: "Commands queued while a Raft entry is in flight. Hundreds mean that AddBlock calls arrive faster than the group can commit them.",
-			}, []string{"group"}),
-			refused: prometheus.NewCounterVec(prometheus.CounterOpts{
-				Name: "skerry_group_refused_commands_total", Help: "Commands refused because the group's queue was full. If it grows, spread streams over more groups.",
-			}, []string{"group"}),
-			AppliedBytes: prometheus.NewCounterVec(prometheus.CounterOpts{
-				Name: "skerry_group_applied_bytes_total",
-				Help: "Bytes of the Raft entries that the node's replica applied. All replicas of a group should have the same rate.",
-			}, []string{"group"}),
-			proposals: newProposalMetrics(),
+			commitTimes: set.HistogramVec("skerry_group_commit_duration_seconds",
+				"Time from proposing an entry until it is applied. If it is high although disks are fast, check the network and the CPU.",
+				prometheus.ExponentialBuckets(0.001, 3, 9), "group"),
+			batchCommands: set.HistogramVec("skerry_group_entry_commands",
+				"Commands coalesced into one Raft entry. It rises with load.", prometheus.ExponentialBuckets(1, 2, 11), "group"),
+			waiting: set.GaugeVec("skerry_group_waiting_commands",
+				"Commands queued while a Raft entry is in flight. Hundreds mean that AddBlock calls arrive faster than the group can commit them.",
+				"group"),
+			refused: set.CounterVec("skerry_group_refused_commands_total",
+				"Commands refused because the group's queue was full. If it grows, spread streams over more groups.", "group"),
+			AppliedBytes: set.CounterVec("skerry_group_applied_bytes_total",
+				"Bytes of the Raft entries that the node's replica applied. All replicas of a group should have the same rate.", "group"),
+			proposals: newProposalMetrics(set),
 		},
 		readMetrics: readMetrics{
 			readIndexWait: latency("pyroscope_metastore_raft_read_index_wait_duration_seconds",
 				"Time that a linearizable read waits for its read index round. High values mean a slow network or a lagging replica."),
-			readRounds: prometheus.NewCounterVec(prometheus.CounterOpts{
-				Name: "skerry_group_read_rounds_total", Help: "ReadIndex rounds. Each confirms the leader for one or more concurrent reads.",
-			}, []string{"group"}),
-			groupReads: prometheus.NewCounterVec(prometheus.CounterOpts{
-				Name: "skerry_group_reads_total", Help: "Linearizable reads that waited for a read index round.",
-			}, []string{"group"}),
-			lookupTimes: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-				Name:    "skerry_group_query_duration_seconds",
-				Help:    "Duration of state machine reads, excluding the wait before they start. High values mean large queries; see skerry query -explain.",
-				Buckets: prometheus.ExponentialBuckets(0.0001, 4, 10),
-			}, []string{"group"}),
+			readRounds: set.CounterVec("skerry_group_read_rounds_total",
+				"ReadIndex rounds. Each confirms the leader for one or more concurrent reads.", "group"),
+			groupReads: set.CounterVec("skerry_group_reads_total", "Linearizable reads that waited for a read index round.", "group"),
+			lookupTimes: set.HistogramVec("skerry_group_query_duration_seconds",
+				"Duration of state machine reads, excluding the wait before they start. High values mean large queries; see skerry query -explain.",
+				prometheus.ExponentialBuckets(0.0001, 4, 10), "group"),
 		},
 		stopped: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "skerry_group_replica_stopped",
 			Help: "1 if the node's replica has stopped permanently. The labels name the entry and block that failed to apply, and are empty for damaged data.",
 		}, []string{"group", "entry", "block"}),
-		refusedSnapshots: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_node_refused_snapshots_total",
-			Help: "Snapshots that the node refused because they did not fit on the disk or were damaged. The log gives the reason.",
-		}),
-		undelivered: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_node_undelivered_raft_messages_total",
-			Help: "Raft messages dropped because the destination node could not be reached, or this node's disk hung. " +
-				"Steady growth means that a node is down or cut off.",
-		}),
+		refusedSnapshots: set.Counter("skerry_node_refused_snapshots_total",
+			"Snapshots that the node refused because they did not fit on the disk or were damaged. The log gives the reason."),
+		undelivered: set.Counter("skerry_node_undelivered_raft_messages_total",
+			"Raft messages dropped because the destination node could not be reached, or this node's disk hung. "+
+				"Steady growth means that a node is down or cut off."),
 	}
 	for _, item := range nodev1.CostItems() {
-		counter := prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_group_query_" + item.Name + "_total", Help: "Cost of queries. " + item.Help,
-		}, []string{"group"})
-		m.queryCost = append(m.queryCost, counter)
+		m.queryCost = append(m.queryCost, set.CounterVec("skerry_group_query_"+item.Name+"_total", "Cost of queries. "+item.Help, "group"))
 	}
+	// The wrapper hides DeletePartialMatch, because the series must outlive the stopped replica.
+	collectors.Add(set, struct{ prometheus.Collector }{m.stopped})
 	m.leads(false)
 	return m
-}
-
-func (m *Metrics) Collectors() []prometheus.Collector {
-	all := []prometheus.Collector{
-		m.raftState, m.groupLeading, m.elections, m.fsmApply, m.fsmEntries, m.recording, m.recorded,
-		m.applyCommand, m.commitTimes, m.batchCommands, m.waiting, m.refused, m.AppliedBytes,
-		m.readIndexWait, m.readRounds, m.groupReads, m.lookupTimes, m.refusedSnapshots, m.undelivered,
-		struct{ prometheus.Collector }{m.stopped}, // wrapped to hide DeletePartialMatch: the series must outlive the stopped replica
-	}
-	for _, counter := range m.queryCost {
-		all = append(all, counter)
-	}
-	return append(all, m.proposals.collectors()...)
 }
 
 // leads sets the Raft state metric. That metric must have exactly one series per process, because dashboards join other metrics on it.
@@ -258,9 +225,9 @@ type proposalMetrics struct {
 
 type proposedKind struct{ commands, bytes, entries prometheus.Counter }
 
-func newProposalMetrics() *proposalMetrics {
+func newProposalMetrics(set *collectors.Set) *proposalMetrics {
 	counter := func(what, help string) *prometheus.CounterVec {
-		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: "skerry_proposed_" + what + "_total", Help: help}, []string{"kind"})
+		return set.CounterVec("skerry_proposed_"+what+"_total", help, "kind")
 	}
 	m := &proposalMetrics{
 		commands: counter("commands", "Commands that the node proposed, by kind, including retries."),
@@ -275,10 +242,6 @@ func newProposalMetrics() *proposalMetrics {
 		}
 	}
 	return m
-}
-
-func (m *proposalMetrics) collectors() []prometheus.Collector {
-	return []prometheus.Collector{m.commands, m.bytes, m.entries}
 }
 
 // batch counts the commands of one entry.

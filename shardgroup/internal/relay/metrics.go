@@ -6,6 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/skerrydb/skerry/internal/collectors"
 	"github.com/skerrydb/skerry/planner"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/delivery"
@@ -16,6 +17,7 @@ import (
 
 // metrics counts the work of a node's relays. The outboxes collector reports the backlog at scrape time.
 type metrics struct {
+	*collectors.Set
 	delivered, acked prometheus.Counter
 	failed           *prometheus.CounterVec
 	batches          prometheus.Histogram
@@ -24,33 +26,22 @@ type metrics struct {
 }
 
 func newMetrics() *metrics {
+	set := new(collectors.Set)
 	return &metrics{
-		delivered: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_transfers_delivered_total", Help: "Transfers accepted by their tenants' groups, including repeats.",
-		}),
-		acked: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_transfers_acked_total", Help: "Transfer acknowledgements that were applied. Each covers all earlier transfers of its stream and tenant.",
-		}),
-		failed: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_transfers_failed_total",
-			Help: "Failed deliveries, by reason: unreachable, route (the range has split or moved), moving (the range is being moved), invalid, " +
-				"refused (the destination lacks earlier transfers), ack (an ack failed), plan (the outboxes cannot be read).",
-		}, []string{"reason"}),
-		batches: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "skerry_transfers_batch_size", Help: "Transfers per batch.", Buckets: prometheus.ExponentialBuckets(1, 2, 11),
-		}),
-		ages: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "skerry_transfers_age_seconds", Help: "Time from a compaction job's completion until the tenant's group accepts the transfer of the job's blocks.",
-			Buckets: prometheus.ExponentialBuckets(0.002, 1.5, 30),
-		}),
-		durations: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "skerry_transfers_duration_seconds", Help: "Time to hand over a batch of transfers.", Buckets: prometheus.ExponentialBuckets(0.001, 2, 14),
-		}),
+		Set:       set,
+		delivered: set.Counter("skerry_transfers_delivered_total", "Transfers accepted by their tenants' groups, including repeats."),
+		acked: set.Counter("skerry_transfers_acked_total",
+			"Transfer acknowledgements that were applied. Each covers all earlier transfers of its stream and tenant."),
+		failed: set.CounterVec("skerry_transfers_failed_total",
+			"Failed deliveries, by reason: unreachable, route (the range has split or moved), moving (the range is being moved), invalid, "+
+				"refused (the destination lacks earlier transfers), ack (an ack failed), plan (the outboxes cannot be read).", "reason"),
+		batches: set.Histogram("skerry_transfers_batch_size", "Transfers per batch.", prometheus.ExponentialBuckets(1, 2, 11)),
+		ages: set.Histogram("skerry_transfers_age_seconds",
+			"Time from a compaction job's completion until the tenant's group accepts the transfer of the job's blocks.",
+			prometheus.ExponentialBuckets(0.002, 1.5, 30)),
+		durations: set.Histogram("skerry_transfers_duration_seconds",
+			"Time to hand over a batch of transfers.", prometheus.ExponentialBuckets(0.001, 2, 14)),
 	}
-}
-
-func (m *metrics) collectors() []prometheus.Collector {
-	return []prometheus.Collector{m.delivered, m.acked, m.failed, m.batches, m.durations, m.ages}
 }
 
 func (m *metrics) sent(transfers int, took time.Duration) {

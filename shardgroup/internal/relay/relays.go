@@ -77,5 +77,5 @@ func (r *Relays) of(groupID uint64) *relay {
 
 // Collectors returns the metrics of transfers.
 func (r *Relays) Collectors() []prometheus.Collector {
-	return append(r.metrics.collectors(), outboxes{r.options.Groups})
+	return append(r.metrics.Collectors(), outboxes{r.options.Groups})
 }

@@ -55,6 +55,7 @@ type Gate struct {
 	options    Options
 	log        *zap.Logger
 	registerer prometheus.Registerer
+	metrics    *collectors.Set
 	denied     *prometheus.CounterVec
 	reloads    *prometheus.CounterVec
 
@@ -75,20 +76,17 @@ type Gate struct {
 func New(options Options, log *zap.Logger, registerer prometheus.Registerer) (*Gate, error) {
 	options.ReloadInterval = cmp.Or(options.ReloadInterval, DefaultReloadInterval)
 	log = cmp.Or(log, zap.NewNop())
+	set := new(collectors.Set)
 	g := &Gate{
-		options: options, registerer: registerer, stopped: make(chan struct{}),
+		options: options, registerer: registerer, metrics: set, stopped: make(chan struct{}),
 		// Sample the log, so that a flood of denied calls cannot fill the disk. The metric still counts all of them.
 		log: log.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
 			return zapcore.NewSamplerWithOptions(core, 10*time.Second, 3, 0)
 		})),
-		denied: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_access_denied_total",
-			Help: "Calls denied by access control, by reason. Steady growth: a client has the wrong token or certificate.",
-		}, []string{"reason"}),
-		reloads: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_access_reloads_total",
-			Help: "Reloads of a changed access file (success), and attempts that found an unusable file (failure).",
-		}, []string{"result"}),
+		denied: set.CounterVec("skerry_access_denied_total",
+			"Calls denied by access control, by reason. Steady growth: a client has the wrong token or certificate.", "reason"),
+		reloads: set.CounterVec("skerry_access_reloads_total",
+			"Reloads of a changed access file (success), and attempts that found an unusable file (failure).", "result"),
 	}
 	for _, reason := range reasons {
 		g.denied.WithLabelValues(reason)
@@ -108,7 +106,7 @@ func New(options Options, log *zap.Logger, registerer prometheus.Registerer) (*G
 	}
 	g.content = content
 	g.policy.Store(first)
-	if err := collectors.Register(g.registerer, g.denied, g.reloads); err != nil {
+	if err := set.Register(registerer); err != nil {
 		return nil, err
 	}
 	ctx, stop := context.WithCancel(context.Background())
@@ -130,7 +128,7 @@ func (g *Gate) Close() {
 	}
 	g.stop()
 	<-g.stopped
-	collectors.Unregister(g.registerer, g.denied, g.reloads)
+	g.metrics.Unregister(g.registerer)
 }
 
 func (g *Gate) follow(ctx context.Context) {

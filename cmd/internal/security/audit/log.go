@@ -86,6 +86,7 @@ type Log struct {
 	options    Options
 	log        *zap.Logger
 	registerer prometheus.Registerer
+	metrics    *collectors.Set
 	records    *prometheus.CounterVec
 	failures   *prometheus.CounterVec
 	denials    denials
@@ -110,16 +111,13 @@ func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*
 		return nil, err
 	}
 	log = cmp.Or(log, zap.NewNop())
+	set := new(collectors.Set)
 	l := &Log{
-		options: options.withDefaults(), log: log, registerer: registerer,
-		records: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_audit_records_total",
-			Help: "Lines of the audit log, by phase of the action.",
-		}, []string{"phase"}),
-		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_audit_failures_total",
-			Help: "Lines of the audit log that could not be written, by phase of the action. A failure in the attempt phase means that the action was rejected.",
-		}, []string{"phase"}),
+		options: options.withDefaults(), log: log, registerer: registerer, metrics: set,
+		records: set.CounterVec("skerry_audit_records_total", "Lines of the audit log, by phase of the action.", "phase"),
+		failures: set.CounterVec("skerry_audit_failures_total",
+			"Lines of the audit log that could not be written, by phase of the action. A failure in the attempt phase means that the action was rejected.",
+			"phase"),
 	}
 	for _, phase := range []Phase{Attempt, Outcome, Denied} {
 		l.records.WithLabelValues(string(phase))
@@ -130,7 +128,7 @@ func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*
 			return nil, fmt.Errorf("open audit log: %w: check that the log's folder exists and is writable by this user", err)
 		}
 	}
-	if err := collectors.Register(l.registerer, l.records, l.failures); err != nil {
+	if err := set.Register(registerer); err != nil {
 		return nil, errors.Join(err, l.closeFile())
 	}
 	l.denied, l.drained = make(chan Record, deniedMax), make(chan struct{})
@@ -156,7 +154,7 @@ func (l *Log) Close() error {
 		return nil
 	}
 	l.closed = true
-	collectors.Unregister(l.registerer, l.records, l.failures)
+	l.metrics.Unregister(l.registerer)
 	return l.closeFile()
 }
 

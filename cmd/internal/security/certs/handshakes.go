@@ -10,6 +10,8 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 	"google.golang.org/grpc/credentials"
+
+	"github.com/skerrydb/skerry/internal/collectors"
 )
 
 // handshakeReasons classifies failed handshakes by their error text, which is all that net/http provides. The first match wins.
@@ -32,15 +34,14 @@ type handshakes struct {
 	failures *prometheus.CounterVec
 }
 
-func newHandshakes(logger *zap.Logger) handshakes {
+func newHandshakes(logger *zap.Logger, set *collectors.Set) handshakes {
 	h := handshakes{
 		log: logger.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
 			return zapcore.NewSamplerWithOptions(core, time.Minute, handshakeLinesMax, 0)
 		})),
-		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_tls_handshake_failures_total",
-			Help: "Connections to the gRPC and HTTP ports whose TLS handshake failed, by reason. The log names the callers whose handshakes failed.",
-		}, []string{"reason"}),
+		failures: set.CounterVec("skerry_tls_handshake_failures_total",
+			"Connections to the gRPC and HTTP ports whose TLS handshake failed, by reason. The log names the callers whose handshakes failed.",
+			"reason"),
 	}
 	for _, known := range handshakeReasons {
 		h.failures.WithLabelValues(known.reason)

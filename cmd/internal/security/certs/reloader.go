@@ -30,6 +30,7 @@ type Reloader struct {
 	options    Options
 	log        *zap.Logger
 	registerer prometheus.Registerer
+	metrics    *collectors.Set
 	reloads    *prometheus.CounterVec
 	expiry     prometheus.Gauge
 	caExpiry   prometheus.Gauge
@@ -58,24 +59,19 @@ func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*
 	if err != nil {
 		return nil, err
 	}
+	set := new(collectors.Set)
 	r := &Reloader{
-		options: options, log: log, registerer: registerer, stopped: make(chan struct{}), handshakes: newHandshakes(log),
-		reloads: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_tls_reloads_total",
-			Help: "Reloads of changed certificate files (success), and attempts that found unusable files (failure).",
-		}, []string{"result"}),
-		expiry: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_tls_certificate_expiry_seconds",
-			Help: "Expiry time of the certificate in use, in Unix seconds; 0 if there is no certificate.",
-		}),
-		caExpiry: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_tls_ca_expiry_seconds",
-			Help: "Earliest expiry time of the intermediate and root CAs of the certificate in use, in Unix seconds; 0 if there is none.",
-		}),
+		options: options, log: log, registerer: registerer, metrics: set, stopped: make(chan struct{}), handshakes: newHandshakes(log, set),
+		reloads: set.CounterVec("skerry_tls_reloads_total",
+			"Reloads of changed certificate files (success), and attempts that found unusable files (failure).", "result"),
+		expiry: set.Gauge("skerry_tls_certificate_expiry_seconds",
+			"Expiry time of the certificate in use, in Unix seconds; 0 if there is no certificate."),
+		caExpiry: set.Gauge("skerry_tls_ca_expiry_seconds",
+			"Earliest expiry time of the intermediate and root CAs of the certificate in use, in Unix seconds; 0 if there is none."),
 	}
 	r.reloads.WithLabelValues("success")
 	r.reloads.WithLabelValues("failure")
-	if err := collectors.Register(r.registerer, r.metrics()...); err != nil {
+	if err := set.Register(registerer); err != nil {
 		return nil, err
 	}
 	r.use(first)
@@ -106,15 +102,11 @@ func (r *Reloader) now() time.Time {
 	return time.Now()
 }
 
-func (r *Reloader) metrics() []prometheus.Collector {
-	return []prometheus.Collector{r.reloads, r.expiry, r.caExpiry, r.handshakes.failures}
-}
-
 // Close stops reloading. Existing TLS configs keep working with the last loaded files.
 func (r *Reloader) Close() {
 	r.stop()
 	<-r.stopped
-	collectors.Unregister(r.registerer, r.metrics()...)
+	r.metrics.Unregister(r.registerer)
 }
 
 func (r *Reloader) follow(ctx context.Context) {
