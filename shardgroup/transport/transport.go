@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/internal/dns"
+	"github.com/skerrydb/skerry/internal/unacked"
 )
 
 // ErrClosed means that the transport or the connection was closed.
@@ -167,7 +168,7 @@ func (t *Transport) tune(conn net.Conn) error {
 		return nil
 	}
 	err := tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: t.timeouts.keepAlive, Interval: t.timeouts.keepAlive / 2, Count: 3})
-	return errors.Join(err, limitUnacked(tcp, t.timeouts.unacked))
+	return errors.Join(err, unacked.Limit(tcp, t.timeouts.unacked))
 }
 
 // accept accepts connections until the transport is closed. After an error, such as too many open files, it retries with

@@ -17,6 +17,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
+
+	"github.com/skerrydb/skerry/internal/unacked"
 )
 
 // idleLeast is how long a connection must be idle before it may be closed to make room for a new one. A connection still counts as
@@ -87,8 +89,10 @@ func (l *Listener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		if l.options.Unacked > 0 {
-			limitUnacked(accepted, l.options.Unacked)
+		if tcp, ok := accepted.(*net.TCPConn); ok && l.options.Unacked > 0 {
+			// gRPC sets this limit itself only for connections that are not wrapped. An error is ignored, because keepalive also detects
+			// a dead peer, only later.
+			_ = unacked.Limit(tcp, l.options.Unacked)
 		}
 		c := &conn{Conn: accepted, listener: l, peer: accepted.RemoteAddr()}
 		displaced, admitted := l.admit(c, time.Now())
