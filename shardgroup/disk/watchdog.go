@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -130,12 +131,7 @@ func (w *Watchdog) Synced(directory string, took time.Duration) {
 func (w *Watchdog) Directories() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	names := make([]string, 0, len(w.statuses))
-	for directory := range w.statuses {
-		names = append(names, directory)
-	}
-	slices.Sort(names)
-	return names
+	return slices.Sorted(maps.Keys(w.statuses))
 }
 
 // Status returns what is known of a directory's disk, and whether the directory

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -240,11 +242,7 @@ func (r *Recovery) listed(err error) {
 func (r *Recovery) all() []*lane {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	lanes := make([]*lane, 0, len(r.lanes))
-	for _, l := range r.lanes {
-		lanes = append(lanes, l)
-	}
-	return lanes
+	return slices.Collect(maps.Values(r.lanes))
 }
 
 // ready returns the lanes to be swept now, by group.

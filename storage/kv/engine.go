@@ -3,6 +3,8 @@ package kv
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -278,10 +280,7 @@ func (e *Engine) Abandon() error {
 func (e *Engine) shut() bool {
 	first := e.gate.close()
 	e.mu.Lock()
-	handles := make([]*DB, 0, len(e.handles))
-	for _, db := range e.handles {
-		handles = append(handles, db)
-	}
+	handles := slices.Collect(maps.Values(e.handles))
 	e.mu.Unlock()
 	for _, db := range handles {
 		db.gate.close()

@@ -19,7 +19,7 @@ import (
 // still take effect after their clients have disconnected.
 const quiet = time.Second
 
-// AwaitConverged waits until Converged succeeds and no more entries are applied. On a timeout it returns the last problem it saw.
+// AwaitConverged waits until the cluster has converged and no more entries are applied. On a timeout it returns the last problem it saw.
 func (c *Cluster) AwaitConverged(ctx context.Context, maxWait time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
@@ -48,15 +48,9 @@ func (c *Cluster) AwaitConverged(ctx context.Context, maxWait time.Duration) err
 	}
 }
 
-// Converged checks that the cluster is in the steady state expected without faults and load. The directory must be valid and have no
-// pending changes. All nodes must be alive or removed. The replicas of a group must agree on their members and their applied index,
-// and own the ranges that the directory assigns to the group.
-func (c *Cluster) Converged(ctx context.Context) error {
-	_, err := c.converged(ctx)
-	return err
-}
-
-// converged is like Converged, and also returns each group's applied index.
+// converged checks that the cluster is in the steady state expected without faults and load, and returns each group's applied index.
+// The directory must be valid and have no pending changes. All nodes must be alive or removed. The replicas of a group must agree on
+// their members and their applied index, and own the ranges that the directory assigns to the group.
 func (c *Cluster) converged(ctx context.Context) (map[uint64]uint64, error) {
 	state, err := c.State(ctx)
 	if err != nil {

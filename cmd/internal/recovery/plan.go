@@ -3,6 +3,7 @@ package recovery
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -139,12 +140,7 @@ func knownNodes(nodes []greeted) []*clusterv1.Node {
 			}
 		}
 	}
-	var all []*clusterv1.Node
-	for _, record := range youngest {
-		all = append(all, record)
-	}
-	slices.SortFunc(all, func(a, b *clusterv1.Node) int { return cmp.Compare(a.GetNodeId(), b.GetNodeId()) })
-	return all
+	return slices.SortedFunc(maps.Values(youngest), func(a, b *clusterv1.Node) int { return cmp.Compare(a.GetNodeId(), b.GetNodeId()) })
 }
 
 // checkNodes checks that the nodes are distinct, compatible, and advertise addresses that the others can dial.

@@ -183,12 +183,7 @@ func (c *common) LeaderNode(groupID uint64) string {
 	if leader == 0 || m == nil {
 		return ""
 	}
-	for _, replica := range m.Group(groupID).GetReplicas() {
-		if replica.GetReplicaId() == leader {
-			return replica.GetNodeId()
-		}
-	}
-	return ""
+	return m.Group(groupID).Replica(leader).GetNodeId()
 }
 
 // forward tries a call on the nodes with a directory replica, until one of them responds.

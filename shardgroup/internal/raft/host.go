@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"runtime"
 	"slices"
@@ -250,12 +251,7 @@ func (h *Host) SetAddress(nodeID, address string) { h.registry.setAddress(nodeID
 func (h *Host) Groups() []uint64 {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
-	ids := make([]uint64, 0, len(h.groups))
-	for id := range h.groups {
-		ids = append(ids, id)
-	}
-	slices.Sort(ids)
-	return ids
+	return slices.Sorted(maps.Keys(h.groups))
 }
 
 // Replica returns the running replica of a group, or nil.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -170,12 +171,8 @@ func (s *Store) releaseFile(f *file) error {
 // Namespaces lists the namespaces whose file has rows.
 func (s *Store) Namespaces() ([]uint64, error) {
 	s.mu.Lock()
-	var ids []uint64
-	for id := range s.files {
-		ids = append(ids, id)
-	}
+	ids := slices.Sorted(maps.Keys(s.files))
 	s.mu.Unlock()
-	slices.Sort(ids)
 	var found []uint64
 	for _, id := range ids {
 		v, err := s.view(id)

@@ -362,13 +362,7 @@ func (n *Nemesis) spare() *clustertest.Node {
 	return nil
 }
 
-func names(nodes []*clustertest.Node) string {
-	var list []string
-	for _, node := range nodes {
-		list = append(list, node.Name)
-	}
-	return strings.Join(list, ",")
-}
+func names(nodes []*clustertest.Node) string { return strings.Join(hosts(nodes), ",") }
 
 func hosts(nodes []*clustertest.Node) []string {
 	var list []string

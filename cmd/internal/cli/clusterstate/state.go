@@ -160,7 +160,7 @@ func (s State) Leader(group uint64) Leader {
 			if report.GetGroupId() != group || id == 0 || found.Node != "" && report.GetTerm() <= found.Term {
 				continue
 			}
-			node := s.holder(group, id)
+			node := s.Group(group).Replica(id).GetNodeId()
 			if node == "" && id == report.GetReplicaId() {
 				node = live.GetNodeId()
 			}
@@ -170,16 +170,6 @@ func (s State) Leader(group uint64) Leader {
 		}
 	}
 	return found
-}
-
-// holder returns the id of the node that hosts a replica, or "" if there is none.
-func (s State) holder(group, replica uint64) string {
-	for _, r := range s.Group(group).GetReplicas() {
-		if r.GetReplicaId() == replica {
-			return r.GetNodeId()
-		}
-	}
-	return ""
 }
 
 // Led lists the groups that a node leads, in order of their ids.

@@ -61,14 +61,11 @@ skerry dlq take-over
 
 func setUpFinish(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set)
-	return func(ctx context.Context, std cli.Streams, args []string) error {
-		if len(args) > 0 {
-			return flags.Usagef("unexpected argument %q", args[0])
-		}
+	return cli.NoArgs(func(ctx context.Context, std cli.Streams) error {
 		outcome, err := recoverycli.Client(c, nil, std).FinishRestore(ctx)
 		if err != nil {
 			return err
 		}
 		return look{std: std, format: c.Format}.say(map[string]string{"outcome": outcome}, "%s", outcome)
-	}
+	})
 }

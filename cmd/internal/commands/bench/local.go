@@ -60,11 +60,7 @@ func (f *benchLocal) action(set *flag.FlagSet, run func(context.Context, cli.Str
 // measure returns a cli.Action that gets the targets from the given function, and measures them.
 func (f *benchLocal) measure(set *flag.FlagSet, parts func() ([]benchPart, error)) cli.Action {
 	return f.action(set, func(ctx context.Context, std cli.Streams) error {
-		made, err := parts()
-		if err != nil {
-			return err
-		}
-		return f.runParts(ctx, std, made)
+		return f.runParts(ctx, std, parts)
 	})
 }
 
@@ -141,10 +137,13 @@ type benchPart struct {
 }
 
 // runParts measures the targets one after another, and writes one result file.
-func (f *benchLocal) runParts(ctx context.Context, std cli.Streams, parts []benchPart) error {
+func (f *benchLocal) runParts(ctx context.Context, std cli.Streams, targets func() ([]benchPart, error)) error {
+	parts, err := targets()
+	if err != nil {
+		return err
+	}
 	file := f.file(f.name, parts[0].settings)
 	show := newBenchProgress(std, &f.benchFlags)
-	var err error
 	for _, part := range parts {
 		var g *generate.Generator
 		if g, err = generate.New(part.settings); err != nil {

@@ -214,25 +214,27 @@ func writeBench(w io.Writer, f *result.File) error {
 			output.Size(uint64(s.MemoryBytes)), output.Size(uint64(s.PeakMemoryBytes)),
 			output.Size(uint64(s.DiskBytes)), fmt.Sprintf("%.2f s", s.CPUSeconds), strings.Join(details, ", "))
 	}
-	if _, err := fmt.Fprintln(w); err != nil {
-		return err
-	}
-	return errors.Join(steps.Write(w), writeRounds(w, f.Rounds))
+	return errors.Join(writeBelow(w, steps), writeRounds(w, f.Rounds))
 }
 
-// writeRounds prints a summary of the steps that were repeated.
-func writeRounds(w io.Writer, rounds []result.Rounds) error {
-	if len(rounds) == 0 {
+// writeBelow prints an empty line and then a table. It prints nothing if the table has no rows.
+func writeBelow(w io.Writer, table *output.Grid) error {
+	if len(table.Rows) == 0 {
 		return nil
-	}
-	table := output.NewGrid("ROUNDS OF", "TARGET", "ROUNDS", "LEAST", "MEDIAN", "MOST")
-	for _, r := range rounds {
-		table.Row(r.Step, r.Target, fmt.Sprint(r.Count), benchDetail(r.Detail, r.Least), benchDetail(r.Detail, r.Median), benchDetail(r.Detail, r.Most))
 	}
 	if _, err := fmt.Fprintln(w); err != nil {
 		return err
 	}
 	return table.Write(w)
+}
+
+// writeRounds prints a summary of the steps that were repeated.
+func writeRounds(w io.Writer, rounds []result.Rounds) error {
+	table := output.NewGrid("ROUNDS OF", "TARGET", "ROUNDS", "LEAST", "MEDIAN", "MOST")
+	for _, r := range rounds {
+		table.Row(r.Step, r.Target, fmt.Sprint(r.Count), benchDetail(r.Detail, r.Least), benchDetail(r.Detail, r.Median), benchDetail(r.Detail, r.Most))
+	}
+	return writeBelow(w, table)
 }
 
 // writeFailures prints the number and the duration of failed calls, by gRPC code.
@@ -244,20 +246,11 @@ func writeFailures(w io.Writer, runs []result.Run) error {
 			table.Row(runs[i].Scenario, runs[i].Target, code, output.Thousands(took.Count), milliseconds(&took, 0.5), milliseconds(&took, 0.99), milliseconds(&took, 1))
 		}
 	}
-	if len(table.Rows) == 0 {
-		return nil
-	}
-	if _, err := fmt.Fprintln(w); err != nil {
-		return err
-	}
-	return table.Write(w)
+	return writeBelow(w, table)
 }
 
 // writeEffects prints how the background load affected other calls.
 func writeEffects(w io.Writer, effects []result.Effect) error {
-	if len(effects) == 0 {
-		return nil
-	}
 	table := output.NewGrid("EFFECT ON", "BESIDE", "TARGET", "METRIC", "ALONE", "MIXED", "RATIO")
 	for _, e := range effects {
 		ratio := fmt.Sprintf("%.2f", e.Ratio)
@@ -266,10 +259,7 @@ func writeEffects(w io.Writer, effects []result.Effect) error {
 		}
 		table.Row(strings.TrimPrefix(e.Scenario, "mixed "), e.Beside, e.Target, e.Metric+", "+e.Unit, benchNumber(e.Alone), benchNumber(e.Mixed), ratio)
 	}
-	if _, err := fmt.Fprintln(w); err != nil {
-		return err
-	}
-	return table.Write(w)
+	return writeBelow(w, table)
 }
 
 func benchNumber(v float64) string {

@@ -64,11 +64,7 @@ the command checks that no acknowledged block was lost.
 				if len(f.nodeCounts) > 1 || f.cpuPerNode != 0 || len(f.pids) > 0 {
 					return f.scaleOut(ctx, std, set)
 				}
-				parts, err := f.parts()
-				if err != nil {
-					return err
-				}
-				return f.runParts(ctx, std, parts)
+				return f.runParts(ctx, std, f.parts)
 			})
 		},
 	}

@@ -64,11 +64,7 @@ func setUpBenchSuite(set *flag.FlagSet) cli.Action {
 		if f.engine != "" {
 			return f.runEngines(ctx, std)
 		}
-		parts, err := f.parts()
-		if err != nil {
-			return err
-		}
-		return f.runParts(ctx, std, parts)
+		return f.runParts(ctx, std, f.parts)
 	})
 }
 

@@ -75,10 +75,7 @@ func setUpDLQList(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set)
 	rejected := set.Bool("rejected", false, "list the rejected dead letters instead")
 	limit := set.Uint("limit", 100, "`N` maximum number to list, 1 or more")
-	return func(ctx context.Context, std cli.Streams, args []string) error {
-		if len(args) > 0 {
-			return flags.Usagef("unexpected argument %q", args[0])
-		}
+	return cli.NoArgs(func(ctx context.Context, std cli.Streams) error {
 		if *limit < 1 {
 			return flags.Usagef("-limit is 0: want 1 or more")
 		}
@@ -110,7 +107,7 @@ func setUpDLQList(set *flag.FlagSet) cli.Action {
 		}
 		view.Truncated = view.next != ""
 		return client.Show(std, c, view, view.write, nil)
-	}
+	})
 }
 
 // dlqView is the output of skerry dlq list. The order of its fields is part of the JSON output format.

@@ -136,10 +136,7 @@ func setUpDLQRetry(set *flag.FlagSet) cli.Action {
 func setUpDLQTakeOver(set *flag.FlagSet) cli.Action {
 	ch := change.Flags(set)
 	afresh := set.Bool("afresh", false, "start without the blocks that are in the bucket but not in the index, and end doctor's warning about them")
-	return func(ctx context.Context, std cli.Streams, args []string) error {
-		if len(args) > 0 {
-			return flags.Usagef("unexpected argument %q", args[0])
-		}
+	return cli.NoArgs(func(ctx context.Context, std cli.Streams) error {
 		return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
 			state, err := ask.Cluster()
 			if err != nil {
@@ -156,7 +153,7 @@ func setUpDLQTakeOver(set *flag.FlagSet) cli.Action {
 				request.Action = &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}
 			}}, nil
 		})
-	}
+	})
 }
 
 func setUpDLQPurge(set *flag.FlagSet) cli.Action {

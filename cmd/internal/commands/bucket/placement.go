@@ -39,10 +39,7 @@ func setUpPlacement(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set)
 	tenant := set.String("tenant", "", "`TENANT` list only this tenant's datasets; empty for all")
 	limit := set.Uint("limit", 1000, fmt.Sprintf("`N` how many datasets to list, 1 to %d", placementLimit))
-	return func(ctx context.Context, std cli.Streams, args []string) error {
-		if len(args) > 0 {
-			return flags.Usagef("unexpected argument %q", args[0])
-		}
+	return cli.NoArgs(func(ctx context.Context, std cli.Streams) error {
 		if *limit < 1 || *limit > placementLimit {
 			return flags.Usagef("-limit is %d: want 1 to %d", *limit, placementLimit)
 		}
@@ -56,7 +53,7 @@ func setUpPlacement(set *flag.FlagSet) cli.Action {
 			return err
 		}
 		return client.Show(std, c, newPlacementView(answer), func(w io.Writer) error { return writePlacement(w, answer) }, nil)
-	}
+	})
 }
 
 // askPlacement fetches all pages, up to the limit. If the rules are recomputed meanwhile, later pages show the new rules.

@@ -4,6 +4,7 @@ package cluster
 import (
 	"context"
 	"flag"
+	"io"
 	"slices"
 
 	"google.golang.org/grpc"
@@ -52,6 +53,16 @@ func setUpCluster(set *flag.FlagSet, write func(std cli.Streams, c *client.Clien
 		}
 		return write(std, c, state)
 	})
+}
+
+// showState returns the setup of a command that has no flags of its own, and prints one view of the cluster's state.
+func showState[View any](newView func(clusterstate.State) View, write func(io.Writer, View, clusterstate.State) error) func(*flag.FlagSet) cli.Action {
+	return func(set *flag.FlagSet) cli.Action {
+		return setUpCluster(set, func(std cli.Streams, c *client.Client, state clusterstate.State) error {
+			view := newView(state)
+			return client.Show(std, c, view, func(w io.Writer) error { return write(w, view, state) }, nil)
+		})
+	}
 }
 
 // nodeHelp is appended to the help of commands that take a NODE argument.

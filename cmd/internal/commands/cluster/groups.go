@@ -11,7 +11,6 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/change"
-	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
@@ -26,12 +25,7 @@ func groupsCommand() cli.Command {
 shown by node id. LAG is the number of log entries that the slowest live voter has not applied
 yet.
 `,
-		Setup: func(set *flag.FlagSet) cli.Action {
-			return setUpCluster(set, func(std cli.Streams, c *client.Client, state clusterstate.State) error {
-				view := newGroupsView(state)
-				return client.Show(std, c, view, func(w io.Writer) error { return writeGroups(w, view, state) }, nil)
-			})
-		},
+		Setup: showState(newGroupsView, writeGroups),
 	}
 }
 

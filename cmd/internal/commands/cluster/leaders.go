@@ -10,7 +10,6 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/change"
-	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
@@ -21,12 +20,7 @@ import (
 func leadersCommand() cli.Command {
 	return cli.Command{
 		Name: "leaders", Summary: "show the leader of each group, and the number of leaders on each node",
-		Setup: func(set *flag.FlagSet) cli.Action {
-			return setUpCluster(set, func(std cli.Streams, c *client.Client, state clusterstate.State) error {
-				view := newLeadersView(state)
-				return client.Show(std, c, view, func(w io.Writer) error { return writeLeaders(w, view, state) }, nil)
-			})
-		},
+		Setup: showState(newLeadersView, writeLeaders),
 	}
 }
 

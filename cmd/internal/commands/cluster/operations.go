@@ -1,14 +1,12 @@
 package cluster
 
 import (
-	"flag"
 	"fmt"
 	"io"
 	"strings"
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -21,12 +19,7 @@ func operationsCommand() cli.Command {
 moves and what they are waiting for. Finally it shows the steps that the directory's leader
 plans, and the steps that are blocked, with the reason.
 `,
-		Setup: func(set *flag.FlagSet) cli.Action {
-			return setUpCluster(set, func(std cli.Streams, c *client.Client, state clusterstate.State) error {
-				view := newOperationsView(state)
-				return client.Show(std, c, view, func(w io.Writer) error { return writeOperations(w, view, state) }, nil)
-			})
-		},
+		Setup: showState(newOperationsView, writeOperations),
 	}
 }
 

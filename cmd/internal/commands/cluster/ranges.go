@@ -10,7 +10,6 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/change"
-	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
@@ -24,12 +23,7 @@ func rangesCommand() cli.Command {
 		Detail: `Bounds are positions in the hash space, in hexadecimal. LO is inclusive, HI is exclusive, and
 "end" is the end of the keyspace. OPERATION is the unfinished operation on the range, if any.
 `,
-		Setup: func(set *flag.FlagSet) cli.Action {
-			return setUpCluster(set, func(std cli.Streams, c *client.Client, state clusterstate.State) error {
-				view := newRangesView(state)
-				return client.Show(std, c, view, func(w io.Writer) error { return writeRanges(w, view, state) }, nil)
-			})
-		},
+		Setup: showState(newRangesView, writeRanges),
 	}
 }
 
