@@ -35,14 +35,19 @@ func Ask(ctx context.Context, c *client.Client, conn grpc.ClientConnInterface) (
 	return State{answer.GetState()}, err
 }
 
-// Node returns the record of a node; nil if there is none.
-func (s State) Node(id string) *clusterv1.Node {
-	for _, node := range s.GetMap().GetNodes() {
-		if node.GetNodeId() == id {
-			return node
+// withID returns the record that has an id, or nil if there is none.
+func withID[Record any, ID comparable](records []*Record, idOf func(*Record) ID, id ID) *Record {
+	for _, record := range records {
+		if idOf(record) == id {
+			return record
 		}
 	}
 	return nil
+}
+
+// Node returns the record of a node; nil if there is none.
+func (s State) Node(id string) *clusterv1.Node {
+	return withID(s.GetMap().GetNodes(), (*clusterv1.Node).GetNodeId, id)
 }
 
 // Present lists the nodes that are not removed.
@@ -58,32 +63,17 @@ func (s State) Present() []*clusterv1.Node {
 
 // Group returns the record of a group, or nil if there is none.
 func (s State) Group(id uint64) *clusterv1.Group {
-	for _, group := range s.GetMap().GetGroups() {
-		if group.GetGroupId() == id {
-			return group
-		}
-	}
-	return nil
+	return withID(s.GetMap().GetGroups(), (*clusterv1.Group).GetGroupId, id)
 }
 
 // Range returns the record of a range, or nil if there is none.
 func (s State) Range(id uint64) *clusterv1.Range {
-	for _, r := range s.GetMap().GetRanges() {
-		if r.GetRangeId() == id {
-			return r
-		}
-	}
-	return nil
+	return withID(s.GetMap().GetRanges(), (*clusterv1.Range).GetRangeId, id)
 }
 
 // Operation returns a running or recently ended operation, or nil if the id is unknown.
 func (s State) Operation(id uint64) *clusterv1.Operation {
-	for _, o := range s.GetOperations() {
-		if o.GetOperationId() == id {
-			return o
-		}
-	}
-	return nil
+	return withID(s.GetOperations(), (*clusterv1.Operation).GetOperationId, id)
 }
 
 // LastOf returns the most recent operation on the given range, or nil if none is known.
@@ -109,12 +99,7 @@ func (s State) OperationsOf(rebalance uint32) (open []*clusterv1.Operation) {
 
 // Live returns the liveness record of a node, or nil if there is none.
 func (s State) Live(id string) *nodev1.NodeLiveness {
-	for _, live := range s.GetNodes() {
-		if live.GetNodeId() == id {
-			return live
-		}
-	}
-	return nil
+	return withID(s.GetNodes(), (*nodev1.NodeLiveness).GetNodeId, id)
 }
 
 // Report returns a node's last report about its replica of a group. It returns nil if the node is not alive.
@@ -123,12 +108,7 @@ func (s State) Report(node string, group uint64) *nodev1.GroupReplica {
 	if !live.GetAlive() {
 		return nil
 	}
-	for _, replica := range live.GetReport().GetReplicas() {
-		if replica.GetGroupId() == group {
-			return replica
-		}
-	}
-	return nil
+	return withID(live.GetReport().GetReplicas(), (*nodev1.GroupReplica).GetGroupId, group)
 }
 
 // Replicas counts the replicas on a node, including those that are leaving.
