@@ -150,12 +150,14 @@ func (c *Cluster) layout() []string {
 	return args
 }
 
+// running returns the nodes whose processes run.
+func (c *Cluster) running() []*node {
+	return slices.DeleteFunc(slices.Clone(c.nodes), func(n *node) bool { return !n.running() })
+}
+
 // Ready waits until all running processes are ready.
 func (c *Cluster) Ready(ctx context.Context) error {
-	for _, n := range c.nodes {
-		if !n.running() {
-			continue
-		}
+	for _, n := range c.running() {
 		if err := n.ready(ctx); err != nil {
 			return fmt.Errorf("%s: %w", n.name, err)
 		}
@@ -224,10 +226,8 @@ func (c *Cluster) StartNode(at int) error { return c.nodes[at].start() }
 // Addresses returns the client addresses of the running nodes.
 func (c *Cluster) Addresses() []string {
 	var list []string
-	for _, n := range c.nodes {
-		if n.running() {
-			list = append(list, n.public)
-		}
+	for _, n := range c.running() {
+		list = append(list, n.public)
 	}
 	return list
 }
@@ -241,10 +241,8 @@ func (c *Cluster) Size() int { return len(c.nodes) }
 // PIDs returns the process IDs of the running nodes.
 func (c *Cluster) PIDs() []int {
 	var list []int
-	for _, n := range c.nodes {
-		if n.running() {
-			list = append(list, n.pid())
-		}
+	for _, n := range c.running() {
+		list = append(list, n.pid())
 	}
 	return list
 }
@@ -263,10 +261,7 @@ func (c *Cluster) Commands() (all []string) {
 // Usage returns the total resource usage of all running nodes.
 func (c *Cluster) Usage() (usage.Usage, error) {
 	var sum usage.Usage
-	for _, n := range c.nodes {
-		if !n.running() {
-			continue
-		}
+	for _, n := range c.running() {
 		u, err := usage.Measure(n.pid(), n.dir)
 		if err != nil {
 			return sum, err
@@ -281,20 +276,16 @@ func (c *Cluster) Usage() (usage.Usage, error) {
 // CPU returns the CPU seconds that each node has used so far, by process ID.
 func (c *Cluster) CPU() map[int]float64 {
 	taken := map[int]float64{}
-	for _, n := range c.nodes {
-		if n.running() {
-			taken[n.pid()] = usage.CPUSeconds(n.pid())
-		}
+	for _, n := range c.running() {
+		taken[n.pid()] = usage.CPUSeconds(n.pid())
 	}
 	return taken
 }
 
 // ResetPeak resets the peak memory counter of each node.
 func (c *Cluster) ResetPeak() {
-	for _, n := range c.nodes {
-		if n.running() {
-			usage.ResetPeak(n.pid())
-		}
+	for _, n := range c.running() {
+		usage.ResetPeak(n.pid())
 	}
 }
 

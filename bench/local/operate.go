@@ -24,10 +24,7 @@ const (
 // state returns the cluster state from the first running node that responds.
 func (c *Cluster) state(ctx context.Context) (*nodev1.ClusterStateResponse, error) {
 	last := errors.New("no node is running")
-	for _, n := range c.nodes {
-		if !n.running() {
-			continue
-		}
+	for _, n := range c.running() {
 		state, err := n.state(ctx)
 		if err == nil {
 			return state, nil

@@ -17,7 +17,7 @@ type line struct {
 // plot draws lines as SVG. An axis either starts at 0 or is logarithmic.
 type plot struct {
 	title, x, y string
-	logX, logY  bool
+	logY        bool
 	// ticks holds custom labels for the x axis. If it is nil, the axis is labeled with numbers.
 	ticks []tick
 	lines []line
@@ -47,7 +47,7 @@ func (p *plot) add(name string, x, y float64) {
 
 // svg renders the plot. It returns "" if the plot has no points.
 func (p *plot) svg() string {
-	x, y := p.axis(0, p.logX), p.axis(1, p.logY)
+	x, y := p.axis(0, false), p.axis(1, p.logY)
 	if math.IsInf(x.low, 0) || math.IsInf(y.low, 0) {
 		return ""
 	}

@@ -72,14 +72,9 @@ func ask[Request, Response any](ctx context.Context, c *Client, method func(cont
 	request *Request) (*Response, error) {
 	for attempt := 1; ; attempt++ {
 		response, err := call(ctx, c, method, request)
-		var failed *operation.Error
-		if err == nil || !errors.As(err, &failed) || attempt == indexAttempts {
+		failed, ok := errors.AsType[*operation.Error](err)
+		if !ok || !retry.IsTransient(failed.Status.Err()) || attempt == indexAttempts {
 			return response, err
-		}
-		switch failed.Status.Code() {
-		case codes.Unavailable, codes.DeadlineExceeded, codes.ResourceExhausted, codes.Aborted:
-		default:
-			return nil, err
 		}
 		if !retry.Pause(ctx, indexFirstWait<<attempt) {
 			return nil, operation.ErrInterrupted
@@ -193,8 +188,7 @@ func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []st
 	answer, err := ask(ctx, i.operator.Client, i.operator.Admin.ListTombstones, &adminv1.ListTombstonesRequest{Limit: tombstonesMax})
 	if noOperatorAccess(err) {
 		warn("%s does not list tombstones (%v)", i.operator.Client.Addr, err)
-		var failed *operation.Error
-		errors.As(err, &failed)
+		failed, _ := errors.AsType[*operation.Error](err)
 		if _, referred := signpost.In(failed.Status); !referred && failed.Status.Code() == codes.Unimplemented {
 			warnings = append(warnings, "if this cluster runs an older Skerry release and was just restored, "+
 				"the restore stays unfinished: give -admin-addr to complete it")

@@ -67,8 +67,7 @@ func askPlacement(ctx context.Context, c *client.Client, conn *grpc.ClientConn, 
 		if err != nil {
 			return nil, err
 		}
-		got := response.GetPage()
-		got = cmp.Or(got, &nodev1.DescribePlacementResponse{})
+		got := cmp.Or(response.GetPage(), &nodev1.DescribePlacementResponse{})
 		if all != nil {
 			got.Datasets = append(all.Datasets, got.Datasets...)
 		}

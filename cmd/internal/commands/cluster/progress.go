@@ -109,8 +109,7 @@ func moveText(o *clusterv1.Operation) string {
 
 // copied formats the progress of a copy, such as "copying, 42% of 1.2 GiB, 8.0 MiB/s, 1m29s left".
 func copied(p *clusterv1.MoveProgress, stands bool) string {
-	text := p.GetPhase()
-	text = cmp.Or(text, "beginning")
+	text := cmp.Or(p.GetPhase(), "beginning")
 	done, total := p.GetBytes(), knownTotal(p)
 	if total > 0 {
 		text += fmt.Sprintf(", %d%% of %s", 100*done/total, output.Size(total))

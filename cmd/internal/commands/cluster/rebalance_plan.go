@@ -14,6 +14,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/cmd/internal/config/clustersettings"
+	"github.com/skerrydb/skerry/internal/retry"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -78,10 +79,8 @@ func askPlan(ask *change.Asker, std cli.Streams, goal *clusterv1.RebalanceGoal) 
 			return nil, fmt.Errorf("the load was not measured within %s: %s; see: skerry doctor", measureTimeout, answer.GetWaits())
 		}
 		progress.Write("measuring: " + answer.GetWaits())
-		select {
-		case <-ask.Context.Done():
+		if !retry.Pause(ask.Context, pause) {
 			return nil, client.ErrInterrupted
-		case <-time.After(pause):
 		}
 	}
 }

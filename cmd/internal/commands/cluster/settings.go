@@ -67,10 +67,8 @@ func setUpSettingsSet(set *flag.FlagSet) cli.Action {
 			return err
 		}
 		return ch.RunOnState(ctx, std, func(state clusterstate.State) (*change.Plan, error) {
-			before := state.GetMap().GetCluster().GetSettings()
-			before = cmp.Or(before, &clusterv1.Settings{})
-			settings := &clusterv1.Settings{}
-			proto.Merge(settings, before)
+			before := cmp.Or(state.GetMap().GetCluster().GetSettings(), &clusterv1.Settings{})
+			settings := proto.CloneOf(before)
 			if err := clustersettings.Change(settings, args); err != nil {
 				return nil, err
 			}

@@ -45,10 +45,7 @@ func setUpStatus(set *flag.FlagSet) cli.Action {
 		}
 		view := newStatusView(answer)
 		view.addLiveness(<-seen)
-		if c.Format.Value == client.FormatJSON {
-			return output.WriteJSON(std.Out, view)
-		}
-		return writeStatus(std.Out, view)
+		return client.Show(std, c, view, func(w io.Writer) error { return writeStatus(w, view) }, nil)
 	})
 }
 
@@ -271,7 +268,7 @@ func (v *statusView) addReplicas(status *adminv1.StatusResponse, reports map[str
 }
 
 func newReplicaView(node string, replica *nodev1.GroupReplica) replicaView {
-	view := replicaView{
+	return replicaView{
 		GroupID:         replica.GetGroupId(),
 		NodeID:          node,
 		ReplicaID:       replica.GetReplicaId(),
@@ -283,13 +280,9 @@ func newReplicaView(node string, replica *nodev1.GroupReplica) replicaView {
 		LogTime:         time.Unix(0, replica.GetLogTime()).UTC().Format(time.RFC3339Nano),
 		Blocks:          replica.GetBlocks(),
 		ObjectBytes:     replica.GetObjectBytes(),
-		Ranges:          []rangeView{},
+		Ranges:          rangeViews(replica.GetRanges()),
 		Error:           replica.GetError(),
 	}
-	for _, r := range replica.GetRanges() {
-		view.Ranges = append(view.Ranges, newRangeView(r))
-	}
-	return view
 }
 
 func newRangeView(r *clusterv1.Range) rangeView {

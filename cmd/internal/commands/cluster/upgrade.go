@@ -11,7 +11,6 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/change"
-	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -23,12 +22,7 @@ func upgradeStatusCommand() cli.Command {
 	return cli.Command{
 		Name: "upgrade status", Summary: "show the nodes' releases, and the data formats they support",
 		Detail: "Once all nodes run the new release: skerry upgrade finalize. Until then each node can be rolled back.\n",
-		Setup: func(set *flag.FlagSet) cli.Action {
-			return setUpCluster(set, func(std cli.Streams, c *client.Client, state clusterstate.State) error {
-				view := newUpgradeView(state)
-				return client.Show(std, c, view, func(w io.Writer) error { return view.write(w, state) }, nil)
-			})
-		},
+		Setup:  showState(newUpgradeView, writeUpgrade),
 	}
 }
 
@@ -97,7 +91,7 @@ func commonFormat(state clusterstate.State) uint32 {
 	return highest
 }
 
-func (v upgradeView) write(w io.Writer, state clusterstate.State) error {
+func writeUpgrade(w io.Writer, v upgradeView, state clusterstate.State) error {
 	shorten := state.Shortener()
 	table := output.NewGrid("NODE", "STATE", "VERSION", "FORMATS")
 	for _, n := range v.Nodes {
