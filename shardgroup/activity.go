@@ -41,9 +41,9 @@ func (s service) Activity(_ context.Context, request *nodev1.ActivityRequest) (*
 
 // TenantSizes returns one page of the sizes of a group's tenants.
 func (s service) TenantSizes(ctx context.Context, request *nodev1.TenantSizesRequest) (*nodev1.TenantSizesResponse, error) {
-	response := &nodev1.TenantSizesResponse{}
+	var response *nodev1.TenantSizesResponse
 	err := s.Reads.Inspect(ctx, request.GetGroupId(), func(ctx context.Context, v statemachine.View) (err error) {
-		response.Tenants, response.Next, err = v.TenantSizes(ctx, request.GetLo(), request.GetHi(), shardsPerSizes, time.Now())
+		response, err = v.Usage(ctx, request, shardsPerSizes, time.Now())
 		return err
 	})
 	if err != nil {

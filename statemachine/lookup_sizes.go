@@ -1,12 +1,18 @@
 package statemachine
 
 import (
+	"cmp"
 	"context"
+	"slices"
+	"strings"
 	"time"
+
+	"github.com/oklog/ulid/v2"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/turn"
 )
 
 // recentPartitions is the maximum age of a partition that counts as recent, measured from its start.
@@ -16,43 +22,71 @@ const recentPartitions = 24 * time.Hour
 // keyspace. After the given number of index shards, it reads only the remaining shards at the current point. It then returns the
 // point at which the caller can continue, or 0 if nothing is left.
 func (v View) TenantSizes(ctx context.Context, lo, hi uint64, shards int, now time.Time) (sizes []*nodev1.TenantSize, next uint64, err error) {
-	byName := map[string]*nodev1.TenantSize{}
-	count := func(point uint64, tenant string, partition, blocks, bytes uint64) {
-		if blocks == 0 || !v.ownsTenantPoint(point) {
+	page, err := v.Usage(ctx, &nodev1.TenantSizesRequest{Lo: lo, Hi: hi}, shards, now)
+	return page.GetTenants(), page.GetNext(), err
+}
+
+// Usage is like TenantSizes, and divides each tenant's size as the request says.
+func (v View) Usage(ctx context.Context, request *nodev1.TenantSizesRequest, shards int, now time.Time) (*nodev1.TenantSizesResponse, error) {
+	span := &clusterv1.RangeRef{Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, Lo: request.GetLo(), Hi: request.GetHi()}
+	page := &nodev1.TenantSizesResponse{
+		By: request.GetBy(), Partial: !slices.ContainsFunc(v.Ranges, func(r *clusterv1.Range) bool { return r.Covers(span) }),
+	}
+	rows := map[nodev1.SizeKey]*nodev1.TenantSize{}
+	count := func(shard index.ShardKey, service string, blocks, bytes uint64) {
+		if blocks == 0 || page.Partial && !v.ownsTenantPoint(shard.Point) {
 			return
 		}
-		size := byName[tenant]
+		key, created := nodev1.SizeKey{Tenant: shard.Tenant, Service: service}, time.Unix(int64(shard.Partition), 0)
+		if page.By == nodev1.Breakdown_BREAKDOWN_DAY {
+			key.Day = created.Truncate(24 * time.Hour).Unix()
+		}
+		size := rows[key]
 		if size == nil {
-			size = &nodev1.TenantSize{Tenant: tenant}
-			byName[tenant], sizes = size, append(sizes, size)
+			key.Service = strings.Clone(service) // the name would otherwise keep its whole block in memory
+			size = &nodev1.TenantSize{Tenant: key.Tenant, Service: key.Service, Day: key.Day}
+			rows[key], page.Tenants = size, append(page.Tenants, size)
 		}
 		size.Blocks += blocks
 		size.ObjectBytes += bytes
-		if now.Sub(time.Unix(int64(partition), 0)) < recentPartitions {
+		if now.Sub(created) < recentPartitions {
 			size.RecentBytes += bytes
 		}
 	}
-	next, err = v.Index.TenantRecords(ctx, lo, hi, shards, func(key index.ShardKey, record index.Record) {
-		count(key.Point, key.Tenant, key.Partition, record.Blocks, record.ObjectBytes)
+	var services index.ServiceFunc
+	if page.By == nodev1.Breakdown_BREAKDOWN_SERVICE {
+		services = count
+	}
+	next, err := v.Index.TenantShards(ctx, span.Lo, span.Hi, shards, services, func(key index.ShardKey, record index.Record) {
+		if services == nil {
+			count(key, "", record.Blocks, record.ObjectBytes)
+		}
 	})
 	if err != nil {
-		return nil, 0, err
+		return nil, err
 	}
-	if next != 0 {
-		hi = next
-	}
-	for head, err := range headsWithBlocks(ctx, v.heads, lo) {
+	page.Next, span.Hi = next, cmp.Or(next, span.Hi)
+	for head, err := range headsWithBlocks(ctx, v.heads, span.Lo) {
 		if err != nil {
-			return nil, 0, err
+			return nil, err
 		}
-		if hi != 0 && head.Point() >= hi {
+		if !span.Contains(head.Point()) {
 			break
 		}
-		for _, block := range head.Blocks {
-			count(head.Point(), head.Tenant, index.PartitionOf(block.ID), 1, block.ObjectBytes)
+		if services == nil {
+			for _, block := range head.Blocks {
+				count(index.KeyOf(block.ID, head.Tenant, head.Shard), "", 1, block.ObjectBytes)
+			}
+			continue
+		}
+		err = v.heads.Read(head, head.IDs(), func(id ulid.ULID, encoded []byte) error {
+			return cmp.Or(turn.Await(ctx), index.EncodedServices(index.KeyOf(id, head.Tenant, head.Shard), encoded, services))
+		})
+		if err != nil {
+			return nil, err
 		}
 	}
-	return sizes, next, nil
+	return page, nil
 }
 
 // ownsTenantPoint reports whether the group owns a point of the tenant keyspace. The group can also have rows at other points,

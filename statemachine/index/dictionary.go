@@ -93,7 +93,7 @@ func (l *loader) chunks(tag byte, count func() uint32, want uint32, fn func([]by
 func (d *dictionary) appendStrings(chunk []byte) error {
 	// Convert the chunk once, so that all strings share one allocation.
 	r, text, at := reader{rest: chunk}, string(chunk), 0
-	var added []string
+	added := make([]string, 0, 64)
 	for len(r.rest) > 0 && !r.failed {
 		size := len(r.bytes())
 		at = len(chunk) - len(r.rest)

@@ -13,6 +13,7 @@ import (
 const (
 	blockID, blockTenant, blockMinTime, blockMaxTime = 2, 3, 6, 7
 	blockCreatedBy, blockDatasets, blockStringTable  = 8, 10, 11
+	blockSize, datasetSize                           = 9, 6
 	datasetTenant, datasetName                       = 1, 2
 	datasetMinTime, datasetMaxTime, datasetLabels    = 3, 4, 8
 )

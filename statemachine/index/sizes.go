@@ -15,6 +15,9 @@ import (
 // size of one string or series. shardRowsBytes is the size of the fixed rows of an index shard.
 const blockRowsBytes, termBytes, shardRowsBytes = 250, 24, 200
 
+// blocksPerShard is the number of blocks that take about as long to read as the record of an index shard.
+const blocksPerShard = 2
+
 // Sizes calls fn with the estimated size of each index shard of a range, in point order. The estimate is extrapolated from the
 // shard's first block. One call visits at most the given number of shards. It returns the position at which to continue, or nil
 // after the last shard. To continue, pass that position as the second argument of the next call.
@@ -57,13 +60,19 @@ func (r Reader) Sizes(of *clusterv1.Range, from []byte, shards int, fn func(poin
 // limit. After the given number of shards, it visits only the remaining shards at the current point. It then returns the next
 // point, so that the caller can continue there. It returns 0 when it has reached the end.
 func (r Reader) TenantRecords(ctx context.Context, lo, hi uint64, shards int, fn func(ShardKey, Record)) (next uint64, err error) {
+	return r.TenantShards(ctx, lo, hi, shards, nil, fn)
+}
+
+// TenantShards is like TenantRecords. If services is not nil, it also reads each shard's blocks, and passes the sizes of their
+// services to that function. The blocks then count towards the limit too.
+func (r Reader) TenantShards(ctx context.Context, lo, hi uint64, shards int, services ServiceFunc, fn func(ShardKey, Record)) (next uint64, err error) {
 	root := r.tx.Bucket(rootName(clusterv1.Keyspace_KEYSPACE_TENANT))
 	if root == nil {
 		return 0, nil
 	}
 	cursor := root.Cursor()
 	defer cursor.Release()
-	last := lo
+	last, counter := lo, serviceCounter{}
 	for name, _ := cursor.Seek(binary.BigEndian.AppendUint64(nil, lo)); name != nil; name, _ = cursor.Next() {
 		key, err := decodeShardKey(clusterv1.Keyspace_KEYSPACE_TENANT, name)
 		if err != nil || hi != 0 && key.Point >= hi {
@@ -72,16 +81,24 @@ func (r Reader) TenantRecords(ctx context.Context, lo, hi uint64, shards int, fn
 		if shards <= 0 && key.Point != last {
 			return key.Point, nil
 		}
-		if err := ctx.Err(); err != nil {
+		if err := counter.rows.Step(ctx, contextInterval, nil); err != nil {
 			return 0, err
 		}
-		shard, err := r.open(key)
+		bucket := root.Bucket(name)
+		if bucket == nil {
+			continue
+		}
+		rows := newRowCursor(bucket)
+		record, err := DecodeRecord(rows.get([]byte{tagRecord}))
+		if err == nil && services != nil && record.Blocks > 0 {
+			err = counter.shard(ctx, rows, key, record, services)
+			shards -= int(record.Blocks / blocksPerShard)
+		}
+		rows.cursor.Release()
 		if err != nil {
-			return 0, err
+			return 0, wrap(key, err)
 		}
-		if shard != nil {
-			fn(key, shard.record)
-		}
+		fn(key, record)
 		shards, last = shards-1, key.Point
 	}
 	return 0, nil

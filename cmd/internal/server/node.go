@@ -35,6 +35,8 @@ type clusterNode interface {
 	// ClusterID is empty until the node has a cluster.
 	ClusterID() string
 	ID() string
+	// LeaderEpoch returns 0 unless the node leads the group.
+	LeaderEpoch(group uint64) uint64
 	// RecoverDeadLetters starts indexing the dead letters that segment-writers left in the object store.
 	RecoverDeadLetters(bucket objects.Bucket, interval time.Duration) error
 	Close() error

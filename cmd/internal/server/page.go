@@ -19,6 +19,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/migrate/mirror"
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
 	"github.com/skerrydb/skerry/cmd/internal/server/statuspage"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router"
 )
@@ -48,6 +49,7 @@ func (s *server) startPage() error {
 	}
 	page := statuspage.New(s.pageOptions(conn))
 	s.page.Store(page)
+	s.metrics.MustRegister(page)
 	s.background.Go(func() { _ = server.Serve(listener) }) // Serve returns when the server is stopped.
 	s.background.Go(func() {
 		page.Run(s.streams)
@@ -61,7 +63,8 @@ func (s *server) pageOptions(conn *grpc.ClientConn) statuspage.Options {
 	options := statuspage.Options{
 		Conn: conn, Process: "router", Version: build.Read().Version, Settings: s.settings.InForce, Log: s.log.Named("page"),
 		// With access control enabled, only callers with the read role get as far as the page, so it may show them everything.
-		Public: s.security.rolesEnabled() || s.settings.PageDetails == config.PageDetailsEverybody,
+		Public:         s.security.rolesEnabled() || s.settings.PageDetails == config.PageDetailsEverybody,
+		LeadsDirectory: func() bool { return s.node != nil && s.node.LeaderEpoch(clusterv1.DirectoryGroup) != 0 },
 	}
 	if s.node != nil {
 		options.Process, options.Address = "node "+output.Short(s.node.ID()), s.ports.nodeAdvertised

@@ -275,6 +275,7 @@ func (n *brokenNode) Drain(context.Context) error                            { n
 func (n *brokenNode) Failed() <-chan error                                   { return n.failed }
 func (n *brokenNode) ClusterID() string                                      { return "" }
 func (n *brokenNode) ID() string                                             { return "broken" }
+func (*brokenNode) LeaderEpoch(uint64) uint64                                { return 0 }
 func (n *brokenNode) ServerOptions() []grpc.ServerOption                     { return nil }
 func (n *brokenNode) RecoverDeadLetters(objects.Bucket, time.Duration) error { return nil }
 func (n *brokenNode) Close() error                                           { n.closed = true; return nil }

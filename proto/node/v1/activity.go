@@ -24,6 +24,12 @@ func LatencyBucket(took time.Duration) int {
 	return min(int(math.Ceil(2*math.Log2(float64(took)/float64(firstLatencyBound)))), LatencyBuckets-1)
 }
 
+// SizeKey identifies the data that a TenantSize counts.
+type SizeKey struct {
+	Tenant, Service string
+	Day             int64
+}
+
 // Add adds the sizes that were reported for another part of the same tenant's data.
 func (s *TenantSize) Add(other *TenantSize) {
 	s.Blocks += other.GetBlocks()

@@ -23,6 +23,56 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Breakdown says how a tenant's size is divided.
+type Breakdown int32
+
+const (
+	Breakdown_BREAKDOWN_TENANT  Breakdown = 0
+	Breakdown_BREAKDOWN_SERVICE Breakdown = 1
+	Breakdown_BREAKDOWN_DAY     Breakdown = 2
+)
+
+// Enum value maps for Breakdown.
+var (
+	Breakdown_name = map[int32]string{
+		0: "BREAKDOWN_TENANT",
+		1: "BREAKDOWN_SERVICE",
+		2: "BREAKDOWN_DAY",
+	}
+	Breakdown_value = map[string]int32{
+		"BREAKDOWN_TENANT":  0,
+		"BREAKDOWN_SERVICE": 1,
+		"BREAKDOWN_DAY":     2,
+	}
+)
+
+func (x Breakdown) Enum() *Breakdown {
+	p := new(Breakdown)
+	*p = x
+	return p
+}
+
+func (x Breakdown) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Breakdown) Descriptor() protoreflect.EnumDescriptor {
+	return file_node_v1_activity_proto_enumTypes[0].Descriptor()
+}
+
+func (Breakdown) Type() protoreflect.EnumType {
+	return &file_node_v1_activity_proto_enumTypes[0]
+}
+
+func (x Breakdown) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Breakdown.Descriptor instead.
+func (Breakdown) EnumDescriptor() ([]byte, []int) {
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{0}
+}
+
 type ActivityRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The approximate number of load samples to return; 0 for none.
@@ -341,7 +391,8 @@ type TenantSizesRequest struct {
 	// First point after the span; 0 stands for the end of the space.
 	Hi uint64 `protobuf:"fixed64,3,opt,name=hi,proto3" json:"hi,omitempty"`
 	// A tenant whose limits should also be returned; empty for none.
-	LimitsOf      string `protobuf:"bytes,4,opt,name=limits_of,json=limitsOf,proto3" json:"limits_of,omitempty"`
+	LimitsOf      string    `protobuf:"bytes,4,opt,name=limits_of,json=limitsOf,proto3" json:"limits_of,omitempty"`
+	By            Breakdown `protobuf:"varint,5,opt,name=by,proto3,enum=skerry.node.v1.Breakdown" json:"by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -404,13 +455,24 @@ func (x *TenantSizesRequest) GetLimitsOf() string {
 	return ""
 }
 
+func (x *TenantSizesRequest) GetBy() Breakdown {
+	if x != nil {
+		return x.By
+	}
+	return Breakdown_BREAKDOWN_TENANT
+}
+
 type TenantSizesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A tenant can appear in several pages and in several groups. The caller adds up its sizes.
 	Tenants []*TenantSize `protobuf:"bytes,1,rep,name=tenants,proto3" json:"tenants,omitempty"`
 	// The value of lo for the next page; 0 after the last page.
-	Next          uint64        `protobuf:"fixed64,2,opt,name=next,proto3" json:"next,omitempty"`
-	Limits        *TenantLimits `protobuf:"bytes,3,opt,name=limits,proto3" json:"limits,omitempty"`
+	Next   uint64        `protobuf:"fixed64,2,opt,name=next,proto3" json:"next,omitempty"`
+	Limits *TenantLimits `protobuf:"bytes,3,opt,name=limits,proto3" json:"limits,omitempty"`
+	// The breakdown of this response. Nodes of older releases ignore the one that was requested.
+	By Breakdown `protobuf:"varint,4,opt,name=by,proto3,enum=skerry.node.v1.Breakdown" json:"by,omitempty"`
+	// No single range of the group covers the requested span, so sizes may be missing. The caller's map is probably out of date.
+	Partial       bool `protobuf:"varint,5,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -466,6 +528,20 @@ func (x *TenantSizesResponse) GetLimits() *TenantLimits {
 	return nil
 }
 
+func (x *TenantSizesResponse) GetBy() Breakdown {
+	if x != nil {
+		return x.By
+	}
+	return Breakdown_BREAKDOWN_TENANT
+}
+
+func (x *TenantSizesResponse) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
+}
+
 // TenantSize counts a tenant's own blocks. Segments belong to no tenant, and are not counted.
 type TenantSize struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -473,7 +549,12 @@ type TenantSize struct {
 	Blocks      uint64                 `protobuf:"varint,2,opt,name=blocks,proto3" json:"blocks,omitempty"`
 	ObjectBytes uint64                 `protobuf:"varint,3,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
 	// The part of object_bytes that is in the current 6-hour partition and the three before it.
-	RecentBytes   uint64 `protobuf:"varint,4,opt,name=recent_bytes,json=recentBytes,proto3" json:"recent_bytes,omitempty"`
+	RecentBytes uint64 `protobuf:"varint,4,opt,name=recent_bytes,json=recentBytes,proto3" json:"recent_bytes,omitempty"`
+	// With BREAKDOWN_SERVICE, a block counts once for each service in it. It also counts for the empty name, which has the bytes that
+	// belong to no service.
+	Service string `protobuf:"bytes,5,opt,name=service,proto3" json:"service,omitempty"`
+	// With BREAKDOWN_DAY, the start of the day (UTC) on which the blocks were created, in Unix seconds.
+	Day           int64 `protobuf:"varint,6,opt,name=day,proto3" json:"day,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -532,6 +613,20 @@ func (x *TenantSize) GetObjectBytes() uint64 {
 func (x *TenantSize) GetRecentBytes() uint64 {
 	if x != nil {
 		return x.RecentBytes
+	}
+	return 0
+}
+
+func (x *TenantSize) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *TenantSize) GetDay() int64 {
+	if x != nil {
+		return x.Day
 	}
 	return 0
 }
@@ -658,22 +753,27 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\n" +
 	"free_slots\x18\x03 \x01(\rR\tfreeSlots\x12(\n" +
 	"\x10jobs_in_progress\x18\x04 \x01(\rR\x0ejobsInProgress\x12\x1b\n" +
-	"\tjobs_done\x18\x05 \x01(\x04R\bjobsDone\"l\n" +
+	"\tjobs_done\x18\x05 \x01(\x04R\bjobsDone\"\x97\x01\n" +
 	"\x12TenantSizesRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12\x0e\n" +
 	"\x02lo\x18\x02 \x01(\x06R\x02lo\x12\x0e\n" +
 	"\x02hi\x18\x03 \x01(\x06R\x02hi\x12\x1b\n" +
-	"\tlimits_of\x18\x04 \x01(\tR\blimitsOf\"\x95\x01\n" +
+	"\tlimits_of\x18\x04 \x01(\tR\blimitsOf\x12)\n" +
+	"\x02by\x18\x05 \x01(\x0e2\x19.skerry.node.v1.BreakdownR\x02by\"\xda\x01\n" +
 	"\x13TenantSizesResponse\x124\n" +
 	"\atenants\x18\x01 \x03(\v2\x1a.skerry.node.v1.TenantSizeR\atenants\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\x06R\x04next\x124\n" +
-	"\x06limits\x18\x03 \x01(\v2\x1c.skerry.node.v1.TenantLimitsR\x06limits\"\x82\x01\n" +
+	"\x06limits\x18\x03 \x01(\v2\x1c.skerry.node.v1.TenantLimitsR\x06limits\x12)\n" +
+	"\x02by\x18\x04 \x01(\x0e2\x19.skerry.node.v1.BreakdownR\x02by\x12\x18\n" +
+	"\apartial\x18\x05 \x01(\bR\apartial\"\xae\x01\n" +
 	"\n" +
 	"TenantSize\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
 	"\x06blocks\x18\x02 \x01(\x04R\x06blocks\x12!\n" +
 	"\fobject_bytes\x18\x03 \x01(\x04R\vobjectBytes\x12!\n" +
-	"\frecent_bytes\x18\x04 \x01(\x04R\vrecentBytes\"\xaa\x02\n" +
+	"\frecent_bytes\x18\x04 \x01(\x04R\vrecentBytes\x12\x18\n" +
+	"\aservice\x18\x05 \x01(\tR\aservice\x12\x10\n" +
+	"\x03day\x18\x06 \x01(\x03R\x03day\"\xaa\x02\n" +
 	"\fTenantLimits\x12\x1c\n" +
 	"\tretention\x18\x01 \x01(\x03R\tretention\x12#\n" +
 	"\rown_retention\x18\x02 \x01(\bR\fownRetention\x12'\n" +
@@ -684,7 +784,11 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\n" +
 	"_max_readsB\x13\n" +
 	"\x11_max_answer_bytesB\x10\n" +
-	"\x0e_query_timeoutB1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"\x0e_query_timeout*K\n" +
+	"\tBreakdown\x12\x14\n" +
+	"\x10BREAKDOWN_TENANT\x10\x00\x12\x15\n" +
+	"\x11BREAKDOWN_SERVICE\x10\x01\x12\x11\n" +
+	"\rBREAKDOWN_DAY\x10\x02B1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
 
 var (
 	file_node_v1_activity_proto_rawDescOnce sync.Once
@@ -698,29 +802,33 @@ func file_node_v1_activity_proto_rawDescGZIP() []byte {
 	return file_node_v1_activity_proto_rawDescData
 }
 
+var file_node_v1_activity_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_node_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_node_v1_activity_proto_goTypes = []any{
-	(*ActivityRequest)(nil),     // 0: skerry.node.v1.ActivityRequest
-	(*ActivityResponse)(nil),    // 1: skerry.node.v1.ActivityResponse
-	(*JobFailure)(nil),          // 2: skerry.node.v1.JobFailure
-	(*Worker)(nil),              // 3: skerry.node.v1.Worker
-	(*TenantSizesRequest)(nil),  // 4: skerry.node.v1.TenantSizesRequest
-	(*TenantSizesResponse)(nil), // 5: skerry.node.v1.TenantSizesResponse
-	(*TenantSize)(nil),          // 6: skerry.node.v1.TenantSize
-	(*TenantLimits)(nil),        // 7: skerry.node.v1.TenantLimits
-	(*LoadSample)(nil),          // 8: skerry.node.v1.LoadSample
+	(Breakdown)(0),              // 0: skerry.node.v1.Breakdown
+	(*ActivityRequest)(nil),     // 1: skerry.node.v1.ActivityRequest
+	(*ActivityResponse)(nil),    // 2: skerry.node.v1.ActivityResponse
+	(*JobFailure)(nil),          // 3: skerry.node.v1.JobFailure
+	(*Worker)(nil),              // 4: skerry.node.v1.Worker
+	(*TenantSizesRequest)(nil),  // 5: skerry.node.v1.TenantSizesRequest
+	(*TenantSizesResponse)(nil), // 6: skerry.node.v1.TenantSizesResponse
+	(*TenantSize)(nil),          // 7: skerry.node.v1.TenantSize
+	(*TenantLimits)(nil),        // 8: skerry.node.v1.TenantLimits
+	(*LoadSample)(nil),          // 9: skerry.node.v1.LoadSample
 }
 var file_node_v1_activity_proto_depIdxs = []int32{
-	8, // 0: skerry.node.v1.ActivityResponse.load:type_name -> skerry.node.v1.LoadSample
-	3, // 1: skerry.node.v1.ActivityResponse.workers:type_name -> skerry.node.v1.Worker
-	2, // 2: skerry.node.v1.ActivityResponse.job_failures:type_name -> skerry.node.v1.JobFailure
-	6, // 3: skerry.node.v1.TenantSizesResponse.tenants:type_name -> skerry.node.v1.TenantSize
-	7, // 4: skerry.node.v1.TenantSizesResponse.limits:type_name -> skerry.node.v1.TenantLimits
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	9, // 0: skerry.node.v1.ActivityResponse.load:type_name -> skerry.node.v1.LoadSample
+	4, // 1: skerry.node.v1.ActivityResponse.workers:type_name -> skerry.node.v1.Worker
+	3, // 2: skerry.node.v1.ActivityResponse.job_failures:type_name -> skerry.node.v1.JobFailure
+	0, // 3: skerry.node.v1.TenantSizesRequest.by:type_name -> skerry.node.v1.Breakdown
+	7, // 4: skerry.node.v1.TenantSizesResponse.tenants:type_name -> skerry.node.v1.TenantSize
+	8, // 5: skerry.node.v1.TenantSizesResponse.limits:type_name -> skerry.node.v1.TenantLimits
+	0, // 6: skerry.node.v1.TenantSizesResponse.by:type_name -> skerry.node.v1.Breakdown
+	7, // [7:7] is the sub-list for method output_type
+	7, // [7:7] is the sub-list for method input_type
+	7, // [7:7] is the sub-list for extension type_name
+	7, // [7:7] is the sub-list for extension extendee
+	0, // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_activity_proto_init() }
@@ -735,13 +843,14 @@ func file_node_v1_activity_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_activity_proto_rawDesc), len(file_node_v1_activity_proto_rawDesc)),
-			NumEnums:      0,
+			NumEnums:      1,
 			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_node_v1_activity_proto_goTypes,
 		DependencyIndexes: file_node_v1_activity_proto_depIdxs,
+		EnumInfos:         file_node_v1_activity_proto_enumTypes,
 		MessageInfos:      file_node_v1_activity_proto_msgTypes,
 	}.Build()
 	File_node_v1_activity_proto = out.File

@@ -2,6 +2,8 @@ package admin
 
 import (
 	"context"
+	"fmt"
+	"strings"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -37,7 +39,8 @@ func (s *Service) ListTenantSizes(ctx context.Context, request *nodev1.TenantSiz
 		return nil, err
 	}
 	if answers[0].fault != "" {
-		return nil, status.Errorf(codes.Unavailable, "group %d: %s", request.GetGroupId(), answers[0].fault)
+		group := fmt.Sprintf("group %d: ", request.GetGroupId())
+		return nil, status.Error(codes.Unavailable, group+strings.TrimPrefix(answers[0].fault, group))
 	}
 	return answers[0].answer, nil
 }

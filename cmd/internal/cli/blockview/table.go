@@ -17,7 +17,7 @@ func WriteTable(w io.Writer, blocks []*metastorev1.BlockMeta, withLabels bool) e
 	table := output.NewGrid(columns...)
 	for _, block := range blocks {
 		b := New(block)
-		cells := []any{b.ID, b.Tenant, b.Shard, b.Level, b.MinTime, b.MaxTime, len(b.Datasets), output.Size(b.Size)}
+		cells := []any{b.ID, b.Tenant, b.Shard, b.Level, b.MinTime, b.MaxTime, len(b.Datasets), output.Bytes(b.Size)}
 		if withLabels {
 			cells = append(cells, strings.Join(b.LabelSets(), "\n"))
 		}

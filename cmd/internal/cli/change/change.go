@@ -46,8 +46,8 @@ type Runner struct {
 }
 
 // WaitFlags declares only the client's flags and -wait-timeout, for a command that always waits.
-func WaitFlags(set *flag.FlagSet, timeout time.Duration) *Runner {
-	ch := &Runner{Client: client.Flags(set), routerTimeout: defaultRouterTimeout, lines: output.ImportLineInterval}
+func WaitFlags(set *flag.FlagSet, timeout time.Duration, moreFormats ...string) *Runner {
+	ch := &Runner{Client: client.Flags(set, moreFormats...), routerTimeout: defaultRouterTimeout, lines: output.ImportLineInterval}
 	set.DurationVar(&ch.waitTimeout, "wait-timeout", timeout, "`DURATION` how long to wait")
 	return ch
 }

@@ -27,6 +27,7 @@ const messageBytesMax = 100 << 20
 const (
 	FormatTable = "table"
 	FormatJSON  = "json"
+	FormatCSV   = "csv"
 	FormatProto = "proto"
 )
 
@@ -42,13 +43,19 @@ type Client struct {
 
 // Flags declares the connection and output flags. moreFormats lists output formats in addition to table and json.
 func Flags(set *flag.FlagSet, moreFormats ...string) *Client {
-	c := &Client{Format: flags.NewChoice(append([]string{FormatTable, FormatJSON}, moreFormats...)...), incomplete: new(atomic.Bool)}
+	c := &Client{Format: FormatFlag(set, moreFormats...), incomplete: new(atomic.Bool)}
 	set.StringVar(&c.Addr, "addr", "127.0.0.1:9095", "`HOST:PORT` any gRPC address of a router or node; or set SKERRY_ADDR")
 	set.DurationVar(&c.Timeout, "timeout", 10*time.Second, "`DURATION` timeout of each call")
-	set.Var(c.Format, "o", "`FORMAT` output: "+strings.Join(append([]string{FormatTable, FormatJSON}, moreFormats...), ", "))
 	c.Security.Declare(set)
 	c.Security.DeclarePlaintext(set)
 	return c
+}
+
+// FormatFlag declares only the output flag.
+func FormatFlag(set *flag.FlagSet, moreFormats ...string) *flags.Choice {
+	format := flags.NewChoice(append([]string{FormatTable, FormatJSON}, moreFormats...)...)
+	set.Var(format, "o", "`FORMAT` output: "+strings.Join(format.Words(), ", "))
+	return format
 }
 
 // Dial connects to the router or node that the flags name. If that server says that a service is at another address, calls to the
@@ -105,14 +112,22 @@ var ErrInterrupted = operation.ErrInterrupted
 // Error is a failed call, with a message for the user.
 type Error = operation.Error
 
-// Show writes a result as JSON or as text. If some groups did not respond, the caller passes an error that says so as the last
+// Out returns the writer for a command's result. With -o csv, only the table goes to standard output.
+func (c *Client) Out(std cli.Streams) io.Writer {
+	if c.Format.Value == FormatCSV {
+		return &output.CSV{Writer: std.Err, Table: std.Out}
+	}
+	return std.Out
+}
+
+// Show writes a result as JSON, CSV or text. If some groups did not respond, the caller passes an error that says so as the last
 // argument. Show still writes the result, and then returns that error.
 func Show(std cli.Streams, c *Client, document any, text func(io.Writer) error, incomplete error) error {
 	var err error
 	if c.Format.Value == FormatJSON {
 		err = output.WriteJSON(std.Out, document)
 	} else {
-		err = text(std.Out)
+		err = text(c.Out(std))
 	}
 	return errors.Join(err, incomplete)
 }

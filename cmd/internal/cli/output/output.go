@@ -1,10 +1,11 @@
-// Package output formats the results of commands: tables and text for people, and JSON for programs.
+// Package output formats the results of commands: tables and text for people, and JSON and CSV for programs.
 package output
 
 import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/jedib0t/go-pretty/v6/table"
 	"github.com/jedib0t/go-pretty/v6/text"
@@ -18,14 +19,32 @@ func WriteJSON(w io.Writer, document any) error {
 	return encoder.Encode(document)
 }
 
-// Grid is a text table whose columns are separated by spaces, without borders.
+// Grid is a table. As text, its columns are separated by spaces, without borders.
 type Grid struct {
-	writer table.Writer
-	Rows   []table.Row
+	columns table.Row
+	Rows    []table.Row
 }
 
+// Bytes and Count are cells that are formatted for people in text, and are plain numbers in CSV.
+type (
+	Bytes uint64
+	Count uint64
+)
+
 // NewGrid makes a table without rows.
-func NewGrid(columns ...any) *Grid {
+func NewGrid(columns ...any) *Grid { return &Grid{columns: columns} }
+
+// Row adds a row. String cells are escaped when they are written, because they may hold untrusted text.
+func (g *Grid) Row(cells ...any) { g.Rows = append(g.Rows, cells) }
+
+// Append adds the rows of another grid.
+func (g *Grid) Append(other *Grid) { g.Rows = append(g.Rows, other.Rows...) }
+
+// Write writes the table: as CSV if w is a CSV that has no table yet, and otherwise as text.
+func (g *Grid) Write(w io.Writer) error {
+	if WantsCSV(w) {
+		return w.(*CSV).writeTable(g)
+	}
 	writer := table.NewWriter()
 	style := table.StyleDefault
 	style.Format.Header = text.FormatDefault
@@ -33,27 +52,22 @@ func NewGrid(columns ...any) *Grid {
 	style.Box.PaddingLeft, style.Box.PaddingRight = "", "  "
 	writer.SetStyle(style)
 	writer.SuppressTrailingSpaces()
-	writer.AppendHeader(columns)
-	return &Grid{writer: writer}
-}
-
-// Row adds a row. String cells are escaped, because they may hold untrusted text.
-func (g *Grid) Row(cells ...any) {
-	for i, cell := range cells {
-		if words, ok := cell.(string); ok {
-			cells[i] = Printable(words)
+	writer.AppendHeader(g.columns)
+	for _, row := range g.Rows {
+		row = slices.Clone(row)
+		for i, cell := range row {
+			switch value := cell.(type) {
+			case string:
+				row[i] = Printable(value)
+			case Bytes:
+				row[i] = Size(uint64(value))
+			case Count:
+				row[i] = Thousands(uint64(value))
+			}
 		}
+		writer.AppendRow(row)
 	}
-	g.Rows = append(g.Rows, cells)
-}
-
-// Append adds the rows of another grid.
-func (g *Grid) Append(other *Grid) { g.Rows = append(g.Rows, other.Rows...) }
-
-// Write writes the table.
-func (g *Grid) Write(w io.Writer) error {
-	g.writer.AppendRows(g.Rows)
-	_, err := fmt.Fprintln(w, g.writer.Render())
+	_, err := fmt.Fprintln(w, writer.Render())
 	return err
 }
 
@@ -70,6 +84,9 @@ func WriteAll(w io.Writer, parts ...func(io.Writer) error) error {
 // Titled returns a function that writes a table below a title. For an empty table it writes "title: none".
 func Titled(title string, table *Grid) func(io.Writer) error {
 	return func(w io.Writer) error {
+		if WantsCSV(w) {
+			return table.Write(w)
+		}
 		if len(table.Rows) == 0 {
 			_, err := fmt.Fprintf(w, "\n%s: none\n", title)
 			return err

@@ -34,7 +34,7 @@ With -data-dir the command saves the store of a stopped node, even one that cann
 does not modify the directory, needs no Raft log, and reports what the backup is missing.
 
 ` + placesHelp},
-		{Name: "backup list", Args: "PLACE", Summary: "list backups", Detail: placesHelp, Setup: looking("PLACE", list)},
+		{Name: "backup list", Args: "PLACE", Summary: "list backups", Detail: placesHelp, Setup: looking("PLACE", list, client.FormatCSV)},
 		{Name: "backup show", Args: "BACKUP", Summary: "show what a backup holds", Detail: placesHelp, Setup: looking("BACKUP", show)},
 		{Name: "backup verify", Args: "BACKUP", Summary: "read all of a backup, and compare it with its checksums", Detail: placesHelp,
 			Setup: looking("BACKUP", verify)},

@@ -27,10 +27,9 @@ type look struct {
 	format *flags.Choice
 }
 
-func looking(argument string, do func(context.Context, look) error) func(*flag.FlagSet) cli.Action {
+func looking(argument string, do func(context.Context, look) error, moreFormats ...string) func(*flag.FlagSet) cli.Action {
 	return func(set *flag.FlagSet) cli.Action {
-		l := look{places: config.PlaceFlags(set), format: flags.NewChoice(client.FormatTable, client.FormatJSON)}
-		set.Var(l.format, "o", "`FORMAT` output: table, json")
+		l := look{places: config.PlaceFlags(set), format: client.FormatFlag(set, moreFormats...)}
 		return func(ctx context.Context, std cli.Streams, args []string) error {
 			if len(args) != 1 {
 				return flags.Usagef("want one %s", argument)
@@ -115,7 +114,7 @@ func list(ctx context.Context, l look) error {
 		v := viewOf(b)
 		v.Groups = nil
 		views = append(views, v)
-		rows.Row(v.ID, output.Span(time.Since(v.TakenAt)), v.Cluster, v.Kind, v.Blocks, output.Size(v.StoredBytes), output.Size(v.NewBytes))
+		rows.Row(v.ID, output.Span(time.Since(v.TakenAt)), v.Cluster, v.Kind, v.Blocks, output.Bytes(v.StoredBytes), output.Bytes(v.NewBytes))
 	}
 	if err := l.write(views, rows.Write); err != nil {
 		return err

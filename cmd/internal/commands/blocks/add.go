@@ -25,7 +25,7 @@ const listedMax = 10
 // Commands returns the commands that use the index.
 func Commands() []cli.Command {
 	return []cli.Command{
-		blockAddCommand(), blockGetCommand(), queryCommand(), labelsCommand(), tenantsCommand(), tenantsDeleteCommand(), importCommand(),
+		blockAddCommand(), blockGetCommand(), queryCommand(), labelsCommand(), usageCommand(), tenantsCommand(), tenantsDeleteCommand(), importCommand(),
 	}
 }
 

@@ -27,7 +27,7 @@ func blockGetCommand() cli.Command {
 }
 
 func setUpBlockGet(set *flag.FlagSet) cli.Action {
-	c := client.Flags(set, client.FormatProto)
+	c := client.Flags(set, client.FormatCSV, client.FormatProto)
 	var shard flags.Shard
 	tenant := set.String("tenant", "", "`TENANT` tenant of the blocks; empty for segments")
 	set.Var(&shard, "shard", "`N` data shard of the blocks; required")
@@ -61,7 +61,7 @@ func setUpBlockGet(set *flag.FlagSet) cli.Action {
 				err = output.WriteJSON(std.Out, list)
 			}
 		} else {
-			err = writeBlocks(std.Out, c.Format.Value, answer.GetBlocks(), false)
+			err = writeBlocks(c.Out(std), c.Format.Value, answer.GetBlocks(), false)
 		}
 		if err != nil {
 			return err

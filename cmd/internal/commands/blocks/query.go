@@ -31,7 +31,7 @@ func queryCommand() cli.Command {
 }
 
 func setUpQuery(set *flag.FlagSet) cli.Action {
-	c := client.Flags(set, client.FormatProto)
+	c := client.Flags(set, client.FormatCSV, client.FormatProto)
 	s := searchFlags(set)
 	e := explainFlag(set)
 	strict := strictFlag(set)
@@ -56,7 +56,7 @@ func setUpQuery(set *flag.FlagSet) cli.Action {
 			TenantId: s.tenants, StartTime: from, EndTime: to, Query: args[0], Labels: labels,
 		}, options...)
 		if err == nil {
-			err = writeBlocks(std.Out, c.Format.Value, answer.GetBlocks(), len(labels) > 0)
+			err = writeBlocks(c.Out(std), c.Format.Value, answer.GetBlocks(), len(labels) > 0)
 			if len(answer.GetBlocks()) == 0 && c.Format.Value == client.FormatTable {
 				nothingFound(std.Err, "blocks", from, to)
 			}
@@ -74,7 +74,7 @@ func labelsCommand() cli.Command {
 }
 
 func setUpLabels(set *flag.FlagSet) cli.Action {
-	c := client.Flags(set)
+	c := client.Flags(set, client.FormatCSV)
 	s := searchFlags(set)
 	e := explainFlag(set)
 	strict := strictFlag(set)
@@ -104,7 +104,7 @@ func setUpLabels(set *flag.FlagSet) cli.Action {
 			TenantId: s.tenants, StartTime: from, EndTime: to, Query: *selector, Labels: names,
 		}, options...)
 		if err == nil {
-			err = writeLabels(std.Out, c.Format.Value, names, answer)
+			err = writeLabels(c.Out(std), c.Format.Value, names, answer)
 			switch {
 			case c.Format.Value != client.FormatTable:
 			case len(answer.GetLabels()) == 0:

@@ -18,6 +18,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/cli/usage"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/router"
@@ -38,8 +39,8 @@ func tenantsCommand() cli.Command {
 }
 
 func setUpTenants(set *flag.FlagSet) cli.Action {
-	c := client.Flags(set)
-	withStats := set.Bool("stats", false, "show the times of each tenant's oldest and newest profile")
+	c := client.Flags(set, client.FormatCSV)
+	withStats := set.Bool("stats", false, "show the times of each tenant's oldest and newest profile, and the size of its blocks")
 	return c.Connected(func(ctx context.Context, std cli.Streams, conn *grpc.ClientConn) error {
 		defer c.WarnIfIncomplete(std.Err)
 		answer, err := client.Call(ctx, c, metastorev1.NewTenantServiceClient(conn).GetTenants, &metastorev1.GetTenantsRequest{})
@@ -54,11 +55,22 @@ func setUpTenants(set *flag.FlagSet) cli.Action {
 			if err := askStats(ctx, c, conn, tenants); err != nil {
 				return err
 			}
+			// Sizes need the admin API, which a caller may not reach, and which Pyroscope's metastore lacks. The times are shown anyway.
+			sizes := &usage.Count{}
+			if err := readUsage(ctx, c, conn, sizes); errors.Is(err, client.ErrInterrupted) {
+				return err
+			} else if err != nil {
+				fmt.Fprintf(std.Err, "the sizes are left out: %s\n", output.OneLine(err.Error()))
+			} else {
+				for _, t := range tenants {
+					t.Stats.sizeView = newSizeView(sizes.Of(t.Tenant))
+				}
+			}
 		}
 		if len(tenants) == 0 && c.Format.Value == client.FormatTable {
 			fmt.Fprintln(std.Err, "no tenant has data")
 		}
-		return writeTenants(std.Out, c.Format.Value, tenants, *withStats)
+		return writeTenants(c.Out(std), c.Format.Value, tenants, *withStats)
 	})
 }
 
@@ -73,6 +85,7 @@ type tenantStats struct {
 	OldestMS     int64  `json:"oldest_profile_time_ms"`
 	Newest       string `json:"newest_profile_time"`
 	NewestMS     int64  `json:"newest_profile_time_ms"`
+	*sizeView
 }
 
 // askStats fills in the statistics of all tenants, or returns the first error. It falls back to one call for each tenant if the
@@ -162,13 +175,20 @@ func writeTenants(w io.Writer, format string, tenants []tenant, withStats bool) 
 		}
 		return table.Write(w)
 	}
-	table := output.NewGrid("TENANT", "OLDEST PROFILE", "NEWEST PROFILE")
+	columns := []any{"TENANT", "OLDEST PROFILE", "NEWEST PROFILE"}
+	if len(tenants) == 0 || tenants[0].Stats.sizeView != nil {
+		columns = append(columns, "BLOCKS", "SIZE")
+	}
+	table := output.NewGrid(columns...)
 	for _, t := range tenants {
+		cells := []any{t.Tenant, "", ""}
 		if t.Stats.DataIngested {
-			table.Row(t.Tenant, t.Stats.Oldest, t.Stats.Newest)
-		} else {
-			table.Row(t.Tenant, "", "")
+			cells = []any{t.Tenant, t.Stats.Oldest, t.Stats.Newest}
 		}
+		if t.Stats.sizeView != nil {
+			cells = append(cells, t.Stats.Blocks, t.Stats.Bytes)
+		}
+		table.Row(cells...)
 	}
 	return table.Write(w)
 }

@@ -35,8 +35,7 @@ Exit codes: 0 all operations work, possibly slowly; 1 an operation fails; 2 wron
 
 func setUpCheckBucket(set *flag.FlagSet) cli.Action {
 	settings := config.ObjectFlags(set)
-	format := flags.NewChoice(client.FormatTable, client.FormatJSON)
-	set.Var(format, "o", "`FORMAT` output: table, json")
+	format := client.FormatFlag(set, client.FormatCSV)
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) > 0 {
 			return flags.Usagef("unexpected argument %q; give a config file with -config.file", args[0])
@@ -55,14 +54,10 @@ func setUpCheckBucket(set *flag.FlagSet) cli.Action {
 			return err
 		}
 		t := runTrial(ctx, store)
-		switch {
-		case ctx.Err() != nil:
+		if ctx.Err() != nil {
 			return errors.Join(client.ErrInterrupted, t.cleanupError())
-		case format.Value == client.FormatJSON:
-			err = output.WriteJSON(std.Out, t)
-		default:
-			err = t.write(std.Out)
 		}
+		err = client.Show(std, &client.Client{Format: format}, t, t.write, nil)
 		return errors.Join(err, t.verdict(), t.cleanupError())
 	}
 }

@@ -72,7 +72,7 @@ them with skerry rebuild, or repeat this command with -afresh.
 const dlqPage = 1000
 
 func setUpDLQList(set *flag.FlagSet) cli.Action {
-	c := client.Flags(set)
+	c := client.Flags(set, client.FormatCSV)
 	rejected := set.Bool("rejected", false, "list the rejected dead letters instead")
 	limit := set.Uint("limit", 100, "`N` maximum number to list, 1 or more")
 	return cli.NoArgs(func(ctx context.Context, std cli.Streams) error {
@@ -218,7 +218,7 @@ func (v *dlqView) write(w io.Writer) error {
 	}
 	entries := output.NewGrid(columns...)
 	for _, e := range v.Entries {
-		cells := []any{output.Age(0, e.modified), output.Size(uint64(max(0, e.Bytes))), e.Key}
+		cells := []any{output.Age(0, e.modified), output.Bytes(max(0, e.Bytes)), e.Key}
 		if !v.Rejected {
 			cells = append(cells, e.Failures, output.OneLine(e.Error))
 		}

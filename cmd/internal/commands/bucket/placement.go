@@ -36,7 +36,7 @@ PUBLISHED is the deviation as it was published, and is shown only if it differs 
 const placementLimit = 100_000
 
 func setUpPlacement(set *flag.FlagSet) cli.Action {
-	c := client.Flags(set)
+	c := client.Flags(set, client.FormatCSV)
 	tenant := set.String("tenant", "", "`TENANT` list only this tenant's datasets; empty for all")
 	limit := set.Uint("limit", 1000, fmt.Sprintf("`N` how many datasets to list, 1 to %d", placementLimit))
 	return cli.NoArgs(func(ctx context.Context, std cli.Streams) error {
@@ -160,17 +160,17 @@ func writePlacement(w io.Writer, answer *nodev1.DescribePlacementResponse) error
 	}
 	table := output.NewGrid("TENANT", "DATASET", "SHARDS", "OF TENANT", "BALANCING", "IN", "USAGE", "DEVIATION", "PUBLISHED")
 	for _, d := range answer.GetDatasets() {
-		usage, deviation, published, ofTenant := "", "", "", ""
+		var usage, deviation, published, ofTenant any = "", "", "", ""
 		if len(d.GetShards()) > 0 {
-			usage, deviation = output.Size(usageOf(d)), output.Size(d.GetDeviation())
+			usage, deviation = output.Bytes(usageOf(d)), output.Bytes(d.GetDeviation())
 			if d.GetStdDev() != d.GetDeviation() {
-				published = output.Size(d.GetStdDev())
+				published = output.Bytes(d.GetStdDev())
 			}
 		}
 		if n := d.GetRule().GetTenantShardLimit(); n > 0 {
-			ofTenant = output.Thousands(n)
+			ofTenant = output.Count(n)
 		}
-		table.Row(d.GetTenant(), d.GetName(), output.Thousands(d.GetRule().GetDatasetShardLimit()), ofTenant,
+		table.Row(d.GetTenant(), d.GetName(), output.Count(d.GetRule().GetDatasetShardLimit()), ofTenant,
 			balancingText(d.GetRule().GetLoadBalancing()), len(d.GetShards()), usage, deviation, published)
 	}
 	return output.WriteAll(w, output.Titled("datasets", table), func(w io.Writer) error {

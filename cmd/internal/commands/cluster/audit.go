@@ -38,8 +38,7 @@ the original records, including the responses.
 }
 
 func setUpAudit(set *flag.FlagSet) cli.Action {
-	format := flags.NewChoice(client.FormatTable, client.FormatJSON)
-	set.Var(format, "o", "`FORMAT` output: table, json")
+	format := client.FormatFlag(set, client.FormatCSV)
 	limit := set.Uint("limit", 1000, "`N` number of most recent lines to read")
 	who := set.String("who", "", "`NAME` show only the actions of this caller")
 	return func(_ context.Context, std cli.Streams, args []string) error {
@@ -137,7 +136,7 @@ func writeAudit(w io.Writer, records []audit.Record) error {
 		table.Row(at, output.OneLine(whoActed(d.Record)), output.OneLine(d.How), output.OneLine(d.Peer), output.OneLine(what),
 			output.OneLine(d.result), d.took, output.OneLine(readable(string(d.Request))))
 	}
-	if len(table.Rows) == 0 {
+	if len(table.Rows) == 0 && !output.WantsCSV(w) {
 		_, err := io.WriteString(w, "actions: none\n")
 		return err
 	}

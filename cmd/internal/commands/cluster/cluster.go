@@ -43,8 +43,8 @@ func Commands() []cli.Command {
 }
 
 // setUpCluster sets up a command that takes no arguments and prints part of the cluster's state.
-func setUpCluster(set *flag.FlagSet, write func(std cli.Streams, c *client.Client, state clusterstate.State) error) cli.Action {
-	c := client.Flags(set)
+func setUpCluster(set *flag.FlagSet, write func(std cli.Streams, c *client.Client, state clusterstate.State) error, moreFormats ...string) cli.Action {
+	c := client.Flags(set, moreFormats...)
 	return c.Connected(func(ctx context.Context, std cli.Streams, conn *grpc.ClientConn) error {
 		defer c.WarnIfIncomplete(std.Err)
 		state, err := clusterstate.Ask(ctx, c, conn)
@@ -56,12 +56,12 @@ func setUpCluster(set *flag.FlagSet, write func(std cli.Streams, c *client.Clien
 }
 
 // showState returns the setup of a command that has no flags of its own, and prints one view of the cluster's state.
-func showState[View any](newView func(clusterstate.State) View, write func(io.Writer, View, clusterstate.State) error) func(*flag.FlagSet) cli.Action {
+func showState[View any](newView func(clusterstate.State) View, write func(io.Writer, View, clusterstate.State) error, moreFormats ...string) func(*flag.FlagSet) cli.Action {
 	return func(set *flag.FlagSet) cli.Action {
 		return setUpCluster(set, func(std cli.Streams, c *client.Client, state clusterstate.State) error {
 			view := newView(state)
 			return client.Show(std, c, view, func(w io.Writer) error { return write(w, view, state) }, nil)
-		})
+		}, moreFormats...)
 	}
 }
 

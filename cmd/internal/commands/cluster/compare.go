@@ -45,7 +45,7 @@ type comparisonView struct {
 }
 
 func setUpCheckReplicas(set *flag.FlagSet) cli.Action {
-	ch := change.WaitFlags(set, time.Hour)
+	ch := change.WaitFlags(set, time.Hour, client.FormatCSV)
 	last := set.Bool("last", false, "only show the last comparisons")
 	return ch.Client.Connected(func(ctx context.Context, std cli.Streams, conn *grpc.ClientConn) error {
 		state, err := clusterstate.Ask(ctx, ch.Client, conn)
@@ -115,7 +115,7 @@ func writeComparisons(std cli.Streams, c *client.Client, groups []*clusterv1.Gro
 		views = append(views, comparisonView{
 			g.GetGroupId(), at, last.GetIndex(), last.GetReplicas(), last.GetBytes(), work.Seconds(), last.GetMajority(), last.GetDifferences(), last.GetReplaced(),
 		})
-		rows.Row(g.GetGroupId(), output.Span(time.Since(at)), last.GetIndex(), last.GetReplicas(), output.Size(last.GetBytes()), work.Round(time.Millisecond), result)
+		rows.Row(g.GetGroupId(), output.Span(time.Since(at)), last.GetIndex(), last.GetReplicas(), output.Bytes(last.GetBytes()), work.Round(time.Millisecond), result)
 	}
 	return client.Show(std, c, views, rows.Write, fault)
 }

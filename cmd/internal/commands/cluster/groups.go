@@ -11,6 +11,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/change"
+	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
@@ -25,7 +26,7 @@ func groupsCommand() cli.Command {
 shown by node id. LAG is the number of log entries that the slowest live voter has not applied
 yet.
 `,
-		Setup: showState(newGroupsView, writeGroups),
+		Setup: showState(newGroupsView, writeGroups, client.FormatCSV),
 	}
 }
 
@@ -112,7 +113,7 @@ func writeGroups(w io.Writer, view groupsView, state clusterstate.State) error {
 	table := output.NewGrid("GROUP", "STATE", "VOTERS", "LEARNERS", "LEAVING", "LEADER", "TERM", "APPLIED", "LAG", "BLOCKS", "SIZE", "RANGES", "ERROR")
 	for _, g := range view.Groups {
 		table.Row(g.ID, g.State, g.nodes("voter", shorten), g.nodes("learner", shorten), g.nodes("leaving", shorten), shorten(g.Leader),
-			g.Term, g.Applied, g.Lag, output.Thousands(g.Blocks), output.Size(g.Bytes), owned(g.ID, g.Ranges), g.faults(shorten))
+			g.Term, g.Applied, g.Lag, output.Count(g.Blocks), output.Bytes(g.Bytes), owned(g.ID, g.Ranges), g.faults(shorten))
 	}
 	return table.Write(w)
 }

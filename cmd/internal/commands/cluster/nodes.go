@@ -33,7 +33,7 @@ func setUpNodes(set *flag.FlagSet) cli.Action {
 	return setUpCluster(set, func(std cli.Streams, c *client.Client, state clusterstate.State) error {
 		view := newNodesView(state)
 		return client.Show(std, c, view, func(w io.Writer) error { return writeNodes(w, view, state, *all) }, nil)
-	})
+	}, client.FormatCSV)
 }
 
 type nodesView struct {

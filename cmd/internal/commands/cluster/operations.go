@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -19,7 +20,7 @@ func operationsCommand() cli.Command {
 moves and what they are waiting for. Finally it shows the steps that the directory's leader
 plans, and the steps that are blocked, with the reason.
 `,
-		Setup: showState(newOperationsView, writeOperations),
+		Setup: showState(newOperationsView, writeOperations, client.FormatCSV),
 	}
 }
 
@@ -91,7 +92,7 @@ func writeOperations(w io.Writer, view operationsView, state clusterstate.State)
 		table.Row(o.ID, o.Kind, stage, group, spans(o.Before), spans(o.After), started, took, output.OneLine(o.Actor), output.OneLine(o.Reason),
 			output.OneLine(o.Error))
 	}
-	if len(table.Rows) == 0 {
+	if len(table.Rows) == 0 && !output.WantsCSV(w) {
 		if _, err := fmt.Fprintln(w, "operations: none"); err != nil {
 			return err
 		}

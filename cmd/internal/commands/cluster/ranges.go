@@ -10,6 +10,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/change"
+	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
@@ -23,7 +24,7 @@ func rangesCommand() cli.Command {
 		Detail: `Bounds are positions in the hash space, in hexadecimal. LO is inclusive, HI is exclusive, and
 "end" is the end of the keyspace. OPERATION is the unfinished operation on the range, if any.
 `,
-		Setup: showState(newRangesView, writeRanges),
+		Setup: showState(newRangesView, writeRanges, client.FormatCSV),
 	}
 }
 

@@ -26,7 +26,7 @@ func settingsCommand() cli.Command {
 			return setUpCluster(set, func(std cli.Streams, c *client.Client, state clusterstate.State) error {
 				view := newSettingsView(state)
 				return client.Show(std, c, view, view.write, nil)
-			})
+			}, client.FormatCSV)
 		},
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/change"
+	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -22,7 +23,7 @@ func upgradeStatusCommand() cli.Command {
 	return cli.Command{
 		Name: "upgrade status", Summary: "show the nodes' releases, and the data formats they support",
 		Detail: "Once all nodes run the new release: skerry upgrade finalize. Until then each node can be rolled back.\n",
-		Setup:  showState(newUpgradeView, writeUpgrade),
+		Setup:  showState(newUpgradeView, writeUpgrade, client.FormatCSV),
 	}
 }
 

@@ -35,7 +35,7 @@ jobs that failed. The age is that of the block that has waited longest.
 		{
 			Name: "compaction jobs", Summary: "list compaction jobs, and why they are not assigned",
 			Detail: client.GroupsHelp,
-			Setup:  func(set *flag.FlagSet) cli.Action { return setUpCompaction(set, writeCompactionJobs) },
+			Setup:  func(set *flag.FlagSet) cli.Action { return setUpCompaction(set, writeCompactionJobs, client.FormatCSV) },
 		},
 		controlCommand("compaction retry", "JOB", "reset a job's failure count, so that it can be assigned again", nodev1.ControlCompactionRequest_ACTION_RETRY_JOB),
 		controlCommand("compaction cancel", "JOB", "cancel a job, and return its blocks to the queue", nodev1.ControlCompactionRequest_ACTION_CANCEL_JOB),
@@ -46,8 +46,8 @@ jobs that failed. The age is that of the block that has waited longest.
 }
 
 // setUpCompaction sets up compaction status and compaction jobs, which print different views of the same response.
-func setUpCompaction(set *flag.FlagSet, write func(io.Writer, compactionView, *adminv1.CompactionStatusResponse, uint) error) cli.Action {
-	c := client.Flags(set)
+func setUpCompaction(set *flag.FlagSet, write func(io.Writer, compactionView, *adminv1.CompactionStatusResponse, uint) error, moreFormats ...string) cli.Action {
+	c := client.Flags(set, moreFormats...)
 	g := client.GroupListFlags(set)
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		answer, err := client.AskOperator(ctx, c, g, args, adminv1.AdminServiceClient.CompactionStatus, func(ids []uint64) *adminv1.CompactionStatusRequest {

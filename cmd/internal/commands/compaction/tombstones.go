@@ -34,7 +34,7 @@ listed as unconfirmed.
 }
 
 func setUpTombstones(set *flag.FlagSet) cli.Action {
-	c := client.Flags(set)
+	c := client.Flags(set, client.FormatCSV)
 	g := client.GroupListFlags(set)
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		answer, err := client.AskOperator(ctx, c, g, args, adminv1.AdminServiceClient.ListTombstones, func(ids []uint64) *adminv1.ListTombstonesRequest {

@@ -160,8 +160,7 @@ type digestView struct {
 
 func setUpInspectHash(set *flag.FlagSet) cli.Action {
 	s := storeFlags(set)
-	format := flags.NewChoice(client.FormatTable, client.FormatJSON)
-	set.Var(format, "o", "`FORMAT` output: table, json")
+	format := client.FormatFlag(set, client.FormatCSV)
 	return cli.NoArgs(func(_ context.Context, std cli.Streams) error {
 		digests := []digestView{}
 		if err := s.open(std, func(engine *kv.Engine) error {
@@ -176,13 +175,10 @@ func setUpInspectHash(set *flag.FlagSet) cli.Action {
 		}); err != nil {
 			return err
 		}
-		if format.Value == client.FormatJSON {
-			return output.WriteJSON(std.Out, digests)
-		}
 		rows := output.NewGrid("GROUP", "APPLIED", "STATE", "DATA")
 		for _, d := range digests {
 			rows.Row(d.Group, d.Applied, d.State[:16], d.Data[:16])
 		}
-		return rows.Write(std.Out)
+		return client.Show(std, &client.Client{Format: format}, digests, rows.Write, nil)
 	})
 }

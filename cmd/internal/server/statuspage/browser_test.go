@@ -195,6 +195,7 @@ func TestNormalAndBrokenCluster(t *testing.T) {
 		return body + overview, strings.Count(body, "3 of 3") == 4 && strings.Contains(overview, "The cluster is healthy") && !strings.Contains(overview, "finding")
 	})
 	p.await("/tenant?name=fresh", "<b>1.0 MiB</b>")
+	p.await("/tenant?name=fresh", "service of fresh")
 	p.await("/tenants", "fresh")
 	first := must(p.admin.Status(t.Context(), nil)).GetMap().GetRanges()[0]
 	p.operate(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_Split{Split: &nodev1.SplitAction{RangeId: first.GetRangeId()}}})
@@ -205,7 +206,7 @@ func TestNormalAndBrokenCluster(t *testing.T) {
 	b.open(p, "/tenants?order=growth&search=o", "shop 30 30.0 MiB +30.0 MiB")
 	b.open(p, "/tenants", "archive 60 60.0 MiB +0 B", hostileNames[0], hostileNames[2], `"report\u202egnp.exe"`)
 	b.follow(chromedp.Click(chromedp.CSS(`a[href="tenant?name=shop"]`)))
-	b.inspect("30.0 MiB", "Retention 90d overrides file", "queries per group 7")
+	b.inspect("service of shop 30 30.0 MiB +30.0 MiB", "index and metadata 30 0 B", "Retention 90d overrides file", "queries per group 7")
 	b.follow(chromedp.Click(chromedp.CSS(`a[href^="query?"]`)))
 	b.inspect("30 blocks", "Level 3", "Blocks tested")
 	b.follow(chromedp.SetValue(chromedp.CSS(`[name=from]`), "-30m"), chromedp.Click(chromedp.CSS("button")))
@@ -214,7 +215,7 @@ func TestNormalAndBrokenCluster(t *testing.T) {
 	b.inspect("Block ", `{service_name="service of shop"}`)
 	for _, name := range hostileNames {
 		shown := strings.ReplaceAll(name, "\u202e", `\u202e`)
-		b.open(p, "/tenant?name="+url.QueryEscape(name), shown, "2.0 MiB")
+		b.open(p, "/tenant?name="+url.QueryEscape(name), "service of "+shown, "2.0 MiB")
 		b.follow(chromedp.Click(chromedp.CSS(`a[href^="query?"]`)))
 		b.inspect("2 blocks")
 		b.follow(chromedp.Click(chromedp.CSS(`td a[href^="block?"]`)))

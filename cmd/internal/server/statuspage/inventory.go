@@ -1,18 +1,16 @@
 package statuspage
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"maps"
-	"slices"
 	"sync"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
+	"github.com/skerrydb/skerry/cmd/internal/cli/usage"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
-	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -26,8 +24,8 @@ const (
 	countWait = 150 * time.Millisecond
 	// countTimeout limits the time for counting the sizes of all tenants.
 	countTimeout = 10 * time.Minute
-	// maxTenantBytes limits the memory of a tenant count. Each tenant takes tenantBytes plus the length of its name.
-	maxTenantBytes, tenantBytes = 64 << 20, 160
+	// The metric names at most metricTenants tenants. It is scraped all the time, so it reuses a count for longer than a page does.
+	metricTenants, metricFresh, metricRestFactor = 20, time.Minute, 300
 )
 
 // count holds the sizes of all tenants. It is immutable once it is complete.
@@ -42,7 +40,7 @@ type count struct {
 }
 
 // inventory caches the last count of the tenants' sizes. Counting reads a row of every index shard, so it runs only when a page
-// asks for it, and in the background.
+// or a scrape asks for it, and in the background.
 type inventory struct {
 	wanted chan struct{}
 
@@ -53,11 +51,12 @@ type inventory struct {
 	done chan struct{}
 }
 
-// get returns the latest count, or nil if the first one has not finished yet.
-func (v *inventory) get() *count {
+// get returns the latest count, or nil if the first one has not finished yet. It starts a new count if the latest one is older than
+// the given duration, and older than the given multiple of the time that it took.
+func (v *inventory) get(fresh, factor time.Duration) *count {
 	v.mu.Lock()
 	v.asked = time.Now()
-	if v.done == nil && (v.last == nil || time.Since(v.last.at) > max(countFresh, restFactor*v.last.took)) {
+	if v.done == nil && (v.last == nil || time.Since(v.last.at) > max(fresh, factor*v.last.took)) {
 		v.done = make(chan struct{})
 		v.wanted <- struct{}{}
 	}
@@ -96,59 +95,35 @@ func (p *Pages) countTenants(ctx context.Context) {
 	}
 }
 
-// tally adds up each tenant's sizes from all groups, within the memory limit.
-type tally struct {
-	sizes map[string]*nodev1.TenantSize
-	bytes int
-}
-
-func (t *tally) add(part *nodev1.TenantSize) {
-	if known := t.sizes[part.GetTenant()]; known != nil {
-		known.Add(part)
-		return
-	}
-	t.bytes += tenantBytes + len(part.GetTenant())
-	if t.bytes <= maxTenantBytes {
-		t.sizes[part.GetTenant()] = part
-	}
-}
-
 func (p *Pages) count(ctx context.Context) *count {
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
-	started, c, t := time.Now(), &count{}, tally{sizes: map[string]*nodev1.TenantSize{}}
-	status, err := p.admin.Status(ctx, &adminv1.StatusRequest{})
+	started, c, sizes := time.Now(), &count{}, usage.Count{Admin: p.admin}
+	response, err := p.admin.ClusterState(ctx, &adminv1.ClusterStateRequest{})
 	if err != nil {
 		c.errors = append(c.errors, "The tenants cannot be counted: "+errorText(err))
 	}
-	for _, group := range tenantGroups(status.GetMap().GetRanges()) {
-		if _, err := p.sizes(ctx, &nodev1.TenantSizesRequest{GroupId: group}, t.add); err != nil {
-			c.errors = append(c.errors, "Some tenants cannot be listed: "+errorText(err))
-		}
+	for _, err := range sizes.Read(ctx, response.GetState().GetMap().GetRanges()) {
+		c.errors = append(c.errors, "Some tenants cannot be listed: "+errorText(err))
 	}
 	if len(c.errors) == 0 {
 		// This adds the tenants whose data is all in segments.
-		all, err := p.tenants.GetTenants(ctx, &metastorev1.GetTenantsRequest{}, grpc.MaxCallRecvMsgSize(maxTenantBytes))
+		all, err := p.tenants.GetTenants(ctx, &metastorev1.GetTenantsRequest{}, grpc.MaxCallRecvMsgSize(usage.MaxBytes))
 		if err != nil {
 			c.errors = append(c.errors, "New tenants cannot be listed: "+errorText(err))
 		}
 		for _, tenant := range all.GetTenantIds() {
-			t.add(&nodev1.TenantSize{Tenant: tenant})
+			sizes.Add(&nodev1.TenantSize{Tenant: tenant})
 		}
 	}
-	if t.bytes > maxTenantBytes {
-		c.errors = append(c.errors, fmt.Sprintf("Only %d tenants are listed, because the list is limited to %d MiB.", len(t.sizes), maxTenantBytes>>20))
+	c.bySize, c.byGrowth = sizes.Sorted((*nodev1.TenantSize).GetObjectBytes), sizes.Sorted((*nodev1.TenantSize).GetRecentBytes)
+	c.blocks, c.objectSize = sizes.Total.Blocks, sizes.Total.ObjectBytes
+	if len(c.bySize) > 0 {
+		c.largest, c.fastest = c.bySize[0].ObjectBytes, c.byGrowth[0].RecentBytes
 	}
-	for _, size := range t.sizes {
-		c.blocks, c.objectSize = c.blocks+size.GetBlocks(), c.objectSize+size.GetObjectBytes()
-		c.largest, c.fastest = max(c.largest, size.GetObjectBytes()), max(c.fastest, size.GetRecentBytes())
+	if sizes.Truncated() {
+		c.errors = append(c.errors, fmt.Sprintf("Only %d tenants are listed, because the list is limited to %d MiB.", len(c.bySize), usage.MaxBytes>>20))
 	}
-	by := func(key func(*nodev1.TenantSize) uint64) []*nodev1.TenantSize {
-		return slices.SortedFunc(maps.Values(t.sizes), func(a, b *nodev1.TenantSize) int {
-			return cmp.Or(cmp.Compare(key(b), key(a)), cmp.Compare(a.GetTenant(), b.GetTenant()))
-		})
-	}
-	c.bySize, c.byGrowth = by((*nodev1.TenantSize).GetObjectBytes), by((*nodev1.TenantSize).GetRecentBytes)
 	c.at = time.Now()
 	if len(c.errors) == 0 { // A failed count does not delay the next count: it may have been slow only because of timeouts.
 		c.took = c.at.Sub(started)
@@ -156,31 +131,27 @@ func (p *Pages) count(ctx context.Context) *count {
 	return c
 }
 
-// tenantGroups returns the groups that own at least one of the given ranges in the tenant hash space.
-func tenantGroups(ranges []*clusterv1.Range) (groups []uint64) {
-	for _, r := range ranges {
-		if r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT {
-			groups = append(groups, r.GetGroupId())
-		}
-	}
-	slices.Sort(groups)
-	return slices.Compact(groups)
-}
+var storedBytes = prometheus.NewDesc("skerry_tenant_stored_bytes",
+	fmt.Sprintf("Size of a tenant's blocks in the bucket, for the %d largest tenants. Only the directory's leader reports it.", metricTenants),
+	[]string{"tenant"}, nil)
 
-// sizes pages through the results of ListTenantSizes, and passes each size to the callback. It returns the tenant's limits, if
-// the request asks for them.
-func (p *Pages) sizes(ctx context.Context, request *nodev1.TenantSizesRequest, take func(*nodev1.TenantSize)) (*nodev1.TenantLimits, error) {
-	for {
-		response, err := p.admin.ListTenantSizes(ctx, request)
-		if err != nil {
-			return nil, err
+// Describe implements prometheus.Collector.
+func (p *Pages) Describe(descs chan<- *prometheus.Desc) { descs <- storedBytes }
+
+// Collect reports the largest tenants from the last count. It reports nothing from an incomplete count, whose sizes would look
+// like a loss of data.
+func (p *Pages) Collect(metrics chan<- prometheus.Metric) {
+	if !p.options.LeadsDirectory() {
+		return
+	}
+	c := p.inventory.get(metricFresh, metricRestFactor)
+	if c == nil || len(c.errors) > 0 {
+		return
+	}
+	for _, size := range c.bySize[:min(len(c.bySize), metricTenants)] {
+		// A name that is not valid UTF-8 cannot be a label value, and is left out.
+		if metric, err := prometheus.NewConstMetric(storedBytes, prometheus.GaugeValue, float64(size.ObjectBytes), size.Tenant); err == nil {
+			metrics <- metric
 		}
-		for _, size := range response.GetTenants() {
-			take(size)
-		}
-		if response.GetNext() == 0 {
-			return response.GetLimits(), nil
-		}
-		request.Lo = response.GetNext()
 	}
 }

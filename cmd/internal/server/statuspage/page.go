@@ -47,12 +47,15 @@ type Options struct {
 	Public bool
 	// Settings are those of this process, without secrets.
 	Settings []config.InForce
+	// LeadsDirectory reports whether this process leads the directory, which makes it the one that reports the largest tenants.
+	LeadsDirectory func() bool
 	// Mirror reads the progress of a mirror from the bucket. It is nil in a process without a bucket.
 	Mirror func(context.Context) (mirror.Progress, error)
 	Log    *zap.Logger
 }
 
-// Pages is the http.Handler for the status pages. Its Run method must also be running.
+// Pages is the http.Handler for the status pages, and the collector of the metric of the largest tenants. Its Run method must
+// also be running.
 type Pages struct {
 	options   Options
 	admin     adminv1.AdminServiceClient

@@ -1,6 +1,7 @@
 package statuspage
 
 import (
+	"cmp"
 	"context"
 	"net/url"
 	"strconv"
@@ -9,13 +10,13 @@ import (
 	"unicode/utf8"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/cli/usage"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
-	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-const tenantsPerPage = 50
+const tenantsPerPage, servicesPerPage = 50, 50
 
 type tenantListView struct {
 	// Counted is zero while the first count runs.
@@ -36,7 +37,7 @@ func (p *Pages) tenantList(_ context.Context, f *frame) tenantListView {
 		return "tenants?" + url.Values{"search": {f.Param("search")}, "order": {order}, "page": {strconv.Itoa(page)}}.Encode()
 	}
 	v.SizeLink, v.GrowingLink = link("size", 1), link("growth", 1)
-	c := p.inventory.get()
+	c := p.inventory.get(countFresh, restFactor)
 	if c == nil {
 		f.Refresh = 1
 		return v
@@ -75,6 +76,9 @@ type tenantView struct {
 	Total  *nodev1.TenantSize
 	Groups []tenantGroup
 	Limits []limit
+	// Services has the largest services. MoreServices is set if there are others.
+	Services     []*nodev1.TenantSize
+	MoreServices bool
 }
 
 type tenantGroup struct {
@@ -104,33 +108,21 @@ func (p *Pages) tenant(ctx context.Context, f *frame) tenantView {
 	if f.failed("The tenant cannot be shown", err) {
 		return v
 	}
-	lo, hi := clusterv1.TenantSpan(v.Name)
-	owners := map[uint64]bool{}
-	for _, r := range status.GetMap().GetRanges() {
-		if r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT && r.GetLo() <= hi-1 && lo <= r.GetHi()-1 {
-			owners[r.GetGroupId()] = true
-		}
+	// Counting the services reads every block, so it may time out for a tenant whose totals can still be shown.
+	sizes, services := usage.Count{Admin: p.admin, Tenant: v.Name}, usage.Count{Admin: p.admin, Tenant: v.Name, By: nodev1.Breakdown_BREAKDOWN_SERVICE}
+	servicesFailed := make(chan error, 1)
+	go func() { servicesFailed <- cmp.Or(services.Read(ctx, status.GetMap().GetRanges())...) }()
+	if !f.failed("The tenant's size is not known", cmp.Or(sizes.Read(ctx, status.GetMap().GetRanges())...)) {
+		v.Total = &sizes.Total
 	}
-	total, complete := &nodev1.TenantSize{}, true
 	for _, group := range groupsOf(status) {
-		if !owners[group.ID] {
-			continue
+		if size := sizes.Groups[group.ID]; size != nil {
+			v.Groups, v.Limits = append(v.Groups, tenantGroup{group, size}), limitsOf(sizes.Limits)
 		}
-		size := &nodev1.TenantSize{}
-		limits, err := p.sizes(ctx, &nodev1.TenantSizesRequest{GroupId: group.ID, Lo: lo, Hi: hi, LimitsOf: v.Name}, func(part *nodev1.TenantSize) {
-			if part.GetTenant() == v.Name { // Another tenant may have the same hash.
-				size.Add(part)
-			}
-		})
-		if f.failed("The tenant's size is not known", err) {
-			complete = false
-			continue
-		}
-		total.Add(size)
-		v.Groups, v.Limits = append(v.Groups, tenantGroup{group, size}), limitsOf(limits)
 	}
-	if complete {
-		v.Total = total
+	if err := <-servicesFailed; v.Total != nil && !f.failed("The tenant's services are not known", err) {
+		all := services.Sorted((*nodev1.TenantSize).GetObjectBytes)
+		v.Services, v.MoreServices = all[:min(len(all), servicesPerPage)], len(all) > servicesPerPage
 	}
 	response, err := stats()
 	f.failed("The time range of the tenant's data is not known", err)

@@ -295,6 +295,11 @@
       about: CPU cores used. Each node reports its three busiest tenants of the last minute.
       empty: none
       show: [['{{tenant}} {{kind}}', 'topk(10, sum by (tenant, kind) (skerry_node_busiest_reads_processors))']]
+    - title: Stored bytes by tenant
+      about: The ten largest tenants. See skerry usage.
+      unit: bytes
+      empty: no compacted blocks
+      show: [['{{tenant}}', 'topk(10, max by (tenant) (skerry_tenant_stored_bytes))']]
     - title: Shards by tenant
       about: The ten tenants whose datasets are spread over the most shards. See skerry placement show.
       empty: no placement rules
