@@ -8,7 +8,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap/zaptest"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup"
 	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
@@ -92,6 +94,26 @@ func TestCompactionMetrics(t *testing.T) {
 	// The tombstone is now due, and no block is waiting for compaction.
 	clock.advance(time.Hour)
 	want(map[string]float64{"skerry_tombstones waiting": 1, "skerry_compaction_lag_seconds 2 2": 0})
+	// A success without a result is how a worker reports a lost object.
+	poll(t, node, 1)
+	lost := poll(t, node, 1).GetPoll().GetAssignments()[0]
+	poll(t, node, 0, success(lost, &metastorev1.CompactedBlocks{SourceBlocks: &metastorev1.BlockList{}}))
+	want(map[string]float64{"skerry_compaction_failed_jobs_total 0": 2})
+	// The same report is no failure if the segments hold only a deleted tenant.
+	for serial := range 20 {
+		add(t, node, m, testBlock(100+serial, "", 2, 0, "bert"))
+	}
+	for _, piece := range m.Cover(clusterv1.Keyspace_KEYSPACE_STREAM, 0, 0) {
+		request := &nodev1.DeleteTenantRequest{GroupId: piece.GroupID, Ranges: []*clusterv1.RangeRef{piece.Ref}, Tenant: "bert", Until: uint64(clock.now().UnixMilli())}
+		if _, err := node.Service().DeleteTenant(t.Context(), request); err != nil {
+			t.Fatal(err)
+		}
+	}
+	poll(t, node, 3)
+	for _, a := range poll(t, node, 3).GetPoll().GetAssignments() {
+		poll(t, node, 0, success(a, &metastorev1.CompactedBlocks{SourceBlocks: &metastorev1.BlockList{}}))
+	}
+	want(map[string]float64{scheduler + "completed_jobs_total 0": 3, "skerry_compaction_failed_jobs_total 0": 2})
 	wantControl(t, node, pause, "", true)
 	want(map[string]float64{"skerry_compaction_paused 2": 1})
 	node.RecordRound(t.Context())

@@ -14,6 +14,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/gaps"
 	"github.com/skerrydb/skerry/shardgroup/internal/moves"
+	"github.com/skerrydb/skerry/shardgroup/internal/objectcheck"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/shardgroup/internal/reads"
 	"github.com/skerrydb/skerry/shardgroup/internal/relay"
@@ -33,7 +34,8 @@ type features struct {
 	*moves.Moves
 	*deadletters.DeadLetters
 	*backups.Backups
-	gaps *gaps.Finder
+	gaps    *gaps.Finder
+	objects *objectcheck.Checker
 }
 
 // wireFeatures makes the features and registers their metrics. None of them runs before a replica starts.
@@ -66,10 +68,11 @@ func (n *Node) wireFeatures() {
 		Groups: n.groups, Peers: n.peers, Writes: f.Writes, Cluster: n.cluster, Clock: clock, Disk: n.disk, Bucket: n.bucket, Registerer: n.metrics.registerer,
 	}, n.log)
 	f.gaps = gaps.New(gaps.Options{Bucket: n.bucket, Cluster: n.cluster, Peers: n.peers, Limits: f.Sweeper.RetentionOf}, n.log.Named("gaps"))
+	f.objects = objectcheck.New(n.bucket, n.cluster, n.log.Named("objectcheck"))
 	f.Backups = backups.New(backups.Options{Scans: n.scans, Groups: n.groups, Cluster: n.cluster, Disk: n.disk, Host: n.host, Engine: n.engine})
 	n.metrics.add(slices.Concat(
 		f.Reads.Collectors(), f.Deletions.Collectors(), f.Relays.Collectors(), f.Compactor.Collectors(), f.Sweeper.Collectors(),
-		f.Moves.Collectors(), f.DeadLetters.Collectors(), n.scans.Collectors(), n.bucket.Collectors(),
+		f.Moves.Collectors(), f.DeadLetters.Collectors(), n.scans.Collectors(), n.bucket.Collectors(), f.objects.Collectors(),
 	)...)
 }
 
@@ -99,7 +102,7 @@ func (n *Node) leadDirectory(ctx context.Context, epoch uint64) {
 // recovered automatically.
 //
 // After this call the node also obeys the bucket's owner record. That record names the only cluster that may have objects deleted from
-// the bucket. RecoverDeadLetters may be called at any time, but only once.
+// the bucket. And the node starts to look for lost and damaged objects. RecoverDeadLetters may be called at any time, but only once.
 func (n *Node) RecoverDeadLetters(bucket objects.Bucket, interval time.Duration) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -110,5 +113,6 @@ func (n *Node) RecoverDeadLetters(bucket objects.Bucket, interval time.Duration)
 		return err
 	}
 	n.background.Go(func() { n.features.DeadLetters.Run(n.life) })
+	n.background.Go(func() { n.features.objects.Run(n.life, n.groups, n.options.ObjectCheckInterval) })
 	return nil
 }

@@ -117,6 +117,9 @@ type Options struct {
 	// RetentionInterval is the time between two sweeps of a group for expired data, and also the delay before the first sweep.
 	// Default 15 minutes. If it is negative, nothing expires.
 	RetentionInterval time.Duration
+	// ObjectCheckInterval is the time between two of the requests with which the node checks that indexed objects exist and have their
+	// size. By default it makes none.
+	ObjectCheckInterval time.Duration
 	// OverridesPath names Pyroscope's runtime overrides file, which has the retention periods of tenants. Nothing expires until the
 	// file has been loaded successfully once. It may be empty.
 	OverridesPath string

@@ -40,6 +40,18 @@ func (v View) Absent(tenant string, shard uint32, blocks []string) ([]ulid.ULID,
 	return v.Index.Absent(tenant, shard, slices.DeleteFunc(ids, head.Has)), err
 }
 
+// ObjectBytes returns the size of a block's object, or 0 if the group does not have the block or its size.
+func (v View) ObjectBytes(tenant string, shard uint32, id ulid.ULID) (uint64, error) {
+	head, err := v.headOf(tenant, shard)
+	if err != nil {
+		return 0, err
+	}
+	if i := slices.IndexFunc(head.Blocks, func(b heads.Block) bool { return b.ID == id }); i >= 0 {
+		return head.Blocks[i].ObjectBytes, nil
+	}
+	return v.Index.ObjectBytes(index.KeyOf(id, tenant, shard), id)
+}
+
 // HasUpTo reports whether the group has a block of a tenant and shard in the given partition or in an older one.
 func (v View) HasUpTo(tenant string, shard uint32, partition uint64) (bool, error) {
 	head, err := v.headOf(tenant, shard)

@@ -85,6 +85,15 @@ func TestDocumentedRolesSuffice(t *testing.T) {
 	as("operate", 0, "2 of 2 leftovers .* got tombstones", "check objects -repair -delete-leftovers -confirm remove", scan...)
 	as("read", 0, "(?s)no leftovers.*with a tombstone: 2 objects", "check objects -leftovers", scan...)
 
+	extra := s.name(s.segment(101))
+	as("operate", 0, `added +1`, "rebuild", scan...)
+	as("read", 0, "this removes 1 block", "block remove -dry-run", extra)
+	as("read,write", 1, "operate", "block remove -confirm remove", extra)
+	must(0, s.bucket.Delete(t.Context(), extra))
+	as("read", 1, "1 block .* to remove, 0 removed", "check objects -drop-absent -dry-run", scan...)
+	as("read,write", 1, "(?s)0 removed.*operate", "check objects -drop-absent -confirm remove", scan...)
+	as("operate", 0, "1 removed", "check objects -drop-absent -confirm remove", scan...)
+
 	// Pyroscope's metastore has neither TLS nor an admin API.
 	scan = append(scan, "-addr", serveStockAPI(t, startServe(t, t.TempDir(), "-retention-period", "0")))
 	as("operate", 1, "use -plaintext", "check objects", scan...)

@@ -36,6 +36,7 @@ func Diagnose(p placement.Picture, operations []*clusterv1.Operation, c placemen
 	d.openPorts()
 	d.bucket()
 	d.claims()
+	d.brokenBlocks()
 	d.retention()
 	d.groups()
 	d.operations(operations)

@@ -126,8 +126,11 @@ type Listed struct {
 }
 
 // List returns the blocks of a shard, in order of arrival.
-func (w *Writer) List(key ShardKey) ([]Listed, error) {
-	bucket := w.tx.BucketAt(rootName(key.Keyspace), key.encode())
+func (w *Writer) List(key ShardKey) ([]Listed, error) { return Reader{tx: w.tx}.List(key) }
+
+// List returns the blocks of a shard, in order of arrival.
+func (r Reader) List(key ShardKey) ([]Listed, error) {
+	bucket := r.tx.BucketAt(rootName(key.Keyspace), key.encode())
 	if bucket == nil {
 		return nil, nil
 	}

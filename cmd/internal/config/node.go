@@ -40,6 +40,8 @@ type Node struct {
 	IndexCacheBytes int64
 	// RaftRTT is the length of a Raft tick, in whole milliseconds.
 	RaftRTT time.Duration
+	// ObjectCheck is the time between two checks of an indexed object; 0 turns the checks off.
+	ObjectCheck time.Duration
 	// ReadsMax limits concurrent reads in the node's store.
 	ReadsMax int
 	// QueryTimeout limits the time that one read may spend in a group's store.
@@ -77,6 +79,7 @@ func defaultNode() Node {
 		ReadsMax:     64,
 		QueryTimeout: 15 * time.Second,
 		Objects:      defaultObjects(),
+		ObjectCheck:  time.Second,
 		Disk:         Disk{StallTimeout: 10 * time.Second},
 		Compaction:   defaultCompaction(),
 		Retention:    defaultRetention(),
@@ -195,6 +198,9 @@ func (n *Node) node() settings {
 		{"store.index-cache-bytes", "BYTES", "memory for cached strings and label sets of the index, shared by all groups; 1MiB or more; " +
 			"0 is automatic: 64MiB to 1GiB depending on the machine, less in a small container",
 			(*byteCount)(&n.IndexCacheBytes), automaticOrBetween(&n.IndexCacheBytes, 1<<20, 1<<50)},
+		{"object-check.interval", "DURATION", "time between two of the node's bucket requests that check whether an indexed object exists and has its size, " +
+			"10ms to 1h; 0 for never",
+			(*duration)(&n.ObjectCheck), noneOrBetween(&n.ObjectCheck, 10*time.Millisecond, time.Hour)},
 		{"raft.rtt", "DURATION", "round-trip time between nodes, in whole milliseconds; the election timeout and heartbeat interval are multiples of it",
 			(*duration)(&n.RaftRTT), wholeMilliseconds(&n.RaftRTT, 10*time.Second)},
 		{"limits.max-reads", "N", "concurrent reads in the node's store, 1 to 65536; up to 16 times as many are queued, and further reads are refused",

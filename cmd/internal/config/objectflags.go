@@ -1,6 +1,7 @@
 package config
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -9,6 +10,9 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/storage/objects"
 )
+
+// ErrNoStore is wrapped by the error of ObjectFlags if the settings name no bucket.
+var ErrNoStore = errors.New("no object store is set")
 
 // ObjectFlags registers the storage flags and -config.file for a command that only accesses the object store. The returned function
 // gives the resulting options, or a flags.UsageError. If the store is a folder, it must already exist: creating an empty one would
@@ -36,8 +40,8 @@ func ObjectFlags(set *flag.FlagSet) func() (objects.Options, error) {
 		case o.Backend != BackendFolder:
 			return o.remoteStore(), nil
 		case o.ObjectsDir == "":
-			return objects.Options{}, flags.Usagef("no object store is set: specify one with -storage.filesystem.dir, " +
-				"with -storage.backend and its bucket, or with -config.file")
+			return objects.Options{}, flags.Usagef("%w: specify one with -storage.filesystem.dir, "+
+				"with -storage.backend and its bucket, or with -config.file", ErrNoStore)
 		}
 		return objects.Options{Folder: o.ObjectsDir, Existing: true, Prefix: o.Prefix}, nil
 	}

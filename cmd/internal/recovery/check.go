@@ -12,17 +12,34 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// CheckOptions select what CheckObjects removes: doubled blocks (Repair), and objects that are no longer needed (DeleteLeftovers).
-// With Leftovers it looks for those objects, and fails if any is left without a tombstone.
-type CheckOptions struct{ Repair, Leftovers, DeleteLeftovers, DryRun bool }
+// CheckOptions select what CheckObjects removes: doubled blocks (Repair), blocks without an object (DropAbsent), and objects that
+// are no longer needed (DeleteLeftovers). With Leftovers it looks for those objects, and fails if any is left without a tombstone.
+type CheckOptions struct{ Repair, DropAbsent, Leftovers, DeleteLeftovers, DryRun bool }
+
+// remedies has the advice for each verdict that makes a check fail.
+var remedies = map[rebuild.Verdict]string{
+	rebuild.Missing: "add the blocks: skerry rebuild; but the writer of an upload that timed out may have sent the profiles again",
+	rebuild.Damaged: "the index does not list the object: replace it with a good copy and run skerry rebuild, or delete it from the bucket",
+	rebuild.Resized: "put a good copy back, or remove the block: skerry block remove -delete-object -dry-run OBJECT",
+	rebuild.Absent:  "put a copy back, or remove the blocks: skerry check objects -drop-absent -dry-run",
+	rebuild.Doubled: "remove the blocks: skerry check objects -repair -dry-run",
+	rebuild.Overlapping: "if the index lacks the block, add it with skerry rebuild -doubtful -since TIME -tenant TENANT; if it has the block, " +
+		"accept that some profiles count twice, or give up its other profiles: skerry block remove -dry-run OBJECT",
+	rebuild.Quarantined: "fix what made the replica stop, then: skerry dlq retry KEY",
+	rebuild.Superfluous: "delete the objects: skerry check objects -delete-leftovers -dry-run",
+}
 
 // CheckObjects compares the index with the bucket, and fails if problems remain.
 func (c *Client) CheckObjects(ctx context.Context, s Scan, o CheckOptions) (*ScanReport, error) {
 	return c.scan(ctx, s, func(index *clusterIndex, options rebuild.Options, report *ScanReport) error {
 		var repeats []rebuild.Repeat
 		options.Doubled = func(repeat rebuild.Repeat) { repeats = append(repeats, repeat) }
-		changes, findsLeftovers := (o.Repair || o.DeleteLeftovers) && !o.DryRun, o.Leftovers || o.DeleteLeftovers
-		if changes || findsLeftovers {
+		var absent []*Removal
+		if o.DropAbsent {
+			options.Absent = func(block *metastorev1.BlockMeta) { absent = append(absent, newRemoval(block)) }
+		}
+		changes, findsLeftovers := (o.Repair || o.DropAbsent || o.DeleteLeftovers) && !o.DryRun, o.Leftovers || o.DeleteLeftovers
+		if changes || findsLeftovers || o.DropAbsent {
 			err := index.checkWhole(ctx, &options)
 			if noOperatorAccess(err) && !changes { // Pyroscope's own metastore has no admin API, and no restores.
 				options.MayChange, err = nil, index.checkNoRestore(ctx, err)
@@ -51,6 +68,11 @@ func (c *Client) CheckObjects(ctx context.Context, s Scan, o CheckOptions) (*Sca
 				return err
 			}
 		}
+		if len(absent) > 0 { // This comes first, so that nothing else is removed if the bucket looks wrong.
+			if err := report.dropAbsent(ctx, index, s.Bucket, absent, o.DryRun); err != nil {
+				return err
+			}
+		}
 		if o.DeleteLeftovers && !o.DryRun {
 			if err := report.Leftovers.addTombstones(ctx, index); err != nil {
 				return err
@@ -66,6 +88,12 @@ func (c *Client) CheckObjects(ctx context.Context, s Scan, o CheckOptions) (*Sca
 		if o.Leftovers && report.Leftovers.Tombstoned < report.Leftovers.Objects {
 			problems = append(problems, rebuild.Superfluous)
 		}
+		report.Remedies = map[rebuild.Verdict]string{}
+		for _, verdict := range problems {
+			if report.Verdicts[verdict] > 0 {
+				report.Remedies[verdict] = remedies[verdict]
+			}
+		}
 		return report.failure(problems...)
 	})
 }
@@ -78,18 +106,22 @@ func (r *ScanReport) repair(ctx context.Context, index rebuild.Remover, repeats 
 		if err != nil {
 			return err
 		}
-		if !removed {
-			continue
-		}
-		r.Verdicts[rebuild.Doubled]--
-		r.Verdicts[rebuild.Removed]++
-		for i := range r.Findings {
-			if r.Findings[i].Object == repeat.Object {
-				r.Findings[i].Verdict = rebuild.Removed
-			}
+		if removed {
+			r.rejudge(repeat.Object, rebuild.Doubled, rebuild.Removed)
 		}
 	}
 	return nil
+}
+
+// rejudge changes the verdict of an object whose block was removed.
+func (r *ScanReport) rejudge(object string, was, is rebuild.Verdict) {
+	r.Verdicts[was]--
+	r.Verdicts[is]++
+	for i := range r.Findings {
+		if r.Findings[i].Object == object {
+			r.Findings[i].Verdict = is
+		}
+	}
 }
 
 // leftoversPerTombstone limits the objects in one tombstone, so that a worker's job does not spend long on deletions.

@@ -83,6 +83,11 @@ type ScanReport struct {
 	Removable int `json:"removable"`
 	// Leftovers is set only with -leftovers or -delete-leftovers.
 	Leftovers *LeftoverReport `json:"leftovers,omitempty"`
+	// Droppable and DroppableBytes count the absent blocks that check objects -drop-absent would remove or has removed.
+	Droppable      uint64 `json:"droppable,omitempty"`
+	DroppableBytes uint64 `json:"droppable_bytes,omitempty"`
+	// Remedies says what to do about each kind of problem that check objects has found.
+	Remedies map[rebuild.Verdict]string `json:"remedies,omitempty"`
 	// Restore is the outcome of the restore that this run completed, if any.
 	Restore string `json:"restore,omitempty"`
 	// Warnings describe what the command could not determine.

@@ -93,12 +93,16 @@ func (s *server) nodeOptions() (shardgroup.Options, error) {
 	if doubt := s.settings.Retention.Doubt(); doubt != "" {
 		s.log.Warn(doubt)
 	}
+	objectChecks := s.settings.ObjectCheck
+	if !s.settings.ObjectsChosen() {
+		objectChecks = 0 // Writers do not know the default folder, so every object would be absent.
+	}
 	return shardgroup.Options{
 		DataDir: s.settings.DataDir, RaftAddress: s.settings.RaftAdvertised(), RaftListenAddress: s.settings.RaftAddress,
 		APIAddress: s.ports.nodeAdvertised, IP: s.settings.AdvertiseIP, Zone: s.settings.Zone, Version: build.Read().Version,
 		Found: s.settings.Command == config.CommandServe, Join: s.settings.Join, Resolve: s.pool.Resolve, Transport: raft,
 		Peers: s.pool.Client, NamedPeers: s.pool.NamedClient,
-		Disk: diskOptions(s.settings.Disk), ObjectsUnset: !s.settings.ObjectsChosen(), AwaitsBucket: true,
+		Disk: diskOptions(s.settings.Disk), ObjectsUnset: !s.settings.ObjectsChosen(), AwaitsBucket: true, ObjectCheckInterval: objectChecks,
 		Groups: s.settings.Groups, StreamGroups: s.settings.StreamGroupCount(),
 		RTT: s.settings.RaftRTT, CacheBytes: s.settings.CacheBytes, MemTableBytes: s.settings.MemtableBytes, TableFiles: s.files.Tables,
 		MaxReads: s.settings.ReadsMax, MaxQueuedReads: 16 * s.settings.ReadsMax,

@@ -1,6 +1,7 @@
 package simcluster
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -51,8 +52,22 @@ func (m *model) mayLoseTombstones(call time.Time) bool {
 }
 
 // mayCountTwice reports whether an operator has added a second copy of a datum. It counts twice until a repair (objects.md), and again
-// after a restore from before that repair.
-func (d *datum) mayCountTwice() bool { return d.imported }
+// after a restore from before that repair. Profiles of a lost or removed block may come back from several older objects (objects.md).
+func (d *datum) mayCountTwice() bool { return d.imported || d.givenUp }
+
+// giveUp records that a block's object is lost, or that an operator is about to remove the block. Its profiles may be missing from then
+// on, and an object that is kept stays in the bucket (objects.md).
+func (o *object) giveUp(lost, kept bool) {
+	o.lost, o.kept = o.lost || lost, o.kept || kept
+	for _, d := range slices.Concat(slices.Collect(maps.Values(o.data))...) {
+		d.givenUp = true
+	}
+}
+
+// mayBeListedAgain reports whether a removed block may be back, by a restore or by a rebuild that finds its kept object (objects.md).
+func (m *model) mayBeListedAgain(o *object) bool {
+	return m.restores.since(o.removing) || o.kept && m.readds.since(o.removing)
+}
 
 // forgetBetween records that the cluster has lost what operators did between two times, because it was restored from an older state.
 // It returns the tenants that must be deleted again (recovery.md).
@@ -88,7 +103,7 @@ func (m *model) undoable(d *datum, since time.Time) bool {
 // mayBeLeftOver reports whether an object may stay in the bucket without being listed. That holds if the cluster has not known it since
 // the last restore or switch of metastores, and so also for the results of failed jobs (recovery.md, switching.md).
 func (m *model) mayBeLeftOver(o *object) bool {
-	return m.restores.since(o.owed) || m.switches.since(o.owed)
+	return o.kept || m.restores.since(o.owed) || m.switches.since(o.owed)
 }
 
 // abandon records that a worker has failed to delete an object, although it reports success (compaction.md).

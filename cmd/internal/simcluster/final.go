@@ -59,6 +59,9 @@ func (s *simulation) idle() error {
 		if finding.GetSeverity() == nodev1.Finding_SEVERITY_CRITICAL {
 			return fmt.Errorf("skerry doctor finds %v", finding)
 		}
+		if finding.GetCode() == "object-resized" || finding.GetCode() == "object-absent" && s.model.bucket.has(finding.GetSubject()) {
+			return &unmet{rule: RuleCommand, detail: fmt.Sprintf("skerry doctor is wrong to find %v", finding)}
+		}
 	}
 	status, statusErr := ask(s.life, c.admin.CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
 	for _, g := range status.GetGroups() {
@@ -116,7 +119,7 @@ func (m *model) lettersAdded() error {
 	defer m.mu.Unlock()
 	for _, t := range m.tenants {
 		for _, d := range t.data {
-			if d.lettered && d.stored.IsZero() && d.due.IsZero() && !d.mayBeDeleted() {
+			if d.lettered && d.stored.IsZero() && d.due.IsZero() && !d.mayBeDeleted() && !d.givenUp {
 				return &unmet{RuleKept, fmt.Sprintf("the dead letter of %s was never added", d), d.objects}
 			}
 		}

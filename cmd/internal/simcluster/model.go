@@ -49,7 +49,9 @@ type datum struct {
 	due, expired time.Time
 	// imported is set if an operator has added a second copy.
 	imported bool
-	objects  []*object
+	// givenUp is set if a block with the datum was lost, or an operator has started to remove one.
+	givenUp bool
+	objects []*object
 }
 
 type tenant struct {
@@ -80,6 +82,10 @@ type object struct {
 	assigned time.Time
 	// results are the blocks that jobs have made of this one.
 	results []*object
+	// lost is set if the bucket has lost the object, and kept if the block is removed without a tombstone.
+	lost, kept bool
+	// removing and removed are the start and end of the command that has removed the block.
+	removing, removed time.Time
 }
 
 // model knows what a cluster and its bucket must hold. Clients and operators tell it what they do and see.
@@ -186,7 +192,7 @@ func (m *model) expect(d *datum, call time.Time) expectation {
 	switch {
 	case slices.ContainsFunc(d.tenant.deletions, deleted):
 		return absent
-	case d.mayBeDeleted():
+	case d.mayBeDeleted() || d.givenUp:
 		return either
 	case !d.expired.IsZero() && d.expired.Before(call) && !m.mayReturn(d):
 		return absent
@@ -218,7 +224,10 @@ func (m *model) judgeBlocks(t *tenant, call time.Time, blocks []*metastorev1.Blo
 	in := make([]*object, len(t.data))
 	for _, block := range blocks {
 		o := m.objects[objectOf(block)]
-		if !m.bucket.has(o.name) {
+		if !o.removed.IsZero() && o.removed.Before(call) && !m.mayBeListedAgain(o) {
+			m.violate(RuleRemoved, o.name+" was removed, but is listed", t, o)
+		}
+		if !o.lost && !m.bucket.has(o.name) {
 			m.violate(RuleObjectKept, o.name+" is listed, but is not in the bucket", t, o)
 		}
 		o.owe()

@@ -58,6 +58,7 @@ var kinds = []kind{
 	{name: "rebuild", run: (*operation).rebuild},
 	{name: "repair", run: (*operation).repair},
 	{name: "leftovers", run: (*operation).deleteLeftovers},
+	{name: "remove-block", run: (*operation).removeBlock},
 	{name: "backup", run: (*operation).backUp},
 	{name: "restore-copy", run: (*operation).restoreCopy},
 	{name: "restore", run: (*operation).restoreAndRebuild, changes: machines, replacesIndex: true},

@@ -175,7 +175,7 @@ func (m *machine) nodeOptions(host *simnet.Host, pool *router.Pool) shardgroup.O
 		RTT: m.scale.rtt, HeartbeatInterval: m.scale.heartbeat, Disk: disk.Options{Interval: time.Minute},
 		CacheBytes: 4 << 20, MemTableBytes: 1 << 20, RecordWork: 1 << 20, // Logs are cut early, so that new replicas get snapshots.
 		Compaction: m.scale.compaction, Retention: m.scale.retention, RetentionInterval: m.scale.sweep, Periods: m.model.periods,
-		AwaitsBucket: true,
+		AwaitsBucket: true, ObjectCheckInterval: 500 * time.Millisecond,
 	}
 }
 

@@ -30,6 +30,7 @@
 //   - asking means that the node wants to stop.
 //   - before=1m is how long the node was silent under the previous controller.
 //   - replaces= names the node whose address this node took. back means that a replaced node has restarted.
+//   - absent=, resized= and fails_compaction= name the object of a broken block.
 //   - unmounted means that the backup folder is not mounted.
 //
 // Keys of a group:

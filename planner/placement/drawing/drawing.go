@@ -180,6 +180,9 @@ func (d *Drawing) node(id string, words []string) error {
 			view.Report.BucketClaimError = value
 		case "unindexed":
 			view.Report.UnindexedObject = value
+		case "absent", "resized", "fails_compaction":
+			problem := nodev1.BrokenBlock_Problem(nodev1.BrokenBlock_Problem_value["PROBLEM_"+strings.ToUpper(key)])
+			view.Report.BrokenBlocks = append(view.Report.BrokenBlocks, &nodev1.BrokenBlock{Object: value, Problem: problem})
 		case "stopping":
 			view.Report.Stopping = true
 		case "asking": // the node wants to stop

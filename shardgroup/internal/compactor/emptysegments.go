@@ -19,17 +19,19 @@ import (
 
 // removeEmptySegments removes segments whose tenants have all been deleted. Workers produce no result from such segments, so jobs for
 // them would be scheduled again forever. The candidates are the source segments of jobs that ended without a result. If the removal
-// fails, it is tried again when the next such job ends.
-func (p *polls) removeEmptySegments(ctx context.Context, ended []schedule.Completion) {
+// fails, it is tried again when the next such job ends. It returns the ids of the removed segments.
+func (p *polls) removeEmptySegments(ctx context.Context, ended []schedule.Completion) (all []string) {
 	for shard, ids := range withoutResult(ended) {
 		removed, err := p.removeEmptySegmentsOf(ctx, shard, ids)
+		all = append(all, removed...)
 		switch {
 		case err != nil:
 			p.log.Debug("segments of deleted tenants cannot be removed yet", zap.Uint32("shard", shard), zap.Error(err))
-		case removed > 0:
-			p.log.Info("removed segments that held only deleted tenants", zap.Uint32("shard", shard), zap.Int("segments", removed))
+		case len(removed) > 0:
+			p.log.Info("removed segments that held only deleted tenants", zap.Uint32("shard", shard), zap.Int("segments", len(removed)))
 		}
 	}
+	return all
 }
 
 // withoutResult returns, by data shard, the source segments of jobs that ended without a result. Each shard gets at most as many
@@ -49,10 +51,10 @@ func withoutResult(ended []schedule.Completion) map[uint32][]string {
 	return found
 }
 
-func (p *polls) removeEmptySegmentsOf(ctx context.Context, shard uint32, names []string) (int, error) {
+func (p *polls) removeEmptySegmentsOf(ctx context.Context, shard uint32, names []string) ([]string, error) {
 	m := p.options.Cluster.Map()
 	if m == nil || len(names) == 0 {
-		return 0, nil
+		return nil, nil
 	}
 	owner := m.Lookup(clusterv1.BlockPoint("", shard))
 	ref := &clusterv1.RangeRef{Keyspace: owner.GetKeyspace(), Lo: owner.GetLo(), Hi: owner.GetHi(), Epoch: owner.GetEpoch()}
@@ -60,16 +62,16 @@ func (p *polls) removeEmptySegmentsOf(ctx context.Context, shard uint32, names [
 	for i, name := range names {
 		var err error
 		if ids[i], err = metastorev1.ParseID(name); err != nil {
-			return 0, err
+			return nil, err
 		}
 	}
 	seen, err := datasetsOf(p.group, statemachine.GetBlocks{Context: ctx, Range: ref, Shard: shard, IDs: ids})
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	added, err := datasetsOf(p.group, statemachine.GetBlocks{Context: ctx, Range: ref, Shard: shard, IDs: ids, Deleted: true})
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	removal := &raftlogv1.RemoveBlocks{Shard: shard}
 	for _, name := range names {
@@ -79,10 +81,10 @@ func (p *polls) removeEmptySegmentsOf(ctx context.Context, shard uint32, names [
 		}
 	}
 	if len(removal.GetBlocks()) == 0 {
-		return 0, nil
+		return nil, nil
 	}
 	outcome, err := p.options.Deletions.Remove(ctx, &nodev1.RemoveBlocksRequest{GroupId: p.group.GroupID, Range: ref, Blocks: removal})
-	return len(outcome.GetRemoved()), err
+	return outcome.GetRemoved(), err
 }
 
 // datasetsOf returns the number of datasets in each segment. A stale read is safe, because the datasets of a deleted tenant never

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/planner"
+	"github.com/skerrydb/skerry/planner/compaction"
 	"github.com/skerrydb/skerry/planner/schedule"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
@@ -33,6 +34,18 @@ func (f *failures) note(d schedule.Decision) {
 	for _, givenUp := range d.GiveUp {
 		if givenUp.Reason.Code != planner.Regrouped {
 			f.add(givenUp.Was, givenUp.Reason)
+		}
+	}
+}
+
+// noteLeftOut counts the jobs as failed whose workers reported success, but left sources uncompacted. Workers do that if an object is
+// lost. Segments that were removed because they held only deleted data are no failure.
+func (p *polls) noteLeftOut(ended []schedule.Completion, removed []string) {
+	stays := func(id string) bool { return !slices.Contains(removed, id) }
+	for _, c := range ended {
+		if slices.ContainsFunc(c.Return, func(b compaction.Batch) bool { return slices.ContainsFunc(b.Blocks, stays) }) {
+			p.metrics.failed.WithLabelValues(levelLabel(c.Was.Level)).Inc()
+			p.failures.add(c.Was, c.Reason)
 		}
 	}
 }

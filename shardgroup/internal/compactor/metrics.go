@@ -57,7 +57,7 @@ func newMetrics() *metrics {
 		evicted:    scheduler("evicted", "Failed compaction jobs removed to make room in a full job queue."),
 		givenUp:    jobs("skerry_compaction_given_up_jobs_total", "Compaction jobs abandoned after too many failures. Their blocks are retried in smaller jobs."),
 		failed: jobs("skerry_compaction_failed_jobs_total",
-			"Compaction job failures: refused results and expired leases. Growth means that workers crash or restart."),
+			"Compaction job failures: expired leases, refused results, and results that leave blocks out. Workers crash, or objects are lost."),
 	}
 }
 

@@ -217,7 +217,7 @@ func (p *polls) once(ctx context.Context, batch []*waiter) (decision, error) {
 	p.metrics.reported(d.Decision)
 	p.metrics.carriedOut(d.Decision)
 	p.failures.note(d.Decision)
-	p.removeEmptySegments(ctx, d.Complete)
+	p.noteLeftOut(d.Complete, p.removeEmptySegments(ctx, d.Complete))
 	return d, nil
 }
 

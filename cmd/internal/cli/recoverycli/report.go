@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -130,6 +131,17 @@ func writeReport(w io.Writer, r *recovery.ScanReport) error {
 		}
 	}
 	err := output.WriteAll(w, output.Titled("verdicts", counts), output.Titled("the first objects of each verdict", named))
+	if err == nil && len(r.Remedies) > 0 {
+		remedies := output.NewGrid("VERDICT", "REMEDY")
+		for _, verdict := range slices.Sorted(maps.Keys(r.Remedies)) {
+			remedies.Row(string(verdict), r.Remedies[verdict])
+		}
+		err = output.Titled("what to do", remedies)(w)
+	}
+	if err == nil && r.Droppable > 0 {
+		_, err = fmt.Fprintf(w, "\n-drop-absent: %s (%s) to remove, %d removed\n",
+			output.Plural(r.Droppable, "block"), output.Size(r.DroppableBytes), r.Verdicts[rebuild.Dropped])
+	}
 	if left := r.Removable - int(r.Verdicts[rebuild.Removed]); err == nil && left > 0 {
 		_, err = fmt.Fprintf(w, "\n%d of the doubled blocks can be removed: skerry check objects -repair\n", left)
 	}

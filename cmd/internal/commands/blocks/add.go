@@ -25,7 +25,8 @@ const listedMax = 10
 // Commands returns the commands that use the index.
 func Commands() []cli.Command {
 	return []cli.Command{
-		blockAddCommand(), blockGetCommand(), queryCommand(), labelsCommand(), usageCommand(), tenantsCommand(), tenantsDeleteCommand(), importCommand(),
+		blockAddCommand(), blockGetCommand(), blockRemoveCommand(), queryCommand(), labelsCommand(), usageCommand(),
+		tenantsCommand(), tenantsDeleteCommand(), importCommand(),
 	}
 }
 

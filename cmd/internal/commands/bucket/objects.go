@@ -34,6 +34,7 @@ the bucket shard by shard, and gives each block object a verdict:
   refused     the index rejects it permanently
   quarantined the index lacks it, because an attempt to add it made a replica fail
   absent      the index has it, the bucket does not (check objects, or after a restore)
+  dropped     it was absent, and -drop-absent has removed it from the index
   doubled     the index has it, but all of its profiles are also in other blocks, so they
               count twice (check objects only)
   leftover    the index lacks it, and each of its profiles is in an indexed block
@@ -81,14 +82,18 @@ own metastore, give its leader in -addr, and -plaintext if the environment turns
 			Name: "check objects", Summary: "compare the index with the objects in the bucket",
 			Detail: verdictsHelp + `
 The exit code is 1 if any object is missing, damaged, resized, absent, doubled, overlapping or
-quarantined. The command needs about 100 bytes of memory for each object. Blocks that have no
-data of any tenant are found only through their objects.
+quarantined, and the report names the remedy for each. The command needs about 100 bytes of memory
+for each object. Blocks that have no data of any tenant are found only through their objects.
 
 By default nothing is changed. -repair removes doubled blocks from the index one at a time, each
 only if the other blocks with its profiles are still there. Running queries can still read a
 removed block, because its object is deleted only after the deletion delay. Source blocks of
 compaction jobs are not removed: repeat the command, or first run skerry compaction pause.
 -repair requires the role operate.
+
+-drop-absent removes absent blocks from the index. It removes nothing if the bucket looks unmounted
+or wrong: if its owner record does not name this cluster, or if it lacks most of the selected
+blocks. It deletes no object, and requires the role operate.
 
 -leftovers also looks for objects that are no longer needed, such as those that a lost cluster
 had compacted but not yet deleted. It changes nothing, and the exit code is 1 if there are any.
@@ -121,16 +126,17 @@ func setUpRebuild(set *flag.FlagSet) cli.Action {
 func setUpCheckObjects(set *flag.FlagSet) cli.Action {
 	s := recoverycli.ScanFlags(set)
 	repair := set.Bool("repair", false, "remove doubled blocks from the index: those whose profiles are all in other blocks too")
+	dropAbsent := set.Bool("drop-absent", false, "remove absent blocks from the index: those whose objects are not in the bucket")
 	find := set.Bool("leftovers", false, "also list the objects that -delete-leftovers would delete, and exit with 1 if there are any")
 	leftovers := set.Bool("delete-leftovers", false, "delete objects that are not in the index, if all their profiles are in indexed blocks")
-	dryRun := set.Bool("dry-run", false, "with -repair or -delete-leftovers: only show what would be removed")
-	sure := set.String("confirm", "", "`WORD` confirm -repair or -delete-leftovers by passing -confirm remove")
+	dryRun := set.Bool("dry-run", false, "with -repair, -drop-absent or -delete-leftovers: only show what would be removed")
+	sure := set.String("confirm", "", "`WORD` confirm -repair, -drop-absent or -delete-leftovers by passing -confirm remove")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
-		if (*repair || *leftovers) && *sure != "remove" && !*dryRun {
+		if (*repair || *dropAbsent || *leftovers) && *sure != "remove" && !*dryRun {
 			return flags.Usagef("this cannot be undone: check with -dry-run first, then add -confirm remove")
 		}
 		return s.Run(std, args, func(c *recovery.Client, scan recovery.Scan) (*recovery.ScanReport, error) {
-			return c.CheckObjects(ctx, scan, recovery.CheckOptions{Repair: *repair, Leftovers: *find, DeleteLeftovers: *leftovers, DryRun: *dryRun})
+			return c.CheckObjects(ctx, scan, recovery.CheckOptions{Repair: *repair, DropAbsent: *dropAbsent, Leftovers: *find, DeleteLeftovers: *leftovers, DryRun: *dryRun})
 		})
 	}
 }

@@ -66,6 +66,8 @@ type Options struct {
 	// Doubled is called for each duplicate block that can be removed; see Repeat. It may be nil, and is never called
 	// concurrently.
 	Doubled func(Repeat)
+	// Absent is called by Check for each indexed block without an object. It may be nil, and is never called concurrently.
+	Absent func(*metastorev1.BlockMeta)
 	// Leftover is called by Check for each object that can be deleted. If it is nil, that expensive search is skipped. It is
 	// never called concurrently.
 	Leftover func(Leftover)

@@ -33,6 +33,9 @@ func (r *run) shard(ctx context.Context, shard uint32) error {
 	if r.checks {
 		for _, o := range absent {
 			r.found(Absent, o, "")
+			if r.options.Absent != nil {
+				r.options.Absent(o.block)
+			}
 		}
 	}
 	if !r.options.Doubtful {
@@ -189,6 +192,9 @@ func (r *run) readFooter(ctx context.Context, o *object) error {
 		verdict = Gone
 	case errors.Is(err, blockobject.ErrFooter), errors.Is(err, errOtherBlock):
 		verdict = Damaged
+		if r.options.Tombstones.blocks[o.location] {
+			verdict = Tombstoned
+		}
 	default:
 		return err
 	}

@@ -308,6 +308,15 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycompactionfailing
           summary: Compaction jobs were abandoned after repeated failures.
+      - alert: SkerryBlockBroken
+        expr: max by (cluster, namespace, job, object, problem) (skerry_broken_block{job=~".*skerry.*"})
+        for: 5m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryblockbroken
+          summary: The object {{ $labels.object }} is lost or damaged ({{ $labels.problem }}). Put a copy back, or take the block out with skerry block remove OBJECT.
       - alert: SkerryTransfersLate
         expr: |-
           max by (cluster, namespace, job, group) (skerry_transfers_oldest_seconds{job=~".*skerry.*"}) > 300

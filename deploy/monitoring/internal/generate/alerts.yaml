@@ -216,6 +216,11 @@ warning:
   for: 5m
   summary: Compaction jobs were abandoned after repeated failures.
 
+- alert: SkerryBlockBroken
+  expr: max by ($scope, object, problem) (skerry_broken_block)
+  for: 5m
+  summary: 'The object {{ $labels.object }} is lost or damaged ({{ $labels.problem }}). Put a copy back, or take the block out with skerry block remove OBJECT.'
+
 - alert: SkerryTransfersLate
   expr: |
     max by ($scope, group) (skerry_transfers_oldest_seconds) > 300

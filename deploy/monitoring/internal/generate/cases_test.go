@@ -153,6 +153,7 @@ var cases = []ruleCase{
 	{name: "no workers", fires: "SkerryCompactionLate", series: `a skerry_compaction_overdue_seconds{group="2"} 0+60…`},
 	{name: "paused", fires: "SkerryCompactionLate", series: `a skerry_compaction_paused{group="2"} 1+0…`},
 	{name: "job given up", fires: "SkerryCompactionFailing", series: `a skerry_compaction_given_up_jobs_total{level="0"} 0x10 1+0…`},
+	{name: "lost object", fires: "SkerryBlockBroken", series: `a skerry_broken_block{object="blocks/1/a/01J/block.bin",problem="absent"} 1+0…`},
 	{name: "transfers", fires: "SkerryTransfersLate", series: `a skerry_transfers_oldest_seconds{group="2"} 0+60…`},
 	{name: "retention asks", fires: "SkerryRetentionStopped", series: `a skerry_cluster_findings{code="retention-asks",severity="warning"} 1+0…`},
 	{

@@ -1,0 +1,95 @@
+package blocks
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
+	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+func blockRemoveCommand() cli.Command {
+	return cli.Command{
+		Name: "block remove", Args: "BLOCK...", Summary: "take lost or damaged blocks out of the index",
+		Detail: blocksHelp + `
+Queries no longer find the blocks' profiles. A segment holds profiles of many tenants. If the index
+lacks one of the blocks, nothing is changed.
+
+By default the objects are kept, and compaction jobs that use the blocks are cancelled. With the
+nodes' -storage settings or -config.file the command reads the objects' footers, to say whether
+skerry rebuild would bring the blocks back. With -delete-object compaction-workers delete the
+objects after the deletion delay, and a block stays while a job uses it.
+
+The command requires the role operate; -dry-run only the role read.
+`,
+		Setup: setUpBlockRemove,
+	}
+}
+
+func setUpBlockRemove(set *flag.FlagSet) cli.Action {
+	c, parse, store := client.Flags(set, client.FormatCSV), blockFlags(set), config.ObjectFlags(set)
+	var options recovery.RemoveOptions
+	set.BoolVar(&options.DeleteObjects, "delete-object", false, "also have the objects deleted; this cannot be undone")
+	set.BoolVar(&options.DryRun, "dry-run", false, "only show what would be removed")
+	sure := set.String("confirm", "", "`WORD` confirm the removal by passing -confirm remove")
+	return func(ctx context.Context, std cli.Streams, args []string) error {
+		lists, err := parse(args)
+		if err != nil {
+			return err
+		}
+		if *sure != "remove" && !options.DryRun {
+			return flags.Usagef("queries will lack the profiles of these blocks: check with -dry-run first, then add -confirm remove")
+		}
+		settings, err := store()
+		if err == nil {
+			options.Bucket, err = objects.Open(settings, prometheus.NewRegistry())
+		}
+		if err != nil && !errors.Is(err, config.ErrNoStore) {
+			return err
+		}
+		all, err := recoverycli.Client(c, nil, std).RemoveBlocks(ctx, lists, options)
+		if all == nil {
+			return err
+		}
+		document := struct {
+			Blocks []*recovery.Removal `json:"blocks"`
+		}{all}
+		return client.Show(std, c, document, func(w io.Writer) error { return writeRemovals(w, all, options) }, err)
+	}
+}
+
+func writeRemovals(w io.Writer, all []*recovery.Removal, options recovery.RemoveOptions) error {
+	table := output.NewGrid("OBJECT", "SIZE", "WOULD A REBUILD BRING IT BACK")
+	verb, fate, bytes := "removed", "no object is deleted", uint64(0)
+	for _, r := range all {
+		if r.Removed || options.DryRun {
+			table.Row(r.Object, output.Bytes(r.Bytes), r.Rebuild)
+			bytes += r.Bytes
+		}
+	}
+	if len(table.Rows) == 0 {
+		return nil
+	}
+	if options.DeleteObjects {
+		fate = "compaction-workers delete the objects after the deletion delay"
+	}
+	if options.DryRun {
+		verb = "with -confirm remove instead of -dry-run, this removes"
+	}
+	if err := table.Write(w); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintf(w, "\n%s %s (%s) from the index; %s\n", verb, output.Plural(uint64(len(table.Rows)), "block"), output.Size(bytes), fate)
+	return err
+}

@@ -1,0 +1,153 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	"github.com/skerrydb/skerry/proto/blockobject"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// RemoveOptions configure RemoveBlocks.
+type RemoveOptions struct {
+	DeleteObjects, DryRun bool
+	// Bucket shows whether a rebuild would add the blocks again. It may be nil.
+	Bucket objects.Bucket
+}
+
+// Removal is a block that an operator takes out of the index.
+type Removal struct {
+	Object  string `json:"object"`
+	Bytes   uint64 `json:"bytes"`
+	Removed bool   `json:"removed"`
+	// Rebuild says whether a rebuild would add the block again, and why.
+	Rebuild string `json:"rebuild,omitempty"`
+
+	tenant   string
+	location blockobject.Location
+}
+
+func newRemoval(block *metastorev1.BlockMeta) *Removal {
+	id, _ := metastorev1.ParseID(block.GetId()) // The index has no block with an invalid id.
+	tenant := blockobject.Tenant(block)
+	at := blockobject.Of(tenant, block.GetShard(), block.GetCompactionLevel(), id)
+	return &Removal{Object: at.Name(), Bytes: block.GetSize(), tenant: tenant, location: at}
+}
+
+// RemoveBlocks takes blocks out of the index. It changes nothing unless the index has all of them.
+func (c *Client) RemoveBlocks(ctx context.Context, lists []*metastorev1.BlockList, o RemoveOptions) ([]*Removal, error) {
+	conn, err := c.Dial(c.Addr)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	index, seen := newClusterIndex(c, conn, ""), map[string]bool{}
+	var all []*Removal
+	for _, list := range lists {
+		for _, id := range list.GetBlocks() {
+			found, err := index.Lookup(ctx, list.GetTenant(), list.GetShard(), []string{id})
+			if err != nil {
+				return nil, err
+			}
+			if len(found) == 0 {
+				return nil, fmt.Errorf("the index has no block %s of tenant %q in shard %d; nothing was changed: "+
+					"check the name, or -tenant and -shard; the block may have been compacted or removed", id, list.GetTenant(), list.GetShard())
+			}
+			r := newRemoval(found[0])
+			if r.Rebuild, err = o.afterRebuild(ctx, r.Object); err != nil {
+				return nil, fmt.Errorf("%s cannot be read: %w; nothing was changed; see: skerry check bucket", r.Object, err)
+			}
+			if !seen[r.Object] {
+				all, seen[r.Object] = append(all, r), true
+			}
+		}
+	}
+	if o.DryRun {
+		return all, nil
+	}
+	return all, index.takeOut(ctx, all, o.DeleteObjects)
+}
+
+// afterRebuild says whether a rebuild would add an object's block again. A rebuild needs only the object's footer.
+func (o RemoveOptions) afterRebuild(ctx context.Context, object string) (string, error) {
+	if o.DeleteObjects {
+		return "no: the object gets a tombstone", nil
+	}
+	if o.Bucket == nil {
+		return "yes, unless the object or its footer is lost: to find out, add the -storage settings", nil
+	}
+	_, err := blockobject.Read(ctx, o.Bucket, object)
+	switch {
+	case errors.Is(err, objects.ErrNotFound), errors.Is(err, objects.ErrName):
+		return "no: the bucket does not have the object", nil
+	case errors.Is(err, blockobject.ErrFooter):
+		return "no: the footer is damaged, which scans report until the object is deleted; see -delete-object", nil
+	}
+	return "yes: the object has its footer, even if its data is damaged; see -delete-object", err
+}
+
+// takeOut removes blocks from the index, and marks them as removed. It fails if any block stays.
+func (i *clusterIndex) takeOut(ctx context.Context, all []*Removal, deleteObjects bool) error {
+	method := i.operator.Admin.ForgetBlocks
+	if deleteObjects {
+		method = i.operator.Admin.RemoveBlocks
+	}
+	var stayed []string
+	for _, r := range all {
+		blocks := &raftlogv1.RemoveBlocks{Tenant: r.tenant, Shard: r.location.Shard, Blocks: []string{r.location.ID.String()}}
+		answer, err := ask(ctx, i.operator.Client, method, &adminv1.RemoveBlocksRequest{Blocks: blocks})
+		if err != nil {
+			return err
+		}
+		r.Removed = len(answer.GetOutcome().GetRemoved()) > 0
+		if !r.Removed {
+			stayed = append(stayed, r.Object)
+		}
+	}
+	if len(stayed) > 0 {
+		return fmt.Errorf("%d of %d blocks were not removed, such as %s: a compaction job or a transfer is using them, or they have just left the index; "+
+			"repeat the command for them in a minute or two; see: skerry compaction jobs", len(stayed), len(all), stayed[0])
+	}
+	return nil
+}
+
+// dropAbsent removes the blocks that a check has found without an object, and updates the report. A wrong or unmounted bucket lacks
+// objects too, so the bucket must have most of the selected blocks, and after the scan an owner record that names this cluster.
+func (r *ScanReport) dropAbsent(ctx context.Context, index *clusterIndex, bucket objects.Bucket, absent []*Removal, dryRun bool) error {
+	const advice = "nothing was removed: check the -storage settings and the mount"
+	if present := r.Verdicts[rebuild.Indexed] + r.Verdicts[rebuild.Resized]; uint64(len(absent)) > present {
+		return fmt.Errorf("%s looks unmounted or wrong: it lacks %d indexed objects, and has only %d; %s; "+
+			"if the objects are really lost, give their names to skerry block remove", bucket, len(absent), present, advice)
+	}
+	for _, a := range absent {
+		if _, err := bucket.Attributes(ctx, a.Object); !errors.Is(err, objects.ErrNotFound) && !errors.Is(err, objects.ErrName) {
+			return errors.Join(fmt.Errorf("%s was absent during the scan, but a second request does not confirm that; %s", a.Object, advice), err)
+		}
+	}
+	record, err := (&TakeOver{Bucket: bucket}).owner(ctx)
+	if err != nil {
+		return err
+	}
+	m, err := index.operator.Map(ctx)
+	if err != nil {
+		return err
+	}
+	if record.Mirror || record.ClusterID != m.GetCluster().GetClusterId() {
+		return fmt.Errorf("%s looks unmounted or wrong: it has no %s that names this cluster; %s; see: skerry doctor", bucket, ownerRecordName, advice)
+	}
+	if !dryRun {
+		err = index.takeOut(ctx, absent, false)
+	}
+	for _, a := range absent {
+		r.Droppable, r.DroppableBytes = r.Droppable+1, r.DroppableBytes+a.Bytes
+		if a.Removed {
+			r.rejudge(a.Object, rebuild.Absent, rebuild.Dropped)
+		}
+	}
+	return err
+}
