@@ -192,9 +192,9 @@ func (v usageView) write(w io.Writer) error {
 	total := fmt.Sprintf("total: %s in %s, %s in the last day", output.Size(uint64(v.Total.Bytes)), output.Plural(uint64(v.Total.Blocks), "block"),
 		output.Size(uint64(v.Total.LastDay)))
 	if v.Price != nil {
-		columns, total = append(columns, "COST/MONTH"), fmt.Sprintf("%s, costing %.2f a month", total, *v.Total.Cost)
+		columns, total = append(columns, "COST/MONTH"), fmt.Sprintf("%s, costing %.4f a month", total, *v.Total.Cost)
 	}
-	table, decimals := output.NewGrid(columns...), 2
+	table, decimals := output.NewGrid(columns...), 4
 	if output.WantsCSV(w) {
 		decimals = 6 // Spreadsheets add up the rows, so small costs must not be rounded away.
 	}

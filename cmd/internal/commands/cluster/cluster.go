@@ -56,7 +56,9 @@ func setUpCluster(set *flag.FlagSet, write func(std cli.Streams, c *client.Clien
 }
 
 // showState returns the setup of a command that has no flags of its own, and prints one view of the cluster's state.
-func showState[View any](newView func(clusterstate.State) View, write func(io.Writer, View, clusterstate.State) error, moreFormats ...string) func(*flag.FlagSet) cli.Action {
+func showState[View any](
+	newView func(clusterstate.State) View, write func(io.Writer, View, clusterstate.State) error, moreFormats ...string,
+) func(*flag.FlagSet) cli.Action {
 	return func(set *flag.FlagSet) cli.Action {
 		return setUpCluster(set, func(std cli.Streams, c *client.Client, state clusterstate.State) error {
 			view := newView(state)
