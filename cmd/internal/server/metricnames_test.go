@@ -102,7 +102,7 @@ func TestMetricConventions(t *testing.T) {
 	}
 	// These labels have few values: constants in the code, or parts of the cluster.
 	few := strings.Fields(`address call cause code command direction directory group kind level limit method node_id node_zone object of
-		operation outcome phase port reason result route severity side state status status_code step what ws`)
+		operation outcome phase port problem reason result route severity side state status status_code step what ws`)
 	// These metrics limit their own number of series, as docs/metrics.md states.
 	bounded := regexp.MustCompile(`^(skerry_(node_busiest_reads_processors|group_replica_stopped|tenant_stored_bytes)|pyroscope_adaptive_placement_dataset_shard_.*)$`)
 	for name, metric := range metrics {
