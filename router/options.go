@@ -16,7 +16,7 @@ type Options struct {
 	AdvertiseAddress string
 	// Zone is where the router runs. The router prefers to read from replicas in this zone, unless they lag or are busy. Default none.
 	Zone string
-	// AllowTenantDeletion enables DeleteTenant, which is refused by default.
+	// AllowTenantDeletion enables DeleteTenant and the admin API's DeleteService, which are refused by default.
 	AllowTenantDeletion bool
 	// Version and Revision identify the build in NodeInfo and Status.
 	Version, Revision string

@@ -76,6 +76,9 @@ var dataHandlers = map[raftlogv1.Kind]versionedHandler{
 	raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION: {clusterv1.FeatureBundledTransfers.Format(), decideCompaction},
 	raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS: {clusterv1.FeatureUnindexedBlocks.Format(), acceptTransfers},
 	raftlogv1.Kind_KIND_INDEX_BLOCKS:               {clusterv1.FeatureUnindexedBlocks.Format(), indexBlocks},
+
+	raftlogv1.Kind_KIND_DELETE_SERVICE: {clusterv1.FeatureServiceDeletion.Format(), deleteService},
+	raftlogv1.Kind_KIND_REWRITE_BLOCK:  {clusterv1.FeatureServiceDeletion.Format(), rewriteBlock},
 }
 
 var directoryHandlers = map[raftlogv1.Kind]versionedHandler{

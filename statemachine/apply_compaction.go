@@ -374,7 +374,7 @@ func (d *decided) create(job *raftlogv1.CompactionJob) error {
 	}
 	if job.GetAttempts() > 0 {
 		err = d.queue.TakeBatch(keyOf(job), ids[0])
-	} else {
+	} else if job.GetLevel() < queue.Levels {
 		err = d.dequeue(keyOf(job), ids)
 	}
 	if err != nil {

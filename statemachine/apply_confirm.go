@@ -11,13 +11,13 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/results"
 )
 
-// ofDeletedTenant reports whether a tombstone's objects may hold data of a deleted tenant. That is the case if the objects were
-// created before their tenant was deleted. For segments, the deletion of any tenant counts.
+// ofDeletedTenant reports whether a tombstone's objects may hold data of a deleted tenant or service. That is the case if the
+// objects were created before a deletion in their tenant. For segments, a deletion in any tenant counts.
 //
 // For a tombstone of a whole partition, the result is true only if the deletion covers that whole partition. Otherwise new blocks
 // could still be added to the partition, and running the tombstone again would delete their objects.
 func (u *update) ofDeletedTenant(t *raftlogv1.Tombstone) bool {
-	if len(u.deleted) == 0 || t.GetTenant() == "" && len(t.GetBlocks()) == 0 {
+	if len(u.deleted)+len(u.services) == 0 || t.GetTenant() == "" && len(t.GetBlocks()) == 0 {
 		return false
 	}
 	created := (t.GetPartition() + index.PartitionSeconds) * 1000
@@ -27,6 +27,9 @@ func (u *update) ofDeletedTenant(t *raftlogv1.Tombstone) bool {
 			return false // cannot happen: stored tombstones hold only valid ids
 		}
 		created = oldest.Time()
+		if u.services.Covers(t.GetTenant(), created) {
+			return true
+		}
 	}
 	if t.GetTenant() == "" {
 		for _, until := range u.deleted.Hidden() {

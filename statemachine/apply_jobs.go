@@ -52,6 +52,9 @@ func (d *decided) complete(completion *raftlogv1.JobCompletion) error {
 			left = append(left, id)
 		}
 	}
+	if err := d.noteRewrite(state, completion.GetBlocks()); err != nil { // before the index takes the blocks apart
+		return err
+	}
 	if len(left) == len(sources) {
 		err = d.replace(completion, state, sources)
 	} else {
@@ -271,6 +274,9 @@ func (u *update) removeJob(state *raftlogv1.JobState, batches []*raftlogv1.Block
 		if err := tables.tombstones.Release(held, u.header.logTime); err != nil {
 			return err
 		}
+	}
+	if job.GetLevel() >= queue.Levels {
+		batches = nil // final blocks have no queue; the leader's next scan finds those that must still be rewritten
 	}
 	for _, batch := range batches {
 		ids, err := parseIDs(batch.GetBlocks())

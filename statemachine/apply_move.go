@@ -317,11 +317,14 @@ func (u *update) changeRows(step *raftlogv1.MoveStep, change func(*moves.Writer)
 		return nil
 	}
 	u.header.logTime++ // jobs created from now on must have a later log time than the copied deletions
-	if u.deleted, err = deletions.Load(u.tx); err != nil {
+	if err = u.loadDeletions(u.tx); err != nil {
 		return err
 	}
 	u.index.Hide(u.deleted.Hidden())
-	return nil
+	if len(u.services) == 0 {
+		return nil
+	}
+	return u.enter(clusterv1.FeatureServiceDeletion.Format())
 }
 
 var errMoving = errors.New("its range is moving or has moved to another group")

@@ -172,10 +172,11 @@ func listedBlocks(u *update, key index.ShardKey, ids []ulid.ULID) ([]index.Liste
 }
 
 // isBusy reports whether an indexed block is the source of a job. Below the last compaction level, every block is either queued or
-// in a job.
+// in a job. A final block can only be in the job that rewrites it.
 func isBusy(u *update, key queue.Key, id ulid.ULID) (bool, error) {
 	if key.Level >= queue.Levels {
-		return false, nil
+		state, err := u.tables.jobs.Get(metastorev1.JobName([]string{id.String()}, key.Tenant, key.Shard, key.Level))
+		return state != nil, err
 	}
 	waits, err := u.tables.queue.Waits(key, id)
 	return !waits, err

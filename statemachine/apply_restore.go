@@ -118,6 +118,9 @@ func checkSaved(item *raftlogv1.Saved) (err error) {
 		fits = fits && tenant != "" && item.GetMark().GetIncarnation() > 0
 	case *raftlogv1.Saved_DeletedUntil:
 		fits = fits && tenant != ""
+	case *raftlogv1.Saved_DeletedService:
+		fits = fits && item.GetDeletedService().GetTenant() == tenant
+		err = item.GetDeletedService().Check()
 	case *raftlogv1.Saved_Replaced:
 		fits = fits && (tenant == "") == (item.GetKeyspace() == ofStreams)
 		err = replaced.Row{IDs: item.GetReplaced().GetIds()}.Check()
@@ -166,6 +169,11 @@ func (u *update) restoreItem(item *raftlogv1.Saved) error {
 		return u.tables.tombstones.Add(is.Tombstone)
 	case *raftlogv1.Saved_DeletedUntil:
 		return deletions.Put(u.tx, item.GetKeyspace(), tenant, &raftlogv1.Deletion{Until: is.DeletedUntil, At: u.header.logTime})
+	case *raftlogv1.Saved_DeletedService:
+		if err := u.enter(clusterv1.FeatureServiceDeletion.Format()); err != nil {
+			return err
+		}
+		return deletions.PutServices(u.tx, item.GetKeyspace(), tenant, u.header.logTime, is.DeletedService)
 	case *raftlogv1.Saved_Transfer:
 		return u.reissue(is.Transfer)
 	case *raftlogv1.Saved_Replaced:
@@ -238,7 +246,7 @@ func (u *update) reissue(saved *raftlogv1.OutgoingTransfer) error {
 func (u *update) endRestore(end *raftlogv1.RestoreEnd) (err error) {
 	u.header.lastToken = max(u.header.lastToken, end.GetMarks().GetLastToken())
 	u.header.logTime = max(u.header.logTime, end.GetMarks().GetLogTime()) + 1 // new jobs must be later than all deletions
-	if u.deleted, err = deletions.Load(u.tx); err != nil {
+	if err = u.loadDeletions(u.tx); err != nil {
 		return err
 	}
 	for _, r := range end.GetRanges() {

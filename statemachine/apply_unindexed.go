@@ -164,6 +164,9 @@ func (u *update) queueHead(key queue.Key) (*heads.Open, error) {
 // enqueue adds a block to the queue table. It first indexes the unindexed blocks of the same tenant and shard, so that one
 // compaction queue is never split between the head row and the queue table.
 func (u *update) enqueue(key queue.Key, id ulid.ULID, at int64) error {
+	if key.Level >= queue.Levels {
+		return nil // the block is final, and comes from a rewrite that has ended without a result
+	}
 	head, err := u.queueHead(key)
 	if err != nil {
 		return err

@@ -76,13 +76,20 @@ func (r *blockReader) open(tenants []string) error {
 	return nil
 }
 
-// hidden returns the deletions that a read must apply: those of all tenants, or of the given ones. They affect only datasets in
-// segments, because a deletion removes all other data from the store.
-func (r *blockReader) hidden(all bool, tenants ...string) (map[string]uint64, error) {
-	if !all && len(tenants) == 0 {
-		return nil, nil
+// hidden returns the deletions that a read of some spans must apply: those of the given tenants, or without any those of all tenants.
+// A tenant's deletion affects only segments, because it removes all other data from the store.
+func (r *blockReader) hidden(spans []*clusterv1.RangeRef, tenants ...string) (f deletions.Filter, err error) {
+	reads := func(keyspace clusterv1.Keyspace) bool {
+		return slices.ContainsFunc(spans, func(span *clusterv1.RangeRef) bool { return span.GetKeyspace() == keyspace })
 	}
-	return deletions.Hidden(r.tx, tenants...)
+	if clusterv1.FeatureServiceDeletion.In(r.header.format) && reads(ofTenants) {
+		err = f.Read(r.tx, ofTenants, tenants...)
+		f.Tenants = nil
+	}
+	if err == nil && reads(ofStreams) {
+		err = f.Read(r.tx, ofStreams, tenants...)
+	}
+	return f, err
 }
 
 // eachTransfer calls fn for the packed transfers that wait according to the watermarks.
@@ -104,12 +111,27 @@ func (r *blockReader) eachTransfer(fn func(outbox.Entry) error) error {
 	return nil
 }
 
-// byID calls take with the blocks that q names, in its order. Blocks outside the index are returned exactly as received.
+// byID calls take with the blocks that q names, in its order. Blocks outside the index are returned as received, apart from
+// deleted services.
 func (r *blockReader) byID(q GetBlocks, take func([]byte) error) error {
 	if err := r.owns(q.Range); err != nil {
 		return err
 	}
-	hidden, err := r.hidden(q.Tenant == "" && !q.Deleted)
+	var hidden deletions.Filter
+	var err error
+	switch spans := []*clusterv1.RangeRef{q.Range}; {
+	case q.Deleted:
+	case q.Tenant == "":
+		hidden, err = r.hidden(spans)
+	default:
+		hidden, err = r.hidden(spans, q.Tenant)
+	}
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(q.IDs, func(id ulid.ULID) bool { return hidden.Services.Covers(q.Tenant, id.Time()) }) {
+		take = withoutServices(hidden.Services, take)
+	}
 	outside := map[ulid.ULID][]byte{}
 	if q.waiting() {
 		err = r.inTransfers(outside, q.Tenant, q.Shard)
@@ -127,7 +149,7 @@ func (r *blockReader) byID(q GetBlocks, take func([]byte) error) error {
 		case q.waiting():
 			err = r.index.OutboxEntries(r.ctx, q.Tenant, q.Shard, rest[:indexed], take)
 		default:
-			err = r.index.Entries(r.ctx, q.Tenant, q.Shard, rest[:indexed], hidden, take)
+			err = r.index.Entries(r.ctx, q.Tenant, q.Shard, rest[:indexed], hidden.Tenants, take)
 		}
 		rest = rest[max(indexed, 1):]
 	}
@@ -172,13 +194,13 @@ func search[S blockSink](r *blockReader, q BlockQuery, start func(context.Contex
 	if err := r.open(q.Tenants); err != nil {
 		return none, err
 	}
-	hidden, err := r.hidden(false, q.Tenants...)
+	hidden, err := r.hidden(r.spans, q.Tenants...)
 	if err != nil {
 		return none, err
 	}
 	s, err := start(r.ctx, index.Query{
 		Spans: r.spans, Tenants: q.Tenants, Time: index.Bounds{Min: q.Start, Max: q.End},
-		Matchers: q.Matchers, Labels: q.Labels, MaxBytes: q.MaxBytes, Grown: q.Grown, Worked: q.Worked, Hidden: hidden,
+		Matchers: q.Matchers, Labels: q.Labels, MaxBytes: q.MaxBytes, Grown: q.Grown, Worked: q.Worked, Hidden: hidden.Tenants, Services: hidden.Services,
 	})
 	if err != nil {
 		return none, err

@@ -80,6 +80,7 @@ type GetBlocks struct {
 	MaxBytes uint64
 	Grown    func(bytes uint64) error // see BlockQuery.Grown
 	// Deleted, if true, makes the query return segments as they were added, including the datasets of deleted tenants.
+	// It does the same for deleted services, in blocks of any level.
 	Deleted bool
 }
 

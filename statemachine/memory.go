@@ -85,6 +85,8 @@ type groupState struct {
 	// received is the highest copy number of any range that this group has started to receive; see moves.Group.Received.
 	received uint64
 	deleted  deletions.Known
+	// services holds the deleted services of both keyspaces.
+	services raftlogv1.ServiceCutoffs
 	restored *raftlogv1.RestoreProgress
 	// made is true once all compaction tables are known to exist.
 	made            bool
@@ -97,6 +99,7 @@ type groupState struct {
 func newMemory(db *kv.DB, cache *Cache) *memory {
 	db.CacheRows(slices.Concat(
 		[]kv.Rows{{Bucket: headerBucket}}, heads.HotRows(), jobs.HotRows(), queue.HotRows(), tombstones.HotRows(), outbox.HotRows(),
+		[]kv.Rows{{Bucket: deletions.Name()}},
 	)...)
 	m := &memory{db: db, index: cache.Group(), blocks: &metastorev1.BlockDecoder{}}
 	m.streams.Store(&streamCaches{})
@@ -176,7 +179,7 @@ func loadGroupState(tx *kv.Tx) (*groupState, error) {
 	if s.header, err = loadHeader(tx); err != nil {
 		return nil, err
 	}
-	if s.deleted, err = deletions.Load(tx); err != nil {
+	if err = s.loadDeletions(tx); err != nil {
 		return nil, err
 	}
 	if s.ranges, err = ranges.Load(tx); err != nil {
@@ -187,6 +190,13 @@ func loadGroupState(tx *kv.Tx) (*groupState, error) {
 	}
 	s.moves, s.received, err = loadMoves(tx, &s.header)
 	return s, err
+}
+
+func (s *groupState) loadDeletions(tx *kv.Tx) (err error) {
+	if s.deleted, err = deletions.Load(tx); err == nil {
+		s.services, err = deletions.Services(tx)
+	}
+	return err
 }
 
 // loadMoves reads the group's moves. It skips the read if the group's data format is too old to have moves.

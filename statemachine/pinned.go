@@ -150,13 +150,19 @@ func (s *saving) unindexed() error {
 }
 
 func (s *saving) deletions() error {
-	known, err := deletions.Load(s.tx)
-	for _, keyspace := range slices.Sorted(maps.Keys(known)) {
-		for _, tenant := range slices.Sorted(maps.Keys(known[keyspace])) {
-			s.give(&raftlogv1.Saved{Keyspace: keyspace, Tenant: []byte(tenant), Item: &raftlogv1.Saved_DeletedUntil{DeletedUntil: known[keyspace][tenant]}})
+	for _, keyspace := range deletions.Keyspaces {
+		var known deletions.Filter
+		if err := known.Read(s.tx, keyspace); err != nil {
+			return err
+		}
+		for _, tenant := range slices.Sorted(maps.Keys(known.Tenants)) {
+			s.give(&raftlogv1.Saved{Keyspace: keyspace, Tenant: []byte(tenant), Item: &raftlogv1.Saved_DeletedUntil{DeletedUntil: known.Tenants[tenant]}})
+		}
+		for _, service := range known.Services.List() {
+			s.give(&raftlogv1.Saved{Keyspace: keyspace, Tenant: []byte(service.GetTenant()), Item: &raftlogv1.Saved_DeletedService{DeletedService: service}})
 		}
 	}
-	return err
+	return nil
 }
 
 // savedQueue limits the number of queued blocks in one backup item.
@@ -165,7 +171,7 @@ const savedQueue = 1000
 func (s *saving) waiting(key queue.Key, blocks []string, since []int64) bool {
 	keyspace, _ := clusterv1.BlockPoint(key.Tenant, key.Shard)
 	item := &raftlogv1.Saved_Queue{Queue: &raftlogv1.SavedQueue{Level: key.Level, Blocks: blocks, Since: since}}
-	return len(blocks) == 0 || s.offer(keyspace, key.Tenant, key.Shard, &raftlogv1.Saved{Item: item})
+	return len(blocks) == 0 || key.Level >= queue.Levels || s.offer(keyspace, key.Tenant, key.Shard, &raftlogv1.Saved{Item: item})
 }
 
 func (s *saving) queue() error {

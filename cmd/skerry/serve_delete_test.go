@@ -3,6 +3,7 @@ package main
 import (
 	"math"
 	"slices"
+	"strings"
 	"testing"
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -57,5 +58,48 @@ func TestServeDeletesTenants(t *testing.T) {
 		}
 	}
 	check()
+	deleteOneService(t, s, other)
 	s.stop()
+}
+
+// deleteOneService checks that only the complete command deletes a service, and that no mistake deletes its tenant.
+func deleteOneService(t *testing.T, s *serverProcess, tenant string) {
+	services := func() (names []string) {
+		request := &metastorev1.QueryMetadataLabelsRequest{TenantId: []string{tenant}, EndTime: math.MaxInt64, Query: `{service_name=~".+"}`}
+		request.Labels = []string{"service_name"}
+		response, err := s.QueryMetadataLabels(t.Context(), request)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, set := range response.GetLabels() {
+			names = append(names, set.GetLabels()[0].GetValue())
+		}
+		return names
+	}
+	before := services()
+	service, name := before[0], tenant+"/"+before[0]
+	run := func(code int, text string, args ...string) {
+		t.Helper()
+		if got, said := skerry(t, append(append([]string{"tenants"}, args...), "-addr", s.conn.Target())...); got != code || !strings.Contains(said, text) {
+			t.Errorf("%q exits with %d, want %d and %q: %s", args, got, code, text, said)
+		}
+	}
+	run(2, "-service is empty", "delete", tenant, "-service", "", "-confirm", tenant)
+	run(2, "-confirm "+name, "delete", tenant, "-service", service, "-confirm", tenant)
+	run(2, "-service is missing", "delete", tenant, "-confirm", name)
+	run(2, "need -service", "delete", tenant, "-confirm", tenant, "-dry-run")
+	run(1, "has no data of a service", "delete", tenant, "-service", "typo", "-confirm", tenant+"/typo")
+	run(0, "would delete "+name, "delete", tenant, "-service", service, "-confirm", name, "-dry-run")
+	run(0, "no service of", "deletions", tenant)
+	if got := services(); !slices.Equal(got, before) {
+		t.Errorf("after refusals the services are %v, want %v", got, before)
+	}
+	run(0, "deleted "+name, "delete", tenant, "-service", service, "-confirm", name)
+	if got := services(); !slices.Equal(got, before[1:]) {
+		t.Errorf("the services are %v, want %v", got, before[1:])
+	}
+	run(0, "hidden, rewriting", "deletions", tenant)
+	if _, page := s.get("/tenant?name=" + tenant); !strings.Contains(page, "hidden, rewriting") {
+		t.Errorf("the tenant's page shows no progress: %s", page)
+	}
 }

@@ -11,16 +11,33 @@ type CutoffView interface {
 	Cutoffs() ([]uint64, error)
 }
 
-// Separate divides a job's sources so that no part has segments from both sides of a tenant's deletion. The oldest part is first.
+// ServiceCutoffView is a CutoffView that also knows when services were deleted. Its Cutoffs include those of services.
+type ServiceCutoffView interface {
+	// ServiceCutoffs is like Cutoffs, for the services that were deleted from one tenant's blocks.
+	ServiceCutoffs(tenant string) ([]uint64, error)
+}
+
+// cutoffsOf returns the times that the sources of a tenant's job must not span. The empty tenant stands for segments.
+func cutoffsOf(view View, tenant string) ([]uint64, error) {
+	if deletions, ok := view.(CutoffView); ok && tenant == "" {
+		return deletions.Cutoffs()
+	}
+	if deletions, ok := view.(ServiceCutoffView); ok {
+		return deletions.ServiceCutoffs(tenant)
+	}
+	return nil, nil
+}
+
+// Separate divides a job's sources so that no part has blocks from both sides of a deletion. The oldest part is first.
 //
 // The result of a mixed job could be neither kept nor dropped. A worker that reads metadata from the bucket copies the deleted data into
-// it, beside the new data. The result's id would also be older than the deletion, so that the block could never be added again.
+// it, beside the new data. The result's id would also be older than the deletion, so that the block could never be added again, and
+// its newer data of a deleted service would be hidden.
 func Separate(view View, job Job) ([][]string, error) {
-	deletions, ok := view.(CutoffView)
-	if !ok || job.Tenant != "" || len(job.Sources) < 2 {
+	if len(job.Sources) < 2 {
 		return [][]string{job.Sources}, nil
 	}
-	cutoffs, err := deletions.Cutoffs()
+	cutoffs, err := cutoffsOf(view, job.Tenant)
 	if len(cutoffs) == 0 || err != nil {
 		return [][]string{job.Sources}, err
 	}

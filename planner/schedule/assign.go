@@ -11,7 +11,7 @@ import (
 // assign fills the free slots, lowest level first. Within a level, unassigned jobs come before jobs whose lease has expired, and
 // jobs with fewer failures come first.
 func (p *poll) assign() error {
-	for level := range p.config.Compaction.Levels {
+	for level := range p.ranks() {
 		if err := p.assignWaiting(uint32(level)); err != nil {
 			return err
 		}
@@ -21,6 +21,9 @@ func (p *poll) assign() error {
 	}
 	return nil
 }
+
+// ranks returns the number of levels that jobs can have. The last one is that of the jobs that rewrite blocks without deleted services.
+func (p *poll) ranks() int { return len(p.config.Compaction.Levels) + 1 }
 
 func (p *poll) assigned() bool { return len(p.Assign)+p.regrouped >= p.room() }
 
@@ -126,7 +129,7 @@ func (p *poll) giveUp() error {
 	if p.config.FailuresMax == 0 || p.room() == 0 {
 		return nil
 	}
-	for level := range p.config.Compaction.Levels {
+	for level := range p.ranks() {
 		for _, status := range []Status{Unassigned, InProgress} {
 			overdueJobs, err := p.overdueJobs(uint32(level), status, p.config.GiveUpsMax-len(p.GiveUp))
 			if err != nil {
@@ -191,7 +194,7 @@ func (p *poll) evictable(limit int) ([]Job, error) {
 		return nil, nil
 	}
 	var found []Job
-	for level := range p.config.Compaction.Levels {
+	for level := range p.ranks() {
 		for failures := p.config.FailuresMax; failures <= FailuresCap; failures++ {
 			class, err := p.failedClass(uint32(level), InProgress, failures, p.Now, limit)
 			if err != nil {

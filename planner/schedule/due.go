@@ -53,9 +53,6 @@ func (p *poll) roomToCreate(limit int) (int, error) {
 // when the total reaches the given limit. It runs the real steps of a poll and discards the decision, so that the count always
 // agrees with what a poll would do.
 func (p poll) countExisting(due *compaction.Due, limit int) error {
-	if int(due.Level) >= len(p.config.Compaction.Levels) {
-		return nil
-	}
 	p.offered, p.touched = limit-due.Jobs, map[string]bool{}
 	p.granted = func(job Job) {
 		if job.Status == InProgress {

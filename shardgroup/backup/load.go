@@ -123,7 +123,7 @@ func (l *loader) distribute(ctx context.Context, progress Progress) error {
 		for _, item := range items {
 			switch transfer := item.GetTransfer(); {
 			case item.GetMark() != nil, transfer != nil && (len(transfer.GetBlocks()) == 0 || found.delivered(transfer)):
-			case item.GetDeletedUntil() > 0:
+			case item.GetDeletedUntil() > 0, item.GetDeletedService() != nil:
 				for _, f := range l.feeds {
 					l.add(ctx, f, item)
 				}

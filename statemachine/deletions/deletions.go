@@ -1,5 +1,5 @@
-// Package deletions records which tenants were deleted, and up to what time. The records hide data that cannot be removed at
-// once, and reject blocks that arrive late.
+// Package deletions records which tenants and services were deleted, and up to what time. The records hide data that cannot be
+// removed at once, and reject blocks that arrive late. A tenant's services are in its own row, so that a query reads one row.
 //
 //	"deletions"  keyspace (1) | tenant → raftlog.v1.Deletion
 //
@@ -10,6 +10,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"slices"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -29,59 +30,104 @@ func key(keyspace clusterv1.Keyspace, tenant string) []byte {
 // Put records a deletion. It does nothing if a deletion up to the same or a later time is already recorded, so a repeated
 // deletion does not affect data that arrived in between.
 func Put(tx *kv.Tx, keyspace clusterv1.Keyspace, tenant string, deletion *raftlogv1.Deletion) error {
+	row, err := Row(tx, keyspace, tenant)
+	if err != nil || ofTenant(row) && row.GetUntil() >= deletion.GetUntil() {
+		return err
+	}
+	if row != nil {
+		row.Until, row.At = deletion.GetUntil(), deletion.GetAt()
+		deletion = row
+	}
+	return Store(tx, keyspace, tenant, deletion)
+}
+
+// Store replaces a tenant's row.
+func Store(tx *kv.Tx, keyspace clusterv1.Keyspace, tenant string, row *raftlogv1.Deletion) error {
 	rows, err := tx.CreateBucketIfNotExists(rowsName)
 	if err != nil {
 		return err
 	}
-	before, err := Get(tx, keyspace, tenant)
-	if err != nil || before != nil && before.GetUntil() >= deletion.GetUntil() {
-		return err
-	}
-	encoded, err := deletion.MarshalVT()
+	encoded, err := row.MarshalVT()
 	if err != nil {
 		return err
 	}
 	return rows.Put(key(keyspace, tenant), encoded)
 }
 
-// Get returns the deletion record of a tenant in a keyspace, or nil if there is none.
-func Get(tx *kv.Tx, keyspace clusterv1.Keyspace, tenant string) (*raftlogv1.Deletion, error) {
-	rows := tx.Bucket(rowsName)
-	if rows == nil {
-		return nil, nil
-	}
-	stored := rows.Get(key(keyspace, tenant))
-	if stored == nil {
-		return nil, nil
-	}
-	deletion := &raftlogv1.Deletion{}
-	if err := deletion.UnmarshalVT(stored); err != nil {
-		return nil, fmt.Errorf("%w: tenant %q: %w", errRow, tenant, err)
-	}
-	return deletion, nil
+// ofTenant reports whether a row records the deletion of its whole tenant.
+func ofTenant(row *raftlogv1.Deletion) bool {
+	return row != nil && (row.GetUntil() > 0 || len(row.GetServices()) == 0)
 }
 
-// Known is the whole table in memory. It is small, because deletions are rare.
-type Known map[clusterv1.Keyspace]map[string]uint64
+// Get returns the deletion record of a tenant in a keyspace, or nil if the whole tenant was never deleted.
+func Get(tx *kv.Tx, keyspace clusterv1.Keyspace, tenant string) (*raftlogv1.Deletion, error) {
+	row, err := Row(tx, keyspace, tenant)
+	if !ofTenant(row) {
+		return nil, err
+	}
+	return row, nil
+}
 
-// Load reads the table.
-func Load(tx *kv.Tx) (Known, error) {
+// Row is like Get, but also returns a row that has only deleted services.
+func Row(tx *kv.Tx, keyspace clusterv1.Keyspace, tenant string) (found *raftlogv1.Deletion, err error) {
+	err = Each(tx, keyspace, []string{tenant}, func(_ string, row *raftlogv1.Deletion) { found = row })
+	return found, err
+}
+
+// Each calls fn for the rows of the given tenants in a keyspace. Without tenants it does so for all rows, in name order.
+func Each(tx *kv.Tx, keyspace clusterv1.Keyspace, tenants []string, fn func(tenant string, row *raftlogv1.Deletion)) error {
 	rows := tx.Bucket(rowsName)
 	if rows == nil {
-		return nil, nil
+		return nil
 	}
-	known := Known{}
+	take := func(tenant string, stored []byte) error {
+		row := &raftlogv1.Deletion{}
+		if err := row.UnmarshalVT(stored); err != nil {
+			return fmt.Errorf("%w: tenant %q: %w", errRow, tenant, err)
+		}
+		fn(tenant, row)
+		return nil
+	}
+	for _, tenant := range tenants {
+		if stored := rows.Get(key(keyspace, tenant)); stored != nil {
+			if err := take(tenant, stored); err != nil {
+				return err
+			}
+		}
+	}
+	if len(tenants) > 0 {
+		return nil
+	}
 	cursor := rows.Cursor()
-	for k, stored := cursor.First(); k != nil; k, stored = cursor.Next() {
-		deletion := &raftlogv1.Deletion{}
-		if err := deletion.UnmarshalVT(stored); err != nil {
-			return nil, fmt.Errorf("%w: tenant %q: %w", errRow, k[1:], err)
+	defer cursor.Release()
+	for k, stored := cursor.Seek([]byte{byte(keyspace)}); len(k) > 0 && k[0] == byte(keyspace); k, stored = cursor.Next() {
+		if err := take(string(k[1:]), stored); err != nil {
+			return err
 		}
-		keyspace := clusterv1.Keyspace(k[0])
-		if known[keyspace] == nil {
-			known[keyspace] = map[string]uint64{}
+	}
+	return nil
+}
+
+// Known holds the deleted tenants in memory. It is small, because deletions are rare.
+type Known map[clusterv1.Keyspace]map[string]uint64
+
+// Keyspaces lists the keyspaces that have rows.
+var Keyspaces = []clusterv1.Keyspace{clusterv1.Keyspace_KEYSPACE_TENANT, clusterv1.Keyspace_KEYSPACE_STREAM}
+
+// Load reads the deletions of whole tenants.
+func Load(tx *kv.Tx) (known Known, err error) {
+	for _, keyspace := range Keyspaces {
+		var f Filter
+		if err := f.Read(tx, keyspace); err != nil {
+			return nil, err
 		}
-		known[keyspace][string(k[1:])] = deletion.GetUntil()
+		if f.Tenants == nil {
+			continue
+		}
+		if known == nil {
+			known = Known{}
+		}
+		known[keyspace] = f.Tenants
 	}
 	return known, nil
 }
@@ -99,54 +145,68 @@ func (k Known) Hidden() map[string]uint64 { return k[clusterv1.Keyspace_KEYSPACE
 // Hidden returns, for each deleted tenant, the time in Unix milliseconds up to which its datasets in segments are hidden. If
 // tenants are given, it looks only at those.
 func Hidden(tx *kv.Tx, tenants ...string) (map[string]uint64, error) {
-	rows := tx.Bucket(rowsName)
-	if rows == nil {
-		return nil, nil
-	}
-	hidden := map[string]uint64{}
-	const keyspace = clusterv1.Keyspace_KEYSPACE_STREAM
-	for _, tenant := range tenants {
-		deletion, err := Get(tx, keyspace, tenant)
-		if err != nil {
-			return nil, err
+	var f Filter
+	err := f.Read(tx, clusterv1.Keyspace_KEYSPACE_STREAM, tenants...)
+	return f.Tenants, err
+}
+
+// Filter holds the cutoff times that a read must apply, in Unix milliseconds. Its maps are nil if nothing was deleted.
+type Filter struct {
+	Tenants  map[string]uint64
+	Services raftlogv1.ServiceCutoffs
+}
+
+// Read adds the deletions of a keyspace. If tenants are given, it looks only at those.
+func (f *Filter) Read(tx *kv.Tx, keyspace clusterv1.Keyspace, tenants ...string) error {
+	return Each(tx, keyspace, tenants, func(tenant string, row *raftlogv1.Deletion) {
+		for _, s := range row.GetServices() {
+			f.Services.Add(tenant, s.GetService(), s.GetUntil())
 		}
-		if deletion != nil {
-			hidden[tenant] = deletion.GetUntil()
+		if !ofTenant(row) {
+			return
 		}
-	}
-	if len(tenants) > 0 {
-		return hidden, nil
-	}
-	cursor := rows.Cursor()
-	for k, stored := cursor.Seek([]byte{byte(keyspace)}); len(k) > 0 && k[0] == byte(keyspace); k, stored = cursor.Next() {
-		deletion := &raftlogv1.Deletion{}
-		if err := deletion.UnmarshalVT(stored); err != nil {
-			return nil, fmt.Errorf("%w: tenant %q: %w", errRow, k[1:], err)
+		if f.Tenants == nil {
+			f.Tenants = map[string]uint64{}
 		}
-		hidden[string(k[1:])] = deletion.GetUntil()
+		f.Tenants[tenant] = row.GetUntil()
+	})
+}
+
+// Services returns the deleted services of all keyspaces.
+func Services(tx *kv.Tx) (raftlogv1.ServiceCutoffs, error) {
+	var f Filter
+	err := errors.Join(f.Read(tx, Keyspaces[0]), f.Read(tx, Keyspaces[1]))
+	return f.Services, err
+}
+
+// PutServices records deletions of a tenant's services at the given log time. A service keeps its latest cutoff time.
+func PutServices(tx *kv.Tx, keyspace clusterv1.Keyspace, tenant string, at int64, services ...*raftlogv1.DeletedService) error {
+	row, err := Row(tx, keyspace, tenant)
+	if err != nil {
+		return err
 	}
-	return hidden, nil
+	var cutoffs raftlogv1.ServiceCutoffs
+	for _, s := range slices.Concat(row.GetServices(), services) {
+		cutoffs.Add("", s.GetService(), s.GetUntil())
+	}
+	if len(cutoffs) == 0 {
+		return nil
+	}
+	return Store(tx, keyspace, tenant, &raftlogv1.Deletion{Until: row.GetUntil(), At: row.GetAt(), Services: cutoffs.List(), ServicesAt: at})
 }
 
 // Summary returns the log time of the last deletion in a keyspace (0 if there is none), and a checksum of the deleted tenants and
 // their cutoff times. Two groups with the same checksum hide the same data.
 func Summary(tx *kv.Tx, keyspace clusterv1.Keyspace) (last int64, digest []byte, err error) {
-	rows := tx.Bucket(rowsName)
-	if rows == nil {
-		return 0, nil, nil
-	}
 	hash := sha256.New()
-	cursor := rows.Cursor()
-	for k, stored := cursor.Seek([]byte{byte(keyspace)}); len(k) > 0 && k[0] == byte(keyspace); k, stored = cursor.Next() {
-		deletion := &raftlogv1.Deletion{}
-		if err := deletion.UnmarshalVT(stored); err != nil {
-			return 0, nil, fmt.Errorf("%w: tenant %q: %w", errRow, k[1:], err)
+	err = Each(tx, keyspace, nil, func(tenant string, row *raftlogv1.Deletion) {
+		if ofTenant(row) {
+			last = max(last, row.GetAt())
+			fmt.Fprintf(hash, "%q %d\n", tenant, row.GetUntil())
 		}
-		last = max(last, deletion.GetAt())
-		fmt.Fprintf(hash, "%q %d\n", k[1:], deletion.GetUntil())
-	}
-	if last == 0 {
-		return 0, nil, nil
+	})
+	if last == 0 || err != nil {
+		return 0, nil, err
 	}
 	return last, hash.Sum(nil), nil
 }
@@ -154,13 +214,18 @@ func Summary(tx *kv.Tx, keyspace clusterv1.Keyspace) (last int64, digest []byte,
 // Name returns the name of the table's bucket. Its keys start with the keyspace.
 func Name() []byte { return rowsName }
 
-// Install stores a deletion row that was copied from another group, unless this group has a later deletion of the tenant. The last
+// Install merges a deletion row that was copied from another group into this group's row, where the later cutoff times win. The last
 // argument is stored as the log time at which this group applied the deletion.
 func Install(tx *kv.Tx, key, value []byte, at int64) error {
-	deletion := &raftlogv1.Deletion{}
-	if err := deletion.UnmarshalVT(value); err != nil || len(key) < 2 {
+	row := &raftlogv1.Deletion{}
+	if err := row.UnmarshalVT(value); err != nil || len(key) < 2 {
 		return errors.Join(errRow, err)
 	}
-	deletion.At = at
-	return Put(tx, clusterv1.Keyspace(key[0]), string(key[1:]), deletion)
+	keyspace, tenant := clusterv1.Keyspace(key[0]), string(key[1:])
+	if len(row.GetServices()) > 0 {
+		if err := PutServices(tx, keyspace, tenant, at, row.GetServices()...); err != nil || !ofTenant(row) {
+			return err
+		}
+	}
+	return Put(tx, keyspace, tenant, &raftlogv1.Deletion{Until: row.GetUntil(), At: at})
 }

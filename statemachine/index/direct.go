@@ -44,6 +44,8 @@ type direct struct {
 	// The field set is a buffer for one label set. The field projected is a buffer for those of its labels that go into the
 	// response.
 	set, projected []int32
+	// all selects every label set of the current block.
+	all bool
 }
 
 // labelRule holds all matchers for one label name.
@@ -101,7 +103,7 @@ func (r *labelRule) accepts(value string) bool {
 
 // selects reports whether a label set of the current block passes all matchers.
 func (d *direct) selects(set []int32) bool {
-	if len(d.labels) == 0 {
+	if len(d.labels) == 0 || d.all {
 		return true
 	}
 	d.sets++
@@ -162,7 +164,7 @@ func (d *direct) open(ctx context.Context, e Encoded) (bool, error) {
 // eachSelected calls fn for each label set that the query selects in one dataset of the current block, until fn returns false.
 func (d *direct) eachSelected(of *dataset, fn func(set []int32) bool) error {
 	_, asked := slices.BinarySearch(d.query.Tenants, d.block.strings[of.tenant])
-	if !asked || !of.overlaps(d.query.Time) {
+	if !asked || !of.overlaps(d.query.Time) || d.query.Services != nil && d.query.deleted(d.block.strings, &d.block.head, of) {
 		return nil
 	}
 	r := reader{rest: of.series}
@@ -193,7 +195,14 @@ func (d *direct) find(set []int32, name string) int {
 func (d *direct) selected() ([]byte, error) {
 	defer d.export.reset()
 	room, begun := d.query.room(d.cost.BytesReturned), false
+	affected := d.query.Services != nil && slices.ContainsFunc(d.block.datasets, func(of dataset) bool {
+		return d.query.deleted(d.block.strings, &d.block.head, &of)
+	})
+	d.all = affected && d.query.asksForIndex()
 	for i := range d.block.datasets {
+		if affected && d.query.omits(d.block.strings, &d.block.head, &d.block.datasets[i]) {
+			continue
+		}
 		kept, fits := false, true
 		err := d.eachSelected(&d.block.datasets[i], func(set []int32) bool {
 			if !begun {
@@ -258,6 +267,9 @@ func (s *BlockSearch) Add(ctx context.Context, e Encoded) error {
 	encoded, err := s.direct.selected()
 	if encoded == nil || err != nil {
 		return err
+	}
+	if s.query.Visit != nil {
+		return s.query.Visit(encoded)
 	}
 	if e.Tenant != s.current.Tenant || e.Shard != s.current.Shard {
 		s.added, s.current = s.found.finish(s.current, s.added), ShardKey{Tenant: e.Tenant, Shard: e.Shard}

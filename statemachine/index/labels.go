@@ -138,6 +138,8 @@ type keeper struct {
 	kept     []keptDataset
 	// labels is the backing buffer for the kept labels of the current block.
 	labels []int32
+	// all selects every label set of the current block.
+	all bool
 }
 
 func newKeeper(t terms, selected *seriesSet, names []string) *keeper {
@@ -165,7 +167,7 @@ func (k *keeper) dataset(d dataset) error {
 		if !known {
 			return false
 		}
-		if !k.selected.has(uint64(number)) {
+		if !k.selected.has(uint64(number)) && !k.all {
 			return true
 		}
 		matched = true

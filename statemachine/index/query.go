@@ -10,6 +10,7 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/internal/points"
 	"github.com/skerrydb/skerry/statemachine/internal/turn"
 )
@@ -34,6 +35,12 @@ type Query struct {
 	// Hidden maps tenants to a time in Unix milliseconds. The query skips a tenant's datasets in segments that were created at or
 	// before that time.
 	Hidden map[string]uint64
+	// Services holds the deleted services. The query skips their datasets in blocks of all levels; see deleted.go.
+	Services raftlogv1.ServiceCutoffs
+	// Visit, if not nil, gets the matching blocks instead of the response, in no particular order. It must not keep the bytes. Such a
+	// query skips the partitions that start after VisitUntil, in Unix milliseconds.
+	Visit      func(encoded []byte) error
+	VisitUntil uint64
 	// Transfer returns the number of the transfer that holds a block of an outbox shard. If Transfer is nil, the response has no
 	// transfer numbers for those blocks.
 	Transfer func(stream uint32, tenant, id string) (uint64, error)
@@ -93,7 +100,7 @@ func (r Reader) shards(ctx context.Context, q *Query) ([]ShardKey, error) {
 						return err
 					}
 				}
-				if !spans.Has(keyspace, key.Point) {
+				if !spans.Has(keyspace, key.Point) || q.Visit != nil && key.Partition*1000 > q.VisitUntil {
 					return nil
 				}
 				if len(q.Tenants) > 1 && key.Segments() { // deduplicate: a segment shard is found once for each of its tenants
@@ -230,6 +237,8 @@ func (s *shardView) blocks(ctx context.Context, q *Query, tenants *tenantNumbers
 		}
 		b.only = tenants
 		keep.reset(q.room(cost.BytesReturned))
+		affected := q.Services != nil && q.affects(s.terms.strings, h, b)
+		keep.all = affected && q.asksForIndex()
 		for {
 			d, more, err := b.next(h)
 			if err != nil {
@@ -238,7 +247,7 @@ func (s *shardView) blocks(ctx context.Context, q *Query, tenants *tenantNumbers
 			if !more {
 				break
 			}
-			if !d.overlaps(q.Time) || hidden.hides(h, d) {
+			if !d.overlaps(q.Time) || hidden.hides(h, d) || affected && q.omits(s.terms.strings, &h, &d) {
 				continue
 			}
 			if err := keep.dataset(d); err != nil {
@@ -250,6 +259,9 @@ func (s *shardView) blocks(ctx context.Context, q *Query, tenants *tenantNumbers
 		}
 		if found.scratch, err = export.block(found.scratch[:0], h, b, keep.kept); err != nil {
 			return err
+		}
+		if q.Visit != nil {
+			return q.Visit(found.scratch)
 		}
 		cost.BytesReturned += uint64(len(found.scratch))
 		if err := q.grown(cost.BytesReturned); err != nil {
@@ -329,7 +341,7 @@ func (s *LabelSearch) addShard(ctx context.Context, shard *shardView, tenants *t
 			if err != nil || !more {
 				return err
 			}
-			if !d.overlaps(q.Time) || hidden.hides(h, d) {
+			if !d.overlaps(q.Time) || hidden.hides(h, d) || q.Services != nil && q.deleted(shard.terms.strings, &h, &d) {
 				continue
 			}
 			d.each(func(number int32) bool {

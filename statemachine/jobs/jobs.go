@@ -24,6 +24,7 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/queue"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -38,12 +39,20 @@ var (
 // HotRows returns the rows that the store should cache. A job is read about six times in its short life.
 func HotRows() []kv.Rows { return []kv.Rows{{Bucket: jobsName}, {Bucket: totalsName}} }
 
+// Rank returns the level under which a job is ordered and counted. Rewrites of any level come after the last level that is compacted.
+func Rank(job *raftlogv1.CompactionJob) uint32 {
+	if job.GetRewrite() {
+		return queue.Levels
+	}
+	return job.GetLevel()
+}
+
 func orderKey(state *raftlogv1.JobState) []byte {
 	at := state.GetCreatedAt()
 	if state.GetInProgress() {
 		at = state.GetLeaseExpiresAt()
 	}
-	b := orderPrefix(state.GetJob().GetLevel(), state.GetInProgress(), state.GetFailures())
+	b := orderPrefix(Rank(state.GetJob()), state.GetInProgress(), state.GetFailures())
 	b = binary.BigEndian.AppendUint64(b, uint64(at)^(1<<63))
 	return append(b, state.GetJob().GetName()...)
 }
@@ -237,7 +246,7 @@ func (w *Writer) count(state *raftlogv1.JobState, by int) error {
 			w.sums[kind{t.Level, t.InProgress, t.Failures}] = t.Jobs
 		}
 	}
-	k := kind{state.GetJob().GetLevel(), state.GetInProgress(), state.GetFailures()}
+	k := kind{Rank(state.GetJob()), state.GetInProgress(), state.GetFailures()}
 	jobs := w.sums[k] + uint64(by)
 	if int64(jobs) < 0 {
 		return fmt.Errorf("%w: the job count would become negative when job %q is subtracted", errRow, state.GetJob().GetName())

@@ -25,7 +25,7 @@ var Sections = []section{
 		"drain", "decommission", "replace", "leaders transfer", "groups" + More,
 		"rebalance", "ranges" + More, "operations" + More, "settings set", "upgrade",
 	}},
-	{"Use the index", []string{"block", "query", "labels", "usage", "tenants", "tenants delete"}},
+	{"Use the index", []string{"block", "query", "labels", "usage", "tenants", "tenants delete", "tenants deletions"}},
 	{"Manage background work", []string{"compaction", "transfers", "tombstones list", "retention", "dlq", "placement show"}},
 	{"Migrate, back up and restore", []string{"mirror", "mirror finish", "import", "backup", "backup" + More, "restore", "restore finish", "recover",
 		"rebuild", "check"}},

@@ -53,7 +53,7 @@ func (s *Server) joining() settings {
 
 func (r *Router) router() settings {
 	return settings{
-		{"tenants.allow-delete", "BOOL", "let clients delete tenants through the public API; without -auth.file, anyone who can reach the API can do so",
+		{"tenants.allow-delete", "BOOL", "let clients delete tenants and their services; without -auth.file, anyone who can reach the API can do so",
 			(*toggle)(&r.AllowTenantDeletion), nil},
 		{"limits.max-inflight-requests", "N", "public calls served at a time, 1 to 1048576; four times as many are queued, and further calls are refused",
 			(*number)(&r.InflightRequestsMax), between(&r.InflightRequestsMax, 1, 1<<20)},

@@ -208,6 +208,9 @@ func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []st
 		for _, info := range group.GetList().GetTombstones() {
 			all.Note(info.GetTombstone())
 		}
+		for _, s := range group.GetList().GetDeletedServices() {
+			all.Services.Add(s.GetTenant(), s.GetService(), s.GetUntil())
+		}
 	}
 	return all, warnings, nil
 }

@@ -3,6 +3,7 @@ package simcluster
 import (
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/skerrydb/skerry/shardgroup/backup"
@@ -19,25 +20,31 @@ func (m *model) mayLag(d *datum, call time.Time) bool {
 	return m.rollovers.since(call) && !d.stored.Before(m.synced)
 }
 
-// forgetDeletions records that a switch of metastores does not carry deletions over. It returns the tenants that must be deleted
-// again (switching.md).
-func (m *model) forgetDeletions() (again []*tenant) {
+// forgetDeletions records that a switch of metastores does not carry the deletions of tenants, or those of services, over. It returns
+// what must be deleted again (switching.md).
+func (m *model) forgetDeletions(ofServices bool) (again []target) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, t := range m.tenants {
 		for _, x := range t.deletions {
-			if !x.done.IsZero() {
-				x.forgotten, again = true, append(again, t)
+			if !x.done.IsZero() && (x.service != "") == ofServices {
+				x.forgotten, again = true, append(again, x.target)
 			}
 		}
 	}
 	return slices.Compact(again)
 }
 
-// mayBeDeleted reports whether a datum was sent before a deletion of its tenant had succeeded. Only data that arrives after the
-// deletion is sure to be kept (compaction.md).
+// mayBeDeleted reports whether a datum was sent before a deletion of its tenant or service had succeeded. Only data that arrives
+// after the deletion is sure to be kept (compaction.md).
 func (d *datum) mayBeDeleted() bool {
-	return slices.ContainsFunc(d.tenant.deletions, func(x *deletion) bool { return x.done.IsZero() || !d.made.After(x.done) })
+	return slices.ContainsFunc(d.tenant.deletions, func(x *deletion) bool { return x.concerns(d) && (x.done.IsZero() || !d.made.After(x.done)) })
+}
+
+// mayLookAlive reports whether a tenant may be listed, with a time range, although all its data is deleted. A deleted service counts
+// there until its blocks are gone (compaction.md).
+func (t *tenant) mayLookAlive() bool {
+	return slices.ContainsFunc(t.deletions, func(x *deletion) bool { return x.service != "" })
 }
 
 // mayReturn reports whether expired data may be back. An undo brings it back (compaction.md), and so do an older backup and a rebuild
@@ -70,8 +77,8 @@ func (m *model) mayBeListedAgain(o *object) bool {
 }
 
 // forgetBetween records that the cluster has lost what operators did between two times, because it was restored from an older state.
-// It returns the tenants that must be deleted again (recovery.md).
-func (m *model) forgetBetween(saved, lost time.Time) (again []*tenant) {
+// It returns what must be deleted again (recovery.md).
+func (m *model) forgetBetween(saved, lost time.Time) (again []target) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.paused.Before(saved) && !m.paused.After(lost) {
@@ -80,11 +87,24 @@ func (m *model) forgetBetween(saved, lost time.Time) (again []*tenant) {
 	for _, t := range m.tenants {
 		for _, x := range t.deletions {
 			if !x.done.IsZero() && !x.done.Before(saved) && !x.done.After(lost) {
-				x.forgotten, again = true, append(again, t)
+				x.forgotten, again = true, append(again, x.target)
 			}
 		}
 	}
 	return slices.Compact(again)
+}
+
+// certainlySaved returns a time before which a restored state has everything. After a fault, the replica that a recovery uses may have been
+// behind without knowing it, so the time of its state is not known (recovery.md).
+func (o *operation) certainlySaved(saved, lost time.Time) time.Time {
+	behind := false
+	o.model.locked(func() {
+		behind = strings.HasPrefix(o.name, "recover-") && o.faults.since(lost.Add(-reactionTime-recoveryTime))
+	})
+	if behind {
+		return saved.Add(-2 * time.Minute)
+	}
+	return saved
 }
 
 // withoutSkipped drops the backups that a restore of an older state has skipped. They must not be restored later (recovery.md).
@@ -125,7 +145,7 @@ func (m *model) abandonIfExpired(o *object) {
 // a move may have cancelled that job. Its results are left over (recovery.md).
 func (m *model) abandonCancelled(segment *object, made time.Time) {
 	for _, t := range m.tenants {
-		if slices.ContainsFunc(t.deletions, func(x *deletion) bool { return x.done.IsZero() || !x.done.Before(made) }) {
+		if slices.ContainsFunc(t.deletions, func(x *deletion) bool { return x.service == "" && (x.done.IsZero() || !x.done.Before(made)) }) {
 			for _, result := range segment.results {
 				result.abandon()
 			}

@@ -31,7 +31,7 @@ func (s *simulation) finalCheck() {
 	})
 	// Compaction goes on, so an object may get its tombstone at any time. Once it has been seen listed, it is accounted for.
 	err := await(s.life, operationTimeout+3*(rules.TombstoneDelay+rules.TombstoneRide), func() (err error) {
-		if err := errors.Join(c.settled(s.life), s.idle()); err != nil {
+		if err := errors.Join(c.settled(s.life), s.idle(), s.rewritten(s.life)); err != nil {
 			return err
 		}
 		if owed, err = s.unaccounted(owed); err == nil && len(owed) > 0 {
@@ -83,9 +83,11 @@ func (s *simulation) unaccounted(candidates []*object) (left []*object, err erro
 		if err != nil {
 			return candidates, err
 		}
-		for _, block := range blocks {
-			accounted[objectOf(block)] = true
-		}
+		s.model.locked(func() {
+			for _, block := range blocks {
+				accounted[objectOf(block)] = !s.model.objects[objectOf(block)].holdsDeletedService()
+			}
+		})
 	}
 	s.model.locked(func() {
 		for _, o := range candidates {

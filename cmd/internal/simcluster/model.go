@@ -65,10 +65,25 @@ type tenant struct {
 	silentUntil time.Time
 }
 
-// deletion is one deletion of a tenant, from the first attempt to the one that succeeded.
+// target is what an operator deletes: one service, or the whole tenant if the service is empty.
+type target struct {
+	*tenant
+	service string
+}
+
+// deletion is one deletion of a target, from the first attempt to the one that succeeded.
 type deletion struct {
+	target
 	started, done time.Time
 	forgotten     bool
+}
+
+// concerns reports whether a datum of the deletion's tenant belongs to its target.
+func (x *deletion) concerns(d *datum) bool { return x.service == "" || x.service == d.service }
+
+// removes reports whether the deletion has certainly removed a datum of its tenant.
+func (x *deletion) removes(d *datum) bool {
+	return x.concerns(d) && d.made.Before(x.started) && !x.done.IsZero() && !x.forgotten
 }
 
 // object is what the model knows of a block's object.
@@ -186,9 +201,7 @@ const (
 // expect returns what a query that started at the given time, and has just ended, must show of a datum. The caller holds m.mu.
 func (m *model) expect(d *datum, call time.Time) expectation {
 	m.noteDue(d)
-	deleted := func(x *deletion) bool {
-		return d.made.Before(x.started) && !x.done.IsZero() && x.done.Before(call) && !x.forgotten
-	}
+	deleted := func(x *deletion) bool { return x.removes(d) && x.done.Before(call) }
 	switch {
 	case slices.ContainsFunc(d.tenant.deletions, deleted):
 		return absent
@@ -287,7 +300,7 @@ func (m *model) judgeSummary(what string, t *tenant, call time.Time, shown map[s
 		if want == present && !shown[key(d)] {
 			m.violate(RuleAgree, fmt.Sprintf("%s omits %s", what, d), t, d.objects...)
 		}
-		possible[key(d)] = possible[key(d)] || want != absent
+		possible[key(d)] = possible[key(d)] || want != absent || what != labelQuery && t.mayLookAlive()
 	}
 	for value, is := range shown {
 		if is && !possible[value] {

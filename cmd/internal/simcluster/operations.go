@@ -54,6 +54,7 @@ var kinds = []kind{
 	{name: "retention", run: (*operation).expire, changes: periods},
 	{name: "undo", run: (*operation).undo, changes: periods},
 	{name: "delete-tenant", run: (*operation).deleteTenant, besideMirror: true},
+	{name: "delete-service", run: (*operation).deleteService},
 	{name: "dead-letters", run: (*operation).deadLetters, besideMirror: true},
 	{name: "rebuild", run: (*operation).rebuild},
 	{name: "repair", run: (*operation).repair},

@@ -133,15 +133,20 @@ func (o *operation) deleteTenant(ctx context.Context) error {
 	if o.random.IntN(4) == 0 {
 		o.model.locked(func() { o.tenant.silentUntil = time.Now().Add(time.Minute) })
 	}
-	return o.delete(ctx, o.tenant)
+	return o.delete(ctx, target{tenant: o.tenant})
 }
 
-func (o *operation) delete(ctx context.Context, t *tenant) error {
-	x := &deletion{started: time.Now().Truncate(time.Millisecond)}
+func (o *operation) delete(ctx context.Context, t target) error {
+	x := &deletion{target: t, started: time.Now().Truncate(time.Millisecond)}
 	o.model.locked(func() { t.deletions = append(t.deletions, x) })
 	return o.repeat(ctx, func(c *cluster) error {
-		call := time.Now()
-		_, err := ask(ctx, c.tenants.DeleteTenant, &metastorev1.DeleteTenantRequest{TenantId: t.name})
+		call, unknown := time.Now(), false
+		var err error
+		if t.service == "" {
+			_, err = ask(ctx, c.tenants.DeleteTenant, &metastorev1.DeleteTenantRequest{TenantId: t.name})
+		} else {
+			unknown, err = o.sendServiceDeletion(ctx, c, t)
+		}
 		if err != nil {
 			return err
 		}
@@ -150,14 +155,14 @@ func (o *operation) delete(ctx context.Context, t *tenant) error {
 			if o.model.switches.since(call) {
 				err = errors.New("a switch of metastores is under way")
 			} else {
-				x.done = time.Now()
+				x.done, x.forgotten = time.Now(), unknown
 			}
 		})
 		if err != nil {
 			o.awaitSwitch(ctx)
 			return err
 		}
-		o.say("has deleted %s", t.name)
+		o.say("has deleted %s %s", t.name, t.service)
 		return nil
 	})
 }

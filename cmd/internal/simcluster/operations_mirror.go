@@ -244,7 +244,7 @@ func (s *switchover) carryOver(ctx context.Context, stopMirror func()) error {
 func (o *operation) switchTwice(ctx context.Context) error {
 	defer o.model.begin(&o.model.readds)()
 	end := o.model.begin(&o.model.switches)
-	again := o.model.forgetDeletions()
+	again := o.model.forgetDeletions(false)
 	o.model.locked(func() { o.backups = nil })
 	if err := errors.Join(o.keep(nil), o.switchBack(ctx)); err != nil {
 		return errors.Join(errStuck, err)
@@ -252,6 +252,8 @@ func (o *operation) switchTwice(ctx context.Context) error {
 	if err := o.switchToSkerry(ctx); err != nil {
 		return errors.Join(errStuck, err)
 	}
+	// Deleted services stay away during both switches. But the new cluster does not know them, so a rebuild could add their leftovers.
+	again = append(again, o.model.forgetDeletions(true)...)
 	end()
 	var err error
 	for _, t := range again {
@@ -261,7 +263,14 @@ func (o *operation) switchTwice(ctx context.Context) error {
 }
 
 func (o *operation) switchBack(ctx context.Context) error {
-	if err := o.stopWorkers(ctx); err != nil {
+	err := o.repeat(ctx, func(*cluster) error { // A dead letter may bring a deleted service's data while the workers stop.
+		o.workersStopped.Store(false)
+		if err := o.rewritten(ctx); err != nil {
+			return err
+		}
+		return errors.Join(o.stopWorkers(ctx), o.rewritten(ctx))
+	})
+	if err != nil {
 		return err
 	}
 	stock, err := o.install(ctx, 1, Plan{Format: clusterv1.MaxFormat, Groups: 1})

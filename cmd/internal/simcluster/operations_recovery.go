@@ -113,7 +113,7 @@ func (o *operation) disaster(ctx context.Context, lost *remains, remedy func() e
 	})
 	saved := time.Unix(0, restored.GetTakenAt())
 	o.model.locked(func() { o.backups = withoutSkipped(o.backups, saved, lostAt) })
-	again := o.model.forgetBetween(saved, lostAt)
+	again := o.model.forgetBetween(o.certainlySaved(saved, lostAt), lostAt)
 	end()
 	o.say("is complete, from the state of %s", saved.UTC().Format(time.TimeOnly))
 	if restored.GetPaused() {

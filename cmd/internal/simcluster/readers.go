@@ -13,6 +13,7 @@ import (
 
 const (
 	queryTimeout = 10 * time.Second
+	labelQuery   = "QueryMetadataLabels"
 	// Once faults have been over for recoveryTime, fewer than failuresMax calls may fail until the next fault.
 	recoveryTime, failuresMax = 15 * time.Second, 3
 )
@@ -84,7 +85,7 @@ func (s *simulation) queryLabels(ctx context.Context, c *cluster, t *tenant) err
 			shown[label.GetValue()] = true
 		}
 	}
-	s.model.judgeSummary("QueryMetadataLabels", t, call, shown, (*datum).batch)
+	s.model.judgeSummary(labelQuery, t, call, shown, (*datum).batch)
 	return nil
 }
 

@@ -44,6 +44,8 @@ type simulation struct {
 	// diverted has the metastore that a kind of client uses instead of the live cluster, during a switch of metastores.
 	diverted       [clientKinds]atomic.Pointer[cluster]
 	workersStopped atomic.Bool
+	// footersOff makes all workers take metadata from the metastore.
+	footersOff atomic.Bool
 	// While lettersOnly is above 0, writers cannot reach the cluster.
 	lettersOnly atomic.Int32
 

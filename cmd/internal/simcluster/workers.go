@@ -205,7 +205,7 @@ func (m *model) dataOf(block *metastorev1.BlockMeta) (data []*datum) {
 func (w *worker) sources(ctx context.Context, j *metastorev1.CompactionJob) (sources []*metastorev1.BlockMeta, err error) {
 	ctx, cancel := context.WithTimeout(ctx, workerTimeout)
 	defer cancel()
-	if !w.readsFooters {
+	if !w.readsFooters || w.footersOff.Load() {
 		list := &metastorev1.BlockList{Tenant: j.Tenant, Shard: j.Shard, Blocks: j.SourceBlocks}
 		response, err := w.metastoreOf(workers).index.GetBlockMetadata(ctx, &metastorev1.GetBlockMetadataRequest{Blocks: list})
 		return response.GetBlocks(), err

@@ -2873,7 +2873,7 @@ var File_admin_v1_admin_proto protoreflect.FileDescriptor
 
 const file_admin_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"\x14admin/v1/admin.proto\x12\x0fskerry.admin.v1\x1a\x18cluster/v1/cluster.proto\x1a\x1cmetastore/v1/compactor.proto\x1a\x19metastore/v1/tenant.proto\x1a\x16node/v1/activity.proto\x1a\x14node/v1/backup.proto\x1a\x12node/v1/node.proto\x1a\x17node/v1/rebalance.proto\x1a\x18raftlog/v1/command.proto\"\x0f\n" +
+	"\x14admin/v1/admin.proto\x12\x0fskerry.admin.v1\x1a\x17admin/v1/services.proto\x1a\x18cluster/v1/cluster.proto\x1a\x1cmetastore/v1/compactor.proto\x1a\x19metastore/v1/tenant.proto\x1a\x16node/v1/activity.proto\x1a\x14node/v1/backup.proto\x1a\x12node/v1/node.proto\x1a\x17node/v1/rebalance.proto\x1a\x16node/v1/services.proto\x1a\x18raftlog/v1/command.proto\"\x0f\n" +
 	"\rStatusRequest\"\x8c\x01\n" +
 	"\x0eStatusResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12-\n" +
@@ -3038,7 +3038,7 @@ const file_admin_v1_admin_proto_rawDesc = "" +
 	"\fNodeActivity\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12<\n" +
 	"\bactivity\x18\x02 \x01(\v2 .skerry.node.v1.ActivityResponseR\bactivity\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error2\x8c\x13\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error2\xdd\x14\n" +
 	"\fAdminService\x12K\n" +
 	"\x06Status\x12\x1e.skerry.admin.v1.StatusRequest\x1a\x1f.skerry.admin.v1.StatusResponse\"\x00\x12i\n" +
 	"\x10CompactionStatus\x12(.skerry.admin.v1.CompactionStatusRequest\x1a).skerry.admin.v1.CompactionStatusResponse\"\x00\x12c\n" +
@@ -3059,7 +3059,9 @@ const file_admin_v1_admin_proto_rawDesc = "" +
 	"\fImportBlocks\x12$.skerry.admin.v1.ImportBlocksRequest\x1a%.skerry.admin.v1.ImportBlocksResponse\"\x00\x12i\n" +
 	"\x10ImportTombstones\x12(.skerry.admin.v1.ImportTombstonesRequest\x1a).skerry.admin.v1.ImportTombstonesResponse\"\x00\x12]\n" +
 	"\fRemoveBlocks\x12$.skerry.admin.v1.RemoveBlocksRequest\x1a%.skerry.admin.v1.RemoveBlocksResponse\"\x00\x12]\n" +
-	"\fForgetBlocks\x12$.skerry.admin.v1.RemoveBlocksRequest\x1a%.skerry.admin.v1.RemoveBlocksResponse\"\x00\x12@\n" +
+	"\fForgetBlocks\x12$.skerry.admin.v1.RemoveBlocksRequest\x1a%.skerry.admin.v1.RemoveBlocksResponse\"\x00\x12Y\n" +
+	"\rDeleteService\x12%.skerry.admin.v1.DeleteServiceRequest\x1a\x1f.skerry.node.v1.ServiceDeletion\"\x00\x12t\n" +
+	"\x14ListServiceDeletions\x12,.skerry.admin.v1.ListServiceDeletionsRequest\x1a,.skerry.node.v1.ListServiceDeletionsResponse\"\x00\x12@\n" +
 	"\x03Pin\x12\x1a.skerry.node.v1.PinRequest\x1a\x1b.skerry.node.v1.PinResponse\"\x00\x12R\n" +
 	"\tReadTable\x12 .skerry.node.v1.ReadTableRequest\x1a!.skerry.node.v1.ReadTableResponse\"\x00\x12[\n" +
 	"\fRestoreGroup\x12#.skerry.node.v1.RestoreGroupRequest\x1a$.skerry.node.v1.RestoreGroupResponse\"\x00\x12l\n" +
@@ -3171,123 +3173,131 @@ var file_admin_v1_admin_proto_goTypes = []any{
 	(*v11.Worker)(nil),                       // 85: skerry.node.v1.Worker
 	(*v11.ActivityResponse)(nil),             // 86: skerry.node.v1.ActivityResponse
 	(*v11.PlanRebalanceRequest)(nil),         // 87: skerry.node.v1.PlanRebalanceRequest
-	(*v11.PinRequest)(nil),                   // 88: skerry.node.v1.PinRequest
-	(*v11.ReadTableRequest)(nil),             // 89: skerry.node.v1.ReadTableRequest
-	(*v11.RestoreGroupRequest)(nil),          // 90: skerry.node.v1.RestoreGroupRequest
-	(*v11.ActivityRequest)(nil),              // 91: skerry.node.v1.ActivityRequest
-	(*v11.TenantSizesRequest)(nil),           // 92: skerry.node.v1.TenantSizesRequest
-	(*v11.PlanRebalanceResponse)(nil),        // 93: skerry.node.v1.PlanRebalanceResponse
-	(*v11.PinResponse)(nil),                  // 94: skerry.node.v1.PinResponse
-	(*v11.ReadTableResponse)(nil),            // 95: skerry.node.v1.ReadTableResponse
-	(*v11.RestoreGroupResponse)(nil),         // 96: skerry.node.v1.RestoreGroupResponse
-	(*v11.TenantSizesResponse)(nil),          // 97: skerry.node.v1.TenantSizesResponse
+	(*DeleteServiceRequest)(nil),             // 88: skerry.admin.v1.DeleteServiceRequest
+	(*ListServiceDeletionsRequest)(nil),      // 89: skerry.admin.v1.ListServiceDeletionsRequest
+	(*v11.PinRequest)(nil),                   // 90: skerry.node.v1.PinRequest
+	(*v11.ReadTableRequest)(nil),             // 91: skerry.node.v1.ReadTableRequest
+	(*v11.RestoreGroupRequest)(nil),          // 92: skerry.node.v1.RestoreGroupRequest
+	(*v11.ActivityRequest)(nil),              // 93: skerry.node.v1.ActivityRequest
+	(*v11.TenantSizesRequest)(nil),           // 94: skerry.node.v1.TenantSizesRequest
+	(*v11.PlanRebalanceResponse)(nil),        // 95: skerry.node.v1.PlanRebalanceResponse
+	(*v11.ServiceDeletion)(nil),              // 96: skerry.node.v1.ServiceDeletion
+	(*v11.ListServiceDeletionsResponse)(nil), // 97: skerry.node.v1.ListServiceDeletionsResponse
+	(*v11.PinResponse)(nil),                  // 98: skerry.node.v1.PinResponse
+	(*v11.ReadTableResponse)(nil),            // 99: skerry.node.v1.ReadTableResponse
+	(*v11.RestoreGroupResponse)(nil),         // 100: skerry.node.v1.RestoreGroupResponse
+	(*v11.TenantSizesResponse)(nil),          // 101: skerry.node.v1.TenantSizesResponse
 }
 var file_admin_v1_admin_proto_depIdxs = []int32{
-	54, // 0: skerry.admin.v1.StatusResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	2,  // 1: skerry.admin.v1.StatusResponse.nodes:type_name -> skerry.admin.v1.NodeStatus
-	55, // 2: skerry.admin.v1.NodeStatus.replicas:type_name -> skerry.node.v1.GroupReplica
-	56, // 3: skerry.admin.v1.NodeStatus.disk:type_name -> skerry.node.v1.DiskReport
-	57, // 4: skerry.admin.v1.ClusterStateResponse.state:type_name -> skerry.node.v1.ClusterStateResponse
-	58, // 5: skerry.admin.v1.OperateRequest.operation:type_name -> skerry.node.v1.OperateRequest
-	59, // 6: skerry.admin.v1.OperateResponse.outcome:type_name -> skerry.node.v1.OperateResponse
-	9,  // 7: skerry.admin.v1.ImportBlocksResponse.refused:type_name -> skerry.admin.v1.RefusedBlock
-	60, // 8: skerry.admin.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
-	61, // 9: skerry.admin.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	62, // 10: skerry.admin.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
-	63, // 11: skerry.admin.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
-	64, // 12: skerry.admin.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
-	16, // 13: skerry.admin.v1.CompactionStatusResponse.groups:type_name -> skerry.admin.v1.GroupCompaction
-	65, // 14: skerry.admin.v1.GroupCompaction.status:type_name -> skerry.node.v1.CompactionStatusResponse
-	19, // 15: skerry.admin.v1.ListTombstonesResponse.groups:type_name -> skerry.admin.v1.GroupTombstones
-	66, // 16: skerry.admin.v1.GroupTombstones.list:type_name -> skerry.node.v1.ListTombstonesResponse
-	22, // 17: skerry.admin.v1.TransferStatusResponse.groups:type_name -> skerry.admin.v1.GroupTransfers
-	67, // 18: skerry.admin.v1.GroupTransfers.status:type_name -> skerry.node.v1.TransferStatusResponse
-	25, // 19: skerry.admin.v1.PlanRetentionResponse.groups:type_name -> skerry.admin.v1.GroupRetention
-	68, // 20: skerry.admin.v1.GroupRetention.plan:type_name -> skerry.node.v1.PlanRetentionResponse
-	69, // 21: skerry.admin.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
-	31, // 22: skerry.admin.v1.ApproveRetentionResponse.groups:type_name -> skerry.admin.v1.GroupApproval
-	30, // 23: skerry.admin.v1.UndoRetentionResponse.groups:type_name -> skerry.admin.v1.GroupUndone
-	70, // 24: skerry.admin.v1.GroupUndone.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
-	71, // 25: skerry.admin.v1.GroupApproval.outcome:type_name -> skerry.node.v1.ApproveRetentionResponse
-	72, // 26: skerry.admin.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	34, // 27: skerry.admin.v1.ControlCompactionResponse.groups:type_name -> skerry.admin.v1.GroupControl
-	37, // 28: skerry.admin.v1.GetDLQStatusResponse.nodes:type_name -> skerry.admin.v1.NodeDLQ
-	73, // 29: skerry.admin.v1.NodeDLQ.status:type_name -> skerry.node.v1.GetDLQStatusResponse
-	74, // 30: skerry.admin.v1.ListDLQRequest.list:type_name -> skerry.node.v1.ListDLQRequest
-	75, // 31: skerry.admin.v1.ListDLQResponse.list:type_name -> skerry.node.v1.ListDLQResponse
-	76, // 32: skerry.admin.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.GetDLQEntryResponse
-	77, // 33: skerry.admin.v1.RetryDLQRequest.retry:type_name -> skerry.node.v1.RetryDLQRequest
-	78, // 34: skerry.admin.v1.RetryDLQResponse.outcome:type_name -> skerry.node.v1.RetryDLQResponse
-	79, // 35: skerry.admin.v1.PurgeDLQRequest.purge:type_name -> skerry.node.v1.PurgeDLQRequest
-	80, // 36: skerry.admin.v1.PurgeDLQResponse.outcome:type_name -> skerry.node.v1.PurgeDLQResponse
-	81, // 37: skerry.admin.v1.QueryExplanation.cost:type_name -> skerry.node.v1.QueryCost
-	47, // 38: skerry.admin.v1.QueryExplanation.groups:type_name -> skerry.admin.v1.GroupExplanation
-	81, // 39: skerry.admin.v1.GroupExplanation.cost:type_name -> skerry.node.v1.QueryCost
-	82, // 40: skerry.admin.v1.DescribePlacementRequest.page:type_name -> skerry.node.v1.DescribePlacementRequest
-	83, // 41: skerry.admin.v1.DescribePlacementResponse.page:type_name -> skerry.node.v1.DescribePlacementResponse
-	84, // 42: skerry.admin.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
-	53, // 43: skerry.admin.v1.GetActivityResponse.nodes:type_name -> skerry.admin.v1.NodeActivity
-	85, // 44: skerry.admin.v1.GetActivityResponse.workers:type_name -> skerry.node.v1.Worker
-	86, // 45: skerry.admin.v1.NodeActivity.activity:type_name -> skerry.node.v1.ActivityResponse
-	0,  // 46: skerry.admin.v1.AdminService.Status:input_type -> skerry.admin.v1.StatusRequest
-	14, // 47: skerry.admin.v1.AdminService.CompactionStatus:input_type -> skerry.admin.v1.CompactionStatusRequest
-	17, // 48: skerry.admin.v1.AdminService.ListTombstones:input_type -> skerry.admin.v1.ListTombstonesRequest
-	20, // 49: skerry.admin.v1.AdminService.TransferStatus:input_type -> skerry.admin.v1.TransferStatusRequest
-	23, // 50: skerry.admin.v1.AdminService.PlanRetention:input_type -> skerry.admin.v1.PlanRetentionRequest
-	26, // 51: skerry.admin.v1.AdminService.ApproveRetention:input_type -> skerry.admin.v1.ApproveRetentionRequest
-	28, // 52: skerry.admin.v1.AdminService.UndoRetention:input_type -> skerry.admin.v1.UndoRetentionRequest
-	32, // 53: skerry.admin.v1.AdminService.ControlCompaction:input_type -> skerry.admin.v1.ControlCompactionRequest
-	3,  // 54: skerry.admin.v1.AdminService.ClusterState:input_type -> skerry.admin.v1.ClusterStateRequest
-	35, // 55: skerry.admin.v1.AdminService.GetDLQStatus:input_type -> skerry.admin.v1.GetDLQStatusRequest
-	38, // 56: skerry.admin.v1.AdminService.ListDLQ:input_type -> skerry.admin.v1.ListDLQRequest
-	40, // 57: skerry.admin.v1.AdminService.GetDLQEntry:input_type -> skerry.admin.v1.GetDLQEntryRequest
-	42, // 58: skerry.admin.v1.AdminService.RetryDLQ:input_type -> skerry.admin.v1.RetryDLQRequest
-	44, // 59: skerry.admin.v1.AdminService.PurgeDLQ:input_type -> skerry.admin.v1.PurgeDLQRequest
-	87, // 60: skerry.admin.v1.AdminService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	5,  // 61: skerry.admin.v1.AdminService.Operate:input_type -> skerry.admin.v1.OperateRequest
-	7,  // 62: skerry.admin.v1.AdminService.ImportBlocks:input_type -> skerry.admin.v1.ImportBlocksRequest
-	10, // 63: skerry.admin.v1.AdminService.ImportTombstones:input_type -> skerry.admin.v1.ImportTombstonesRequest
-	12, // 64: skerry.admin.v1.AdminService.RemoveBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
-	12, // 65: skerry.admin.v1.AdminService.ForgetBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
-	88, // 66: skerry.admin.v1.AdminService.Pin:input_type -> skerry.node.v1.PinRequest
-	89, // 67: skerry.admin.v1.AdminService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	90, // 68: skerry.admin.v1.AdminService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	48, // 69: skerry.admin.v1.AdminService.DescribePlacement:input_type -> skerry.admin.v1.DescribePlacementRequest
-	91, // 70: skerry.admin.v1.AdminService.GetActivity:input_type -> skerry.node.v1.ActivityRequest
-	92, // 71: skerry.admin.v1.AdminService.ListTenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
-	50, // 72: skerry.admin.v1.TenantStatsService.ListTenantStats:input_type -> skerry.admin.v1.ListTenantStatsRequest
-	1,  // 73: skerry.admin.v1.AdminService.Status:output_type -> skerry.admin.v1.StatusResponse
-	15, // 74: skerry.admin.v1.AdminService.CompactionStatus:output_type -> skerry.admin.v1.CompactionStatusResponse
-	18, // 75: skerry.admin.v1.AdminService.ListTombstones:output_type -> skerry.admin.v1.ListTombstonesResponse
-	21, // 76: skerry.admin.v1.AdminService.TransferStatus:output_type -> skerry.admin.v1.TransferStatusResponse
-	24, // 77: skerry.admin.v1.AdminService.PlanRetention:output_type -> skerry.admin.v1.PlanRetentionResponse
-	27, // 78: skerry.admin.v1.AdminService.ApproveRetention:output_type -> skerry.admin.v1.ApproveRetentionResponse
-	29, // 79: skerry.admin.v1.AdminService.UndoRetention:output_type -> skerry.admin.v1.UndoRetentionResponse
-	33, // 80: skerry.admin.v1.AdminService.ControlCompaction:output_type -> skerry.admin.v1.ControlCompactionResponse
-	4,  // 81: skerry.admin.v1.AdminService.ClusterState:output_type -> skerry.admin.v1.ClusterStateResponse
-	36, // 82: skerry.admin.v1.AdminService.GetDLQStatus:output_type -> skerry.admin.v1.GetDLQStatusResponse
-	39, // 83: skerry.admin.v1.AdminService.ListDLQ:output_type -> skerry.admin.v1.ListDLQResponse
-	41, // 84: skerry.admin.v1.AdminService.GetDLQEntry:output_type -> skerry.admin.v1.GetDLQEntryResponse
-	43, // 85: skerry.admin.v1.AdminService.RetryDLQ:output_type -> skerry.admin.v1.RetryDLQResponse
-	45, // 86: skerry.admin.v1.AdminService.PurgeDLQ:output_type -> skerry.admin.v1.PurgeDLQResponse
-	93, // 87: skerry.admin.v1.AdminService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	6,  // 88: skerry.admin.v1.AdminService.Operate:output_type -> skerry.admin.v1.OperateResponse
-	8,  // 89: skerry.admin.v1.AdminService.ImportBlocks:output_type -> skerry.admin.v1.ImportBlocksResponse
-	11, // 90: skerry.admin.v1.AdminService.ImportTombstones:output_type -> skerry.admin.v1.ImportTombstonesResponse
-	13, // 91: skerry.admin.v1.AdminService.RemoveBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
-	13, // 92: skerry.admin.v1.AdminService.ForgetBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
-	94, // 93: skerry.admin.v1.AdminService.Pin:output_type -> skerry.node.v1.PinResponse
-	95, // 94: skerry.admin.v1.AdminService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	96, // 95: skerry.admin.v1.AdminService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	49, // 96: skerry.admin.v1.AdminService.DescribePlacement:output_type -> skerry.admin.v1.DescribePlacementResponse
-	52, // 97: skerry.admin.v1.AdminService.GetActivity:output_type -> skerry.admin.v1.GetActivityResponse
-	97, // 98: skerry.admin.v1.AdminService.ListTenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
-	51, // 99: skerry.admin.v1.TenantStatsService.ListTenantStats:output_type -> skerry.admin.v1.ListTenantStatsResponse
-	73, // [73:100] is the sub-list for method output_type
-	46, // [46:73] is the sub-list for method input_type
-	46, // [46:46] is the sub-list for extension type_name
-	46, // [46:46] is the sub-list for extension extendee
-	0,  // [0:46] is the sub-list for field type_name
+	54,  // 0: skerry.admin.v1.StatusResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	2,   // 1: skerry.admin.v1.StatusResponse.nodes:type_name -> skerry.admin.v1.NodeStatus
+	55,  // 2: skerry.admin.v1.NodeStatus.replicas:type_name -> skerry.node.v1.GroupReplica
+	56,  // 3: skerry.admin.v1.NodeStatus.disk:type_name -> skerry.node.v1.DiskReport
+	57,  // 4: skerry.admin.v1.ClusterStateResponse.state:type_name -> skerry.node.v1.ClusterStateResponse
+	58,  // 5: skerry.admin.v1.OperateRequest.operation:type_name -> skerry.node.v1.OperateRequest
+	59,  // 6: skerry.admin.v1.OperateResponse.outcome:type_name -> skerry.node.v1.OperateResponse
+	9,   // 7: skerry.admin.v1.ImportBlocksResponse.refused:type_name -> skerry.admin.v1.RefusedBlock
+	60,  // 8: skerry.admin.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
+	61,  // 9: skerry.admin.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	62,  // 10: skerry.admin.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
+	63,  // 11: skerry.admin.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
+	64,  // 12: skerry.admin.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
+	16,  // 13: skerry.admin.v1.CompactionStatusResponse.groups:type_name -> skerry.admin.v1.GroupCompaction
+	65,  // 14: skerry.admin.v1.GroupCompaction.status:type_name -> skerry.node.v1.CompactionStatusResponse
+	19,  // 15: skerry.admin.v1.ListTombstonesResponse.groups:type_name -> skerry.admin.v1.GroupTombstones
+	66,  // 16: skerry.admin.v1.GroupTombstones.list:type_name -> skerry.node.v1.ListTombstonesResponse
+	22,  // 17: skerry.admin.v1.TransferStatusResponse.groups:type_name -> skerry.admin.v1.GroupTransfers
+	67,  // 18: skerry.admin.v1.GroupTransfers.status:type_name -> skerry.node.v1.TransferStatusResponse
+	25,  // 19: skerry.admin.v1.PlanRetentionResponse.groups:type_name -> skerry.admin.v1.GroupRetention
+	68,  // 20: skerry.admin.v1.GroupRetention.plan:type_name -> skerry.node.v1.PlanRetentionResponse
+	69,  // 21: skerry.admin.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	31,  // 22: skerry.admin.v1.ApproveRetentionResponse.groups:type_name -> skerry.admin.v1.GroupApproval
+	30,  // 23: skerry.admin.v1.UndoRetentionResponse.groups:type_name -> skerry.admin.v1.GroupUndone
+	70,  // 24: skerry.admin.v1.GroupUndone.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	71,  // 25: skerry.admin.v1.GroupApproval.outcome:type_name -> skerry.node.v1.ApproveRetentionResponse
+	72,  // 26: skerry.admin.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
+	34,  // 27: skerry.admin.v1.ControlCompactionResponse.groups:type_name -> skerry.admin.v1.GroupControl
+	37,  // 28: skerry.admin.v1.GetDLQStatusResponse.nodes:type_name -> skerry.admin.v1.NodeDLQ
+	73,  // 29: skerry.admin.v1.NodeDLQ.status:type_name -> skerry.node.v1.GetDLQStatusResponse
+	74,  // 30: skerry.admin.v1.ListDLQRequest.list:type_name -> skerry.node.v1.ListDLQRequest
+	75,  // 31: skerry.admin.v1.ListDLQResponse.list:type_name -> skerry.node.v1.ListDLQResponse
+	76,  // 32: skerry.admin.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.GetDLQEntryResponse
+	77,  // 33: skerry.admin.v1.RetryDLQRequest.retry:type_name -> skerry.node.v1.RetryDLQRequest
+	78,  // 34: skerry.admin.v1.RetryDLQResponse.outcome:type_name -> skerry.node.v1.RetryDLQResponse
+	79,  // 35: skerry.admin.v1.PurgeDLQRequest.purge:type_name -> skerry.node.v1.PurgeDLQRequest
+	80,  // 36: skerry.admin.v1.PurgeDLQResponse.outcome:type_name -> skerry.node.v1.PurgeDLQResponse
+	81,  // 37: skerry.admin.v1.QueryExplanation.cost:type_name -> skerry.node.v1.QueryCost
+	47,  // 38: skerry.admin.v1.QueryExplanation.groups:type_name -> skerry.admin.v1.GroupExplanation
+	81,  // 39: skerry.admin.v1.GroupExplanation.cost:type_name -> skerry.node.v1.QueryCost
+	82,  // 40: skerry.admin.v1.DescribePlacementRequest.page:type_name -> skerry.node.v1.DescribePlacementRequest
+	83,  // 41: skerry.admin.v1.DescribePlacementResponse.page:type_name -> skerry.node.v1.DescribePlacementResponse
+	84,  // 42: skerry.admin.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	53,  // 43: skerry.admin.v1.GetActivityResponse.nodes:type_name -> skerry.admin.v1.NodeActivity
+	85,  // 44: skerry.admin.v1.GetActivityResponse.workers:type_name -> skerry.node.v1.Worker
+	86,  // 45: skerry.admin.v1.NodeActivity.activity:type_name -> skerry.node.v1.ActivityResponse
+	0,   // 46: skerry.admin.v1.AdminService.Status:input_type -> skerry.admin.v1.StatusRequest
+	14,  // 47: skerry.admin.v1.AdminService.CompactionStatus:input_type -> skerry.admin.v1.CompactionStatusRequest
+	17,  // 48: skerry.admin.v1.AdminService.ListTombstones:input_type -> skerry.admin.v1.ListTombstonesRequest
+	20,  // 49: skerry.admin.v1.AdminService.TransferStatus:input_type -> skerry.admin.v1.TransferStatusRequest
+	23,  // 50: skerry.admin.v1.AdminService.PlanRetention:input_type -> skerry.admin.v1.PlanRetentionRequest
+	26,  // 51: skerry.admin.v1.AdminService.ApproveRetention:input_type -> skerry.admin.v1.ApproveRetentionRequest
+	28,  // 52: skerry.admin.v1.AdminService.UndoRetention:input_type -> skerry.admin.v1.UndoRetentionRequest
+	32,  // 53: skerry.admin.v1.AdminService.ControlCompaction:input_type -> skerry.admin.v1.ControlCompactionRequest
+	3,   // 54: skerry.admin.v1.AdminService.ClusterState:input_type -> skerry.admin.v1.ClusterStateRequest
+	35,  // 55: skerry.admin.v1.AdminService.GetDLQStatus:input_type -> skerry.admin.v1.GetDLQStatusRequest
+	38,  // 56: skerry.admin.v1.AdminService.ListDLQ:input_type -> skerry.admin.v1.ListDLQRequest
+	40,  // 57: skerry.admin.v1.AdminService.GetDLQEntry:input_type -> skerry.admin.v1.GetDLQEntryRequest
+	42,  // 58: skerry.admin.v1.AdminService.RetryDLQ:input_type -> skerry.admin.v1.RetryDLQRequest
+	44,  // 59: skerry.admin.v1.AdminService.PurgeDLQ:input_type -> skerry.admin.v1.PurgeDLQRequest
+	87,  // 60: skerry.admin.v1.AdminService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	5,   // 61: skerry.admin.v1.AdminService.Operate:input_type -> skerry.admin.v1.OperateRequest
+	7,   // 62: skerry.admin.v1.AdminService.ImportBlocks:input_type -> skerry.admin.v1.ImportBlocksRequest
+	10,  // 63: skerry.admin.v1.AdminService.ImportTombstones:input_type -> skerry.admin.v1.ImportTombstonesRequest
+	12,  // 64: skerry.admin.v1.AdminService.RemoveBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
+	12,  // 65: skerry.admin.v1.AdminService.ForgetBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
+	88,  // 66: skerry.admin.v1.AdminService.DeleteService:input_type -> skerry.admin.v1.DeleteServiceRequest
+	89,  // 67: skerry.admin.v1.AdminService.ListServiceDeletions:input_type -> skerry.admin.v1.ListServiceDeletionsRequest
+	90,  // 68: skerry.admin.v1.AdminService.Pin:input_type -> skerry.node.v1.PinRequest
+	91,  // 69: skerry.admin.v1.AdminService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	92,  // 70: skerry.admin.v1.AdminService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	48,  // 71: skerry.admin.v1.AdminService.DescribePlacement:input_type -> skerry.admin.v1.DescribePlacementRequest
+	93,  // 72: skerry.admin.v1.AdminService.GetActivity:input_type -> skerry.node.v1.ActivityRequest
+	94,  // 73: skerry.admin.v1.AdminService.ListTenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	50,  // 74: skerry.admin.v1.TenantStatsService.ListTenantStats:input_type -> skerry.admin.v1.ListTenantStatsRequest
+	1,   // 75: skerry.admin.v1.AdminService.Status:output_type -> skerry.admin.v1.StatusResponse
+	15,  // 76: skerry.admin.v1.AdminService.CompactionStatus:output_type -> skerry.admin.v1.CompactionStatusResponse
+	18,  // 77: skerry.admin.v1.AdminService.ListTombstones:output_type -> skerry.admin.v1.ListTombstonesResponse
+	21,  // 78: skerry.admin.v1.AdminService.TransferStatus:output_type -> skerry.admin.v1.TransferStatusResponse
+	24,  // 79: skerry.admin.v1.AdminService.PlanRetention:output_type -> skerry.admin.v1.PlanRetentionResponse
+	27,  // 80: skerry.admin.v1.AdminService.ApproveRetention:output_type -> skerry.admin.v1.ApproveRetentionResponse
+	29,  // 81: skerry.admin.v1.AdminService.UndoRetention:output_type -> skerry.admin.v1.UndoRetentionResponse
+	33,  // 82: skerry.admin.v1.AdminService.ControlCompaction:output_type -> skerry.admin.v1.ControlCompactionResponse
+	4,   // 83: skerry.admin.v1.AdminService.ClusterState:output_type -> skerry.admin.v1.ClusterStateResponse
+	36,  // 84: skerry.admin.v1.AdminService.GetDLQStatus:output_type -> skerry.admin.v1.GetDLQStatusResponse
+	39,  // 85: skerry.admin.v1.AdminService.ListDLQ:output_type -> skerry.admin.v1.ListDLQResponse
+	41,  // 86: skerry.admin.v1.AdminService.GetDLQEntry:output_type -> skerry.admin.v1.GetDLQEntryResponse
+	43,  // 87: skerry.admin.v1.AdminService.RetryDLQ:output_type -> skerry.admin.v1.RetryDLQResponse
+	45,  // 88: skerry.admin.v1.AdminService.PurgeDLQ:output_type -> skerry.admin.v1.PurgeDLQResponse
+	95,  // 89: skerry.admin.v1.AdminService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	6,   // 90: skerry.admin.v1.AdminService.Operate:output_type -> skerry.admin.v1.OperateResponse
+	8,   // 91: skerry.admin.v1.AdminService.ImportBlocks:output_type -> skerry.admin.v1.ImportBlocksResponse
+	11,  // 92: skerry.admin.v1.AdminService.ImportTombstones:output_type -> skerry.admin.v1.ImportTombstonesResponse
+	13,  // 93: skerry.admin.v1.AdminService.RemoveBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
+	13,  // 94: skerry.admin.v1.AdminService.ForgetBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
+	96,  // 95: skerry.admin.v1.AdminService.DeleteService:output_type -> skerry.node.v1.ServiceDeletion
+	97,  // 96: skerry.admin.v1.AdminService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
+	98,  // 97: skerry.admin.v1.AdminService.Pin:output_type -> skerry.node.v1.PinResponse
+	99,  // 98: skerry.admin.v1.AdminService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	100, // 99: skerry.admin.v1.AdminService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	49,  // 100: skerry.admin.v1.AdminService.DescribePlacement:output_type -> skerry.admin.v1.DescribePlacementResponse
+	52,  // 101: skerry.admin.v1.AdminService.GetActivity:output_type -> skerry.admin.v1.GetActivityResponse
+	101, // 102: skerry.admin.v1.AdminService.ListTenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	51,  // 103: skerry.admin.v1.TenantStatsService.ListTenantStats:output_type -> skerry.admin.v1.ListTenantStatsResponse
+	75,  // [75:104] is the sub-list for method output_type
+	46,  // [46:75] is the sub-list for method input_type
+	46,  // [46:46] is the sub-list for extension type_name
+	46,  // [46:46] is the sub-list for extension extendee
+	0,   // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_admin_proto_init() }
@@ -3295,6 +3305,7 @@ func file_admin_v1_admin_proto_init() {
 	if File_admin_v1_admin_proto != nil {
 		return
 	}
+	file_admin_v1_services_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -22,32 +22,34 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	AdminService_Status_FullMethodName            = "/skerry.admin.v1.AdminService/Status"
-	AdminService_CompactionStatus_FullMethodName  = "/skerry.admin.v1.AdminService/CompactionStatus"
-	AdminService_ListTombstones_FullMethodName    = "/skerry.admin.v1.AdminService/ListTombstones"
-	AdminService_TransferStatus_FullMethodName    = "/skerry.admin.v1.AdminService/TransferStatus"
-	AdminService_PlanRetention_FullMethodName     = "/skerry.admin.v1.AdminService/PlanRetention"
-	AdminService_ApproveRetention_FullMethodName  = "/skerry.admin.v1.AdminService/ApproveRetention"
-	AdminService_UndoRetention_FullMethodName     = "/skerry.admin.v1.AdminService/UndoRetention"
-	AdminService_ControlCompaction_FullMethodName = "/skerry.admin.v1.AdminService/ControlCompaction"
-	AdminService_ClusterState_FullMethodName      = "/skerry.admin.v1.AdminService/ClusterState"
-	AdminService_GetDLQStatus_FullMethodName      = "/skerry.admin.v1.AdminService/GetDLQStatus"
-	AdminService_ListDLQ_FullMethodName           = "/skerry.admin.v1.AdminService/ListDLQ"
-	AdminService_GetDLQEntry_FullMethodName       = "/skerry.admin.v1.AdminService/GetDLQEntry"
-	AdminService_RetryDLQ_FullMethodName          = "/skerry.admin.v1.AdminService/RetryDLQ"
-	AdminService_PurgeDLQ_FullMethodName          = "/skerry.admin.v1.AdminService/PurgeDLQ"
-	AdminService_PlanRebalance_FullMethodName     = "/skerry.admin.v1.AdminService/PlanRebalance"
-	AdminService_Operate_FullMethodName           = "/skerry.admin.v1.AdminService/Operate"
-	AdminService_ImportBlocks_FullMethodName      = "/skerry.admin.v1.AdminService/ImportBlocks"
-	AdminService_ImportTombstones_FullMethodName  = "/skerry.admin.v1.AdminService/ImportTombstones"
-	AdminService_RemoveBlocks_FullMethodName      = "/skerry.admin.v1.AdminService/RemoveBlocks"
-	AdminService_ForgetBlocks_FullMethodName      = "/skerry.admin.v1.AdminService/ForgetBlocks"
-	AdminService_Pin_FullMethodName               = "/skerry.admin.v1.AdminService/Pin"
-	AdminService_ReadTable_FullMethodName         = "/skerry.admin.v1.AdminService/ReadTable"
-	AdminService_RestoreGroup_FullMethodName      = "/skerry.admin.v1.AdminService/RestoreGroup"
-	AdminService_DescribePlacement_FullMethodName = "/skerry.admin.v1.AdminService/DescribePlacement"
-	AdminService_GetActivity_FullMethodName       = "/skerry.admin.v1.AdminService/GetActivity"
-	AdminService_ListTenantSizes_FullMethodName   = "/skerry.admin.v1.AdminService/ListTenantSizes"
+	AdminService_Status_FullMethodName               = "/skerry.admin.v1.AdminService/Status"
+	AdminService_CompactionStatus_FullMethodName     = "/skerry.admin.v1.AdminService/CompactionStatus"
+	AdminService_ListTombstones_FullMethodName       = "/skerry.admin.v1.AdminService/ListTombstones"
+	AdminService_TransferStatus_FullMethodName       = "/skerry.admin.v1.AdminService/TransferStatus"
+	AdminService_PlanRetention_FullMethodName        = "/skerry.admin.v1.AdminService/PlanRetention"
+	AdminService_ApproveRetention_FullMethodName     = "/skerry.admin.v1.AdminService/ApproveRetention"
+	AdminService_UndoRetention_FullMethodName        = "/skerry.admin.v1.AdminService/UndoRetention"
+	AdminService_ControlCompaction_FullMethodName    = "/skerry.admin.v1.AdminService/ControlCompaction"
+	AdminService_ClusterState_FullMethodName         = "/skerry.admin.v1.AdminService/ClusterState"
+	AdminService_GetDLQStatus_FullMethodName         = "/skerry.admin.v1.AdminService/GetDLQStatus"
+	AdminService_ListDLQ_FullMethodName              = "/skerry.admin.v1.AdminService/ListDLQ"
+	AdminService_GetDLQEntry_FullMethodName          = "/skerry.admin.v1.AdminService/GetDLQEntry"
+	AdminService_RetryDLQ_FullMethodName             = "/skerry.admin.v1.AdminService/RetryDLQ"
+	AdminService_PurgeDLQ_FullMethodName             = "/skerry.admin.v1.AdminService/PurgeDLQ"
+	AdminService_PlanRebalance_FullMethodName        = "/skerry.admin.v1.AdminService/PlanRebalance"
+	AdminService_Operate_FullMethodName              = "/skerry.admin.v1.AdminService/Operate"
+	AdminService_ImportBlocks_FullMethodName         = "/skerry.admin.v1.AdminService/ImportBlocks"
+	AdminService_ImportTombstones_FullMethodName     = "/skerry.admin.v1.AdminService/ImportTombstones"
+	AdminService_RemoveBlocks_FullMethodName         = "/skerry.admin.v1.AdminService/RemoveBlocks"
+	AdminService_ForgetBlocks_FullMethodName         = "/skerry.admin.v1.AdminService/ForgetBlocks"
+	AdminService_DeleteService_FullMethodName        = "/skerry.admin.v1.AdminService/DeleteService"
+	AdminService_ListServiceDeletions_FullMethodName = "/skerry.admin.v1.AdminService/ListServiceDeletions"
+	AdminService_Pin_FullMethodName                  = "/skerry.admin.v1.AdminService/Pin"
+	AdminService_ReadTable_FullMethodName            = "/skerry.admin.v1.AdminService/ReadTable"
+	AdminService_RestoreGroup_FullMethodName         = "/skerry.admin.v1.AdminService/RestoreGroup"
+	AdminService_DescribePlacement_FullMethodName    = "/skerry.admin.v1.AdminService/DescribePlacement"
+	AdminService_GetActivity_FullMethodName          = "/skerry.admin.v1.AdminService/GetActivity"
+	AdminService_ListTenantSizes_FullMethodName      = "/skerry.admin.v1.AdminService/ListTenantSizes"
 )
 
 // AdminServiceClient is the client API for AdminService service.
@@ -99,6 +101,11 @@ type AdminServiceClient interface {
 	RemoveBlocks(ctx context.Context, in *RemoveBlocksRequest, opts ...grpc.CallOption) (*RemoveBlocksResponse, error)
 	// ForgetBlocks is like RemoveBlocks, but deletes no objects. It requires data format 6.
 	ForgetBlocks(ctx context.Context, in *RemoveBlocksRequest, opts ...grpc.CallOption) (*RemoveBlocksResponse, error)
+	// DeleteService deletes what a tenant's service has sent so far, and returns the blocks that this affects. After an error the data
+	// may be partly deleted, and retrying is safe. It requires data format 10, and a router that may delete tenants.
+	DeleteService(ctx context.Context, in *DeleteServiceRequest, opts ...grpc.CallOption) (*v1.ServiceDeletion, error)
+	// ListServiceDeletions returns the progress of the deletions of a tenant's services.
+	ListServiceDeletions(ctx context.Context, in *ListServiceDeletionsRequest, opts ...grpc.CallOption) (*v1.ListServiceDeletionsResponse, error)
 	// Pin is forwarded to the node that the request names.
 	Pin(ctx context.Context, in *v1.PinRequest, opts ...grpc.CallOption) (*v1.PinResponse, error)
 	// ReadTable is forwarded to the node that the request names.
@@ -321,6 +328,26 @@ func (c *adminServiceClient) ForgetBlocks(ctx context.Context, in *RemoveBlocksR
 	return out, nil
 }
 
+func (c *adminServiceClient) DeleteService(ctx context.Context, in *DeleteServiceRequest, opts ...grpc.CallOption) (*v1.ServiceDeletion, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.ServiceDeletion)
+	err := c.cc.Invoke(ctx, AdminService_DeleteService_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) ListServiceDeletions(ctx context.Context, in *ListServiceDeletionsRequest, opts ...grpc.CallOption) (*v1.ListServiceDeletionsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.ListServiceDeletionsResponse)
+	err := c.cc.Invoke(ctx, AdminService_ListServiceDeletions_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminServiceClient) Pin(ctx context.Context, in *v1.PinRequest, opts ...grpc.CallOption) (*v1.PinResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(v1.PinResponse)
@@ -430,6 +457,11 @@ type AdminServiceServer interface {
 	RemoveBlocks(context.Context, *RemoveBlocksRequest) (*RemoveBlocksResponse, error)
 	// ForgetBlocks is like RemoveBlocks, but deletes no objects. It requires data format 6.
 	ForgetBlocks(context.Context, *RemoveBlocksRequest) (*RemoveBlocksResponse, error)
+	// DeleteService deletes what a tenant's service has sent so far, and returns the blocks that this affects. After an error the data
+	// may be partly deleted, and retrying is safe. It requires data format 10, and a router that may delete tenants.
+	DeleteService(context.Context, *DeleteServiceRequest) (*v1.ServiceDeletion, error)
+	// ListServiceDeletions returns the progress of the deletions of a tenant's services.
+	ListServiceDeletions(context.Context, *ListServiceDeletionsRequest) (*v1.ListServiceDeletionsResponse, error)
 	// Pin is forwarded to the node that the request names.
 	Pin(context.Context, *v1.PinRequest) (*v1.PinResponse, error)
 	// ReadTable is forwarded to the node that the request names.
@@ -510,6 +542,12 @@ func (UnimplementedAdminServiceServer) RemoveBlocks(context.Context, *RemoveBloc
 }
 func (UnimplementedAdminServiceServer) ForgetBlocks(context.Context, *RemoveBlocksRequest) (*RemoveBlocksResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ForgetBlocks not implemented")
+}
+func (UnimplementedAdminServiceServer) DeleteService(context.Context, *DeleteServiceRequest) (*v1.ServiceDeletion, error) {
+	return nil, status.Error(codes.Unimplemented, "method DeleteService not implemented")
+}
+func (UnimplementedAdminServiceServer) ListServiceDeletions(context.Context, *ListServiceDeletionsRequest) (*v1.ListServiceDeletionsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListServiceDeletions not implemented")
 }
 func (UnimplementedAdminServiceServer) Pin(context.Context, *v1.PinRequest) (*v1.PinResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Pin not implemented")
@@ -909,6 +947,42 @@ func _AdminService_ForgetBlocks_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AdminService_DeleteService_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeleteServiceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).DeleteService(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_DeleteService_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).DeleteService(ctx, req.(*DeleteServiceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_ListServiceDeletions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListServiceDeletionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).ListServiceDeletions(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_ListServiceDeletions_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).ListServiceDeletions(ctx, req.(*ListServiceDeletionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _AdminService_Pin_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(v1.PinRequest)
 	if err := dec(in); err != nil {
@@ -1103,6 +1177,14 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ForgetBlocks",
 			Handler:    _AdminService_ForgetBlocks_Handler,
+		},
+		{
+			MethodName: "DeleteService",
+			Handler:    _AdminService_DeleteService_Handler,
+		},
+		{
+			MethodName: "ListServiceDeletions",
+			Handler:    _AdminService_ListServiceDeletions_Handler,
 		},
 		{
 			MethodName: "Pin",

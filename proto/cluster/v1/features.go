@@ -67,6 +67,8 @@ const (
 
 	// FeaturePauseDuringRestore: while a restore is open, an operator can change whether compaction stays paused after it.
 	FeaturePauseDuringRestore Feature = TenthFormat
+	// FeatureServiceDeletion: one service of a tenant can be deleted, and jobs rewrite the blocks that hold it.
+	FeatureServiceDeletion Feature = TenthFormat
 )
 
 // Format returns the first data format that has the feature.

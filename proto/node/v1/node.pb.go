@@ -6975,8 +6975,10 @@ type ListTombstonesResponse struct {
 	// The tenants whose datasets the group hides in segments, with the Unix milliseconds up to which each was deleted. The limit does
 	// not apply, because deletions are rare. Older releases leave this empty.
 	DeletedTenants map[string]uint64 `protobuf:"bytes,4,rep,name=deleted_tenants,json=deletedTenants,proto3" json:"deleted_tenants,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The deleted services that the group knows. The limit does not apply.
+	DeletedServices []*v13.DeletedService `protobuf:"bytes,5,rep,name=deleted_services,json=deletedServices,proto3" json:"deleted_services,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ListTombstonesResponse) Reset() {
@@ -7033,6 +7035,13 @@ func (x *ListTombstonesResponse) GetLag() int64 {
 func (x *ListTombstonesResponse) GetDeletedTenants() map[string]uint64 {
 	if x != nil {
 		return x.DeletedTenants
+	}
+	return nil
+}
+
+func (x *ListTombstonesResponse) GetDeletedServices() []*v13.DeletedService {
+	if x != nil {
+		return x.DeletedServices
 	}
 	return nil
 }
@@ -10119,7 +10128,7 @@ var File_node_v1_node_proto protoreflect.FileDescriptor
 
 const file_node_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x12node/v1/node.proto\x12\x0eskerry.node.v1\x1a*adaptiveplacement/adaptive_placement.proto\x1a\x18cluster/v1/cluster.proto\x1a\x1acluster/v1/rebalance.proto\x1a\x17cluster/v1/safety.proto\x1a\x1cmetastore/v1/compactor.proto\x1a\x19metastore/v1/tenant.proto\x1a\x16node/v1/activity.proto\x1a\x14node/v1/backup.proto\x1a\x17node/v1/rebalance.proto\x1a\x18raftlog/v1/command.proto\x1a\x14types/v1/types.proto\"\xb5\x01\n" +
+	"\x12node/v1/node.proto\x12\x0eskerry.node.v1\x1a*adaptiveplacement/adaptive_placement.proto\x1a\x18cluster/v1/cluster.proto\x1a\x1acluster/v1/rebalance.proto\x1a\x17cluster/v1/safety.proto\x1a\x1cmetastore/v1/compactor.proto\x1a\x19metastore/v1/tenant.proto\x1a\x16node/v1/activity.proto\x1a\x14node/v1/backup.proto\x1a\x17node/v1/rebalance.proto\x1a\x16node/v1/services.proto\x1a\x18raftlog/v1/command.proto\x1a\x19raftlog/v1/services.proto\x1a\x14types/v1/types.proto\"\xb5\x01\n" +
 	"\x0fAddBlockRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x121\n" +
 	"\x05range\x18\x02 \x01(\v2\x1b.skerry.cluster.v1.RangeRefR\x05range\x12\x1d\n" +
@@ -10679,14 +10688,15 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x06reason\x18\f \x01(\tR\x06reason\"H\n" +
 	"\x15ListTombstonesRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12\x14\n" +
-	"\x05limit\x18\x02 \x01(\rR\x05limit\"\xaf\x02\n" +
+	"\x05limit\x18\x02 \x01(\rR\x05limit\"\xfd\x02\n" +
 	"\x16ListTombstonesResponse\x12=\n" +
 	"\n" +
 	"tombstones\x18\x01 \x03(\v2\x1d.skerry.node.v1.TombstoneInfoR\n" +
 	"tombstones\x12\x1c\n" +
 	"\ttruncated\x18\x02 \x01(\bR\ttruncated\x12\x10\n" +
 	"\x03lag\x18\x03 \x01(\x03R\x03lag\x12c\n" +
-	"\x0fdeleted_tenants\x18\x04 \x03(\v2:.skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntryR\x0edeletedTenants\x1aA\n" +
+	"\x0fdeleted_tenants\x18\x04 \x03(\v2:.skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntryR\x0edeletedTenants\x12L\n" +
+	"\x10deleted_services\x18\x05 \x03(\v2!.skerry.raftlog.v1.DeletedServiceR\x0fdeletedServices\x1aA\n" +
 	"\x13DeletedTenantsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x89\x01\n" +
@@ -10929,7 +10939,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x19REPLICA_STATE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15REPLICA_STATE_RUNNING\x10\x01\x12\x1b\n" +
 	"\x17REPLICA_STATE_SUSPENDED\x10\x02\x12\x18\n" +
-	"\x14REPLICA_STATE_FAILED\x10\x032\x8a&\n" +
+	"\x14REPLICA_STATE_FAILED\x10\x032\xdf'\n" +
 	"\vNodeService\x12O\n" +
 	"\bAddBlock\x12\x1f.skerry.node.v1.AddBlockRequest\x1a .skerry.node.v1.AddBlockResponse\"\x00\x12R\n" +
 	"\tGetBlocks\x12 .skerry.node.v1.GetBlocksRequest\x1a!.skerry.node.v1.GetBlocksResponse\"\x00\x12R\n" +
@@ -10947,7 +10957,9 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\rPlanRetention\x12$.skerry.node.v1.PlanRetentionRequest\x1a%.skerry.node.v1.PlanRetentionResponse\"\x00\x12g\n" +
 	"\x10ApproveRetention\x12'.skerry.node.v1.ApproveRetentionRequest\x1a(.skerry.node.v1.ApproveRetentionResponse\"\x00\x12^\n" +
 	"\rUndoRetention\x12$.skerry.node.v1.UndoRetentionRequest\x1a%.skerry.node.v1.UndoRetentionResponse\"\x00\x12[\n" +
-	"\fDeleteTenant\x12#.skerry.node.v1.DeleteTenantRequest\x1a$.skerry.node.v1.DeleteTenantResponse\"\x00\x12j\n" +
+	"\fDeleteTenant\x12#.skerry.node.v1.DeleteTenantRequest\x1a$.skerry.node.v1.DeleteTenantResponse\"\x00\x12^\n" +
+	"\rDeleteService\x12$.skerry.node.v1.DeleteServiceRequest\x1a%.skerry.node.v1.DeleteServiceResponse\"\x00\x12s\n" +
+	"\x14ListServiceDeletions\x12+.skerry.node.v1.ListServiceDeletionsRequest\x1a,.skerry.node.v1.ListServiceDeletionsResponse\"\x00\x12j\n" +
 	"\x11ControlCompaction\x12(.skerry.node.v1.ControlCompactionRequest\x1a).skerry.node.v1.ControlCompactionResponse\"\x00\x12d\n" +
 	"\x0fAcceptTransfers\x12&.skerry.node.v1.AcceptTransfersRequest\x1a'.skerry.node.v1.AcceptTransfersResponse\"\x00\x12g\n" +
 	"\x10ImportTombstones\x12'.skerry.node.v1.ImportTombstonesRequest\x1a(.skerry.node.v1.ImportTombstonesResponse\"\x00\x12[\n" +
@@ -11175,34 +11187,39 @@ var file_node_v1_node_proto_goTypes = []any{
 	(*v13.ReplaceRanges)(nil),                  // 170: skerry.raftlog.v1.ReplaceRanges
 	(*v12.PollCompactionJobsRequest)(nil),      // 171: metastore.v1.PollCompactionJobsRequest
 	(*v12.PollCompactionJobsResponse)(nil),     // 172: metastore.v1.PollCompactionJobsResponse
-	(*v12.Tombstones)(nil),                     // 173: metastore.v1.Tombstones
-	(*v13.RetentionApproval)(nil),              // 174: skerry.raftlog.v1.RetentionApproval
-	(*v13.RetentionUndone)(nil),                // 175: skerry.raftlog.v1.RetentionUndone
-	(*v13.AcceptTransfers)(nil),                // 176: skerry.raftlog.v1.AcceptTransfers
-	(*v13.AcceptOutcomes)(nil),                 // 177: skerry.raftlog.v1.AcceptOutcomes
-	(v13.ImportOutcome)(0),                     // 178: skerry.raftlog.v1.ImportOutcome
-	(*v13.RemoveBlocks)(nil),                   // 179: skerry.raftlog.v1.RemoveBlocks
-	(*v13.RemovalOutcome)(nil),                 // 180: skerry.raftlog.v1.RemovalOutcome
-	(*adaptiveplacement.DatasetPlacement)(nil), // 181: adaptive_placement.DatasetPlacement
-	(*MeasureLoadRequest)(nil),                 // 182: skerry.node.v1.MeasureLoadRequest
-	(*ActivityRequest)(nil),                    // 183: skerry.node.v1.ActivityRequest
-	(*TenantSizesRequest)(nil),                 // 184: skerry.node.v1.TenantSizesRequest
-	(*PlanRebalanceRequest)(nil),               // 185: skerry.node.v1.PlanRebalanceRequest
-	(*PinRequest)(nil),                         // 186: skerry.node.v1.PinRequest
-	(*ReadTableRequest)(nil),                   // 187: skerry.node.v1.ReadTableRequest
-	(*RestoreGroupRequest)(nil),                // 188: skerry.node.v1.RestoreGroupRequest
-	(*RetireRequest)(nil),                      // 189: skerry.node.v1.RetireRequest
-	(*DigestReplicaRequest)(nil),               // 190: skerry.node.v1.DigestReplicaRequest
-	(*v1.MapUpdate)(nil),                       // 191: skerry.cluster.v1.MapUpdate
-	(*MeasureLoadResponse)(nil),                // 192: skerry.node.v1.MeasureLoadResponse
-	(*ActivityResponse)(nil),                   // 193: skerry.node.v1.ActivityResponse
-	(*TenantSizesResponse)(nil),                // 194: skerry.node.v1.TenantSizesResponse
-	(*PlanRebalanceResponse)(nil),              // 195: skerry.node.v1.PlanRebalanceResponse
-	(*PinResponse)(nil),                        // 196: skerry.node.v1.PinResponse
-	(*ReadTableResponse)(nil),                  // 197: skerry.node.v1.ReadTableResponse
-	(*RestoreGroupResponse)(nil),               // 198: skerry.node.v1.RestoreGroupResponse
-	(*RetireResponse)(nil),                     // 199: skerry.node.v1.RetireResponse
-	(*DigestReplicaResponse)(nil),              // 200: skerry.node.v1.DigestReplicaResponse
+	(*v13.DeletedService)(nil),                 // 173: skerry.raftlog.v1.DeletedService
+	(*v12.Tombstones)(nil),                     // 174: metastore.v1.Tombstones
+	(*v13.RetentionApproval)(nil),              // 175: skerry.raftlog.v1.RetentionApproval
+	(*v13.RetentionUndone)(nil),                // 176: skerry.raftlog.v1.RetentionUndone
+	(*v13.AcceptTransfers)(nil),                // 177: skerry.raftlog.v1.AcceptTransfers
+	(*v13.AcceptOutcomes)(nil),                 // 178: skerry.raftlog.v1.AcceptOutcomes
+	(v13.ImportOutcome)(0),                     // 179: skerry.raftlog.v1.ImportOutcome
+	(*v13.RemoveBlocks)(nil),                   // 180: skerry.raftlog.v1.RemoveBlocks
+	(*v13.RemovalOutcome)(nil),                 // 181: skerry.raftlog.v1.RemovalOutcome
+	(*adaptiveplacement.DatasetPlacement)(nil), // 182: adaptive_placement.DatasetPlacement
+	(*DeleteServiceRequest)(nil),               // 183: skerry.node.v1.DeleteServiceRequest
+	(*ListServiceDeletionsRequest)(nil),        // 184: skerry.node.v1.ListServiceDeletionsRequest
+	(*MeasureLoadRequest)(nil),                 // 185: skerry.node.v1.MeasureLoadRequest
+	(*ActivityRequest)(nil),                    // 186: skerry.node.v1.ActivityRequest
+	(*TenantSizesRequest)(nil),                 // 187: skerry.node.v1.TenantSizesRequest
+	(*PlanRebalanceRequest)(nil),               // 188: skerry.node.v1.PlanRebalanceRequest
+	(*PinRequest)(nil),                         // 189: skerry.node.v1.PinRequest
+	(*ReadTableRequest)(nil),                   // 190: skerry.node.v1.ReadTableRequest
+	(*RestoreGroupRequest)(nil),                // 191: skerry.node.v1.RestoreGroupRequest
+	(*RetireRequest)(nil),                      // 192: skerry.node.v1.RetireRequest
+	(*DigestReplicaRequest)(nil),               // 193: skerry.node.v1.DigestReplicaRequest
+	(*DeleteServiceResponse)(nil),              // 194: skerry.node.v1.DeleteServiceResponse
+	(*ListServiceDeletionsResponse)(nil),       // 195: skerry.node.v1.ListServiceDeletionsResponse
+	(*v1.MapUpdate)(nil),                       // 196: skerry.cluster.v1.MapUpdate
+	(*MeasureLoadResponse)(nil),                // 197: skerry.node.v1.MeasureLoadResponse
+	(*ActivityResponse)(nil),                   // 198: skerry.node.v1.ActivityResponse
+	(*TenantSizesResponse)(nil),                // 199: skerry.node.v1.TenantSizesResponse
+	(*PlanRebalanceResponse)(nil),              // 200: skerry.node.v1.PlanRebalanceResponse
+	(*PinResponse)(nil),                        // 201: skerry.node.v1.PinResponse
+	(*ReadTableResponse)(nil),                  // 202: skerry.node.v1.ReadTableResponse
+	(*RestoreGroupResponse)(nil),               // 203: skerry.node.v1.RestoreGroupResponse
+	(*RetireResponse)(nil),                     // 204: skerry.node.v1.RetireResponse
+	(*DigestReplicaResponse)(nil),              // 205: skerry.node.v1.DigestReplicaResponse
 }
 var file_node_v1_node_proto_depIdxs = []int32{
 	149, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
@@ -11312,150 +11329,155 @@ var file_node_v1_node_proto_depIdxs = []int32{
 	95,  // 104: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
 	98,  // 105: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
 	148, // 106: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	173, // 107: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
-	107, // 108: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
-	107, // 109: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
-	58,  // 110: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
-	101, // 111: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
-	102, // 112: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
-	174, // 113: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
-	175, // 114: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
-	58,  // 115: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
-	8,   // 116: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	149, // 117: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	176, // 118: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
-	177, // 119: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
-	114, // 120: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
-	149, // 121: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	173, // 122: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
-	178, // 123: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	149, // 124: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	179, // 125: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
-	180, // 126: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
-	149, // 127: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	123, // 128: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
-	124, // 129: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
-	125, // 130: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
-	125, // 131: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
-	134, // 132: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	134, // 133: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	139, // 134: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
-	142, // 135: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
-	181, // 136: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
-	143, // 137: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
-	9,   // 138: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
-	11,  // 139: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
-	13,  // 140: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
-	13,  // 141: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
-	16,  // 142: skerry.node.v1.NodeService.QueryStreams:input_type -> skerry.node.v1.QueryStreamsRequest
-	25,  // 143: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
-	27,  // 144: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
-	29,  // 145: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
-	31,  // 146: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
-	33,  // 147: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
-	87,  // 148: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
-	92,  // 149: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
-	96,  // 150: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
-	99,  // 151: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
-	103, // 152: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
-	104, // 153: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
-	119, // 154: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
-	108, // 155: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
-	110, // 156: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
-	115, // 157: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
-	117, // 158: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	112, // 159: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
-	121, // 160: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
-	126, // 161: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
-	128, // 162: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
-	130, // 163: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
-	132, // 164: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
-	135, // 165: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
-	38,  // 166: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
-	41,  // 167: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
-	43,  // 168: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
-	45,  // 169: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
-	46,  // 170: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
-	60,  // 171: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
-	64,  // 172: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
-	79,  // 173: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
-	81,  // 174: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
-	83,  // 175: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
-	85,  // 176: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
-	71,  // 177: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
-	73,  // 178: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
-	75,  // 179: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
-	182, // 180: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
-	183, // 181: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
-	184, // 182: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
-	185, // 183: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	186, // 184: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
-	187, // 185: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	188, // 186: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	117, // 187: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	189, // 188: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
-	190, // 189: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
-	137, // 190: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
-	140, // 191: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
-	10,  // 192: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
-	12,  // 193: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
-	15,  // 194: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
-	20,  // 195: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
-	18,  // 196: skerry.node.v1.NodeService.QueryStreams:output_type -> skerry.node.v1.QueryStreamsResponse
-	26,  // 197: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
-	28,  // 198: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
-	30,  // 199: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
-	32,  // 200: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
-	34,  // 201: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
-	88,  // 202: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
-	93,  // 203: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
-	97,  // 204: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
-	100, // 205: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
-	106, // 206: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
-	105, // 207: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
-	120, // 208: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
-	109, // 209: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
-	111, // 210: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
-	116, // 211: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
-	118, // 212: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	113, // 213: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
-	122, // 214: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
-	127, // 215: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
-	129, // 216: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
-	131, // 217: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
-	133, // 218: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
-	136, // 219: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
-	39,  // 220: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
-	42,  // 221: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
-	44,  // 222: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
-	191, // 223: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
-	47,  // 224: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
-	61,  // 225: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
-	78,  // 226: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
-	80,  // 227: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
-	82,  // 228: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
-	84,  // 229: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
-	86,  // 230: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
-	72,  // 231: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
-	74,  // 232: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
-	76,  // 233: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
-	192, // 234: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
-	193, // 235: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
-	194, // 236: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
-	195, // 237: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	196, // 238: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
-	197, // 239: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	198, // 240: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	118, // 241: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	199, // 242: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
-	200, // 243: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
-	138, // 244: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
-	141, // 245: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
-	192, // [192:246] is the sub-list for method output_type
-	138, // [138:192] is the sub-list for method input_type
-	138, // [138:138] is the sub-list for extension type_name
-	138, // [138:138] is the sub-list for extension extendee
-	0,   // [0:138] is the sub-list for field type_name
+	173, // 107: skerry.node.v1.ListTombstonesResponse.deleted_services:type_name -> skerry.raftlog.v1.DeletedService
+	174, // 108: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
+	107, // 109: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
+	107, // 110: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
+	58,  // 111: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
+	101, // 112: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
+	102, // 113: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
+	175, // 114: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	176, // 115: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	58,  // 116: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
+	8,   // 117: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
+	149, // 118: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	177, // 119: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
+	178, // 120: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
+	114, // 121: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
+	149, // 122: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	174, // 123: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
+	179, // 124: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	149, // 125: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	180, // 126: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
+	181, // 127: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
+	149, // 128: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	123, // 129: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
+	124, // 130: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
+	125, // 131: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
+	125, // 132: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
+	134, // 133: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	134, // 134: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	139, // 135: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
+	142, // 136: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
+	182, // 137: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
+	143, // 138: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
+	9,   // 139: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
+	11,  // 140: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
+	13,  // 141: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
+	13,  // 142: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
+	16,  // 143: skerry.node.v1.NodeService.QueryStreams:input_type -> skerry.node.v1.QueryStreamsRequest
+	25,  // 144: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
+	27,  // 145: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
+	29,  // 146: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
+	31,  // 147: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
+	33,  // 148: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
+	87,  // 149: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
+	92,  // 150: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
+	96,  // 151: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
+	99,  // 152: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
+	103, // 153: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
+	104, // 154: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
+	119, // 155: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
+	183, // 156: skerry.node.v1.NodeService.DeleteService:input_type -> skerry.node.v1.DeleteServiceRequest
+	184, // 157: skerry.node.v1.NodeService.ListServiceDeletions:input_type -> skerry.node.v1.ListServiceDeletionsRequest
+	108, // 158: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
+	110, // 159: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
+	115, // 160: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
+	117, // 161: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	112, // 162: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
+	121, // 163: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
+	126, // 164: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
+	128, // 165: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
+	130, // 166: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
+	132, // 167: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
+	135, // 168: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
+	38,  // 169: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
+	41,  // 170: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
+	43,  // 171: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
+	45,  // 172: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
+	46,  // 173: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
+	60,  // 174: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
+	64,  // 175: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
+	79,  // 176: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
+	81,  // 177: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
+	83,  // 178: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
+	85,  // 179: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
+	71,  // 180: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
+	73,  // 181: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
+	75,  // 182: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
+	185, // 183: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
+	186, // 184: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
+	187, // 185: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	188, // 186: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	189, // 187: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
+	190, // 188: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	191, // 189: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	117, // 190: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	192, // 191: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
+	193, // 192: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
+	137, // 193: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
+	140, // 194: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
+	10,  // 195: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
+	12,  // 196: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
+	15,  // 197: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
+	20,  // 198: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
+	18,  // 199: skerry.node.v1.NodeService.QueryStreams:output_type -> skerry.node.v1.QueryStreamsResponse
+	26,  // 200: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
+	28,  // 201: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
+	30,  // 202: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
+	32,  // 203: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
+	34,  // 204: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
+	88,  // 205: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
+	93,  // 206: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
+	97,  // 207: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
+	100, // 208: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
+	106, // 209: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
+	105, // 210: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
+	120, // 211: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
+	194, // 212: skerry.node.v1.NodeService.DeleteService:output_type -> skerry.node.v1.DeleteServiceResponse
+	195, // 213: skerry.node.v1.NodeService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
+	109, // 214: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
+	111, // 215: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
+	116, // 216: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
+	118, // 217: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	113, // 218: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
+	122, // 219: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
+	127, // 220: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
+	129, // 221: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
+	131, // 222: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
+	133, // 223: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
+	136, // 224: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
+	39,  // 225: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
+	42,  // 226: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
+	44,  // 227: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
+	196, // 228: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
+	47,  // 229: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
+	61,  // 230: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
+	78,  // 231: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
+	80,  // 232: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
+	82,  // 233: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
+	84,  // 234: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
+	86,  // 235: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
+	72,  // 236: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
+	74,  // 237: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
+	76,  // 238: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
+	197, // 239: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
+	198, // 240: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
+	199, // 241: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	200, // 242: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	201, // 243: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
+	202, // 244: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	203, // 245: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	118, // 246: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	204, // 247: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
+	205, // 248: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
+	138, // 249: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
+	141, // 250: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
+	195, // [195:251] is the sub-list for method output_type
+	139, // [139:195] is the sub-list for method input_type
+	139, // [139:139] is the sub-list for extension type_name
+	139, // [139:139] is the sub-list for extension extendee
+	0,   // [0:139] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_node_proto_init() }
@@ -11466,6 +11488,7 @@ func file_node_v1_node_proto_init() {
 	file_node_v1_activity_proto_init()
 	file_node_v1_backup_proto_init()
 	file_node_v1_rebalance_proto_init()
+	file_node_v1_services_proto_init()
 	file_node_v1_node_proto_msgTypes[55].OneofWrappers = []any{
 		(*OperateRequest_SetNodeState)(nil),
 		(*OperateRequest_CreateGroups)(nil),

@@ -23,60 +23,62 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	NodeService_AddBlock_FullMethodName          = "/skerry.node.v1.NodeService/AddBlock"
-	NodeService_GetBlocks_FullMethodName         = "/skerry.node.v1.NodeService/GetBlocks"
-	NodeService_QueryBlocks_FullMethodName       = "/skerry.node.v1.NodeService/QueryBlocks"
-	NodeService_QueryLabels_FullMethodName       = "/skerry.node.v1.NodeService/QueryLabels"
-	NodeService_QueryStreams_FullMethodName      = "/skerry.node.v1.NodeService/QueryStreams"
-	NodeService_ListTenants_FullMethodName       = "/skerry.node.v1.NodeService/ListTenants"
-	NodeService_TenantStats_FullMethodName       = "/skerry.node.v1.NodeService/TenantStats"
-	NodeService_ListTenantStats_FullMethodName   = "/skerry.node.v1.NodeService/ListTenantStats"
-	NodeService_RangeMap_FullMethodName          = "/skerry.node.v1.NodeService/RangeMap"
-	NodeService_GroupStatus_FullMethodName       = "/skerry.node.v1.NodeService/GroupStatus"
-	NodeService_PollCompaction_FullMethodName    = "/skerry.node.v1.NodeService/PollCompaction"
-	NodeService_CompactionStatus_FullMethodName  = "/skerry.node.v1.NodeService/CompactionStatus"
-	NodeService_ListTombstones_FullMethodName    = "/skerry.node.v1.NodeService/ListTombstones"
-	NodeService_PlanRetention_FullMethodName     = "/skerry.node.v1.NodeService/PlanRetention"
-	NodeService_ApproveRetention_FullMethodName  = "/skerry.node.v1.NodeService/ApproveRetention"
-	NodeService_UndoRetention_FullMethodName     = "/skerry.node.v1.NodeService/UndoRetention"
-	NodeService_DeleteTenant_FullMethodName      = "/skerry.node.v1.NodeService/DeleteTenant"
-	NodeService_ControlCompaction_FullMethodName = "/skerry.node.v1.NodeService/ControlCompaction"
-	NodeService_AcceptTransfers_FullMethodName   = "/skerry.node.v1.NodeService/AcceptTransfers"
-	NodeService_ImportTombstones_FullMethodName  = "/skerry.node.v1.NodeService/ImportTombstones"
-	NodeService_RemoveBlocks_FullMethodName      = "/skerry.node.v1.NodeService/RemoveBlocks"
-	NodeService_TransferStatus_FullMethodName    = "/skerry.node.v1.NodeService/TransferStatus"
-	NodeService_GetDLQStatus_FullMethodName      = "/skerry.node.v1.NodeService/GetDLQStatus"
-	NodeService_ListDLQ_FullMethodName           = "/skerry.node.v1.NodeService/ListDLQ"
-	NodeService_GetDLQEntry_FullMethodName       = "/skerry.node.v1.NodeService/GetDLQEntry"
-	NodeService_RetryDLQ_FullMethodName          = "/skerry.node.v1.NodeService/RetryDLQ"
-	NodeService_PurgeDLQ_FullMethodName          = "/skerry.node.v1.NodeService/PurgeDLQ"
-	NodeService_SweepDLQ_FullMethodName          = "/skerry.node.v1.NodeService/SweepDLQ"
-	NodeService_Hello_FullMethodName             = "/skerry.node.v1.NodeService/Hello"
-	NodeService_Found_FullMethodName             = "/skerry.node.v1.NodeService/Found"
-	NodeService_Join_FullMethodName              = "/skerry.node.v1.NodeService/Join"
-	NodeService_WatchMap_FullMethodName          = "/skerry.node.v1.NodeService/WatchMap"
-	NodeService_Heartbeat_FullMethodName         = "/skerry.node.v1.NodeService/Heartbeat"
-	NodeService_ClusterState_FullMethodName      = "/skerry.node.v1.NodeService/ClusterState"
-	NodeService_Operate_FullMethodName           = "/skerry.node.v1.NodeService/Operate"
-	NodeService_ChangeMembership_FullMethodName  = "/skerry.node.v1.NodeService/ChangeMembership"
-	NodeService_GroupMembership_FullMethodName   = "/skerry.node.v1.NodeService/GroupMembership"
-	NodeService_TransferLeader_FullMethodName    = "/skerry.node.v1.NodeService/TransferLeader"
-	NodeService_ReplaceRanges_FullMethodName     = "/skerry.node.v1.NodeService/ReplaceRanges"
-	NodeService_StepMove_FullMethodName          = "/skerry.node.v1.NodeService/StepMove"
-	NodeService_CopyRange_FullMethodName         = "/skerry.node.v1.NodeService/CopyRange"
-	NodeService_DigestMove_FullMethodName        = "/skerry.node.v1.NodeService/DigestMove"
-	NodeService_MeasureLoad_FullMethodName       = "/skerry.node.v1.NodeService/MeasureLoad"
-	NodeService_Activity_FullMethodName          = "/skerry.node.v1.NodeService/Activity"
-	NodeService_TenantSizes_FullMethodName       = "/skerry.node.v1.NodeService/TenantSizes"
-	NodeService_PlanRebalance_FullMethodName     = "/skerry.node.v1.NodeService/PlanRebalance"
-	NodeService_Pin_FullMethodName               = "/skerry.node.v1.NodeService/Pin"
-	NodeService_ReadTable_FullMethodName         = "/skerry.node.v1.NodeService/ReadTable"
-	NodeService_RestoreGroup_FullMethodName      = "/skerry.node.v1.NodeService/RestoreGroup"
-	NodeService_ForgetBlocks_FullMethodName      = "/skerry.node.v1.NodeService/ForgetBlocks"
-	NodeService_Retire_FullMethodName            = "/skerry.node.v1.NodeService/Retire"
-	NodeService_DigestReplica_FullMethodName     = "/skerry.node.v1.NodeService/DigestReplica"
-	NodeService_PlacementSamples_FullMethodName  = "/skerry.node.v1.NodeService/PlacementSamples"
-	NodeService_DescribePlacement_FullMethodName = "/skerry.node.v1.NodeService/DescribePlacement"
+	NodeService_AddBlock_FullMethodName             = "/skerry.node.v1.NodeService/AddBlock"
+	NodeService_GetBlocks_FullMethodName            = "/skerry.node.v1.NodeService/GetBlocks"
+	NodeService_QueryBlocks_FullMethodName          = "/skerry.node.v1.NodeService/QueryBlocks"
+	NodeService_QueryLabels_FullMethodName          = "/skerry.node.v1.NodeService/QueryLabels"
+	NodeService_QueryStreams_FullMethodName         = "/skerry.node.v1.NodeService/QueryStreams"
+	NodeService_ListTenants_FullMethodName          = "/skerry.node.v1.NodeService/ListTenants"
+	NodeService_TenantStats_FullMethodName          = "/skerry.node.v1.NodeService/TenantStats"
+	NodeService_ListTenantStats_FullMethodName      = "/skerry.node.v1.NodeService/ListTenantStats"
+	NodeService_RangeMap_FullMethodName             = "/skerry.node.v1.NodeService/RangeMap"
+	NodeService_GroupStatus_FullMethodName          = "/skerry.node.v1.NodeService/GroupStatus"
+	NodeService_PollCompaction_FullMethodName       = "/skerry.node.v1.NodeService/PollCompaction"
+	NodeService_CompactionStatus_FullMethodName     = "/skerry.node.v1.NodeService/CompactionStatus"
+	NodeService_ListTombstones_FullMethodName       = "/skerry.node.v1.NodeService/ListTombstones"
+	NodeService_PlanRetention_FullMethodName        = "/skerry.node.v1.NodeService/PlanRetention"
+	NodeService_ApproveRetention_FullMethodName     = "/skerry.node.v1.NodeService/ApproveRetention"
+	NodeService_UndoRetention_FullMethodName        = "/skerry.node.v1.NodeService/UndoRetention"
+	NodeService_DeleteTenant_FullMethodName         = "/skerry.node.v1.NodeService/DeleteTenant"
+	NodeService_DeleteService_FullMethodName        = "/skerry.node.v1.NodeService/DeleteService"
+	NodeService_ListServiceDeletions_FullMethodName = "/skerry.node.v1.NodeService/ListServiceDeletions"
+	NodeService_ControlCompaction_FullMethodName    = "/skerry.node.v1.NodeService/ControlCompaction"
+	NodeService_AcceptTransfers_FullMethodName      = "/skerry.node.v1.NodeService/AcceptTransfers"
+	NodeService_ImportTombstones_FullMethodName     = "/skerry.node.v1.NodeService/ImportTombstones"
+	NodeService_RemoveBlocks_FullMethodName         = "/skerry.node.v1.NodeService/RemoveBlocks"
+	NodeService_TransferStatus_FullMethodName       = "/skerry.node.v1.NodeService/TransferStatus"
+	NodeService_GetDLQStatus_FullMethodName         = "/skerry.node.v1.NodeService/GetDLQStatus"
+	NodeService_ListDLQ_FullMethodName              = "/skerry.node.v1.NodeService/ListDLQ"
+	NodeService_GetDLQEntry_FullMethodName          = "/skerry.node.v1.NodeService/GetDLQEntry"
+	NodeService_RetryDLQ_FullMethodName             = "/skerry.node.v1.NodeService/RetryDLQ"
+	NodeService_PurgeDLQ_FullMethodName             = "/skerry.node.v1.NodeService/PurgeDLQ"
+	NodeService_SweepDLQ_FullMethodName             = "/skerry.node.v1.NodeService/SweepDLQ"
+	NodeService_Hello_FullMethodName                = "/skerry.node.v1.NodeService/Hello"
+	NodeService_Found_FullMethodName                = "/skerry.node.v1.NodeService/Found"
+	NodeService_Join_FullMethodName                 = "/skerry.node.v1.NodeService/Join"
+	NodeService_WatchMap_FullMethodName             = "/skerry.node.v1.NodeService/WatchMap"
+	NodeService_Heartbeat_FullMethodName            = "/skerry.node.v1.NodeService/Heartbeat"
+	NodeService_ClusterState_FullMethodName         = "/skerry.node.v1.NodeService/ClusterState"
+	NodeService_Operate_FullMethodName              = "/skerry.node.v1.NodeService/Operate"
+	NodeService_ChangeMembership_FullMethodName     = "/skerry.node.v1.NodeService/ChangeMembership"
+	NodeService_GroupMembership_FullMethodName      = "/skerry.node.v1.NodeService/GroupMembership"
+	NodeService_TransferLeader_FullMethodName       = "/skerry.node.v1.NodeService/TransferLeader"
+	NodeService_ReplaceRanges_FullMethodName        = "/skerry.node.v1.NodeService/ReplaceRanges"
+	NodeService_StepMove_FullMethodName             = "/skerry.node.v1.NodeService/StepMove"
+	NodeService_CopyRange_FullMethodName            = "/skerry.node.v1.NodeService/CopyRange"
+	NodeService_DigestMove_FullMethodName           = "/skerry.node.v1.NodeService/DigestMove"
+	NodeService_MeasureLoad_FullMethodName          = "/skerry.node.v1.NodeService/MeasureLoad"
+	NodeService_Activity_FullMethodName             = "/skerry.node.v1.NodeService/Activity"
+	NodeService_TenantSizes_FullMethodName          = "/skerry.node.v1.NodeService/TenantSizes"
+	NodeService_PlanRebalance_FullMethodName        = "/skerry.node.v1.NodeService/PlanRebalance"
+	NodeService_Pin_FullMethodName                  = "/skerry.node.v1.NodeService/Pin"
+	NodeService_ReadTable_FullMethodName            = "/skerry.node.v1.NodeService/ReadTable"
+	NodeService_RestoreGroup_FullMethodName         = "/skerry.node.v1.NodeService/RestoreGroup"
+	NodeService_ForgetBlocks_FullMethodName         = "/skerry.node.v1.NodeService/ForgetBlocks"
+	NodeService_Retire_FullMethodName               = "/skerry.node.v1.NodeService/Retire"
+	NodeService_DigestReplica_FullMethodName        = "/skerry.node.v1.NodeService/DigestReplica"
+	NodeService_PlacementSamples_FullMethodName     = "/skerry.node.v1.NodeService/PlacementSamples"
+	NodeService_DescribePlacement_FullMethodName    = "/skerry.node.v1.NodeService/DescribePlacement"
 )
 
 // NodeServiceClient is the client API for NodeService service.
@@ -119,6 +121,10 @@ type NodeServiceClient interface {
 	UndoRetention(ctx context.Context, in *UndoRetentionRequest, opts ...grpc.CallOption) (*UndoRetentionResponse, error)
 	// DeleteTenant removes what a tenant has stored so far in the spans.
 	DeleteTenant(ctx context.Context, in *DeleteTenantRequest, opts ...grpc.CallOption) (*DeleteTenantResponse, error)
+	// DeleteService hides what a service has stored so far in the spans. The group's leader then has the blocks rewritten.
+	DeleteService(ctx context.Context, in *DeleteServiceRequest, opts ...grpc.CallOption) (*DeleteServiceResponse, error)
+	// ListServiceDeletions returns what is left of a tenant's deleted services in the spans.
+	ListServiceDeletions(ctx context.Context, in *ListServiceDeletionsRequest, opts ...grpc.CallOption) (*ListServiceDeletionsResponse, error)
 	// ControlCompaction pauses or resumes a group's compaction, or retries or cancels a job.
 	ControlCompaction(ctx context.Context, in *ControlCompactionRequest, opts ...grpc.CallOption) (*ControlCompactionResponse, error)
 	// AcceptTransfers delivers transfers to the group that owns their tenants. A stale range is refused as in AddBlock.
@@ -371,6 +377,26 @@ func (c *nodeServiceClient) DeleteTenant(ctx context.Context, in *DeleteTenantRe
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(DeleteTenantResponse)
 	err := c.cc.Invoke(ctx, NodeService_DeleteTenant_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeServiceClient) DeleteService(ctx context.Context, in *DeleteServiceRequest, opts ...grpc.CallOption) (*DeleteServiceResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DeleteServiceResponse)
+	err := c.cc.Invoke(ctx, NodeService_DeleteService_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeServiceClient) ListServiceDeletions(ctx context.Context, in *ListServiceDeletionsRequest, opts ...grpc.CallOption) (*ListServiceDeletionsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListServiceDeletionsResponse)
+	err := c.cc.Invoke(ctx, NodeService_ListServiceDeletions_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -796,6 +822,10 @@ type NodeServiceServer interface {
 	UndoRetention(context.Context, *UndoRetentionRequest) (*UndoRetentionResponse, error)
 	// DeleteTenant removes what a tenant has stored so far in the spans.
 	DeleteTenant(context.Context, *DeleteTenantRequest) (*DeleteTenantResponse, error)
+	// DeleteService hides what a service has stored so far in the spans. The group's leader then has the blocks rewritten.
+	DeleteService(context.Context, *DeleteServiceRequest) (*DeleteServiceResponse, error)
+	// ListServiceDeletions returns what is left of a tenant's deleted services in the spans.
+	ListServiceDeletions(context.Context, *ListServiceDeletionsRequest) (*ListServiceDeletionsResponse, error)
 	// ControlCompaction pauses or resumes a group's compaction, or retries or cancels a job.
 	ControlCompaction(context.Context, *ControlCompactionRequest) (*ControlCompactionResponse, error)
 	// AcceptTransfers delivers transfers to the group that owns their tenants. A stale range is refused as in AddBlock.
@@ -933,6 +963,12 @@ func (UnimplementedNodeServiceServer) UndoRetention(context.Context, *UndoRetent
 }
 func (UnimplementedNodeServiceServer) DeleteTenant(context.Context, *DeleteTenantRequest) (*DeleteTenantResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteTenant not implemented")
+}
+func (UnimplementedNodeServiceServer) DeleteService(context.Context, *DeleteServiceRequest) (*DeleteServiceResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DeleteService not implemented")
+}
+func (UnimplementedNodeServiceServer) ListServiceDeletions(context.Context, *ListServiceDeletionsRequest) (*ListServiceDeletionsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListServiceDeletions not implemented")
 }
 func (UnimplementedNodeServiceServer) ControlCompaction(context.Context, *ControlCompactionRequest) (*ControlCompactionResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ControlCompaction not implemented")
@@ -1367,6 +1403,42 @@ func _NodeService_DeleteTenant_Handler(srv interface{}, ctx context.Context, dec
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(NodeServiceServer).DeleteTenant(ctx, req.(*DeleteTenantRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _NodeService_DeleteService_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeleteServiceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).DeleteService(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_DeleteService_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).DeleteService(ctx, req.(*DeleteServiceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _NodeService_ListServiceDeletions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListServiceDeletionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).ListServiceDeletions(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_ListServiceDeletions_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).ListServiceDeletions(ctx, req.(*ListServiceDeletionsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -2104,6 +2176,14 @@ var NodeService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DeleteTenant",
 			Handler:    _NodeService_DeleteTenant_Handler,
+		},
+		{
+			MethodName: "DeleteService",
+			Handler:    _NodeService_DeleteService_Handler,
+		},
+		{
+			MethodName: "ListServiceDeletions",
+			Handler:    _NodeService_ListServiceDeletions_Handler,
 		},
 		{
 			MethodName: "ControlCompaction",

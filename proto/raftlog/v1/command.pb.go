@@ -99,6 +99,10 @@ const (
 	Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS Kind = 31
 	// IndexBlocks. Format 9.
 	Kind_KIND_INDEX_BLOCKS Kind = 32
+	// DeletedService. Format 10.
+	Kind_KIND_DELETE_SERVICE Kind = 33
+	// CompactionJob: creates a job that rewrites one block without its deleted services. Format 10.
+	Kind_KIND_REWRITE_BLOCK Kind = 34
 )
 
 // Enum value maps for Kind.
@@ -137,6 +141,8 @@ var (
 		30: "KIND_DECIDE_BUNDLING_COMPACTION",
 		31: "KIND_ACCEPT_UNINDEXED_TRANSFERS",
 		32: "KIND_INDEX_BLOCKS",
+		33: "KIND_DELETE_SERVICE",
+		34: "KIND_REWRITE_BLOCK",
 	}
 	Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":                   0,
@@ -172,6 +178,8 @@ var (
 		"KIND_DECIDE_BUNDLING_COMPACTION":    30,
 		"KIND_ACCEPT_UNINDEXED_TRANSFERS":    31,
 		"KIND_INDEX_BLOCKS":                  32,
+		"KIND_DELETE_SERVICE":                33,
+		"KIND_REWRITE_BLOCK":                 34,
 	}
 )
 
@@ -3822,7 +3830,9 @@ type CompactionJob struct {
 	// The names of the tombstones attached to the job, whose objects the worker deletes.
 	Tombstones []string `protobuf:"bytes,6,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
 	// The attempts of the BlockBatch that the sources come from; 0 if they come from the queue.
-	Attempts      uint32 `protobuf:"varint,7,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	Attempts uint32 `protobuf:"varint,7,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	// The job rewrites one block of any level without its deleted services, and ranks after all other jobs. Format 10.
+	Rewrite       bool `protobuf:"varint,8,opt,name=rewrite,proto3" json:"rewrite,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3904,6 +3914,13 @@ func (x *CompactionJob) GetAttempts() uint32 {
 		return x.Attempts
 	}
 	return 0
+}
+
+func (x *CompactionJob) GetRewrite() bool {
+	if x != nil {
+		return x.Rewrite
+	}
+	return false
 }
 
 // JobState is the mutable state of a job. It is stored in the state machine, and is not a command.
@@ -5584,15 +5601,21 @@ func (x *DeletionOutcome) GetMore() bool {
 	return false
 }
 
-// Deletion is a group's record of a deleted tenant. It is stored in the state machine, and is not a command.
+// Deletion is a group's record of a deleted tenant, and of a tenant's deleted services. It is stored in the state machine, and is not a command.
 type Deletion struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// As in DeleteTenant.
 	Until uint64 `protobuf:"varint,1,opt,name=until,proto3" json:"until,omitempty"`
 	// The log time of the deletion, in Unix nanoseconds. Results of jobs created earlier may contain deleted data.
-	At            int64 `protobuf:"varint,2,opt,name=at,proto3" json:"at,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	At int64 `protobuf:"varint,2,opt,name=at,proto3" json:"at,omitempty"`
+	// Sorted by name. If only services were deleted, until and at are 0. Format 10.
+	Services []*DeletedService `protobuf:"bytes,3,rep,name=services,proto3" json:"services,omitempty"`
+	// The log time at which services last changed, or at which an operator restarted the rewriting.
+	ServicesAt int64 `protobuf:"varint,4,opt,name=services_at,json=servicesAt,proto3" json:"services_at,omitempty"`
+	// How many results of rewrites in a row still held deleted services.
+	FutileRewrites uint32 `protobuf:"varint,5,opt,name=futile_rewrites,json=futileRewrites,proto3" json:"futile_rewrites,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Deletion) Reset() {
@@ -5635,6 +5658,27 @@ func (x *Deletion) GetUntil() uint64 {
 func (x *Deletion) GetAt() int64 {
 	if x != nil {
 		return x.At
+	}
+	return 0
+}
+
+func (x *Deletion) GetServices() []*DeletedService {
+	if x != nil {
+		return x.Services
+	}
+	return nil
+}
+
+func (x *Deletion) GetServicesAt() int64 {
+	if x != nil {
+		return x.ServicesAt
+	}
+	return 0
+}
+
+func (x *Deletion) GetFutileRewrites() uint32 {
+	if x != nil {
+		return x.FutileRewrites
 	}
 	return 0
 }
@@ -6017,7 +6061,7 @@ var File_raftlog_v1_command_proto protoreflect.FileDescriptor
 
 const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x18raftlog/v1/command.proto\x12\x11skerry.raftlog.v1\x1a\x18cluster/v1/cluster.proto\x1a\x1acluster/v1/rebalance.proto\x1a\x17cluster/v1/safety.proto\x1a\x18metastore/v1/types.proto\"\x83\x01\n" +
+	"\x18raftlog/v1/command.proto\x12\x11skerry.raftlog.v1\x1a\x18cluster/v1/cluster.proto\x1a\x1acluster/v1/rebalance.proto\x1a\x17cluster/v1/safety.proto\x1a\x18metastore/v1/types.proto\x1a\x19raftlog/v1/services.proto\"\x83\x01\n" +
 	"\x05Entry\x12\x1f\n" +
 	"\vproposed_at\x18\x01 \x01(\x06R\n" +
 	"proposedAt\x12!\n" +
@@ -6290,7 +6334,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x06blocks\x18\x01 \x03(\tR\x06blocks\x12\x1a\n" +
 	"\battempts\x18\x02 \x01(\rR\battempts\x12\x1d\n" +
 	"\n" +
-	"not_before\x18\x03 \x01(\x03R\tnotBefore\"\xbd\x01\n" +
+	"not_before\x18\x03 \x01(\x03R\tnotBefore\"\xd7\x01\n" +
 	"\rCompactionJob\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -6300,7 +6344,8 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\n" +
 	"tombstones\x18\x06 \x03(\tR\n" +
 	"tombstones\x12\x1a\n" +
-	"\battempts\x18\a \x01(\rR\battempts\"\xf6\x01\n" +
+	"\battempts\x18\a \x01(\rR\battempts\x12\x18\n" +
+	"\arewrite\x18\b \x01(\bR\arewrite\"\xf6\x01\n" +
 	"\bJobState\x122\n" +
 	"\x03job\x18\x01 \x01(\v2 .skerry.raftlog.v1.CompactionJobR\x03job\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x1f\n" +
@@ -6419,10 +6464,14 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x0fDeletionOutcome\x12\x16\n" +
 	"\x06blocks\x18\x01 \x01(\x04R\x06blocks\x12!\n" +
 	"\fobject_bytes\x18\x02 \x01(\x04R\vobjectBytes\x12\x12\n" +
-	"\x04more\x18\x03 \x01(\bR\x04more\"0\n" +
+	"\x04more\x18\x03 \x01(\bR\x04more\"\xb9\x01\n" +
 	"\bDeletion\x12\x14\n" +
 	"\x05until\x18\x01 \x01(\x04R\x05until\x12\x0e\n" +
-	"\x02at\x18\x02 \x01(\x03R\x02at\"\x94\x01\n" +
+	"\x02at\x18\x02 \x01(\x03R\x02at\x12=\n" +
+	"\bservices\x18\x03 \x03(\v2!.skerry.raftlog.v1.DeletedServiceR\bservices\x12\x1f\n" +
+	"\vservices_at\x18\x04 \x01(\x03R\n" +
+	"servicesAt\x12'\n" +
+	"\x0ffutile_rewrites\x18\x05 \x01(\rR\x0efutileRewrites\"\x94\x01\n" +
 	"\fExpiredShard\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -6454,7 +6503,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x05pairs\x18\x01 \x03(\v2\x1e.skerry.raftlog.v1.TenantShardR\x05pairs\";\n" +
 	"\vTenantShard\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
-	"\x05shard\x18\x02 \x01(\rR\x05shard*\xfd\x06\n" +
+	"\x05shard\x18\x02 \x01(\rR\x05shard*\xae\a\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fKIND_INIT_GROUP\x10\x01\x12\x19\n" +
@@ -6489,7 +6538,9 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x16KIND_CONFIRM_DELETIONS\x10\x1d\x12#\n" +
 	"\x1fKIND_DECIDE_BUNDLING_COMPACTION\x10\x1e\x12#\n" +
 	"\x1fKIND_ACCEPT_UNINDEXED_TRANSFERS\x10\x1f\x12\x15\n" +
-	"\x11KIND_INDEX_BLOCKS\x10 *{\n" +
+	"\x11KIND_INDEX_BLOCKS\x10 \x12\x17\n" +
+	"\x13KIND_DELETE_SERVICE\x10!\x12\x16\n" +
+	"\x12KIND_REWRITE_BLOCK\x10\"*{\n" +
 	"\rImportOutcome\x12\x1e\n" +
 	"\x1aIMPORT_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14IMPORT_OUTCOME_ADDED\x10\x01\x12\x17\n" +
@@ -6610,104 +6661,106 @@ var file_raftlog_v1_command_proto_goTypes = []any{
 	(v1.ReplicaRole)(0),           // 96: skerry.cluster.v1.ReplicaRole
 	(*v1.Settings)(nil),           // 97: skerry.cluster.v1.Settings
 	(*v11.BlockMeta)(nil),         // 98: metastore.v1.BlockMeta
-	(*v1.RouteError)(nil),         // 99: skerry.cluster.v1.RouteError
+	(*DeletedService)(nil),        // 99: skerry.raftlog.v1.DeletedService
+	(*v1.RouteError)(nil),         // 100: skerry.cluster.v1.RouteError
 }
 var file_raftlog_v1_command_proto_depIdxs = []int32{
-	7,  // 0: skerry.raftlog.v1.Entry.commands:type_name -> skerry.raftlog.v1.Command
-	0,  // 1: skerry.raftlog.v1.Command.kind:type_name -> skerry.raftlog.v1.Kind
-	85, // 2: skerry.raftlog.v1.Command.range:type_name -> skerry.cluster.v1.RangeRef
-	86, // 3: skerry.raftlog.v1.InitGroup.ranges:type_name -> skerry.cluster.v1.Range
-	87, // 4: skerry.raftlog.v1.BootstrapDirectory.map:type_name -> skerry.cluster.v1.RangeMap
-	86, // 5: skerry.raftlog.v1.ReplaceRanges.before:type_name -> skerry.cluster.v1.Range
-	86, // 6: skerry.raftlog.v1.ReplaceRanges.after:type_name -> skerry.cluster.v1.Range
-	2,  // 7: skerry.raftlog.v1.MoveStep.step:type_name -> skerry.raftlog.v1.MoveStep.Step
-	86, // 8: skerry.raftlog.v1.MoveStep.before:type_name -> skerry.cluster.v1.Range
-	86, // 9: skerry.raftlog.v1.MoveStep.after:type_name -> skerry.cluster.v1.Range
-	86, // 10: skerry.raftlog.v1.MoveStep.kept:type_name -> skerry.cluster.v1.Range
-	13, // 11: skerry.raftlog.v1.MoveStep.rows:type_name -> skerry.raftlog.v1.MovedRow
-	14, // 12: skerry.raftlog.v1.MoveStep.whole:type_name -> skerry.raftlog.v1.MovedSpan
-	15, // 13: skerry.raftlog.v1.MoveStep.marks:type_name -> skerry.raftlog.v1.MoveMarks
-	3,  // 14: skerry.raftlog.v1.Move.state:type_name -> skerry.raftlog.v1.Move.State
-	86, // 15: skerry.raftlog.v1.Move.before:type_name -> skerry.cluster.v1.Range
-	86, // 16: skerry.raftlog.v1.Move.after:type_name -> skerry.cluster.v1.Range
-	15, // 17: skerry.raftlog.v1.Move.marks:type_name -> skerry.raftlog.v1.MoveMarks
-	16, // 18: skerry.raftlog.v1.MoveOutcome.move:type_name -> skerry.raftlog.v1.Move
-	15, // 19: skerry.raftlog.v1.MoveOutcome.marks:type_name -> skerry.raftlog.v1.MoveMarks
-	22, // 20: skerry.raftlog.v1.DirectoryChange.register_node:type_name -> skerry.raftlog.v1.RegisterNode
-	25, // 21: skerry.raftlog.v1.DirectoryChange.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
-	26, // 22: skerry.raftlog.v1.DirectoryChange.create_group:type_name -> skerry.raftlog.v1.CreateGroup
-	27, // 23: skerry.raftlog.v1.DirectoryChange.activate_group:type_name -> skerry.raftlog.v1.ActivateGroup
-	28, // 24: skerry.raftlog.v1.DirectoryChange.add_replica:type_name -> skerry.raftlog.v1.AddReplica
-	29, // 25: skerry.raftlog.v1.DirectoryChange.set_replica_role:type_name -> skerry.raftlog.v1.SetReplicaRole
-	30, // 26: skerry.raftlog.v1.DirectoryChange.remove_replica:type_name -> skerry.raftlog.v1.RemoveReplica
-	31, // 27: skerry.raftlog.v1.DirectoryChange.start_split:type_name -> skerry.raftlog.v1.StartSplit
-	32, // 28: skerry.raftlog.v1.DirectoryChange.start_merge:type_name -> skerry.raftlog.v1.StartMerge
-	39, // 29: skerry.raftlog.v1.DirectoryChange.finish_operation:type_name -> skerry.raftlog.v1.FinishOperation
-	40, // 30: skerry.raftlog.v1.DirectoryChange.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
-	41, // 31: skerry.raftlog.v1.DirectoryChange.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
-	23, // 32: skerry.raftlog.v1.DirectoryChange.admit_node:type_name -> skerry.raftlog.v1.AdmitNode
-	42, // 33: skerry.raftlog.v1.DirectoryChange.take_over:type_name -> skerry.raftlog.v1.TakeOver
-	33, // 34: skerry.raftlog.v1.DirectoryChange.start_move:type_name -> skerry.raftlog.v1.StartMove
-	34, // 35: skerry.raftlog.v1.DirectoryChange.decide_move:type_name -> skerry.raftlog.v1.DecideMove
-	35, // 36: skerry.raftlog.v1.DirectoryChange.end_move:type_name -> skerry.raftlog.v1.EndMove
-	36, // 37: skerry.raftlog.v1.DirectoryChange.pause_move:type_name -> skerry.raftlog.v1.PauseMove
-	37, // 38: skerry.raftlog.v1.DirectoryChange.leave_group:type_name -> skerry.raftlog.v1.LeaveGroup
-	38, // 39: skerry.raftlog.v1.DirectoryChange.remove_group:type_name -> skerry.raftlog.v1.RemoveGroup
-	88, // 40: skerry.raftlog.v1.DirectoryChange.begin_rebalance:type_name -> skerry.cluster.v1.Rebalance
-	21, // 41: skerry.raftlog.v1.DirectoryChange.steer_rebalance:type_name -> skerry.raftlog.v1.SteerRebalance
-	89, // 42: skerry.raftlog.v1.DirectoryChange.record_backup:type_name -> skerry.cluster.v1.BackupRecord
-	19, // 43: skerry.raftlog.v1.DirectoryChange.recover_groups:type_name -> skerry.raftlog.v1.RecoverGroups
-	90, // 44: skerry.raftlog.v1.DirectoryChange.advance_restoration:type_name -> skerry.cluster.v1.Restoration
-	20, // 45: skerry.raftlog.v1.DirectoryChange.record_comparison:type_name -> skerry.raftlog.v1.RecordComparison
-	90, // 46: skerry.raftlog.v1.RecoverGroups.restoration:type_name -> skerry.cluster.v1.Restoration
-	26, // 47: skerry.raftlog.v1.RecoverGroups.successors:type_name -> skerry.raftlog.v1.CreateGroup
-	91, // 48: skerry.raftlog.v1.RecordComparison.comparison:type_name -> skerry.cluster.v1.Comparison
-	92, // 49: skerry.raftlog.v1.SteerRebalance.state:type_name -> skerry.cluster.v1.Rebalance.State
-	93, // 50: skerry.raftlog.v1.SteerRebalance.moves:type_name -> skerry.cluster.v1.PlannedMove
-	94, // 51: skerry.raftlog.v1.RegisterNode.node:type_name -> skerry.cluster.v1.Node
-	94, // 52: skerry.raftlog.v1.AdmitNode.node:type_name -> skerry.cluster.v1.Node
-	24, // 53: skerry.raftlog.v1.AdmitNode.over:type_name -> skerry.raftlog.v1.NodeStart
-	95, // 54: skerry.raftlog.v1.SetNodeState.state:type_name -> skerry.cluster.v1.NodeState
-	96, // 55: skerry.raftlog.v1.SetReplicaRole.role:type_name -> skerry.cluster.v1.ReplicaRole
-	97, // 56: skerry.raftlog.v1.ChangeSettings.settings:type_name -> skerry.cluster.v1.Settings
-	97, // 57: skerry.raftlog.v1.ChangeSettings.before:type_name -> skerry.cluster.v1.Settings
-	46, // 58: skerry.raftlog.v1.CompactionDecision.renew:type_name -> skerry.raftlog.v1.JobLease
-	47, // 59: skerry.raftlog.v1.CompactionDecision.complete:type_name -> skerry.raftlog.v1.JobCompletion
-	48, // 60: skerry.raftlog.v1.CompactionDecision.fail:type_name -> skerry.raftlog.v1.JobFailure
-	49, // 61: skerry.raftlog.v1.CompactionDecision.release:type_name -> skerry.raftlog.v1.JobRelease
-	46, // 62: skerry.raftlog.v1.CompactionDecision.assign:type_name -> skerry.raftlog.v1.JobLease
-	51, // 63: skerry.raftlog.v1.CompactionDecision.create:type_name -> skerry.raftlog.v1.CompactionJob
-	45, // 64: skerry.raftlog.v1.JobLease.job:type_name -> skerry.raftlog.v1.JobRef
-	45, // 65: skerry.raftlog.v1.JobCompletion.job:type_name -> skerry.raftlog.v1.JobRef
-	98, // 66: skerry.raftlog.v1.JobCompletion.blocks:type_name -> metastore.v1.BlockMeta
-	50, // 67: skerry.raftlog.v1.JobCompletion.return:type_name -> skerry.raftlog.v1.BlockBatch
-	45, // 68: skerry.raftlog.v1.JobFailure.job:type_name -> skerry.raftlog.v1.JobRef
-	45, // 69: skerry.raftlog.v1.JobRelease.job:type_name -> skerry.raftlog.v1.JobRef
-	50, // 70: skerry.raftlog.v1.JobRelease.return:type_name -> skerry.raftlog.v1.BlockBatch
-	51, // 71: skerry.raftlog.v1.JobState.job:type_name -> skerry.raftlog.v1.CompactionJob
-	55, // 72: skerry.raftlog.v1.ConfirmDeletions.gone:type_name -> skerry.raftlog.v1.GoneObjects
-	58, // 73: skerry.raftlog.v1.AcceptTransfers.transfers:type_name -> skerry.raftlog.v1.OutgoingTransfer
-	98, // 74: skerry.raftlog.v1.OutgoingTransfer.blocks:type_name -> metastore.v1.BlockMeta
-	60, // 75: skerry.raftlog.v1.AcceptOutcomes.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcome
-	62, // 76: skerry.raftlog.v1.AckTransfers.acks:type_name -> skerry.raftlog.v1.TransferAck
-	53, // 77: skerry.raftlog.v1.ImportTombstones.tombstones:type_name -> skerry.raftlog.v1.Tombstone
-	1,  // 78: skerry.raftlog.v1.ImportOutcomes.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	79, // 79: skerry.raftlog.v1.RetentionDecision.shards:type_name -> skerry.raftlog.v1.ExpiredShard
-	68, // 80: skerry.raftlog.v1.RetentionSweep.decision:type_name -> skerry.raftlog.v1.RetentionDecision
-	70, // 81: skerry.raftlog.v1.RetentionSweep.mark:type_name -> skerry.raftlog.v1.RetentionMark
-	74, // 82: skerry.raftlog.v1.RetentionMark.standing:type_name -> skerry.raftlog.v1.RetentionApproval
-	70, // 83: skerry.raftlog.v1.RetentionRecord.mark:type_name -> skerry.raftlog.v1.RetentionMark
-	74, // 84: skerry.raftlog.v1.RetentionRecord.approvals:type_name -> skerry.raftlog.v1.RetentionApproval
-	4,  // 85: skerry.raftlog.v1.ControlCompaction.action:type_name -> skerry.raftlog.v1.ControlCompaction.Action
-	82, // 86: skerry.raftlog.v1.Results.results:type_name -> skerry.raftlog.v1.Result
-	5,  // 87: skerry.raftlog.v1.Result.status:type_name -> skerry.raftlog.v1.Result.Status
-	99, // 88: skerry.raftlog.v1.Result.route:type_name -> skerry.cluster.v1.RouteError
-	84, // 89: skerry.raftlog.v1.IndexBlocks.pairs:type_name -> skerry.raftlog.v1.TenantShard
-	90, // [90:90] is the sub-list for method output_type
-	90, // [90:90] is the sub-list for method input_type
-	90, // [90:90] is the sub-list for extension type_name
-	90, // [90:90] is the sub-list for extension extendee
-	0,  // [0:90] is the sub-list for field type_name
+	7,   // 0: skerry.raftlog.v1.Entry.commands:type_name -> skerry.raftlog.v1.Command
+	0,   // 1: skerry.raftlog.v1.Command.kind:type_name -> skerry.raftlog.v1.Kind
+	85,  // 2: skerry.raftlog.v1.Command.range:type_name -> skerry.cluster.v1.RangeRef
+	86,  // 3: skerry.raftlog.v1.InitGroup.ranges:type_name -> skerry.cluster.v1.Range
+	87,  // 4: skerry.raftlog.v1.BootstrapDirectory.map:type_name -> skerry.cluster.v1.RangeMap
+	86,  // 5: skerry.raftlog.v1.ReplaceRanges.before:type_name -> skerry.cluster.v1.Range
+	86,  // 6: skerry.raftlog.v1.ReplaceRanges.after:type_name -> skerry.cluster.v1.Range
+	2,   // 7: skerry.raftlog.v1.MoveStep.step:type_name -> skerry.raftlog.v1.MoveStep.Step
+	86,  // 8: skerry.raftlog.v1.MoveStep.before:type_name -> skerry.cluster.v1.Range
+	86,  // 9: skerry.raftlog.v1.MoveStep.after:type_name -> skerry.cluster.v1.Range
+	86,  // 10: skerry.raftlog.v1.MoveStep.kept:type_name -> skerry.cluster.v1.Range
+	13,  // 11: skerry.raftlog.v1.MoveStep.rows:type_name -> skerry.raftlog.v1.MovedRow
+	14,  // 12: skerry.raftlog.v1.MoveStep.whole:type_name -> skerry.raftlog.v1.MovedSpan
+	15,  // 13: skerry.raftlog.v1.MoveStep.marks:type_name -> skerry.raftlog.v1.MoveMarks
+	3,   // 14: skerry.raftlog.v1.Move.state:type_name -> skerry.raftlog.v1.Move.State
+	86,  // 15: skerry.raftlog.v1.Move.before:type_name -> skerry.cluster.v1.Range
+	86,  // 16: skerry.raftlog.v1.Move.after:type_name -> skerry.cluster.v1.Range
+	15,  // 17: skerry.raftlog.v1.Move.marks:type_name -> skerry.raftlog.v1.MoveMarks
+	16,  // 18: skerry.raftlog.v1.MoveOutcome.move:type_name -> skerry.raftlog.v1.Move
+	15,  // 19: skerry.raftlog.v1.MoveOutcome.marks:type_name -> skerry.raftlog.v1.MoveMarks
+	22,  // 20: skerry.raftlog.v1.DirectoryChange.register_node:type_name -> skerry.raftlog.v1.RegisterNode
+	25,  // 21: skerry.raftlog.v1.DirectoryChange.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
+	26,  // 22: skerry.raftlog.v1.DirectoryChange.create_group:type_name -> skerry.raftlog.v1.CreateGroup
+	27,  // 23: skerry.raftlog.v1.DirectoryChange.activate_group:type_name -> skerry.raftlog.v1.ActivateGroup
+	28,  // 24: skerry.raftlog.v1.DirectoryChange.add_replica:type_name -> skerry.raftlog.v1.AddReplica
+	29,  // 25: skerry.raftlog.v1.DirectoryChange.set_replica_role:type_name -> skerry.raftlog.v1.SetReplicaRole
+	30,  // 26: skerry.raftlog.v1.DirectoryChange.remove_replica:type_name -> skerry.raftlog.v1.RemoveReplica
+	31,  // 27: skerry.raftlog.v1.DirectoryChange.start_split:type_name -> skerry.raftlog.v1.StartSplit
+	32,  // 28: skerry.raftlog.v1.DirectoryChange.start_merge:type_name -> skerry.raftlog.v1.StartMerge
+	39,  // 29: skerry.raftlog.v1.DirectoryChange.finish_operation:type_name -> skerry.raftlog.v1.FinishOperation
+	40,  // 30: skerry.raftlog.v1.DirectoryChange.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
+	41,  // 31: skerry.raftlog.v1.DirectoryChange.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
+	23,  // 32: skerry.raftlog.v1.DirectoryChange.admit_node:type_name -> skerry.raftlog.v1.AdmitNode
+	42,  // 33: skerry.raftlog.v1.DirectoryChange.take_over:type_name -> skerry.raftlog.v1.TakeOver
+	33,  // 34: skerry.raftlog.v1.DirectoryChange.start_move:type_name -> skerry.raftlog.v1.StartMove
+	34,  // 35: skerry.raftlog.v1.DirectoryChange.decide_move:type_name -> skerry.raftlog.v1.DecideMove
+	35,  // 36: skerry.raftlog.v1.DirectoryChange.end_move:type_name -> skerry.raftlog.v1.EndMove
+	36,  // 37: skerry.raftlog.v1.DirectoryChange.pause_move:type_name -> skerry.raftlog.v1.PauseMove
+	37,  // 38: skerry.raftlog.v1.DirectoryChange.leave_group:type_name -> skerry.raftlog.v1.LeaveGroup
+	38,  // 39: skerry.raftlog.v1.DirectoryChange.remove_group:type_name -> skerry.raftlog.v1.RemoveGroup
+	88,  // 40: skerry.raftlog.v1.DirectoryChange.begin_rebalance:type_name -> skerry.cluster.v1.Rebalance
+	21,  // 41: skerry.raftlog.v1.DirectoryChange.steer_rebalance:type_name -> skerry.raftlog.v1.SteerRebalance
+	89,  // 42: skerry.raftlog.v1.DirectoryChange.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	19,  // 43: skerry.raftlog.v1.DirectoryChange.recover_groups:type_name -> skerry.raftlog.v1.RecoverGroups
+	90,  // 44: skerry.raftlog.v1.DirectoryChange.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	20,  // 45: skerry.raftlog.v1.DirectoryChange.record_comparison:type_name -> skerry.raftlog.v1.RecordComparison
+	90,  // 46: skerry.raftlog.v1.RecoverGroups.restoration:type_name -> skerry.cluster.v1.Restoration
+	26,  // 47: skerry.raftlog.v1.RecoverGroups.successors:type_name -> skerry.raftlog.v1.CreateGroup
+	91,  // 48: skerry.raftlog.v1.RecordComparison.comparison:type_name -> skerry.cluster.v1.Comparison
+	92,  // 49: skerry.raftlog.v1.SteerRebalance.state:type_name -> skerry.cluster.v1.Rebalance.State
+	93,  // 50: skerry.raftlog.v1.SteerRebalance.moves:type_name -> skerry.cluster.v1.PlannedMove
+	94,  // 51: skerry.raftlog.v1.RegisterNode.node:type_name -> skerry.cluster.v1.Node
+	94,  // 52: skerry.raftlog.v1.AdmitNode.node:type_name -> skerry.cluster.v1.Node
+	24,  // 53: skerry.raftlog.v1.AdmitNode.over:type_name -> skerry.raftlog.v1.NodeStart
+	95,  // 54: skerry.raftlog.v1.SetNodeState.state:type_name -> skerry.cluster.v1.NodeState
+	96,  // 55: skerry.raftlog.v1.SetReplicaRole.role:type_name -> skerry.cluster.v1.ReplicaRole
+	97,  // 56: skerry.raftlog.v1.ChangeSettings.settings:type_name -> skerry.cluster.v1.Settings
+	97,  // 57: skerry.raftlog.v1.ChangeSettings.before:type_name -> skerry.cluster.v1.Settings
+	46,  // 58: skerry.raftlog.v1.CompactionDecision.renew:type_name -> skerry.raftlog.v1.JobLease
+	47,  // 59: skerry.raftlog.v1.CompactionDecision.complete:type_name -> skerry.raftlog.v1.JobCompletion
+	48,  // 60: skerry.raftlog.v1.CompactionDecision.fail:type_name -> skerry.raftlog.v1.JobFailure
+	49,  // 61: skerry.raftlog.v1.CompactionDecision.release:type_name -> skerry.raftlog.v1.JobRelease
+	46,  // 62: skerry.raftlog.v1.CompactionDecision.assign:type_name -> skerry.raftlog.v1.JobLease
+	51,  // 63: skerry.raftlog.v1.CompactionDecision.create:type_name -> skerry.raftlog.v1.CompactionJob
+	45,  // 64: skerry.raftlog.v1.JobLease.job:type_name -> skerry.raftlog.v1.JobRef
+	45,  // 65: skerry.raftlog.v1.JobCompletion.job:type_name -> skerry.raftlog.v1.JobRef
+	98,  // 66: skerry.raftlog.v1.JobCompletion.blocks:type_name -> metastore.v1.BlockMeta
+	50,  // 67: skerry.raftlog.v1.JobCompletion.return:type_name -> skerry.raftlog.v1.BlockBatch
+	45,  // 68: skerry.raftlog.v1.JobFailure.job:type_name -> skerry.raftlog.v1.JobRef
+	45,  // 69: skerry.raftlog.v1.JobRelease.job:type_name -> skerry.raftlog.v1.JobRef
+	50,  // 70: skerry.raftlog.v1.JobRelease.return:type_name -> skerry.raftlog.v1.BlockBatch
+	51,  // 71: skerry.raftlog.v1.JobState.job:type_name -> skerry.raftlog.v1.CompactionJob
+	55,  // 72: skerry.raftlog.v1.ConfirmDeletions.gone:type_name -> skerry.raftlog.v1.GoneObjects
+	58,  // 73: skerry.raftlog.v1.AcceptTransfers.transfers:type_name -> skerry.raftlog.v1.OutgoingTransfer
+	98,  // 74: skerry.raftlog.v1.OutgoingTransfer.blocks:type_name -> metastore.v1.BlockMeta
+	60,  // 75: skerry.raftlog.v1.AcceptOutcomes.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcome
+	62,  // 76: skerry.raftlog.v1.AckTransfers.acks:type_name -> skerry.raftlog.v1.TransferAck
+	53,  // 77: skerry.raftlog.v1.ImportTombstones.tombstones:type_name -> skerry.raftlog.v1.Tombstone
+	1,   // 78: skerry.raftlog.v1.ImportOutcomes.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	79,  // 79: skerry.raftlog.v1.RetentionDecision.shards:type_name -> skerry.raftlog.v1.ExpiredShard
+	68,  // 80: skerry.raftlog.v1.RetentionSweep.decision:type_name -> skerry.raftlog.v1.RetentionDecision
+	70,  // 81: skerry.raftlog.v1.RetentionSweep.mark:type_name -> skerry.raftlog.v1.RetentionMark
+	74,  // 82: skerry.raftlog.v1.RetentionMark.standing:type_name -> skerry.raftlog.v1.RetentionApproval
+	70,  // 83: skerry.raftlog.v1.RetentionRecord.mark:type_name -> skerry.raftlog.v1.RetentionMark
+	74,  // 84: skerry.raftlog.v1.RetentionRecord.approvals:type_name -> skerry.raftlog.v1.RetentionApproval
+	4,   // 85: skerry.raftlog.v1.ControlCompaction.action:type_name -> skerry.raftlog.v1.ControlCompaction.Action
+	99,  // 86: skerry.raftlog.v1.Deletion.services:type_name -> skerry.raftlog.v1.DeletedService
+	82,  // 87: skerry.raftlog.v1.Results.results:type_name -> skerry.raftlog.v1.Result
+	5,   // 88: skerry.raftlog.v1.Result.status:type_name -> skerry.raftlog.v1.Result.Status
+	100, // 89: skerry.raftlog.v1.Result.route:type_name -> skerry.cluster.v1.RouteError
+	84,  // 90: skerry.raftlog.v1.IndexBlocks.pairs:type_name -> skerry.raftlog.v1.TenantShard
+	91,  // [91:91] is the sub-list for method output_type
+	91,  // [91:91] is the sub-list for method input_type
+	91,  // [91:91] is the sub-list for extension type_name
+	91,  // [91:91] is the sub-list for extension extendee
+	0,   // [0:91] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_command_proto_init() }
@@ -6715,6 +6768,7 @@ func file_raftlog_v1_command_proto_init() {
 	if File_raftlog_v1_command_proto != nil {
 		return
 	}
+	file_raftlog_v1_services_proto_init()
 	file_raftlog_v1_command_proto_msgTypes[12].OneofWrappers = []any{
 		(*DirectoryChange_RegisterNode)(nil),
 		(*DirectoryChange_SetNodeState)(nil),

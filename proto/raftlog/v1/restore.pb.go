@@ -89,6 +89,7 @@ type Saved struct {
 	//	*Saved_Mark
 	//	*Saved_Replaced
 	//	*Saved_Unindexed
+	//	*Saved_DeletedService
 	Item          isSaved_Item `protobuf_oneof:"item"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -233,6 +234,15 @@ func (x *Saved) GetUnindexed() *v11.BlockMeta {
 	return nil
 }
 
+func (x *Saved) GetDeletedService() *DeletedService {
+	if x != nil {
+		if x, ok := x.Item.(*Saved_DeletedService); ok {
+			return x.DeletedService
+		}
+	}
+	return nil
+}
+
 type isSaved_Item interface {
 	isSaved_Item()
 }
@@ -278,6 +288,11 @@ type Saved_Unindexed struct {
 	Unindexed *v11.BlockMeta `protobuf:"bytes,12,opt,name=unindexed,proto3,oneof"`
 }
 
+type Saved_DeletedService struct {
+	// This item is restored into every group. Format 10.
+	DeletedService *DeletedService `protobuf:"bytes,13,opt,name=deleted_service,json=deletedService,proto3,oneof"`
+}
+
 func (*Saved_Rows) isSaved_Item() {}
 
 func (*Saved_Timeline) isSaved_Item() {}
@@ -295,6 +310,8 @@ func (*Saved_Mark) isSaved_Item() {}
 func (*Saved_Replaced) isSaved_Item() {}
 
 func (*Saved_Unindexed) isSaved_Item() {}
+
+func (*Saved_DeletedService) isSaved_Item() {}
 
 // SavedReplaced lists blocks that compaction has replaced, and that must not be added again.
 type SavedReplaced struct {
@@ -755,10 +772,10 @@ var File_raftlog_v1_restore_proto protoreflect.FileDescriptor
 
 const file_raftlog_v1_restore_proto_rawDesc = "" +
 	"\n" +
-	"\x18raftlog/v1/restore.proto\x12\x11skerry.raftlog.v1\x1a\x18cluster/v1/cluster.proto\x1a\x18metastore/v1/types.proto\x1a\x18raftlog/v1/command.proto\"<\n" +
+	"\x18raftlog/v1/restore.proto\x12\x11skerry.raftlog.v1\x1a\x18cluster/v1/cluster.proto\x1a\x18metastore/v1/types.proto\x1a\x18raftlog/v1/command.proto\x1a\x19raftlog/v1/services.proto\"<\n" +
 	"\n" +
 	"SavedTable\x12.\n" +
-	"\x05items\x18\x01 \x03(\v2\x18.skerry.raftlog.v1.SavedR\x05items\"\xd4\x04\n" +
+	"\x05items\x18\x01 \x03(\v2\x18.skerry.raftlog.v1.SavedR\x05items\"\xa2\x05\n" +
 	"\x05Saved\x127\n" +
 	"\bkeyspace\x18\x01 \x01(\x0e2\x1b.skerry.cluster.v1.KeyspaceR\bkeyspace\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\fR\x06tenant\x12\x14\n" +
@@ -772,7 +789,8 @@ const file_raftlog_v1_restore_proto_rawDesc = "" +
 	"\x04mark\x18\n" +
 	" \x01(\v2\x1c.skerry.raftlog.v1.SavedMarkH\x00R\x04mark\x12>\n" +
 	"\breplaced\x18\v \x01(\v2 .skerry.raftlog.v1.SavedReplacedH\x00R\breplaced\x127\n" +
-	"\tunindexed\x18\f \x01(\v2\x17.metastore.v1.BlockMetaH\x00R\tunindexedB\x06\n" +
+	"\tunindexed\x18\f \x01(\v2\x17.metastore.v1.BlockMetaH\x00R\tunindexed\x12L\n" +
+	"\x0fdeleted_service\x18\r \x01(\v2!.skerry.raftlog.v1.DeletedServiceH\x00R\x0edeletedServiceB\x06\n" +
 	"\x04item\"@\n" +
 	"\rSavedReplaced\x12\x10\n" +
 	"\x03ids\x18\x01 \x01(\fR\x03ids\x12\x1d\n" +
@@ -835,8 +853,9 @@ var file_raftlog_v1_restore_proto_goTypes = []any{
 	(*Tombstone)(nil),        // 10: skerry.raftlog.v1.Tombstone
 	(*OutgoingTransfer)(nil), // 11: skerry.raftlog.v1.OutgoingTransfer
 	(*v11.BlockMeta)(nil),    // 12: metastore.v1.BlockMeta
-	(*v1.Range)(nil),         // 13: skerry.cluster.v1.Range
-	(*MoveMarks)(nil),        // 14: skerry.raftlog.v1.MoveMarks
+	(*DeletedService)(nil),   // 13: skerry.raftlog.v1.DeletedService
+	(*v1.Range)(nil),         // 14: skerry.cluster.v1.Range
+	(*MoveMarks)(nil),        // 15: skerry.raftlog.v1.MoveMarks
 }
 var file_raftlog_v1_restore_proto_depIdxs = []int32{
 	1,  // 0: skerry.raftlog.v1.SavedTable.items:type_name -> skerry.raftlog.v1.Saved
@@ -848,15 +867,16 @@ var file_raftlog_v1_restore_proto_depIdxs = []int32{
 	5,  // 6: skerry.raftlog.v1.Saved.mark:type_name -> skerry.raftlog.v1.SavedMark
 	2,  // 7: skerry.raftlog.v1.Saved.replaced:type_name -> skerry.raftlog.v1.SavedReplaced
 	12, // 8: skerry.raftlog.v1.Saved.unindexed:type_name -> metastore.v1.BlockMeta
-	1,  // 9: skerry.raftlog.v1.RestoreStep.items:type_name -> skerry.raftlog.v1.Saved
-	7,  // 10: skerry.raftlog.v1.RestoreStep.end:type_name -> skerry.raftlog.v1.RestoreEnd
-	13, // 11: skerry.raftlog.v1.RestoreEnd.ranges:type_name -> skerry.cluster.v1.Range
-	14, // 12: skerry.raftlog.v1.RestoreEnd.marks:type_name -> skerry.raftlog.v1.MoveMarks
-	13, // [13:13] is the sub-list for method output_type
-	13, // [13:13] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	13, // 9: skerry.raftlog.v1.Saved.deleted_service:type_name -> skerry.raftlog.v1.DeletedService
+	1,  // 10: skerry.raftlog.v1.RestoreStep.items:type_name -> skerry.raftlog.v1.Saved
+	7,  // 11: skerry.raftlog.v1.RestoreStep.end:type_name -> skerry.raftlog.v1.RestoreEnd
+	14, // 12: skerry.raftlog.v1.RestoreEnd.ranges:type_name -> skerry.cluster.v1.Range
+	15, // 13: skerry.raftlog.v1.RestoreEnd.marks:type_name -> skerry.raftlog.v1.MoveMarks
+	14, // [14:14] is the sub-list for method output_type
+	14, // [14:14] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_restore_proto_init() }
@@ -865,6 +885,7 @@ func file_raftlog_v1_restore_proto_init() {
 		return
 	}
 	file_raftlog_v1_command_proto_init()
+	file_raftlog_v1_services_proto_init()
 	file_raftlog_v1_restore_proto_msgTypes[1].OneofWrappers = []any{
 		(*Saved_Rows)(nil),
 		(*Saved_Timeline)(nil),
@@ -875,6 +896,7 @@ func file_raftlog_v1_restore_proto_init() {
 		(*Saved_Mark)(nil),
 		(*Saved_Replaced)(nil),
 		(*Saved_Unindexed)(nil),
+		(*Saved_DeletedService)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -41,6 +41,8 @@ type Options struct {
 	Budget, LongBudget time.Duration
 	Calls              int // limit of concurrent calls to nodes
 	MaxAnswerBytes     int
+	// AllowDeletion enables DeleteService.
+	AllowDeletion bool
 	// RouterFault returns an error if the responding nodes belong to a different cluster than the router. The field may be nil.
 	RouterFault func() error
 	// Workers lists the compaction-workers that poll this router.

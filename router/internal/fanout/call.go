@@ -66,6 +66,8 @@ var (
 	TenantSizesCall      = Call{Name: "ListTenantSizes"}
 	UndoRetentionCall    = Call{Name: "UndoRetention"}
 	RemoveBlocksCall     = Call{Name: "RemoveBlocks"}
+	DeleteServiceCall    = Call{Name: "DeleteService"}
+	ServiceDeletionsCall = Call{Name: "ListServiceDeletions"}.Queued()
 )
 
 // Queued returns the call for a read that may wait in a node's queue. Its duration says nothing about the replica, so it is neither

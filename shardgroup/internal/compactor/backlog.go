@@ -15,13 +15,13 @@ const maxSilentJobs = 64
 // backlog returns the work that is waiting at a log time, lowest level first, and omits empty levels. It reads the tables' totals, and
 // up to maxSilentJobs jobs with an expired lease, which also count as waiting for a worker.
 func backlog(v statemachine.View, now planner.Time, config compaction.Config) ([]*nodev1.LevelBacklog, error) {
-	var levels [queue.Levels]nodev1.LevelBacklog
+	var levels [queue.Levels + 1]nodev1.LevelBacklog
 	totals, err := v.Jobs.Totals()
 	if err != nil {
 		return nil, err
 	}
 	for _, total := range totals {
-		switch level := &levels[min(total.Level, queue.Levels-1)]; {
+		switch level := &levels[min(total.Level, queue.Levels)]; {
 		case total.InProgress:
 			level.JobsInProgress += total.Jobs
 		default:
@@ -29,7 +29,7 @@ func backlog(v statemachine.View, now planner.Time, config compaction.Config) ([
 		}
 	}
 	var waiting []*nodev1.LevelBacklog
-	for n := range levels {
+	for n := range queue.Levels {
 		level := &levels[n]
 		level.Level = uint32(n)
 		total, err := v.Queue.Totals(level.GetLevel())
@@ -46,8 +46,11 @@ func backlog(v statemachine.View, now planner.Time, config compaction.Config) ([
 		waiting = append(waiting, level)
 	}
 	deletions, err := dueDeletions(v, now, config)
-	if deletions > 0 {
-		waiting = append(waiting, &nodev1.LevelBacklog{Level: queue.Levels, JobsWaiting: deletions})
+	// The last entry has the jobs that only remove data: rewrites, and deletions of objects.
+	last := &levels[queue.Levels]
+	last.Level, last.JobsWaiting = queue.Levels, last.GetJobsWaiting()+deletions
+	if last.GetJobsWaiting()+last.GetJobsInProgress() > 0 {
+		waiting = append(waiting, last)
 	}
 	return waiting, err
 }

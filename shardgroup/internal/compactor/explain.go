@@ -49,6 +49,8 @@ func (d *describer) describe() error {
 		if err := d.batches(level); err != nil {
 			return err
 		}
+	}
+	for level := range uint32(queue.Levels + 1) { // rewrites come after the last level
 		for _, inProgress := range []schedule.Status{schedule.Unassigned, schedule.InProgress} {
 			if err := d.jobs(level, inProgress); err != nil {
 				return err

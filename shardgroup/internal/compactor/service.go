@@ -48,6 +48,9 @@ func (c *Compactor) ListTombstones(ctx context.Context, request *nodev1.ListTomb
 		if err == nil {
 			response.DeletedTenants, err = v.Hidden()
 		}
+		if err == nil {
+			response.DeletedServices, err = v.DeletedServices()
+		}
 		return err
 	})
 	if response != nil {

@@ -1,5 +1,5 @@
-// Package deletions deletes tenants and single blocks, imports tombstones, hands stray tombstones to their owners, and confirms
-// in the bucket that objects are gone. It never deletes an object: compaction-workers do.
+// Package deletions deletes tenants, services and single blocks, imports tombstones, hands stray tombstones to their owners, and
+// confirms in the bucket that objects are gone. It never deletes an object: compaction-workers do.
 package deletions
 
 import (
@@ -55,12 +55,13 @@ func New(options Options, log *zap.Logger) *Deletions {
 	}
 }
 
-// Lead hands over a group's stray tombstones and confirms its deletions, until the context ends.
+// Lead hands over a group's stray tombstones, has its blocks with deleted services rewritten, and confirms its deletions, until the context ends.
 func (d *Deletions) Lead(ctx context.Context, g *raft.Replica) {
-	var strays sync.WaitGroup
-	strays.Go(func() { d.sendStrays(ctx, g) })
+	var tasks sync.WaitGroup
+	tasks.Go(func() { d.sendStrays(ctx, g) })
+	tasks.Go(func() { d.rewriteBlocks(ctx, g) })
 	d.confirmDeletions(ctx, g)
-	strays.Wait()
+	tasks.Wait()
 }
 
 // Confirms reports whether the node checks in the bucket that the objects of deleted tenants are gone.

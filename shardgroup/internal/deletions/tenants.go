@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"time"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
 // clockSkew is how far a router's clock may be ahead of a node's clock.
@@ -30,15 +32,7 @@ func (d *Deletions) deleteTenant(ctx context.Context, request *nodev1.DeleteTena
 	if tenant == "" || len(tenant) > metastorev1.MaxTenantBytes {
 		return nil, fmt.Errorf("%w: the tenant's name has %d bytes, want 1 to %d", fault.ErrBadRequest, len(tenant), metastorev1.MaxTenantBytes)
 	}
-	if err := groups.CheckRanges(request.GetRanges()); err != nil {
-		return nil, err
-	}
-	// Refuse a cutoff in the future, because the group would then reject the tenant's new data until the cutoff has passed.
-	if latest := uint64(d.options.Clock.Time().Add(clockSkew).UnixMilli()); request.GetUntil() > latest {
-		return nil, fmt.Errorf("%w: the deletion's cutoff %d is too far in the future, the latest allowed is %d: check the router's clock",
-			fault.ErrBadRequest, request.GetUntil(), latest)
-	}
-	group, err := d.options.Groups.Data(request.GetGroupId())
+	group, err := d.groupFor(request.GetGroupId(), request.GetRanges(), request.GetUntil())
 	if err != nil {
 		return nil, err
 	}
@@ -57,4 +51,17 @@ func (d *Deletions) deleteTenant(ctx context.Context, request *nodev1.DeleteTena
 		}
 	}
 	return total, nil
+}
+
+// groupFor checks the ranges and the cutoff time of a deletion, and returns its group.
+func (d *Deletions) groupFor(groupID uint64, ranges []*clusterv1.RangeRef, until uint64) (*raft.Replica, error) {
+	if err := groups.CheckRanges(ranges); err != nil {
+		return nil, err
+	}
+	// Refuse a cutoff in the future, because the group would then reject the tenant's new data until the cutoff has passed.
+	if latest := uint64(d.options.Clock.Time().Add(clockSkew).UnixMilli()); until > latest {
+		return nil, fmt.Errorf("%w: the deletion's cutoff %d is too far in the future, the latest allowed is %d: check the router's clock",
+			fault.ErrBadRequest, until, latest)
+	}
+	return d.options.Groups.Data(groupID)
 }

@@ -4,7 +4,6 @@ package planview
 import (
 	"fmt"
 	"iter"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -61,22 +60,23 @@ func (v View) jobState(name string) (*raftlogv1.JobState, error) {
 // Of returns the view of a state.
 func Of(v statemachine.View) View {
 	hidden := sync.OnceValues(v.Hidden)
-	cutoffs := sync.OnceValues(func() ([]uint64, error) {
-		byTenant, err := hidden()
-		return slices.Sorted(maps.Values(byTenant)), err
-	})
+	cutoffs := sync.OnceValues(func() ([]uint64, error) { return v.CutoffsOf("") })
 	return View{v, &jobsRead{states: map[string]*raftlogv1.JobState{}}, hidden, cutoffs}
 }
 
-// Cutoffs returns the sorted times up to which tenants were deleted from segments.
+// Cutoffs returns the sorted times up to which tenants and services were deleted from segments.
 func (v View) Cutoffs() ([]uint64, error) { return v.cutoffs() }
 
+// ServiceCutoffs returns the sorted times up to which services were deleted from a tenant's blocks.
+func (v View) ServiceCutoffs(tenant string) ([]uint64, error) { return v.CutoffsOf(tenant) }
+
 var (
-	_ schedule.View         = View{}
-	_ schedule.RemovalView  = View{}
-	_ retention.View        = View{}
-	_ compaction.SizeView   = View{}
-	_ compaction.CutoffView = View{}
+	_ schedule.View                = View{}
+	_ schedule.RemovalView         = View{}
+	_ retention.View               = View{}
+	_ compaction.SizeView          = View{}
+	_ compaction.CutoffView        = View{}
+	_ compaction.ServiceCutoffView = View{}
 )
 
 // Listed translates a list of the state machine, row by row.
@@ -207,7 +207,7 @@ func JobOf(state *raftlogv1.JobState) schedule.Job {
 		status = schedule.InProgress
 	}
 	return schedule.Job{
-		Name: state.GetJob().GetName(), Level: state.GetJob().GetLevel(), Status: status, Token: state.GetToken(),
+		Name: state.GetJob().GetName(), Level: jobs.Rank(state.GetJob()), Status: status, Token: state.GetToken(),
 		CreatedAt: planner.Time(state.GetCreatedAt()), LeaseExpiresAt: planner.Time(state.GetLeaseExpiresAt()), Failures: state.GetFailures(),
 		Revision: state.GetRevision(),
 	}

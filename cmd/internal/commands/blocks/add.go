@@ -26,7 +26,7 @@ const listedMax = 10
 func Commands() []cli.Command {
 	return []cli.Command{
 		blockAddCommand(), blockGetCommand(), blockRemoveCommand(), queryCommand(), labelsCommand(), usageCommand(),
-		tenantsCommand(), tenantsDeleteCommand(), importCommand(),
+		tenantsCommand(), tenantsDeleteCommand(), tenantsDeletionsCommand(), importCommand(),
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"sync"
 
 	"google.golang.org/grpc"
@@ -19,6 +20,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli/usage"
+	"github.com/skerrydb/skerry/internal/retry"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/router"
@@ -195,20 +197,38 @@ func writeTenants(w io.Writer, format string, tenants []tenant, withStats bool) 
 
 func tenantsDeleteCommand() cli.Command {
 	return cli.Command{
-		Name: "tenants delete", Args: "TENANT", Summary: "delete what a tenant has stored so far",
+		Name: "tenants delete", Args: "TENANT", Summary: "delete what a tenant, or one of its services, has stored so far",
 		Detail: "The tenant's blocks and its part of segments disappear from all query results; compaction-workers delete\n" +
 			"the objects later. Data added afterwards is kept. This cannot be undone. The router\n" +
-			"must run with -tenants.allow-delete.\n",
+			"must run with -tenants.allow-delete.\n\n" +
+			"With -service only that service's data disappears, and workers rewrite the blocks that hold it.\n",
 		Setup: setUpTenantsDelete,
 	}
 }
 
 func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set)
-	sure := set.String("confirm", "", "`TENANT` confirm the deletion by repeating the tenant's name")
+	sure := set.String("confirm", "", "`TENANT` confirm the deletion by repeating the tenant's name, or TENANT/SERVICE with -service")
+	ofService := &adminv1.DeleteServiceRequest{}
+	set.StringVar(&ofService.Service, "service", "", "`NAME` delete only the data of this service")
+	set.BoolVar(&ofService.DryRun, "dry-run", false, "with -service: show the blocks and bytes that hold the service, and change nothing")
+	set.BoolVar(&ofService.Retry, "retry", false, "with -service: delete no more data, but start again a rewriting that has stopped")
+	wait := set.Bool("wait", false, "with -service: show the progress until the data has left the bucket")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) != 1 || args[0] == "" {
 			return flags.Usagef("give one tenant")
+		}
+		given := false // An empty -service, such as that of an unset shell variable, must never mean the whole tenant.
+		set.Visit(func(f *flag.Flag) { given = given || f.Name == "service" })
+		if given {
+			ofService.Tenant = args[0]
+			return deleteService(ctx, std, c, ofService, *sure, *wait)
+		}
+		if ofService.DryRun || ofService.Retry || *wait {
+			return flags.Usagef("-dry-run, -retry and -wait need -service; nothing was deleted")
+		}
+		if strings.HasPrefix(*sure, args[0]+"/") {
+			return flags.Usagef("-confirm names a service, but -service is missing; nothing was deleted")
 		}
 		if *sure != args[0] {
 			again, _ := output.QuoteForBash(args[0], 0)
@@ -230,6 +250,7 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 		if listErr == nil && !slices.Contains(listed.GetTenantIds(), args[0]) {
 			fmt.Fprintf(std.Err, "%s was not among the tenants that have data: if you meant another tenant, see: skerry tenants\n", output.OneLine(args[0]))
 		}
+		retry.Pause(ctx, openSegmentTime)
 		until := "" // stays empty with Skerry's first release, which does not send DeletedUntilTrailer
 		if told := trailer.Get(router.DeletedUntilTrailer); len(told) > 0 {
 			until = ": all data stored until " + told[0]

@@ -14,6 +14,7 @@ import (
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -23,6 +24,8 @@ type deletions struct {
 	mu sync.Mutex
 	// until maps a tenant to the time, in Unix milliseconds, up to which it was deleted.
 	until map[string]uint64
+	// services holds the deleted services. Skerry refuses to delete one while a mirror runs.
+	services raftlogv1.ServiceCutoffs
 }
 
 // refreshDeletions reads the deleted tenants from Skerry.
@@ -36,9 +39,12 @@ func (m *Mirror) refreshDeletions(ctx context.Context) error {
 	for _, group := range response.GetGroups() {
 		for tenant, until := range group.GetList().GetDeletedTenants() {
 			if until > m.deleted.until[tenant] && time.UnixMilli(int64(until)).After(m.state.get().Started) {
-				m.notef("tenant %q was deleted in Skerry, so its older blocks are not copied: see \"Deleted tenants\" in docs/switching.md", tenant)
+				m.notef("tenant %q was deleted in Skerry, so its older blocks are not copied: see \"Deleted tenants and services\" in docs/switching.md", tenant)
 			}
 			m.deleted.until[tenant] = max(until, m.deleted.until[tenant])
+		}
+		for _, s := range group.GetList().GetDeletedServices() {
+			m.deleted.services.Add(s.GetTenant(), s.GetService(), s.GetUntil())
 		}
 	}
 	return nil
@@ -47,7 +53,7 @@ func (m *Mirror) refreshDeletions(ctx context.Context) error {
 // checkEarlierDeletions refuses to copy a tenant that was deleted in Skerry before the mirror started. That deletion was meant for other
 // data, such as that of a trial, but Skerry would refuse the source's blocks too.
 func (m *Mirror) checkEarlierDeletions(ctx context.Context) error {
-	if err := m.refreshDeletions(ctx); err != nil || !m.toSkerry() || len(m.deleted.tenants()) == 0 {
+	if err := m.refreshDeletions(ctx); err != nil || !m.toSkerry() || len(m.deleted.tenants())+len(m.deleted.withServices()) == 0 {
 		return err
 	}
 	tenants, err := m.source.listTenants(ctx)
@@ -56,8 +62,39 @@ func (m *Mirror) checkEarlierDeletions(ctx context.Context) error {
 			return fmt.Errorf("tenant %q was deleted in Skerry before this mirror started, so Skerry would refuse that tenant's blocks: "+
 				"install Skerry anew, with empty volumes", tenant)
 		}
+		if slices.Contains(m.deleted.withServices(), tenant) {
+			return fmt.Errorf("a service of tenant %q was deleted in Skerry, so Skerry would hide its data: install Skerry anew, with empty volumes", tenant)
+		}
 	}
 	return err
+}
+
+// checkRewritten refuses the way back while a block holds a deleted service. Pyroscope's metastore could only serve such a block whole,
+// or leave it out of queries without a service name.
+func (m *Mirror) checkRewritten(ctx context.Context) error {
+	if err := m.refreshDeletions(ctx); err != nil || m.toSkerry() {
+		return err
+	}
+	for _, tenant := range m.deleted.withServices() {
+		response, err := m.skerry.admin.ListServiceDeletions(ctx, &adminv1.ListServiceDeletionsRequest{Tenant: tenant})
+		if err != nil {
+			return err
+		}
+		for _, d := range response.GetDeletions() {
+			if d.GetBlocks() > 0 {
+				return fmt.Errorf("%d blocks still hold the deleted service %q of tenant %q, and Pyroscope's metastore cannot hide it: "+
+					"let the compaction-workers run until skerry tenants deletions shows no block left", d.GetBlocks(), d.GetService(), tenant)
+			}
+		}
+	}
+	return nil
+}
+
+// withServices returns the tenants that have deleted services.
+func (d *deletions) withServices() []string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.Sorted(maps.Keys(d.services))
 }
 
 func (m *Mirror) deletedSinceStart(tenant string) bool {
@@ -85,8 +122,11 @@ func (d *deletions) cover(tenant, block string) bool {
 	return deleted && err == nil && id.Time() <= until
 }
 
-// visible returns a block without the datasets that Skerry hides. Only segments have such datasets.
+// visible returns a block without the datasets that Skerry hides. Only segments have datasets of deleted tenants.
 func (d *deletions) visible(block *metastorev1.BlockMeta) *metastorev1.BlockMeta {
+	d.mu.Lock()
+	block = d.services.Visible(block)
+	d.mu.Unlock()
 	hidden := func(dataset *metastorev1.Dataset) bool {
 		return d.cover(block.StringAt(dataset.GetTenant()), block.GetId())
 	}

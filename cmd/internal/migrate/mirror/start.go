@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -96,6 +97,9 @@ func (m *Mirror) begin(ctx context.Context, cluster string, earlierOwner []byte)
 	if err == nil {
 		err = m.awaitHold(ctx, record.ID)
 	}
+	if err == nil {
+		err = m.checkRewritten(ctx) // again, because the nodes refuse deletions of services only from now on
+	}
 	if err == nil || isFatal(err) {
 		return err // undo nothing after a fatal error: the state object and the owner record belong to another mirror
 	}
@@ -127,7 +131,7 @@ func (m *Mirror) checkNew(ctx context.Context) error {
 	if len(tenants) == 0 {
 		return fmt.Errorf("the source %s lists no tenant, so there is nothing to copy: are -from and -to swapped?", m.source)
 	}
-	if err := m.checkEarlierDeletions(ctx); err != nil {
+	if err := cmp.Or(m.checkEarlierDeletions(ctx), m.checkRewritten(ctx)); err != nil {
 		return err
 	}
 	for _, prefix := range []string{blockobject.SegmentPrefix, blockobject.BlockPrefix} {

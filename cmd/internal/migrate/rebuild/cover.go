@@ -2,6 +2,7 @@ package rebuild
 
 import (
 	"iter"
+	"slices"
 	"sort"
 	"time"
 
@@ -45,12 +46,8 @@ func newCover(all []*object) cover {
 
 // covers reports whether a block appears to have been compacted. It returns false for a block without datasets.
 func (c cover) covers(o *object) bool {
-	for _, dataset := range o.block.Datasets {
-		if !c.coversDataset(o, dataset) {
-			return false
-		}
-	}
-	return len(o.block.Datasets) > 0
+	own := profileDatasets(o.block) // A result with a deleted service does not show its tenant's index.
+	return len(own) > 0 && !slices.ContainsFunc(own, func(dataset *metastorev1.Dataset) bool { return !c.coversDataset(o, dataset) })
 }
 
 func (c cover) coversDataset(o *object, dataset *metastorev1.Dataset) bool {

@@ -2,6 +2,7 @@ package rebuild_test
 
 import (
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -161,5 +162,50 @@ func wantUnproven(t *testing.T, bucket objects.Bucket, index *fakeIndex, b *meta
 	})
 	if got.Verdict != verdict || !got.Unproven || !strings.Contains(got.Detail, detail) || counts.Unproven != 1 {
 		t.Errorf("got %+v and %d unproven verdicts, want %s", got, counts.Unproven, verdict)
+	}
+}
+
+// A result that was made after a service's deletion lacks that service. It must still replace its source, even if a restored cluster
+// does not know the deletion. Otherwise the other services would count twice, or the result's other sources would be lost.
+func TestResultWithoutADeletedService(t *testing.T) {
+	for level := range uint32(2) {
+		bucket := folder(t)
+		source := storeRows(t, bucket, level, 2, rows{"a/gone": {profile(1, 1), profile(2, 2)}, "a/kept": {profile(3, 3)}})
+		result := storeRows(t, bucket, level+1, 1, rows{"a/kept": {profile(3, 3), profile(4, 4)}})
+		found, counts := run(t, bucket, newFakeIndex(result), func(o *rebuild.Options) { o.Tombstones.Services.Add("a", "gone", math.MaxUint64) })
+		if found[nameOf(source)] != rebuild.Compacted || counts.Unproven > 0 {
+			t.Errorf("level %d, with the deletion known: %v, %d unproven", level, found, counts.Unproven)
+		}
+		index := newFakeIndex(source)
+		if found := catchUp(t, bucket, index, false); index.blocks[nameOf(source)] != nil || index.blocks[nameOf(result)] == nil {
+			t.Errorf("level %d: the catch-up gives %v", level, found)
+		}
+
+		// A complete result in between, which the rewrite has replaced, changes nothing.
+		chain := folder(t)
+		first := storeRows(t, chain, level, 2, rows{"a/gone": {profile(1, 1)}, "a/kept": {profile(3, 3)}})
+		storeRows(t, chain, level+1, 1, rows{"a/gone": {profile(1, 1)}, "a/kept": {profile(3, 3), profile(4, 4)}})
+		last := storeRows(t, chain, level+2, 0, rows{"a/kept": {profile(3, 3), profile(4, 4)}})
+		index = newFakeIndex(first)
+		if found := catchUp(t, chain, index, false); len(index.blocks) != 1 || index.blocks[nameOf(last)] == nil {
+			t.Errorf("level %d, with a result in between: the catch-up gives %v", level, found)
+		}
+
+		// The result may have been made from this block instead, so the first one is not given up.
+		storeRows(t, bucket, level, 1, rows{"a/kept": {profile(3, 3)}})
+		index = newFakeIndex(source)
+		if found := catchUp(t, bucket, index, false); index.blocks[nameOf(source)] == nil {
+			t.Errorf("level %d, after a retry: the catch-up gives %v", level, found)
+		}
+	}
+}
+
+// The index must get a block's deleted service too, or it would never have the object rewritten.
+func TestRebuildAddsTheWholeFooter(t *testing.T) {
+	bucket, index := folder(t), newFakeIndex()
+	lost := storeRows(t, bucket, 3, 1, rows{"a/gone": {profile(1, 1)}, "a/kept": {profile(2, 2)}})
+	run(t, bucket, index, func(o *rebuild.Options) { o.Tombstones.Services.Add("a", "gone", math.MaxUint64) })
+	if got := index.blocks[nameOf(lost)]; len(got.GetDatasets()) != 2 {
+		t.Errorf("the index got %v", got)
 	}
 }

@@ -224,9 +224,10 @@ func (r *run) all(ctx context.Context) error {
 type object struct {
 	location blockobject.Location
 	entry    objects.Entry
-	// block is the metadata from the index or, for an unindexed object, from its footer. It is nil if there is none.
-	block   *metastorev1.BlockMeta
-	indexed bool
+	// block is the metadata from the index or, for an unindexed object, from its footer. It is nil if there is none. It lacks
+	// deleted services, which only footer has.
+	block, footer *metastorev1.BlockMeta
+	indexed       bool
 	// expired is set if retention has removed the block, and absent if the object does not exist.
 	expired, absent bool
 	// The type succession sets these fields. The field holders lists the higher-level blocks that contain profiles of this block.
@@ -234,6 +235,8 @@ type object struct {
 	// is true if this block is the result of a failed job, and the field needed if it has the only copy of a profile.
 	holders                       []*object
 	succeeded, unfinished, needed bool
+	// reduced is set if a holder lacks one of the block's services.
+	reduced bool
 	// pending is set for an unindexed result whose oldest source is indexed, while compaction runs.
 	pending bool
 	// doubt says why the profiles do not prove the block's verdict. It is empty if they do.

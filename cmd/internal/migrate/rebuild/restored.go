@@ -63,7 +63,7 @@ func (r *run) replaceSources(ctx context.Context, shard uint32, all, absent []*o
 	stays := func(o *object) bool { return o.counts() && !o.succeeded && !o.unfinished }
 	c := newCover(filter(all, stays))
 	held := func(o *object) bool {
-		return slices.ContainsFunc(o.holders, stays) && (c.covers(o) || !before.covers(o))
+		return slices.ContainsFunc(o.holders, stays) && (c.covers(o) || !before.covers(o) || o.reduced)
 	}
 	going := map[batch][]*object{}
 	// Also mark compacted segments as replaced if they are not in the restored index. A segment may have been written and compacted
@@ -77,8 +77,9 @@ func (r *run) replaceSources(ctx context.Context, shard uint32, all, absent []*o
 	for _, o := range append(filter(all, func(o *object) bool { return o.indexed && o.succeeded }), absent...) {
 		// If the bucket has compaction results for only some of a segment's tenants, the other tenants were deleted.
 		key, gone := batch{blockobject.Tenant(o.block), Replaced}, !o.succeeded
+		deleted := len(o.block.Datasets) == 0 && r.options.Tombstones.Services.Covers(key.tenant, o.location.ID.Time())
 		switch {
-		case gone && c.covers(o), held(o):
+		case gone && (deleted || c.covers(o)), held(o):
 			going[key] = append(going[key], o)
 		case !gone:
 			r.found(Overlapping, o, "the block stays in the index, because not all of its compaction results could be added")

@@ -182,7 +182,7 @@ func (r *run) readFooter(ctx context.Context, o *object) error {
 	verdict := Verdict("")
 	switch {
 	case err == nil:
-		o.block = block
+		o.footer, o.block = block, r.options.Tombstones.Services.Visible(block)
 		// A segment may belong to a tenant, which only its footer shows. Look it up again under that tenant.
 		if tenant := blockobject.Tenant(block); o.location.Kind == blockobject.Segment && tenant != "" {
 			return r.lookUp(ctx, tenant, block.Shard, []*object{o})
@@ -226,11 +226,11 @@ func (r *run) asked(o *object) bool {
 func (r *run) add(ctx context.Context, some []*object) error {
 	blocks := make([]*metastorev1.BlockMeta, len(some))
 	for i, o := range some {
-		blocks[i] = o.block
+		blocks[i] = o.footer // The index must learn of deleted services in the object, so that it has the block rewritten.
 	}
 	refusals, err := r.index.Add(ctx, blocks)
 	for _, o := range some {
-		if reason, refused := refusals[o.block]; refused {
+		if reason, refused := refusals[o.footer]; refused {
 			o.block = nil
 			r.found(Refused, o, reason)
 		}

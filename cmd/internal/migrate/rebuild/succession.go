@@ -28,8 +28,8 @@ type succession struct {
 	shared sync.Map
 	// unproven holds the results that could not be compared with a block that may be their source.
 	unproven sync.Map
-	// segments returns the shard's segments, also those with a tombstone.
-	segments func() cover
+	// everything returns the shard's blocks, also those with a tombstone.
+	everything func() cover
 	// recent caches the profiles of recently read datasets, because many sources share one result.
 	recentMu    sync.Mutex
 	recent      map[*metastorev1.Dataset]func() (profiles, error)
@@ -42,10 +42,10 @@ const recentBytesMax, recentEntryBytes = 256 << 20, 4 << 10
 // newSuccession leaves out the objects that a tombstone names, because they are about to be deleted.
 func (r *run) newSuccession(all []*object) *succession {
 	live := filter(all, func(o *object) bool { return o.counts() || !r.options.Tombstones.cover(o.location) })
-	segments := sync.OnceValue(func() cover {
-		return newCover(filter(all, func(o *object) bool { return o.block != nil && o.block.CompactionLevel == 0 }))
+	everything := sync.OnceValue(func() cover {
+		return newCover(filter(all, func(o *object) bool { return o.block != nil }))
 	})
-	return &succession{run: r, live: live, parts: map[*object][]part{}, segments: segments}
+	return &succession{run: r, live: live, parts: map[*object][]part{}, everything: everything}
 }
 
 // leaveOutPending marks the unindexed results whose oldest source is still indexed, and takes them out of s.live.
@@ -229,10 +229,13 @@ func completed(o *object) bool { return o.indexed || o.needed || o.block.Compact
 // byTimes is the doubt about a verdict that follows from time ranges alone.
 const byTimes = "judged by time ranges alone, because the profiles of this or another block cannot be read"
 
+// byDeletedService is the doubt about a block whose successor lacks one of its services.
+const byDeletedService = "the block was compacted, but the result lacks one of its services, which is taken for deleted"
+
 // trace finds the higher-level blocks that hold a block's profiles, and determines whether they hold those of all its tenants. If a
 // completed job has compacted a segment, and has left no result for one of its tenants, that tenant is taken for deleted.
 func (s *succession) trace(ctx context.Context, c cover, o *object) (err error) {
-	o.holders, o.succeeded, o.doubt = nil, false, ""
+	o.holders, o.succeeded, o.reduced, o.doubt = nil, false, false, ""
 	byTenant := map[string][]*metastorev1.Dataset{}
 	for _, dataset := range profileDatasets(o.block) {
 		tenant := text(o.block, dataset.Tenant)
@@ -247,6 +250,13 @@ func (s *succession) trace(ctx context.Context, c cover, o *object) (err error) 
 		if err != nil {
 			return err
 		}
+		reduced, err := s.holdersWithoutServices(ctx, c, o, byTenant[tenant])
+		if err != nil {
+			return err
+		}
+		if len(reduced) > 0 {
+			h.proven, o.reduced, doubt = append(h.proven, reduced...), true, byDeletedService
+		}
 		o.holders, whole = slices.Concat(o.holders, h.proven, h.guessed), whole && len(h.proven)+len(h.guessed) > 0
 		switch {
 		case o.block.CompactionLevel == 0 && slices.ContainsFunc(h.proven, completed):
@@ -260,7 +270,7 @@ func (s *succession) trace(ctx context.Context, c cover, o *object) (err error) 
 	}
 	o.succeeded = len(o.holders) > 0
 	if !whole {
-		o.succeeded, err = s.sentOnce(ctx, o, compacted)
+		o.succeeded, err = s.sentOnce(ctx, o, compacted, func(*object) bool { return true })
 	}
 	if len(lacking) > 0 {
 		doubt = "the segment was compacted, but no result has its profiles of " + strings.Join(lacking, ", ") + "; they are taken for deleted or expired"
@@ -271,13 +281,14 @@ func (s *succession) trace(ctx context.Context, c cover, o *object) (err error) 
 	return err
 }
 
-// sentOnce reports whether one of a segment's datasets shares no profile with another segment. Otherwise a client may have sent the
-// profiles twice, and a result that has them may have been made from the other segment.
-func (s *succession) sentOnce(ctx context.Context, o *object, datasets []*metastorev1.Dataset) (bool, error) {
+// sentOnce reports whether one of a block's datasets shares no profile with a rival of the same level. Otherwise a client may have sent
+// the profiles twice, and a result that has them may have been made from the rival.
+func (s *succession) sentOnce(ctx context.Context, o *object, datasets []*metastorev1.Dataset, rival func(*object) bool) (bool, error) {
 	for _, dataset := range datasets {
 		own, shared := once.Values(func() (profiles, error) { return s.profiles(ctx, o, dataset) }), false
-		for _, other := range s.segments().spans[datasetOf(o.block, dataset)] {
-			if shared || other.of == o || other.from > dataset.MaxTime || other.to < dataset.MinTime {
+		for _, other := range s.everything().spans[datasetOf(o.block, dataset)] {
+			if shared || other.of == o || other.from > dataset.MaxTime || other.to < dataset.MinTime ||
+				other.level != o.block.CompactionLevel || !rival(other.of) {
 				continue
 			}
 			m, err := s.common(ctx, dataset, own, other)
@@ -347,6 +358,51 @@ func (s *succession) holders(ctx context.Context, c cover, o *object, datasets [
 		}
 	}
 	return h, nil
+}
+
+// holdersWithoutServices is like holders, for results that lack some of the block's services altogether. Such results are made after a
+// service's deletion, which a backup may be too old to know. A result does not count if it may have been made from another
+// block instead: one of the same level that shares a profile and lacks those services too, as after a client's retry.
+func (s *succession) holdersWithoutServices(ctx context.Context, c cover, o *object, datasets []*metastorev1.Dataset) (found []*object, err error) {
+	if s.options.Restored == nil {
+		return nil, nil // An index that is only added to can keep the sources instead.
+	}
+	in := func(other *object) []*metastorev1.Dataset { // the datasets whose services the other block has
+		return slices.DeleteFunc(slices.Clone(datasets), func(d *metastorev1.Dataset) bool {
+			key := datasetOf(o.block, d)
+			return !slices.ContainsFunc(other.block.Datasets, func(theirs *metastorev1.Dataset) bool { return datasetOf(other.block, theirs) == key })
+		})
+	}
+	seen := map[*object]bool{}
+	for _, first := range datasets {
+		for over := range c.over(o, first) {
+			if seen[over.of] {
+				continue
+			}
+			seen[over.of] = true
+			kept := in(over.of)
+			if len(kept) == len(datasets) {
+				continue
+			}
+			h, err := s.holders(ctx, c, o, kept)
+			if err != nil {
+				return nil, err
+			}
+			if !slices.Contains(h.proven, over.of) {
+				continue
+			}
+			alone, err := s.sentOnce(ctx, o, kept, func(other *object) bool {
+				return !slices.ContainsFunc(in(other), func(d *metastorev1.Dataset) bool { return !slices.Contains(kept, d) })
+			})
+			if err != nil {
+				return nil, err
+			}
+			if alone {
+				found = append(found, over.of)
+			}
+		}
+	}
+	return found, nil
 }
 
 func unreadable(err error) bool {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
 // Tombstones records which objects a cluster has scheduled for deletion. The zero value is empty and ready to use.
@@ -14,6 +15,8 @@ type Tombstones struct {
 	blocks map[blockobject.Location]bool
 	// before maps a directory to a time in Unix milliseconds. All older objects in the directory are to be deleted.
 	before map[directory]uint64
+	// Services holds the cluster's deleted services. Footers still list them, but compaction results do not have their profiles.
+	Services raftlogv1.ServiceCutoffs
 }
 
 type directory struct {

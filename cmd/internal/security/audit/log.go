@@ -55,7 +55,7 @@ func (o Options) withDefaults() Options {
 			switch method {
 			case nodev1.NodeService_Found_FullMethodName, nodev1.NodeService_Operate_FullMethodName, nodev1.NodeService_Retire_FullMethodName:
 				return true
-			case nodev1.NodeService_DeleteTenant_FullMethodName, nodev1.NodeService_ApproveRetention_FullMethodName,
+			case nodev1.NodeService_DeleteTenant_FullMethodName, nodev1.NodeService_DeleteService_FullMethodName, nodev1.NodeService_ApproveRetention_FullMethodName,
 				nodev1.NodeService_RemoveBlocks_FullMethodName, nodev1.NodeService_ForgetBlocks_FullMethodName, nodev1.NodeService_PurgeDLQ_FullMethodName:
 				return true
 			case adminv1.AdminService_ReadTable_FullMethodName:

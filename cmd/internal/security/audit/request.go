@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -30,6 +31,8 @@ func summarize(request any) string {
 	switch request := request.(type) {
 	case *metastorev1.DeleteTenantRequest:
 		return fmt.Sprintf("delete tenant %q", shorten(request.GetTenantId(), tenantBytesMax))
+	case *adminv1.DeleteServiceRequest:
+		return fmt.Sprintf("delete service %q of tenant %q", shorten(request.GetService(), tenantBytesMax), shorten(request.GetTenant(), tenantBytesMax))
 	case *nodev1.DeleteTenantRequest:
 		return fmt.Sprintf("delete tenant %q in group %d", shorten(request.GetTenant(), tenantBytesMax), request.GetGroupId())
 	}

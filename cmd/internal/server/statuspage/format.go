@@ -27,6 +27,7 @@ var functions = template.FuncMap{
 	"length": func(n int) string { return output.Thousands(uint64(n)) },
 	"nanos":  func(d int64) string { return span(time.Duration(d)) },
 	"millis": func(at int64) string { return moment(time.UnixMilli(at)) },
+	"cutoff": func(at uint64) string { return moment(time.UnixMilli(int64(at))) },
 	"moment": moment,
 	"ago":    ago,
 }

@@ -79,6 +79,7 @@ type tenantView struct {
 	// Services has the largest services. MoreServices is set if there are others.
 	Services     []*nodev1.TenantSize
 	MoreServices bool
+	Deletions    []*nodev1.ServiceDeletion
 }
 
 type tenantGroup struct {
@@ -104,6 +105,7 @@ func (p *Pages) tenant(ctx context.Context, f *frame) tenantView {
 		return v
 	}
 	stats := call(ctx, p.tenants.GetTenant, &metastorev1.GetTenantRequest{TenantId: v.Name})
+	deletions := call(ctx, p.admin.ListServiceDeletions, &adminv1.ListServiceDeletionsRequest{Tenant: v.Name})
 	status, err := p.admin.Status(ctx, &adminv1.StatusRequest{})
 	if f.failed("The tenant cannot be shown", err) {
 		return v
@@ -127,6 +129,9 @@ func (p *Pages) tenant(ctx context.Context, f *frame) tenantView {
 	response, err := stats()
 	f.failed("The time range of the tenant's data is not known", err)
 	v.Stats = response.GetStats()
+	deleted, err := deletions()
+	f.failed("The tenant's deleted services are not known", err)
+	v.Deletions = deleted.GetDeletions()
 	return v
 }
 

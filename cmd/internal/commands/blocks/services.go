@@ -1,0 +1,166 @@
+package blocks
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/internal/retry"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// deletionPollInterval is the time between two reads of a deletion's progress. Each read scans the blocks that are left.
+const deletionPollInterval = 10 * time.Second
+
+// openSegmentTime is how long a segment-writer may still put new profiles into a segment that it has opened: four times Pyroscope's
+// default. A deletion covers the segments that were open at its cutoff time, so the commands wait this long before they report it.
+const openSegmentTime = 2 * time.Second
+
+// serviceDeletion is the progress of a deletion, as the commands print it.
+type serviceDeletion struct {
+	Service      string `json:"service"`
+	Until        string `json:"until,omitempty"`
+	Blocks       uint64 `json:"blocks"`
+	ObjectBytes  uint64 `json:"object_bytes"`
+	ServiceBytes uint64 `json:"service_bytes"`
+	Tombstoned   uint64 `json:"objects_to_delete"`
+	State        string `json:"state"`
+}
+
+func deletionOf(d *nodev1.ServiceDeletion) serviceDeletion {
+	until := time.UnixMilli(int64(d.GetUntil())).UTC().Format("2006-01-02T15:04:05.000Z")
+	return serviceDeletion{d.GetService(), until, d.GetBlocks(), d.GetObjectBytes(), d.GetServiceBytes(), d.GetTombstoned(), d.State()}
+}
+
+func (d serviceDeletion) size() string {
+	return fmt.Sprintf("%s in %s of %s", output.Size(d.ServiceBytes), output.Plural(d.Blocks, "block"), output.Size(d.ObjectBytes))
+}
+
+func quoted(text string) string {
+	text, _ = output.QuoteForBash(text, 0)
+	return text
+}
+
+// deleteService runs "tenants delete -service".
+func deleteService(ctx context.Context, std cli.Streams, c *client.Client, request *adminv1.DeleteServiceRequest, confirm string, wait bool) error {
+	name := request.Tenant + "/" + request.Service
+	switch {
+	case request.Service == "":
+		return flags.Usagef("-service is empty: give a service's name; nothing was deleted")
+	case request.DryRun && (request.Retry || wait):
+		return flags.Usagef("-dry-run cannot be combined with -retry or -wait")
+	case confirm != name && !request.DryRun && !request.Retry:
+		return flags.Usagef("this cannot be undone: to delete all that %q has sent add -confirm %s, or see what that is with -dry-run", name, quoted(name))
+	}
+	conn, err := c.Dial()
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	admin := adminv1.NewAdminServiceClient(conn)
+	affected, err := client.Call(ctx, c, admin.DeleteService, request)
+	if err != nil {
+		return err
+	}
+	d, name := deletionOf(affected), output.OneLine(name)
+	text := fmt.Sprintf("deleted %s: all data stored until %s\nworkers now remove %s", name, d.Until, d.size())
+	switch {
+	case request.DryRun:
+		d.Until, d.State, text = "", "dry run", fmt.Sprintf("would delete %s: %s; nothing was changed", name, d.size())
+	case request.Retry:
+		text = "workers try again to rewrite the blocks of " + name
+	default:
+		retry.Pause(ctx, openSegmentTime)
+	}
+	if !request.DryRun && !wait {
+		text += "; to follow the progress, run: skerry tenants deletions " + quoted(request.Tenant)
+	}
+	err = client.Show(std, c, d, func(w io.Writer) error { _, err := fmt.Fprintln(w, text); return err }, nil)
+	if err != nil || !wait {
+		return err
+	}
+	return awaitDeletion(ctx, std, c, admin, request.Tenant, request.Service)
+}
+
+// awaitDeletion shows the progress of a deletion until its objects are gone, or until it needs an operator.
+func awaitDeletion(ctx context.Context, std cli.Streams, c *client.Client, admin adminv1.AdminServiceClient, tenant, service string) error {
+	line := cli.ProgressLine{Std: std, Lines: time.Minute}
+	defer line.Clear()
+	for {
+		response, err := client.Call(ctx, c, admin.ListServiceDeletions, &adminv1.ListServiceDeletionsRequest{Tenant: tenant})
+		at := slices.IndexFunc(response.GetDeletions(), func(d *nodev1.ServiceDeletion) bool { return d.GetService() == service })
+		switch {
+		case err != nil:
+			return fmt.Errorf("the service is deleted, but the progress is not known: %w; see: skerry tenants deletions %s", err, quoted(tenant))
+		case at < 0:
+			return errors.New("the cluster no longer knows the deletion: if it was restored from a backup, delete the service again")
+		}
+		d := response.GetDeletions()[at]
+		if err := needsOperator(tenant, d); err != nil || d.GetBlocks()+d.GetTombstoned() == 0 {
+			return err
+		}
+		line.Write(fmt.Sprintf("left to remove: %s; left to delete: %s", deletionOf(d).size(), output.Plural(d.GetTombstoned(), "object")))
+		retry.Pause(ctx, deletionPollInterval) // If the context ends, the next call fails.
+	}
+}
+
+// needsOperator returns an error if a deletion cannot end by itself.
+func needsOperator(tenant string, d *nodev1.ServiceDeletion) error {
+	command := fmt.Sprintf("skerry tenants delete %s -service %s", quoted(tenant), quoted(d.GetService()))
+	switch {
+	case d.GetIncomplete():
+		return fmt.Errorf("the deletion of %q has not reached all groups, so queries may still find the data: run again: %s", d.GetService(), command)
+	case d.GetStopped():
+		return fmt.Errorf("%q stays hidden, but no space was freed in %s, because compaction-workers copy the deleted data: "+
+			"run them without -compaction-worker.metadata-source=object-storage, and then: %s -retry", d.GetService(), output.Plural(d.GetBlocks(), "block"), command)
+	}
+	return nil
+}
+
+func tenantsDeletionsCommand() cli.Command {
+	return cli.Command{
+		Name: "tenants deletions", Args: "TENANT", Summary: "show how far the deletions of a tenant's services have come",
+		Detail: "The table shows the blocks that still hold a deleted service, and the replaced objects that may hold it.\n" +
+			"The exit code is 1 if a deletion cannot end without an operator.\n",
+		Setup: setUpTenantsDeletions,
+	}
+}
+
+func setUpTenantsDeletions(set *flag.FlagSet) cli.Action {
+	c := client.Flags(set, client.FormatCSV)
+	return func(ctx context.Context, std cli.Streams, args []string) error {
+		if len(args) != 1 || args[0] == "" {
+			return flags.Usagef("give one tenant")
+		}
+		conn, err := c.Dial()
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		response, err := client.Call(ctx, c, adminv1.NewAdminServiceClient(conn).ListServiceDeletions, &adminv1.ListServiceDeletionsRequest{Tenant: args[0]})
+		if err != nil {
+			return err
+		}
+		all, table := []serviceDeletion{}, output.NewGrid("SERVICE", "DELETED UNTIL", "BLOCKS LEFT", "SIZE LEFT", "OBJECTS TO DELETE", "STATE")
+		for _, found := range response.GetDeletions() {
+			d := deletionOf(found)
+			all, err = append(all, d), cmp.Or(err, needsOperator(args[0], found))
+			table.Row(d.Service, d.Until, d.Blocks, output.Bytes(d.ServiceBytes), d.Tombstoned, d.State)
+		}
+		if len(all) == 0 && c.Format.Value == client.FormatTable {
+			fmt.Fprintf(std.Err, "no service of %s was deleted\n", output.OneLine(args[0]))
+			return nil
+		}
+		return client.Show(std, c, all, table.Write, err)
+	}
+}

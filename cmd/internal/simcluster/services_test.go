@@ -1,0 +1,132 @@
+package simcluster
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/migrate/mirror"
+	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+)
+
+// mixed writes a block with a profile of service-0, which the tests delete, and one of service-1.
+func (s *mirrorScene) mixed(level uint32) *metastorev1.BlockMeta {
+	data := s.profiles(s.owner, s.owner)
+	data[1].service = "service-1"
+	return s.write(level, data)
+}
+
+func (s *mirrorScene) deleteService(request *adminv1.DeleteServiceRequest) (*nodev1.ServiceDeletion, error) {
+	time.Sleep(time.Second)
+	request.Tenant, request.Service = s.owner.name, "service-0"
+	return ask(s.life, s.skerry.admin.DeleteService, request)
+}
+
+func (s *mirrorScene) deletionIn(c *cluster) *nodev1.ServiceDeletion {
+	response, err := ask(s.life, c.admin.ListServiceDeletions, &adminv1.ListServiceDeletionsRequest{Tenant: s.owner.name})
+	if s.must(err); len(response.GetDeletions()) != 1 {
+		s.t.Fatalf("deletions: %v", response)
+	}
+	return response.GetDeletions()[0]
+}
+
+// work runs one worker for a while.
+func (s *mirrorScene) work(readsFooters bool, d time.Duration) {
+	ctx, cancel := context.WithTimeout(s.life, d)
+	defer cancel()
+	(&worker{simulation: s.simulation, readsFooters: readsFooters, jobs: map[string]*job{}}).run(ctx)
+}
+
+// wantServices checks the services of the owner's profiles that queries find.
+func (s *mirrorScene) wantServices(c *cluster, want ...string) {
+	s.t.Helper()
+	response, err := ask(s.life, c.query.QueryMetadata, s.everything(s.owner))
+	s.must(err)
+	var got []string
+	for _, block := range response.GetBlocks() {
+		for _, d := range s.model.dataOf(block) {
+			got = append(got, d.service)
+		}
+	}
+	if slices.Sort(got); !slices.Equal(got, want) {
+		s.t.Errorf("queries find %v, want %v", got, want)
+	}
+}
+
+// This tests the invariants rewrites-end and later-data-is-kept, first with a worker that copies everything.
+func TestServiceLeavesTheBucket(t *testing.T) {
+	playMirror(t, toPyroscope, func(s *mirrorScene) {
+		for _, level := range []uint32{0, 1, 3} {
+			s.put(s.skerry, s.mixed(level))
+		}
+		if d, err := s.deleteService(&adminv1.DeleteServiceRequest{DryRun: true}); d.GetBlocks() != 4 || d.GetUntil() != 0 {
+			s.t.Errorf("the dry run returns %v, %v", d, err)
+		}
+		d, err := s.deleteService(&adminv1.DeleteServiceRequest{})
+		s.must(err)
+		s.put(s.skerry, s.write(0, s.profiles(s.owner)))
+		s.put(s.skerry, s.write(1, s.profiles(s.owner)))
+		want := []string{"service-0", "service-0", "service-1", "service-1", "service-1"}
+		s.wantServices(s.skerry, want...)
+
+		s.work(true, 8*time.Minute)
+		s.wantServices(s.skerry, want...)
+		jobs := s.compacted.Load()
+		if s.work(true, 5*time.Minute); !s.deletionIn(s.skerry).GetStopped() || s.compacted.Load() != jobs || s.lookUp(s.skerry, s.first) != nil {
+			s.t.Errorf("want no more jobs, and no block with only deleted data: %d jobs, %v", s.compacted.Load()-jobs, s.deletionIn(s.skerry))
+		}
+		s.wantError(s.until((*mirror.Mirror).Follow, s.ends), "still hold the deleted service")
+		copied := s.restored(s.saved(s.skerry), recovery.TakeOver{})
+		s.wantServices(copied, want...)
+		s.must(copied.uninstall())
+
+		_, err = s.deleteService(&adminv1.DeleteServiceRequest{Retry: true})
+		s.must(err)
+		s.work(false, 8*time.Minute)
+		if now := s.deletionIn(s.skerry); now.State() != "done" || now.GetUntil() != d.GetUntil() {
+			s.t.Errorf("after the retry: %v", now)
+		}
+		for name, o := range s.model.objects {
+			old := func(datum *datum) bool { return datum.made.UnixMilli() <= int64(d.GetUntil()) }
+			if s.model.bucket.has(name) && slices.ContainsFunc(o.data[s.owner.name+"/service-0"], old) {
+				s.t.Errorf("%s still has the service", name)
+			}
+		}
+		s.must(s.until((*mirror.Mirror).Follow, s.prints("the target is in sync")))
+		_, err = s.deleteService(&adminv1.DeleteServiceRequest{})
+		s.wantError(err, "while a mirror owns the bucket")
+		s.wantServices(s.stock, want...)
+	})
+}
+
+func TestRefusedServiceDeletionsChangeNothing(t *testing.T) {
+	play(t, clusterv1.NinthFormat, func(base scene, c *cluster) {
+		s := &mirrorScene{scene: base, skerry: c, owner: base.model.tenants[steadyTenants]}
+		s.put(c, s.mixed(3))
+		_, err := s.deleteService(&adminv1.DeleteServiceRequest{})
+		s.wantError(err, "requires data format 10")
+		_, err = c.operate(s.life, activation())
+		s.must(err)
+		time.Sleep(recoveryTime)
+		for text, request := range map[string]*adminv1.DeleteServiceRequest{
+			"service's name has 0 bytes": {Tenant: s.owner.name},
+			"tenant's name has 0 bytes":  {Service: "service-0"},
+			"has no data of a service":   {Tenant: s.owner.name, Service: "service-."},
+			"nothing to retry":           {Tenant: s.owner.name, Service: "service-0", Retry: true},
+		} {
+			_, err := ask(s.life, c.admin.DeleteService, request)
+			s.wantError(err, text)
+		}
+		s.wantServices(c, "service-0", "service-1")
+	})
+}
+
+func activation() *nodev1.OperateRequest {
+	return &nodev1.OperateRequest{Action: &nodev1.OperateRequest_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: clusterv1.MaxFormat}}}
+}

@@ -1,0 +1,16 @@
+package nodev1
+
+// State describes in a few words how far the deletion has come.
+func (d *ServiceDeletion) State() string {
+	switch {
+	case d.GetIncomplete():
+		return "incomplete: delete it again"
+	case d.GetStopped():
+		return "hidden, but no space was freed"
+	case d.GetBlocks() > 0:
+		return "hidden, rewriting"
+	case d.GetTombstoned() > 0:
+		return "rewritten, deleting objects"
+	}
+	return "done"
+}

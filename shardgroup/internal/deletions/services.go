@@ -1,0 +1,188 @@
+package deletions
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/oklog/ulid/v2"
+	"go.uber.org/zap"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/statemachine/queue"
+)
+
+const (
+	// A group has at most rewritesMax jobs that rewrite blocks, and gets new ones once per interval.
+	rewritesMax = 4
+	// stepsMax limits the blocks of one tenant that a leader looks at per interval.
+	stepsMax = 100
+	// A tenant is scanned again after a quarter of its last deletion's age, and at least every rescanMax. Later scans find the blocks
+	// that were busy, whose rewrite has failed, or that came from a transfer, a move, a rebuild or an undo.
+	rescanMax = time.Hour
+)
+
+// DeleteService records the deletion of a service in each of the ranges. It is safe to repeat.
+func (d *Deletions) DeleteService(ctx context.Context, request *nodev1.DeleteServiceRequest) (*nodev1.DeleteServiceResponse, error) {
+	if err := d.deleteService(ctx, request); err != nil {
+		return nil, fault.ToStatus(err, request.GetGroupId())
+	}
+	return &nodev1.DeleteServiceResponse{}, nil
+}
+
+func (d *Deletions) deleteService(ctx context.Context, request *nodev1.DeleteServiceRequest) error {
+	group, err := d.groupFor(request.GetGroupId(), request.GetRanges(), request.GetDeletion().GetUntil())
+	switch {
+	case err != nil:
+		return err
+	case !d.options.Cluster.Supports(clusterv1.FeatureServiceDeletion):
+		return fmt.Errorf("%w: deleting a service needs a newer data format than the one in this node's copy of the range map", fault.ErrNotReady)
+	case d.options.Bucket.Mirrored() && request.GetDeletion().GetUntil() > 0:
+		// The other metastore would go on serving the data, and would compact it together with newer data.
+		return fmt.Errorf("%w: a service cannot be deleted while a mirror owns the bucket: finish the switch first", fault.ErrBadRequest)
+	}
+	for _, ref := range request.GetRanges() {
+		command := groups.Command{Kind: raftlogv1.Kind_KIND_DELETE_SERVICE, Range: ref, Payload: request.GetDeletion()}
+		if _, err := d.options.Groups.Propose(ctx, group, command); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// rewriter has the blocks of one group rewritten without their deleted services. It keeps nothing that a new leader cannot find again.
+type rewriter struct {
+	*Deletions
+	group   *raft.Replica
+	tenants map[string]*backlog
+	// ranges are the group's ranges of tenants, and room is the number of jobs that the current pass may still create.
+	ranges []*clusterv1.RangeRef
+	room   int
+}
+
+// backlog holds the blocks that the last scan of a tenant has found, and that were not tried since.
+type backlog struct {
+	// deletedAt is the log time of the last deletion that the scan knew.
+	deletedAt int64
+	blocks    []candidate
+	nextScan  time.Time
+}
+
+type candidate struct {
+	id           ulid.ULID
+	shard, level uint32
+}
+
+// rewriteBlocks runs a rewriter until the context ends.
+func (d *Deletions) rewriteBlocks(ctx context.Context, g *raft.Replica) {
+	r := &rewriter{Deletions: d, group: g, tenants: map[string]*backlog{}}
+	for loops.Pause(ctx, d.options.Interval) {
+		cluster, bucket := d.options.Cluster, d.options.Bucket
+		if !cluster.Supports(clusterv1.FeatureServiceDeletion) || cluster.Restoring() || bucket.Mirrored() || !bucket.Allows() {
+			continue
+		}
+		if err := r.pass(ctx); err != nil && ctx.Err() == nil {
+			d.log.Info("blocks of deleted services cannot be rewritten now, will try again", zap.Uint64("group", g.GroupID), zap.Error(err))
+		}
+	}
+}
+
+// pass works on each tenant that has deleted services. It returns the last error.
+func (r *rewriter) pass(ctx context.Context) error {
+	records, now := map[string]*raftlogv1.Deletion{}, int64(0)
+	r.ranges, r.room = nil, rewritesMax
+	err := r.group.Inspect(func(v statemachine.View) error {
+		err := v.EachServiceDeletion(func(tenant string, record *raftlogv1.Deletion) { records[tenant] = record })
+		if v.Paused || len(records) == 0 || err != nil {
+			return err
+		}
+		now = int64(r.group.LogTime(v))
+		for _, own := range v.Ranges {
+			if own.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT {
+				r.ranges = append(r.ranges, &clusterv1.RangeRef{Keyspace: own.GetKeyspace(), Lo: own.GetLo(), Hi: own.GetHi(), Epoch: own.GetEpoch()})
+			}
+		}
+		totals, err := v.Jobs.Totals()
+		for _, total := range totals {
+			if total.Level == queue.Levels {
+				r.room -= int(total.Jobs)
+			}
+		}
+		return err
+	})
+	if len(r.ranges) == 0 || err != nil {
+		return err
+	}
+	for tenant, record := range records { // The random order lets tenants share the jobs.
+		if r.tenants[tenant] == nil || r.tenants[tenant].deletedAt != record.GetServicesAt() {
+			r.tenants[tenant] = &backlog{deletedAt: record.GetServicesAt()}
+		}
+		b := r.tenants[tenant]
+		if len(b.blocks) == 0 && time.Now().Before(b.nextScan) {
+			continue
+		}
+		failed := r.work(ctx, tenant, b, record.GetFutileRewrites() >= statemachine.FutileRewritesMax)
+		b.nextScan = time.Now().Add(min(time.Duration(now-b.deletedAt)/4, rescanMax))
+		if failed != nil {
+			err, b.blocks, b.nextScan = failed, nil, time.Now().Add(5*r.options.Interval)
+		}
+	}
+	return err
+}
+
+// work scans a tenant if its backlog is empty, and then handles the next blocks. A block that has nothing but deleted services is
+// removed, even if rewriting has stopped.
+func (r *rewriter) work(ctx context.Context, tenant string, b *backlog, stopped bool) error {
+	if len(b.blocks) == 0 {
+		found := func(block *metastorev1.BlockMeta) {
+			b.blocks = append(b.blocks, candidate{ulid.MustParse(block.GetId()), block.GetShard(), block.GetCompactionLevel()})
+		}
+		if _, err := r.group.ReadStale(statemachine.ServiceDeletions{Context: ctx, Ranges: r.ranges, Tenant: tenant, Found: found}); err != nil {
+			return err
+		}
+	}
+	for steps := 0; steps < stepsMax && len(b.blocks) > 0; steps++ {
+		if done, err := r.handle(ctx, tenant, b.blocks[0], stopped); !done || err != nil {
+			return err
+		}
+		b.blocks = b.blocks[1:]
+	}
+	return nil
+}
+
+// handle removes a block, or creates the job that rewrites it. It returns false if the block must wait for room.
+func (r *rewriter) handle(ctx context.Context, tenant string, c candidate, stopped bool) (bool, error) {
+	at := slices.IndexFunc(r.ranges, func(ref *clusterv1.RangeRef) bool { return ref.Contains(clusterv1.TenantPoint(tenant, c.shard)) })
+	if at < 0 {
+		return true, nil // the range has moved away
+	}
+	ref, ids := r.ranges[at], []string{c.id.String()}
+	read, err := r.group.ReadStale(statemachine.GetBlocks{Context: ctx, Range: ref, Tenant: tenant, Shard: c.shard, IDs: []ulid.ULID{c.id}})
+	if err != nil || len(read.([][]byte)) == 0 {
+		return true, err
+	}
+	visible := &metastorev1.BlockMeta{}
+	switch err = visible.UnmarshalVT(read.([][]byte)[0]); {
+	case err != nil:
+	case len(visible.GetDatasets()) == 0:
+		removal := &raftlogv1.RemoveBlocks{Tenant: tenant, Shard: c.shard, Blocks: ids}
+		_, err = r.Remove(ctx, &nodev1.RemoveBlocksRequest{GroupId: r.group.GroupID, Range: ref, Blocks: removal})
+	case stopped:
+	case r.room <= 0:
+		return false, nil
+	default:
+		r.room--
+		job := &raftlogv1.CompactionJob{Tenant: tenant, Shard: c.shard, Level: c.level, Sources: ids}
+		_, err = r.options.Groups.Propose(ctx, r.group, groups.Command{Kind: raftlogv1.Kind_KIND_REWRITE_BLOCK, Range: ref, Payload: job})
+	}
+	return true, err
+}

@@ -1,0 +1,16 @@
+package reads
+
+import (
+	"context"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/statemachine"
+)
+
+// ListServiceDeletions returns what is left of a tenant's deleted services in some ranges.
+func (r *Reads) ListServiceDeletions(ctx context.Context, request *nodev1.ListServiceDeletionsRequest) (*nodev1.ListServiceDeletionsResponse, error) {
+	what := reading{group: request.GetGroupId(), ranges: request.GetRanges(), who: readKind{kind: "operations"}}
+	return read[*nodev1.ListServiceDeletionsResponse](ctx, r, what, func(ctx context.Context, _ growth) statemachine.Query {
+		return statemachine.ServiceDeletions{Context: ctx, Ranges: request.GetRanges(), Tenant: request.GetTenant(), Preview: request.GetPreview()}
+	})
+}

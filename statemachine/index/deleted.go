@@ -1,0 +1,36 @@
+package index
+
+import "github.com/prometheus/prometheus/model/labels"
+
+// This file hides deleted services from queries.
+//
+// For a query without a service name, Pyroscope asks for each block's tenant-wide index, which is a dataset without a name. It then
+// reads the metadata in the object, and would find the deleted service there. So a block with a deleted service never shows its
+// indexes, and a query for them gets all remaining datasets instead. Pyroscope cannot read a mix of both kinds in one block, so in a
+// segment this holds for all tenants of the query.
+
+// asksForIndex reports whether the query has the selector with which Pyroscope asks for tenant-wide indexes.
+func (q *Query) asksForIndex() bool {
+	m := q.Matchers
+	return len(m) == 1 && m[0].Type == labels.MatchEqual && m[0].Name == "__tenant_dataset__" && m[0].Value == "dataset_tsdb_index"
+}
+
+// deleted reports whether a dataset belongs to a deleted service. The dataset's references point into strings.
+func (q *Query) deleted(strings []string, h *head, d *dataset) bool {
+	return int(max(d.tenant, d.name)) < len(strings) && q.Services.Hides(strings[d.tenant], strings[d.name], h.id.Time())
+}
+
+// affects reports whether an entry has a dataset of a deleted service. The caller finds a corrupt entry when it reads the datasets.
+func (q *Query) affects(strings []string, h head, b body) bool {
+	for d, more, _ := b.next(h); more; d, more, _ = b.next(h) {
+		if q.deleted(strings, &h, &d) {
+			return true
+		}
+	}
+	return false
+}
+
+// omits reports whether the query leaves out a dataset of a block that has a deleted service.
+func (q *Query) omits(strings []string, h *head, d *dataset) bool {
+	return q.deleted(strings, h, d) || int(d.name) < len(strings) && strings[d.name] == ""
+}

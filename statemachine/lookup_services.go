@@ -1,0 +1,166 @@
+package statemachine
+
+import (
+	"context"
+	"math"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/prometheus/prometheus/model/labels"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/deletions"
+	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/tombstones"
+)
+
+// withoutServices returns a function that removes deleted services from an encoded block, and passes the block to take.
+func withoutServices(deleted raftlogv1.ServiceCutoffs, take func([]byte) error) func([]byte) error {
+	return func(encoded []byte) error {
+		block := &metastorev1.BlockMeta{}
+		err := block.UnmarshalVT(encoded)
+		if visible := deleted.Visible(block); err == nil && visible != block {
+			encoded, err = visible.MarshalVT()
+		}
+		if err != nil {
+			return err
+		}
+		return take(encoded)
+	}
+}
+
+// DeletedServices lists the deleted services that the group knows.
+func (v View) DeletedServices() ([]*raftlogv1.DeletedService, error) {
+	services, err := deletions.Services(v.tx)
+	return services.List(), err
+}
+
+// EachServiceDeletion calls fn with the record of each tenant that had services deleted from its own blocks.
+func (v View) EachServiceDeletion(fn func(tenant string, record *raftlogv1.Deletion)) error {
+	return deletions.Each(v.tx, ofTenants, nil, func(tenant string, record *raftlogv1.Deletion) {
+		if len(record.GetServices()) > 0 {
+			fn(tenant, record)
+		}
+	})
+}
+
+// CutoffsOf returns the sorted cutoff times that apply to the blocks that a tenant still has. The empty tenant stands for segments.
+func (v View) CutoffsOf(tenant string) (cutoffs []uint64, err error) {
+	keyspace, tenants := ofTenants, []string{tenant}
+	if tenant == "" {
+		keyspace, tenants = ofStreams, nil
+	}
+	err = deletions.Each(v.tx, keyspace, tenants, func(_ string, record *raftlogv1.Deletion) {
+		if tenant == "" && record.GetUntil() > 0 {
+			cutoffs = append(cutoffs, record.GetUntil())
+		}
+		for _, s := range record.GetServices() {
+			cutoffs = append(cutoffs, s.GetUntil())
+		}
+	})
+	slices.Sort(cutoffs)
+	return cutoffs, err
+}
+
+// ServiceDeletions finds the blocks that hold a tenant's deleted services. It returns a *nodev1.ListServiceDeletionsResponse.
+type ServiceDeletions struct {
+	Context context.Context
+	// All ranges must be of one keyspace.
+	Ranges []*clusterv1.RangeRef
+	Tenant string
+	// Preview, if set, selects all blocks of this one service instead, whether it was deleted or not.
+	Preview string
+	// Found, if not nil, is called for each block. The block has only the datasets of the deleted services.
+	Found func(*metastorev1.BlockMeta)
+}
+
+func (q ServiceDeletions) read(v *view) (any, error) {
+	response, wanted := &nodev1.ListServiceDeletionsResponse{}, raftlogv1.ServiceCutoffs{}
+	if err := v.owns(q.Ranges...); err != nil || len(q.Ranges) == 0 {
+		return response, err
+	}
+	keyspace := q.Ranges[0].GetKeyspace()
+	record, err := deletions.Row(v.tx, keyspace, q.Tenant)
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range record.GetServices() {
+		if q.Preview == "" || q.Preview == s.GetService() {
+			stopped := record.GetFutileRewrites() >= FutileRewritesMax
+			response.Deletions = append(response.Deletions, &nodev1.ServiceDeletion{Service: s.GetService(), Until: s.GetUntil(), Stopped: stopped})
+			wanted.Add(q.Tenant, s.GetService(), s.GetUntil())
+		}
+	}
+	if q.Preview != "" {
+		wanted.Add(q.Tenant, q.Preview, math.MaxUint64)
+		if len(response.Deletions) == 0 {
+			response.Deletions = append(response.Deletions, &nodev1.ServiceDeletion{Service: q.Preview})
+		}
+	}
+	if len(wanted) == 0 {
+		return response, nil
+	}
+	if err := q.countBlocks(v, wanted, response.Deletions); err != nil || q.Found != nil {
+		return response, err
+	}
+	owner := q.Tenant
+	if keyspace == ofStreams {
+		owner = ""
+	}
+	return response, tombstones.NewView(v.tx).All(func(t *raftlogv1.Tombstone) bool {
+		for i := 0; t.GetTenant() == owner && i < len(t.GetBlocks()); i++ {
+			id, _ := metastorev1.ParseID(t.GetBlocks()[i]) // stored tombstones hold only valid ids
+			for _, d := range response.Deletions {
+				if id.Time() <= d.GetUntil() {
+					d.Tombstoned++
+				}
+			}
+		}
+		return true
+	})
+}
+
+// countBlocks adds the blocks of the wanted services to their totals. It searches by label, so it reads no other blocks.
+func (q ServiceDeletions) countBlocks(v *view, wanted raftlogv1.ServiceCutoffs, totals []*nodev1.ServiceDeletion) error {
+	byName, until := map[string]*nodev1.ServiceDeletion{}, uint64(0)
+	var names []string
+	for _, d := range totals {
+		byName[d.GetService()], until = d, max(until, wanted[q.Tenant][d.GetService()])
+		names = append(names, regexp.QuoteMeta(d.GetService()))
+	}
+	matcher, err := labels.NewMatcher(labels.MatchRegexp, "service_name", strings.Join(names, "|"))
+	if err != nil {
+		return err
+	}
+	visit := func(encoded []byte) error {
+		block := &metastorev1.BlockMeta{}
+		if err := block.UnmarshalVT(encoded); err != nil {
+			return err
+		}
+		id, err := metastorev1.ParseID(block.GetId())
+		block.Datasets = slices.DeleteFunc(block.Datasets, func(d *metastorev1.Dataset) bool {
+			return !wanted.Hides(q.Tenant, block.StringAt(d.GetName()), id.Time())
+		})
+		for i, d := range block.Datasets {
+			total := byName[block.StringAt(d.GetName())]
+			total.ServiceBytes += d.GetSize()
+			if !slices.ContainsFunc(block.Datasets[:i], func(other *metastorev1.Dataset) bool { return other.GetName() == d.GetName() }) {
+				total.Blocks, total.ObjectBytes = total.Blocks+1, total.ObjectBytes+block.GetSize()
+			}
+		}
+		if q.Found != nil && len(block.Datasets) > 0 {
+			q.Found(block)
+		}
+		return err
+	}
+	all := BlockQuery{Tenants: []string{q.Tenant}, Start: math.MinInt64, End: math.MaxInt64, Matchers: []*labels.Matcher{matcher}}
+	_, err = search(v.blocks(q.Context, q.Ranges...), all, func(ctx context.Context, of index.Query) (*index.BlockSearch, error) {
+		of.Services, of.Visit, of.VisitUntil = nil, visit, until
+		return v.index.SearchBlocks(ctx, of)
+	})
+	return err
+}
