@@ -156,8 +156,13 @@ func TestCancellationEndsWaitingReads(t *testing.T) {
 		client := cl.clients().queries
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, clients)
+		// A query of two tenants shares no call, so each has a read of its own.
+		request := &metastorev1.QueryMetadataRequest{TenantId: []string{historyTenant, "other"}, EndTime: 1 << 62, Query: "{}"}
 		for range clients {
-			go func() { ended <- queryAll(ctx, client) }()
+			go func() {
+				_, err := client.QueryMetadata(ctx, request)
+				ended <- err
+			}()
 		}
 		inProgress := func() (n int) {
 			for _, node := range nodes {
