@@ -89,8 +89,9 @@ func TestSlowQueriesAreRefused(t *testing.T) {
 	}
 }
 
+// queryAll names two tenants, because such a query shares no call with others, and so has a read of its own.
 func queryAll(ctx context.Context, client metastorev1.MetadataQueryServiceClient) error {
-	_, err := client.QueryMetadata(ctx, &metastorev1.QueryMetadataRequest{TenantId: []string{historyTenant}, EndTime: 1 << 62, Query: "{}"})
+	_, err := client.QueryMetadata(ctx, &metastorev1.QueryMetadataRequest{TenantId: []string{historyTenant, "other"}, EndTime: 1 << 62, Query: "{}"})
 	return err
 }
 
@@ -156,13 +157,8 @@ func TestCancellationEndsWaitingReads(t *testing.T) {
 		client := cl.clients().queries
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, clients)
-		// A query of two tenants shares no call, so each has a read of its own.
-		request := &metastorev1.QueryMetadataRequest{TenantId: []string{historyTenant, "other"}, EndTime: 1 << 62, Query: "{}"}
 		for range clients {
-			go func() {
-				_, err := client.QueryMetadata(ctx, request)
-				ended <- err
-			}()
+			go func() { ended <- queryAll(ctx, client) }()
 		}
 		inProgress := func() (n int) {
 			for _, node := range nodes {
