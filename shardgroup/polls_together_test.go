@@ -151,3 +151,34 @@ func TestJobsOfDepartedPollsGoToTheNext(t *testing.T) {
 		})
 	}
 }
+
+func TestJobsOfDepartedPollsObeyOperators(t *testing.T) {
+	const pause, cancelJob = nodev1.ControlCompactionRequest_ACTION_PAUSE, nodev1.ControlCompactionRequest_ACTION_CANCEL_JOB
+	for _, action := range []nodev1.ControlCompactionRequest_Action{pause, cancelJob} {
+		simulated(t, func(t *testing.T, cl *cluster) {
+			cl.foundByOptions(1, 1, peerless)
+			node := cl.node("a")
+			add(t, node, rangeMapSoon(t, node), testBlock(1, "", 1, 0, "anna"))
+			time.Sleep(time.Minute) // The block becomes due.
+			poll(t, node, 1)        // It creates the job.
+			ctx, cancel := context.WithCancel(t.Context())
+			node.OnDecision(dataGroup, cancel)
+			if _, err := node.Service().PollCompaction(ctx, pollRequest(1)); status.Code(err) != codes.Canceled {
+				t.Fatalf("the poll whose caller has left gets %v", err)
+			}
+			time.Sleep(time.Second)
+			jobs, err := node.Service().CompactionStatus(t.Context(), &nodev1.CompactionStatusRequest{GroupId: dataGroup, Limit: 1})
+			if err != nil || len(jobs.GetJobs()) != 1 {
+				t.Fatalf("jobs: %v, %v", jobs, err)
+			}
+			name := ""
+			if action == cancelJob {
+				name = jobs.GetJobs()[0].GetName()
+			}
+			wantControl(t, node, action, name, true)
+			if got := poll(t, node, 1).GetPoll().GetCompactionJobs(); len(got) > 0 {
+				t.Errorf("after %v a poll gets %v", action, got)
+			}
+		})
+	}
+}

@@ -206,10 +206,15 @@ func (r *Rounds) leave() {
 
 // runFrom runs a round, and then further rounds until no query waits.
 func (r *Rounds) runFrom(ctx context.Context, current *round) {
-	for current != nil {
+	for pause := time.Duration(0); current != nil; {
 		close(current.started)
 		began := time.Now()
-		pause := r.run(ctx, current)
+		if pause > 0 { // these queries have waited for one bad round already
+			pause = 0
+			r.queries.WithLabelValues("alone").Add(float64(len(current.seats)))
+		} else {
+			pause = r.run(ctx, current)
+		}
 		r.mu.Lock()
 		if until := time.Now().Add(pause); pause > 0 && until.After(r.pausedUntil) {
 			r.pausedUntil = until

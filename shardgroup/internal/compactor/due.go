@@ -75,9 +75,7 @@ func (p *polls) describe(v statemachine.View, request *nodev1.PollCompactionRequ
 		jobs += level.Jobs
 	}
 	due.More = jobs == maxDueJobs
-	if !config.Paused {
-		p.unclaimed.addTo(due, v.LeaderEpoch, p.options.Clock.Time())
-	}
+	p.unclaimed.addTo(due, p.stillValid(v))
 	response.Due = due
 	return nil
 }

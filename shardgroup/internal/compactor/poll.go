@@ -76,8 +76,11 @@ func (p *polls) poll(ctx context.Context, request *nodev1.PollCompactionRequest)
 	asked := schedule.FromPoll(request.GetPoll())
 	asked.ReportsOnly = request.GetReportsOnly() && !request.GetAlsoFill()
 	epoch, found := p.group.Epoch(), &metastorev1.PollCompactionJobsResponse{}
-	if !asked.ReportsOnly && !p.rules().Paused {
-		found = p.unclaimed.take(asked.Capacity, epoch, p.options.Clock.Time())
+	if !asked.ReportsOnly && p.unclaimed.holdsJobs() {
+		_ = p.group.Inspect(func(v statemachine.View) error { // after an error the decision fails too
+			found = p.unclaimed.take(asked.Capacity, p.stillValid(v))
+			return nil
+		})
 		asked.Capacity -= uint32(len(found.GetCompactionJobs()))
 	}
 	w := newWaiter(ctx, request, asked)
@@ -90,9 +93,17 @@ func (p *polls) poll(ctx context.Context, request *nodev1.PollCompactionRequest)
 		p.unclaimed.keep(found, epoch)
 		return nil, err
 	}
-	addJobs(w.response.GetPoll(), found)
+	if request.GetAlsoFill() && !w.response.GetFilled() {
+		p.unclaimed.keep(found, epoch) // routers ignore the jobs of such a response
+	} else {
+		addJobs(w.response.GetPoll(), found)
+	}
 	if w.second != nil {
 		p.addSecond(w)
+	}
+	if err := ctx.Err(); err != nil {
+		p.unclaimed.keep(w.response.GetPoll(), epoch)
+		return nil, err
 	}
 	return w.response, nil
 }

@@ -3,14 +3,12 @@ package compactor
 import (
 	"slices"
 	"sync"
-	"time"
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/planview"
+	"github.com/skerrydb/skerry/statemachine"
 )
-
-// unclaimedLease is how much of its lease a job must have left to go to another poll. The worker needs that time for its first report.
-const unclaimedLease = 7 * time.Second
 
 // unclaimed holds jobs that were assigned to polls whose callers had left. No worker has seen their tokens, so later polls can take
 // the assignments as they are. Otherwise the jobs would wait for their leases to expire, which counts as a failure. The leases bound
@@ -39,14 +37,30 @@ func (u *unclaimed) keep(response *metastorev1.PollCompactionJobsResponse, epoch
 	}
 }
 
-// take removes at most the given number of jobs, and returns them as a response. It drops jobs of other epochs, and those whose leases
-// end soon.
-func (u *unclaimed) take(most uint32, epoch uint64, now time.Time) *metastorev1.PollCompactionJobsResponse {
+func (u *unclaimed) holdsJobs() bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return len(u.jobs) > 0
+}
+
+// stillValid returns a test of whether a decision could assign a job now, and the group still has the job with the same token.
+func (p *polls) stillValid(v statemachine.View) func(unclaimedJob) bool {
+	return func(j unclaimedJob) bool {
+		rules := p.rules()
+		stored, found, err := planview.Of(v).Job(j.job.GetName())
+		return err == nil && found && stored.Token == j.assignment.GetToken() && j.epoch == v.LeaderEpoch &&
+			stored.LeaseExpiresAt.Sub(p.group.LogTime(v)) >= rules.Lease/2 && // the worker needs time for its first report
+			!rules.Paused && !v.Paused && (rules.Compaction.TombstonesMax > 0 || len(j.job.GetTombstones()) == 0)
+	}
+}
+
+// take removes at most the given number of jobs, and returns them as a response. It drops jobs that are not valid any more.
+func (u *unclaimed) take(most uint32, valid func(unclaimedJob) bool) *metastorev1.PollCompactionJobsResponse {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	taken := &metastorev1.PollCompactionJobsResponse{}
 	u.jobs = slices.DeleteFunc(u.jobs, func(j unclaimedJob) bool {
-		if j.epoch != epoch || time.Unix(0, j.assignment.GetLeaseExpiresAt()).Sub(now) < unclaimedLease {
+		if !valid(j) {
 			return true
 		}
 		if len(taken.CompactionJobs) >= int(most) {
@@ -59,8 +73,8 @@ func (u *unclaimed) take(most uint32, epoch uint64, now time.Time) *metastorev1.
 }
 
 // addTo counts the jobs as due work, so that routers offer slots for them.
-func (u *unclaimed) addTo(due *nodev1.DueWork, epoch uint64, now time.Time) {
-	u.take(0, epoch, now)
+func (u *unclaimed) addTo(due *nodev1.DueWork, valid func(unclaimedJob) bool) {
+	u.take(0, valid)
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if len(u.jobs) > 0 && len(due.Levels) == 0 {

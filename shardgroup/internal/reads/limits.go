@@ -44,7 +44,9 @@ type tenantGroup struct {
 
 // isQuery reports whether the read is a client query, to which per-tenant limits apply. Reads by workers and operators are exempt,
 // so that a low limit cannot stall a tenant's compaction.
-func (k readKind) isQuery() bool { return k.kind == queryBlocks || k.kind == queryLabels }
+func (k readKind) isQuery() bool {
+	return k.kind == queryBlocks || k.kind == queryLabels || k.kind == queryStreams
+}
 
 // isGetTenant reports whether the read serves GetTenant. Other reads must not take its places, because a query-frontend reads the
 // wrong storage if GetTenant fails.
@@ -150,7 +152,9 @@ func (l *limits) within(ctx context.Context, who readKind, read func(context.Con
 	}
 	defer func() {
 		turn.End()
-		l.usage.took(who, turn.Spent())
+		if who.kind != queryStreams {
+			l.usage.took(who, turn.Spent())
+		}
 	}()
 	share := wirecodec.ShareOf(ctx)
 	if share == nil { // nothing will signal that the response was sent, so release the memory on return

@@ -10,6 +10,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/load"
 	"github.com/skerrydb/skerry/shardgroup/internal/turns"
+	"github.com/skerrydb/skerry/shardgroup/overrides"
 	"github.com/skerrydb/skerry/statemachine"
 )
 
@@ -19,6 +20,9 @@ const (
 	sharedQueryBytes, sharedCallBytes = 64 << 10, 1 << 20
 	sharedQueryWork, sharedCallWork   = 16 << 10, 128 << 10
 )
+
+// queryStreams is the kind of a shared call. Its time is charged to the tenants of its queries.
+const queryStreams = "streams"
 
 // errAlone ends a query that exceeds its part of a shared call.
 var errAlone = errors.New("the query needs a call of its own")
@@ -30,8 +34,8 @@ func (r *Reads) QueryStreams(ctx context.Context, request *nodev1.QueryStreamsRe
 	if len(queries) > nodev1.MaxStreamsQueries {
 		return nil, fault.ToStatus(fmt.Errorf("%w: %d queries in a call, at most %d are allowed", fault.ErrBadRequest, len(queries), nodev1.MaxStreamsQueries), group)
 	}
-	what := reading{group: group, ranges: request.GetRanges(), who: readKind{kind: queryBlocks}}
-	return read[*nodev1.QueryStreamsResponse](ctx, r, what, func(ctx context.Context, _ growth) statemachine.Query {
+	what := reading{group: group, ranges: request.GetRanges(), who: readKind{kind: queryStreams}}
+	return read[*nodev1.QueryStreamsResponse](ctx, r, what, func(ctx context.Context, grown growth) statemachine.Query {
 		return statemachine.Together(func(lookup func(statemachine.Query) (any, error)) (any, error) {
 			call := &sharedCall{Reads: r, request: request, turn: ctx.(*turns.Read), lookup: lookup}
 			response := &nodev1.QueryStreamsResponse{Responses: make([]*nodev1.StreamsResponse, len(queries))}
@@ -42,6 +46,8 @@ func (r *Reads) QueryStreams(ctx context.Context, request *nodev1.QueryStreamsRe
 				}
 				if response.Responses[i] = one; err != nil {
 					response.Responses[i] = &nodev1.StreamsResponse{}
+				} else if err := grown(call.bytes); err != nil {
+					return nil, err
 				}
 			}
 			return response, nil
@@ -59,7 +65,12 @@ type sharedCall struct {
 }
 
 func (c *sharedCall) run(q *nodev1.StreamsQuery) (*nodev1.StreamsResponse, error) {
-	if c.bytes >= sharedCallBytes || c.work >= sharedCallWork {
+	who := readingOf(q.GetQuery(), queryBlocks).who
+	if q.GetForLabels() {
+		who.kind = queryLabels
+	}
+	// Only a call of its own can enforce a tenant's own limits.
+	if c.bytes >= sharedCallBytes || c.work >= sharedCallWork || c.limits.of(who).ReadLimits != (overrides.ReadLimits{}) {
 		return nil, errAlone
 	}
 	query, err := blockQuery(q.GetQuery())
@@ -67,9 +78,6 @@ func (c *sharedCall) run(q *nodev1.StreamsQuery) (*nodev1.StreamsResponse, error
 		return nil, err
 	}
 	query.Ranges, query.MaxBytes = c.request.GetRanges(), sharedQueryBytes
-	if most := c.limits.of(readingOf(q.GetQuery(), queryBlocks).who).AnswerBytes; most != nil {
-		query.MaxBytes = min(query.MaxBytes, max(1, *most))
-	}
 	effort, began, limited := &load.Effort{}, c.turn.Spent(), &boundedTurn{Read: c.turn}
 	query.Context, query.Worked = limited, func(keyspace clusterv1.Keyspace, work uint64) {
 		effort.Add(keyspace, work)
@@ -80,6 +88,7 @@ func (c *sharedCall) run(q *nodev1.StreamsQuery) (*nodev1.StreamsResponse, error
 		asked = statemachine.QueryLabels(query)
 	}
 	found, err := c.lookup(asked)
+	c.limits.usage.took(who, c.turn.Spent()-began)
 	if err != nil {
 		return nil, err
 	}
