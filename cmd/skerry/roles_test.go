@@ -85,7 +85,7 @@ func TestDocumentedRolesSuffice(t *testing.T) {
 	as("operate", 0, "2 of 2 leftovers .* got tombstones", "check objects -repair -delete-leftovers -confirm remove", scan...)
 	as("read", 0, "(?s)no leftovers.*with a tombstone: 2 objects", "check objects -leftovers", scan...)
 
-	extra := s.name(s.segment(101))
+	extra := s.name(s.segment(80)) // -drop-absent refuses if the newest segment is absent.
 	as("operate", 0, `added +1`, "rebuild", scan...)
 	as("read", 0, "this removes 1 block", "block remove -dry-run", extra)
 	as("read,write", 1, "operate", "block remove -confirm remove", extra)

@@ -17,7 +17,7 @@ func (d *diagnosis) brokenBlocks() {
 			}
 			seen[object] = true
 			remove := "skerry block remove -dry-run '" + strings.ReplaceAll(object, "'", `'\''`) + "'"
-			if b.GetProblem() != nodev1.BrokenBlock_PROBLEM_ABSENT {
+			if b.GetProblem() == nodev1.BrokenBlock_PROBLEM_RESIZED { // Healthy blocks fail in compaction too, if the workers are at fault.
 				remove += " -delete-object" // A damaged object that stays makes scans fail, or returns with a rebuild.
 			}
 			remedy := "put a copy of the object back, or remove the block: " + remove + "; to find all such blocks: skerry check objects"

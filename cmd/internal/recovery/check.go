@@ -34,8 +34,9 @@ func (c *Client) CheckObjects(ctx context.Context, s Scan, o CheckOptions) (*Sca
 	return c.scan(ctx, s, func(index *clusterIndex, options rebuild.Options, report *ScanReport) error {
 		var repeats []rebuild.Repeat
 		options.Doubled = func(repeat rebuild.Repeat) { repeats = append(repeats, repeat) }
-		var absent []*Removal
+		absent, folders := []*Removal{}, census{}
 		if o.DropAbsent {
+			options.Found = func(f rebuild.Finding) { report.found(f); folders.note(f) }
 			options.Absent = func(block *metastorev1.BlockMeta) { absent = append(absent, newRemoval(block)) }
 		}
 		changes, findsLeftovers := (o.Repair || o.DropAbsent || o.DeleteLeftovers) && !o.DryRun, o.Leftovers || o.DeleteLeftovers
@@ -69,7 +70,7 @@ func (c *Client) CheckObjects(ctx context.Context, s Scan, o CheckOptions) (*Sca
 			}
 		}
 		if len(absent) > 0 { // This comes first, so that nothing else is removed if the bucket looks wrong.
-			if err := report.dropAbsent(ctx, index, s.Bucket, absent, o.DryRun); err != nil {
+			if err := report.dropAbsent(ctx, index, s.Bucket, absent, folders, o.DryRun); err != nil {
 				return err
 			}
 		}

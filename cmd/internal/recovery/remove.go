@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -16,7 +19,7 @@ import (
 // RemoveOptions configure RemoveBlocks.
 type RemoveOptions struct {
 	DeleteObjects, DryRun bool
-	// Bucket shows whether a rebuild would add the blocks again. It may be nil.
+	// Bucket shows the state of the objects, and whether a rebuild would add the blocks again. It may be nil.
 	Bucket objects.Bucket
 }
 
@@ -25,6 +28,8 @@ type Removal struct {
 	Object  string `json:"object"`
 	Bytes   uint64 `json:"bytes"`
 	Removed bool   `json:"removed"`
+	// State says whether the object exists, has its size and has a readable footer.
+	State string `json:"state,omitempty"`
 	// Rebuild says whether a rebuild would add the block again, and why.
 	Rebuild string `json:"rebuild,omitempty"`
 
@@ -59,8 +64,11 @@ func (c *Client) RemoveBlocks(ctx context.Context, lists []*metastorev1.BlockLis
 					"check the name, or -tenant and -shard; the block may have been compacted or removed", id, list.GetTenant(), list.GetShard())
 			}
 			r := newRemoval(found[0])
-			if r.Rebuild, err = o.afterRebuild(ctx, r.Object); err != nil {
+			if err := r.examine(ctx, o.Bucket); err != nil {
 				return nil, fmt.Errorf("%s cannot be read: %w; nothing was changed; see: skerry check bucket", r.Object, err)
+			}
+			if o.DeleteObjects {
+				r.Rebuild = "no: the object gets a tombstone"
 			}
 			if !seen[r.Object] {
 				all, seen[r.Object] = append(all, r), true
@@ -73,22 +81,27 @@ func (c *Client) RemoveBlocks(ctx context.Context, lists []*metastorev1.BlockLis
 	return all, index.takeOut(ctx, all, o.DeleteObjects)
 }
 
-// afterRebuild says whether a rebuild would add an object's block again. A rebuild needs only the object's footer.
-func (o RemoveOptions) afterRebuild(ctx context.Context, object string) (string, error) {
-	if o.DeleteObjects {
-		return "no: the object gets a tombstone", nil
+// examine sets State and Rebuild. A rebuild needs only the object's footer.
+func (r *Removal) examine(ctx context.Context, bucket objects.Bucket) error {
+	if bucket == nil {
+		r.State, r.Rebuild = "not read: add the -storage settings", "yes, unless the object or its footer is lost"
+		return nil
 	}
-	if o.Bucket == nil {
-		return "yes, unless the object or its footer is lost: to find out, add the -storage settings", nil
+	object, err := bucket.Attributes(ctx, r.Object)
+	if err == nil {
+		_, err = blockobject.Read(ctx, bucket, r.Object)
 	}
-	_, err := blockobject.Read(ctx, o.Bucket, object)
+	size := fmt.Sprintf("%d of %d bytes", object.Size, r.Bytes)
 	switch {
 	case errors.Is(err, objects.ErrNotFound), errors.Is(err, objects.ErrName):
-		return "no: the bucket does not have the object", nil
+		r.State, r.Rebuild = "absent", "no: the bucket does not have the object"
 	case errors.Is(err, blockobject.ErrFooter):
-		return "no: the footer is damaged, which scans report until the object is deleted; see -delete-object", nil
+		r.State, r.Rebuild = size+", damaged footer", "no: the footer is damaged, which scans report until the object is deleted; see -delete-object"
+	default:
+		r.State, r.Rebuild = size+", readable footer", "yes: the object has its footer, even if its data is damaged; see -delete-object"
+		return err
 	}
-	return "yes: the object has its footer, even if its data is damaged; see -delete-object", err
+	return nil
 }
 
 // takeOut removes blocks from the index, and marks them as removed. It fails if any block stays.
@@ -116,13 +129,47 @@ func (i *clusterIndex) takeOut(ctx context.Context, all []*Removal, deleteObject
 	return nil
 }
 
+// census counts the indexed blocks that a check has selected, by folder: for each kind of object, and for each shard of a kind.
+type census map[string]struct {
+	all, absent          int
+	newest, newestAbsent string // These are ids, which sort by time.
+}
+
+func (c census) note(f rebuild.Finding) {
+	if f.Verdict != rebuild.Indexed && f.Verdict != rebuild.Resized && f.Verdict != rebuild.Absent {
+		return
+	}
+	parts := strings.Split(f.Object, "/") // A name starts with the kind and the shard, and ends with the id and the file.
+	for _, folder := range []string{parts[0] + "/", parts[0] + "/" + parts[1] + "/"} {
+		n, id := c[folder], parts[len(parts)-2]
+		n.all, n.newest = n.all+1, max(n.newest, id)
+		if f.Verdict == rebuild.Absent {
+			n.absent, n.newestAbsent = n.absent+1, max(n.newestAbsent, id)
+		}
+		c[folder] = n
+	}
+}
+
+// check fails if a folder looks unmounted, or the bucket looks like a lagging copy. One absent object proves nothing about a shard.
+func (c census) check() error {
+	for _, folder := range slices.Sorted(maps.Keys(c)) {
+		n, isKind := c[folder], strings.Count(folder, "/") == 1
+		if 2*n.absent > n.all && (isKind || n.absent > 1) {
+			return fmt.Errorf("it lacks %d of the %d indexed objects in %s", n.absent, n.all, folder)
+		}
+		if isKind && n.newestAbsent == n.newest {
+			return fmt.Errorf("like a replica or a snapshot, it lacks the newest indexed object in %s, that of block %s", folder, n.newest)
+		}
+	}
+	return nil
+}
+
 // dropAbsent removes the blocks that a check has found without an object, and updates the report. A wrong or unmounted bucket lacks
-// objects too, so the bucket must have most of the selected blocks, and after the scan an owner record that names this cluster.
-func (r *ScanReport) dropAbsent(ctx context.Context, index *clusterIndex, bucket objects.Bucket, absent []*Removal, dryRun bool) error {
+// objects too, so the bucket must pass the census, and after the scan have an owner record that names this cluster.
+func (r *ScanReport) dropAbsent(ctx context.Context, index *clusterIndex, bucket objects.Bucket, absent []*Removal, folders census, dryRun bool) error {
 	const advice = "nothing was removed: check the -storage settings and the mount"
-	if present := r.Verdicts[rebuild.Indexed] + r.Verdicts[rebuild.Resized]; uint64(len(absent)) > present {
-		return fmt.Errorf("%s looks unmounted or wrong: it lacks %d indexed objects, and has only %d; %s; "+
-			"if the objects are really lost, give their names to skerry block remove", bucket, len(absent), present, advice)
+	if err := folders.check(); err != nil {
+		return fmt.Errorf("%s looks unmounted or wrong: %w; %s; if the objects are really lost, give their names to skerry block remove", bucket, err, advice)
 	}
 	for _, a := range absent {
 		if _, err := bucket.Attributes(ctx, a.Object); !errors.Is(err, objects.ErrNotFound) && !errors.Is(err, objects.ErrName) {

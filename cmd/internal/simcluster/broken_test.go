@@ -2,6 +2,7 @@ package simcluster
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -84,8 +85,12 @@ func TestLostObjectsAreFoundAndRemoved(t *testing.T) {
 		check := func(bucket objects.Bucket, options recovery.CheckOptions) (*recovery.ScanReport, error) {
 			return s.commands(c).CheckObjects(s.life, recovery.Scan{Bucket: bucket, Listed: 10}, options)
 		}
-		// Each wrong bucket passes one of the two guards.
-		for why, copied := range map[string][]string{"skerry-owner.json that names": names[1:], "it lacks 4": {"skerry-owner.json", healthy}} {
+		// Each wrong bucket is refused for another reason.
+		for why, copied := range map[string][]string{
+			"skerry-owner.json that names": names[1:],
+			"it lacks 4":                   {"skerry-owner.json", healthy},
+			"it lacks the newest":          {"skerry-owner.json", cut, returns, healthy},
+		} {
 			wrong := newBucket("wrong")
 			for _, name := range copied {
 				content, err := s.objects.Get(s.life, name, 1<<20)
@@ -103,6 +108,14 @@ func TestLostObjectsAreFoundAndRemoved(t *testing.T) {
 		for i, want := range []string{"no: the bucket", "no: the footer", "yes:"} {
 			if len(planned) != 3 || planned[i].Removed || planned[i].Bytes == 0 || !strings.HasPrefix(planned[i].Rebuild, want) {
 				s.t.Fatalf("block %d of %d in the dry run is %+v, want %q", i, len(planned), planned[i], want)
+			}
+		}
+		planned, err = s.remove(c, recovery.RemoveOptions{DryRun: true, DeleteObjects: true, Bucket: s.objects}, gone, cut, healthy)
+		s.must(err)
+		for i, want := range []string{"absent", fmt.Sprintf("3 of %d bytes, damaged footer", planned[1].Bytes),
+			fmt.Sprintf("%d of %[1]d bytes, readable footer", planned[2].Bytes)} {
+			if planned[i].State != want || !strings.Contains(planned[i].Rebuild, "tombstone") {
+				s.t.Fatalf("block %d in the dry run with -delete-object is %+v, want %q", i, planned[i], want)
 			}
 		}
 		report, err := check(s.objects, recovery.CheckOptions{DropAbsent: true, DryRun: true})
@@ -133,6 +146,13 @@ func TestLostObjectsAreFoundAndRemoved(t *testing.T) {
 	})
 }
 
+func withoutResult(a *metastorev1.CompactionJobAssignment) *metastorev1.CompactionJobStatusUpdate {
+	return &metastorev1.CompactionJobStatusUpdate{
+		Name: a.Name, Token: a.Token, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS,
+		CompactedBlocks: &metastorev1.CompactedBlocks{SourceBlocks: &metastorev1.BlockList{}},
+	}
+}
+
 // failJobs plays a worker that reports success without a result, as Pyroscope's does for a lost object.
 func (s scene) failJobs(c *cluster, times int) {
 	request := &metastorev1.PollCompactionJobsRequest{}
@@ -145,10 +165,7 @@ func (s scene) failJobs(c *cluster, times int) {
 		}
 		request.StatusUpdates = nil
 		for _, a := range response.GetAssignments() {
-			request.StatusUpdates = append(request.StatusUpdates, &metastorev1.CompactionJobStatusUpdate{
-				Name: a.Name, Token: a.Token, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS,
-				CompactedBlocks: &metastorev1.CompactedBlocks{SourceBlocks: &metastorev1.BlockList{}},
-			})
+			request.StatusUpdates = append(request.StatusUpdates, withoutResult(a))
 			times--
 		}
 	}
@@ -173,5 +190,36 @@ func TestFailedJobsNameTheirBlock(t *testing.T) {
 		_, err = s.remove(c, recovery.RemoveOptions{}, damaged)
 		s.must(err)
 		s.wantBroken(c, recoveryTime, "after the removal")
+	})
+}
+
+// The suspects are more than a node can check in one rest.
+func TestManyFailedJobsHideNoLostObject(t *testing.T) {
+	play(t, clusterv1.MaxFormat, func(s scene, c *cluster) {
+		const suspects = 400
+		last := s.addBlocks(c, 0, suspects)[suspects-1]
+		s.must(s.objects.Delete(s.life, last))
+		failed := &metastorev1.PollCompactionJobsRequest{}
+		for polls, sources := 0, 0; sources < suspects; polls++ {
+			if polls == 100 {
+				s.t.Fatalf("the jobs have only %d sources", sources)
+			}
+			time.Sleep(pollInterval)
+			response, err := ask(s.life, c.compaction.PollCompactionJobs, &metastorev1.PollCompactionJobsRequest{JobCapacity: suspects})
+			s.must(err)
+			for _, job := range response.GetCompactionJobs() {
+				sources += len(job.GetSourceBlocks())
+			}
+			for _, a := range response.GetAssignments() {
+				failed.StatusUpdates = append(failed.StatusUpdates, withoutResult(a))
+			}
+		}
+		_, err := ask(s.life, c.compaction.PollCompactionJobs, failed)
+		s.must(err)
+		s.wantBroken(c, walkTime, "before the walk gets to the last suspect", "object-absent", last)
+
+		waiting := s.addBlocks(c, 0, 1)[suspects-1]
+		s.must(s.objects.Delete(s.life, waiting))
+		s.wantBroken(c, 3*walkTime, "after a walk", "object-absent", last, "object-absent", waiting)
 	})
 }

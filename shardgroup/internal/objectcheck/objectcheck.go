@@ -1,9 +1,9 @@
 // Package objectcheck finds broken blocks: indexed blocks whose object is absent or has the wrong size, and blocks that keep failing
 // in compaction. It only reports them, because a wrong or unmounted bucket looks like lost objects.
 //
-// Each group's leader walks through the group's index, and asks the bucket for the size of one object at a time. Suspects go first: the
-// sources of failed jobs, and the blocks that are known to be broken. A replica that stops leading keeps its place in the walk, and
-// keeps checking and reporting what it has found. Otherwise changes of the leader would keep an alert from firing. Nothing is stored on disk.
+// Each group's leader walks through the group's index, and asks the bucket for the size of one object at a time. The walk takes turns with the
+// suspects: the sources of failed jobs, and the blocks that are known to be broken. A replica that stops leading keeps its place in the walk,
+// and keeps checking and reporting what it has found. Otherwise changes of the leader would keep an alert from firing. Nothing is stored on disk.
 package objectcheck
 
 import (
@@ -112,15 +112,22 @@ func (c *Checker) known() map[block]nodev1.BrokenBlock_Problem {
 }
 
 // note records a block's problem, or that it has none. A lost object explains failed jobs, so those do not replace another problem.
+// In a full list, an absent or resized object takes the place of a failing block, which may be healthy.
 func (c *Checker) note(b block, problem nodev1.BrokenBlock_Problem) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	was, object := c.broken[b], fault.Reportable(b.object())
+	replaced := b
+	for other, its := range c.broken {
+		if was == none && len(c.broken) == brokenMax && its == failing && (problem == absent || problem == resized) {
+			replaced, was = other, failing
+		}
+	}
 	if was == problem || was != none && problem == failing || was == none && len(c.broken) == brokenMax {
 		return
 	}
-	delete(c.broken, b)
-	c.listed.DeleteLabelValues(object, labels[was])
+	delete(c.broken, replaced)
+	c.listed.DeleteLabelValues(fault.Reportable(replaced.object()), labels[was])
 	if problem != none {
 		c.broken[b] = problem
 		c.listed.WithLabelValues(object, labels[problem]).Set(1)
@@ -138,8 +145,9 @@ type walk struct {
 	suspects, pending []block
 	position          index.ShardKey
 	ended             time.Time
-	// checked has the suspects that were checked less than a rest ago.
+	// checked has the time of each suspect's last check. It is kept for 100 rests, which is longer than a round through all suspects.
 	checked map[block]time.Time
+	walked  bool // The last turn went to the walk, and not to a suspect.
 }
 
 // Run checks blocks until the context ends. It makes one request to the bucket per interval at most, and none if the interval is 0.
@@ -214,8 +222,10 @@ func (w *walk) review(v statemachine.View) error {
 			}
 		}
 	}
-	maps.DeleteFunc(w.checked, func(_ block, at time.Time) bool { return time.Since(at) >= w.rest })
-	w.suspects = slices.DeleteFunc(w.suspects, func(b block) bool { return !w.checked[b].IsZero() })
+	maps.DeleteFunc(w.checked, func(_ block, at time.Time) bool { return time.Since(at) >= 100*w.rest })
+	w.suspects = slices.DeleteFunc(w.suspects, func(b block) bool { return time.Since(w.checked[b]) < w.rest })
+	// New suspects go first, and then those that have waited longest, so that each gets its turn.
+	slices.SortStableFunc(w.suspects, func(a, b block) int { return w.checked[a].Compare(w.checked[b]) })
 	return nil
 }
 
@@ -225,13 +235,14 @@ func (w *walk) step(ctx context.Context) error {
 	if w.bucket.Store() == nil || !w.bucket.TakenOver() || c.GetRestoration().Open() {
 		return nil
 	}
-	if len(w.suspects) == 0 && len(w.pending) == 0 {
+	w.walked = len(w.suspects) == 0 || !w.walked && w.group.Epoch() != 0 && time.Since(w.ended) >= w.rest
+	if w.walked && len(w.pending) == 0 {
 		if err := w.group.Inspect(w.advance); len(w.pending) == 0 {
 			return err
 		}
 	}
 	var b block
-	if len(w.suspects) > 0 {
+	if !w.walked {
 		b, w.suspects = w.suspects[0], w.suspects[1:]
 		w.checked[b] = time.Now()
 	} else {

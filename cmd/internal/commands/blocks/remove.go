@@ -27,9 +27,9 @@ Queries no longer find the blocks' profiles. A segment holds profiles of many te
 lacks one of the blocks, nothing is changed.
 
 By default the objects are kept, and compaction jobs that use the blocks are cancelled. With the
-nodes' -storage settings or -config.file the command reads the objects' footers, to say whether
-skerry rebuild would bring the blocks back. With -delete-object compaction-workers delete the
-objects after the deletion delay, and a block stays while a job uses it.
+nodes' -storage settings or -config.file the command says whether each object exists, has its size
+and a readable footer, and whether skerry rebuild would bring the block back. With -delete-object
+compaction-workers delete the objects after the deletion delay, and a block stays while a job uses it.
 
 The command requires the role operate; -dry-run only the role read.
 `,
@@ -70,11 +70,11 @@ func setUpBlockRemove(set *flag.FlagSet) cli.Action {
 }
 
 func writeRemovals(w io.Writer, all []*recovery.Removal, options recovery.RemoveOptions) error {
-	table := output.NewGrid("OBJECT", "SIZE", "WOULD A REBUILD BRING IT BACK")
+	table := output.NewGrid("OBJECT", "SIZE", "IN THE BUCKET", "WOULD A REBUILD BRING IT BACK")
 	verb, fate, bytes := "removed", "no object is deleted", uint64(0)
 	for _, r := range all {
 		if r.Removed || options.DryRun {
-			table.Row(r.Object, output.Bytes(r.Bytes), r.Rebuild)
+			table.Row(r.Object, output.Bytes(r.Bytes), r.State, r.Rebuild)
 			bytes += r.Bytes
 		}
 	}

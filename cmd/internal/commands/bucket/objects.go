@@ -92,8 +92,9 @@ compaction jobs are not removed: repeat the command, or first run skerry compact
 -repair requires the role operate.
 
 -drop-absent removes absent blocks from the index. It removes nothing if the bucket looks unmounted
-or wrong: if its owner record does not name this cluster, or if it lacks most of the selected
-blocks. It deletes no object, and requires the role operate.
+or wrong: if its owner record does not name this cluster, if it lacks the newest selected segment
+or block, or if it lacks most of the selected segments or blocks, overall or in one shard. Then use
+skerry block remove. -drop-absent deletes no object, and requires the role operate.
 
 -leftovers also looks for objects that are no longer needed, such as those that a lost cluster
 had compacted but not yet deleted. It changes nothing, and the exit code is 1 if there are any.
