@@ -209,3 +209,16 @@ func TestRebuildAddsTheWholeFooter(t *testing.T) {
 		t.Errorf("the index got %v", got)
 	}
 }
+
+// A segment whose only data of one tenant was a deleted service must still go, or its other tenants would count twice.
+func TestSegmentOfARewrittenResult(t *testing.T) {
+	bucket := folder(t)
+	segment := storeRows(t, bucket, 0, 3, rows{"a/gone": {profile(1, 1)}, "b/x": {profile(2, 2)}})
+	storeRows(t, bucket, 1, 2, rows{"a/gone": {profile(1, 1)}, "a/kept": {profile(3, 3)}})
+	storeRows(t, bucket, 2, 1, rows{"a/kept": {profile(3, 3)}})
+	storeRows(t, bucket, 2, 0, rows{"b/x": {profile(2, 2)}})
+	index := newFakeIndex(segment)
+	if found := catchUp(t, bucket, index, false); len(index.blocks) != 2 || index.blocks[nameOf(segment)] != nil {
+		t.Errorf("the catch-up gives %v", found)
+	}
+}
