@@ -58,6 +58,9 @@ func addBlock(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) 
 	if until, deleted := u.deleted.Until(keyspace, tenant); deleted && id.Time() <= until {
 		return u.ignoreDeleted(block, id, int64(until))
 	}
+	if refused, err := u.refuseLaterData(block, id); refused != nil || err != nil {
+		return refused, err
+	}
 	if u.remembers {
 		if err := tables.replaced.NoteAdd(owner, u.header.logTime); err != nil {
 			return nil, err

@@ -3,6 +3,9 @@ package statemachine
 import (
 	"errors"
 	"fmt"
+	"time"
+
+	"github.com/oklog/ulid/v2"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -17,6 +20,8 @@ const (
 	DeletedServicesMax = 1000
 	// FutileRewritesMax is the number of rewrites in a row that may free nothing. After that, a tenant's blocks are left as they are.
 	FutileRewritesMax = 3
+	// cutoffMargin is how much later than its cutoff a deleted profile may be dated, because segments stay open and clocks differ.
+	cutoffMargin = time.Minute
 )
 
 var errRewrite = errors.New("a rewrite names a tenant and one block, and has neither tombstones nor attempts")
@@ -39,6 +44,28 @@ func deleteService(u *update, command *raftlogv1.Command) (*raftlogv1.Result, er
 	}
 	u.header.logTime++ // so that jobs created from now on are later than the deletion
 	return results.OK(), u.loadDeletions(u.tx)
+}
+
+// refuseLaterData refuses a new block that was compacted across a service's cutoff, as Pyroscope's metastore does. The block's id has the
+// time of its first source, so reads would hide the service's later data too, and a rewrite would destroy it.
+func (u *update) refuseLaterData(block *metastorev1.BlockMeta, id ulid.ULID) (*raftlogv1.Result, error) {
+	tenant := block.TenantName()
+	if block.GetCompactionLevel() == 0 || len(u.services[tenant]) == 0 {
+		return nil, nil
+	}
+	if listed, err := u.hasBlock(tenant, block.GetShard(), id); listed || err != nil {
+		return nil, err
+	}
+	whole, err := u.blocks.Whole(block)
+	for _, d := range whole.GetDatasets() {
+		service := whole.StringAt(d.GetName())
+		until := time.UnixMilli(int64(u.services[tenant][service])).UTC()
+		if u.services.Hides(tenant, service, id.Time()) && d.GetMaxTime() > until.Add(cutoffMargin).UnixMilli() {
+			return results.Invalid(fmt.Errorf("the block has data of the service %q from after its deletion at %s, but its id is older, so that data "+
+				"would be deleted too: to accept that, delete the service again, and then repeat this command", service, until.Format(time.RFC3339))), err
+		}
+	}
+	return nil, err
 }
 
 // rewriteBlock creates the job that copies one block without its deleted services. It ignores a block that is gone, is in a job, or

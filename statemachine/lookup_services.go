@@ -91,7 +91,9 @@ func (q ServiceDeletions) read(v *view) (any, error) {
 	for _, s := range record.GetServices() {
 		if q.Preview == "" || q.Preview == s.GetService() {
 			stopped := record.GetFutileRewrites() >= FutileRewritesMax
-			response.Deletions = append(response.Deletions, &nodev1.ServiceDeletion{Service: s.GetService(), Until: s.GetUntil(), Stopped: stopped})
+			response.Deletions = append(response.Deletions, &nodev1.ServiceDeletion{
+				Service: s.GetService(), Until: s.GetUntil(), Stopped: stopped, Paused: v.header.paused,
+			})
 			wanted.Add(q.Tenant, s.GetService(), s.GetUntil())
 		}
 	}

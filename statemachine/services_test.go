@@ -142,6 +142,25 @@ func TestServiceAndTenantDeletionsAreIndependent(t *testing.T) {
 	wantStatus(t, r.apply(serviceCommand("", "gone", 0, serviceCutoff)), raftlogv1.Result_STATUS_INVALID)
 }
 
+// Pyroscope compacts across a cutoff. Adding such a block would destroy the service's later data.
+func TestBlockAcrossAServiceCutoffIsRefused(t *testing.T) {
+	ending := func(serial, dataset int, after int64) *metastorev1.BlockMeta {
+		block := withServices(serial, "acme", 3, "acme/gone", "acme/kept")
+		block.MaxTime, block.Datasets[dataset].MaxTime = serviceCutoff+after, serviceCutoff+after
+		return block
+	}
+	r := filled(t, ending(1, 0, 60_001))
+	r.deleteService("acme", "gone", serviceCutoff)
+	wantStatus(t, r.apply(addCommand(ending(1, 0, 60_001))), raftlogv1.Result_STATUS_ALREADY)
+	wantStatus(t, r.apply(addCommand(ending(2, 0, 60_001))), raftlogv1.Result_STATUS_INVALID)
+	for _, block := range []*metastorev1.BlockMeta{ending(3, 0, 60_000), ending(4, 1, 60_001), ending(101, 0, 60_001)} {
+		wantStatus(t, r.apply(addCommand(block)), raftlogv1.Result_STATUS_OK)
+	}
+	r.deleteService("acme", "gone", serviceCutoff+1)
+	wantStatus(t, r.apply(addCommand(ending(2, 0, 60_001))), raftlogv1.Result_STATUS_OK)
+	r.check()
+}
+
 // A final block has no queue, so the end of its rewrite must not put it into one. While the job exists, the block is busy.
 func TestRewriteOfAFinalBlock(t *testing.T) {
 	block := withServices(1, "acme", 7, "acme/gone", "acme/kept")

@@ -22,8 +22,11 @@ func (p *poll) assign() error {
 	return nil
 }
 
-// ranks returns the number of levels that jobs can have. The last one is that of the jobs that rewrite blocks without deleted services.
-func (p *poll) ranks() int { return len(p.config.Compaction.Levels) + 1 }
+// rewriteLevel is the level of the jobs that rewrite blocks without deleted services. It is stored, so it does not depend on the settings.
+const rewriteLevel = 3
+
+// ranks returns the number of levels that jobs can have.
+func (p *poll) ranks() int { return max(len(p.config.Compaction.Levels), rewriteLevel) + 1 }
 
 func (p *poll) assigned() bool { return len(p.Assign)+p.regrouped >= p.room() }
 

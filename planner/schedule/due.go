@@ -21,7 +21,10 @@ func CountDue(view View, config Config, now planner.Time, limit int) ([]compacti
 		return nil, fmt.Errorf("count free places in the job queue: %w", err)
 	}
 	var levels []compaction.Due
-	for level := uint32(0); int(level) <= len(config.Compaction.Levels) && limit > 0; level++ {
+	for level := uint32(0); int(level) < p.ranks() && limit > 0; level++ {
+		if int(level) > len(config.Compaction.Levels) {
+			room = 0 // The previous level has counted the new jobs that only delete objects.
+		}
 		due, err := compaction.CountDue(view, config.Compaction, now, level, min(limit, room))
 		if err != nil {
 			return nil, fmt.Errorf("count new jobs of level %d: %w", level, err)

@@ -203,7 +203,7 @@ type View interface {
 // Job is the state of a job.
 type Job struct {
 	Name string
-	// Level is the compaction level of the job's source blocks. For a rewrite it is the number of levels, so that the job ranks last.
+	// Level is the compaction level of the job's source blocks. For a rewrite it is 3, so that the job ranks last.
 	Level  uint32
 	Status Status
 	// Token is that of the last assignment, or 0 if the job was never assigned.

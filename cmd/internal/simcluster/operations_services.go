@@ -30,7 +30,7 @@ func (o *operation) sendServiceDeletion(ctx context.Context, c *cluster, of targ
 	return false, err
 }
 
-// rewritten returns an error while a block holds a deleted service. If the rewriting has stopped, it does what the manual says: no
+// rewritten returns an error until all deletions of services are done. If the rewriting has stopped, it does what the manual says: no
 // worker reads metadata from the bucket any more, and the rewriting is retried.
 func (s *simulation) rewritten(ctx context.Context) error {
 	c := s.live.Load()
@@ -41,7 +41,7 @@ func (s *simulation) rewritten(ctx context.Context) error {
 				s.footersOff.Store(true)
 				_, err = ask(ctx, c.admin.DeleteService, &adminv1.DeleteServiceRequest{Tenant: t.name, Service: d.GetService(), Retry: true})
 			}
-			if d.GetBlocks() > 0 || d.GetIncomplete() {
+			if d.State() != "done" {
 				return errors.Join(err, &unmet{rule: RuleObjectGone, detail: fmt.Sprintf("the deletion in %s does not end: %v", t.name, d)})
 			}
 		}

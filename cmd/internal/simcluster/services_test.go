@@ -127,6 +127,31 @@ func TestRefusedServiceDeletionsChangeNothing(t *testing.T) {
 	})
 }
 
+// A forced deletion hides data that arrives later. The way back waits for the replaced objects too, and a pause shows in the state.
+func TestForcedServiceDeletion(t *testing.T) {
+	playMirror(t, toPyroscope, func(s *mirrorScene) {
+		late, request := s.mixed(3), &adminv1.DeleteServiceRequest{Tenant: s.owner.name, Service: "service-1"}
+		time.Sleep(time.Second)
+		_, err := ask(s.life, s.skerry.admin.DeleteService, request)
+		s.wantError(err, "add -force")
+		request.Force = true
+		_, err = ask(s.life, s.skerry.admin.DeleteService, request)
+		s.must(err)
+		s.put(s.skerry, late)
+		s.wantServices(s.skerry, "service-0", "service-0")
+
+		list := &raftlogv1.RemoveBlocks{Tenant: late.TenantName(), Shard: late.Shard, Blocks: []string{late.Id}}
+		_, err = ask(s.life, s.skerry.admin.RemoveBlocks, &adminv1.RemoveBlocksRequest{Blocks: list})
+		s.must(err)
+		s.wantError(s.until((*mirror.Mirror).Follow, s.ends), "(rewritten, deleting objects)")
+
+		_, err = ask(s.life, s.skerry.admin.ControlCompaction, &adminv1.ControlCompactionRequest{Action: nodev1.ControlCompactionRequest_ACTION_PAUSE})
+		if s.must(err); s.deletionIn(s.skerry).State() != "hidden, but compaction is paused" {
+			s.t.Errorf("during a pause: %v", s.deletionIn(s.skerry))
+		}
+	})
+}
+
 func activation() *nodev1.OperateRequest {
 	return &nodev1.OperateRequest{Action: &nodev1.OperateRequest_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: clusterv1.MaxFormat}}}
 }

@@ -28,7 +28,9 @@ type DeleteServiceRequest struct {
 	// If set, nothing changes.
 	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// If set, no more data is deleted. The rewriting of an earlier deletion starts again.
-	Retry         bool `protobuf:"varint,4,opt,name=retry,proto3" json:"retry,omitempty"`
+	Retry bool `protobuf:"varint,4,opt,name=retry,proto3" json:"retry,omitempty"`
+	// If set, the deletion is recorded even if no indexed block holds the service.
+	Force         bool `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -91,6 +93,13 @@ func (x *DeleteServiceRequest) GetRetry() bool {
 	return false
 }
 
+func (x *DeleteServiceRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
 type ListServiceDeletionsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
@@ -139,12 +148,13 @@ var File_admin_v1_services_proto protoreflect.FileDescriptor
 
 const file_admin_v1_services_proto_rawDesc = "" +
 	"\n" +
-	"\x17admin/v1/services.proto\x12\x0fskerry.admin.v1\"w\n" +
+	"\x17admin/v1/services.proto\x12\x0fskerry.admin.v1\"\x8d\x01\n" +
 	"\x14DeleteServiceRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x14\n" +
-	"\x05retry\x18\x04 \x01(\bR\x05retry\"5\n" +
+	"\x05retry\x18\x04 \x01(\bR\x05retry\x12\x14\n" +
+	"\x05force\x18\x05 \x01(\bR\x05force\"5\n" +
 	"\x1bListServiceDeletionsRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenantB3Z1github.com/skerrydb/skerry/proto/admin/v1;adminv1b\x06proto3"
 

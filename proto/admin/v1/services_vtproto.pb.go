@@ -48,6 +48,16 @@ func (m *DeleteServiceRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) 
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Force {
+		i--
+		if m.Force {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x28
+	}
 	if m.Retry {
 		i--
 		if m.Retry {
@@ -143,6 +153,9 @@ func (m *DeleteServiceRequest) SizeVT() (n int) {
 		n += 2
 	}
 	if m.Retry {
+		n += 2
+	}
+	if m.Force {
 		n += 2
 	}
 	n += len(m.unknownFields)
@@ -296,6 +309,26 @@ func (m *DeleteServiceRequest) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Retry = bool(v != 0)
+		case 5:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Force", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Force = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

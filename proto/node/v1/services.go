@@ -7,6 +7,8 @@ func (d *ServiceDeletion) State() string {
 		return "incomplete: delete it again"
 	case d.GetStopped():
 		return "hidden, but no space was freed"
+	case d.GetPaused():
+		return "hidden, but compaction is paused"
 	case d.GetBlocks() > 0:
 		return "hidden, rewriting"
 	case d.GetTombstoned() > 0:

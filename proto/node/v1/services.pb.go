@@ -250,7 +250,9 @@ type ServiceDeletion struct {
 	// Rewriting has stopped, because the workers' results still held the deleted data.
 	Stopped bool `protobuf:"varint,7,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	// Some groups do not have this deletion, because the request failed halfway. Only routers set it.
-	Incomplete    bool `protobuf:"varint,8,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	Incomplete bool `protobuf:"varint,8,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	// Compaction is paused, so no block is rewritten and no object is deleted.
+	Paused        bool `protobuf:"varint,9,opt,name=paused,proto3" json:"paused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -341,6 +343,13 @@ func (x *ServiceDeletion) GetIncomplete() bool {
 	return false
 }
 
+func (x *ServiceDeletion) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
+}
+
 var File_node_v1_services_proto protoreflect.FileDescriptor
 
 const file_node_v1_services_proto_rawDesc = "" +
@@ -357,7 +366,7 @@ const file_node_v1_services_proto_rawDesc = "" +
 	"\x06tenant\x18\x03 \x01(\tR\x06tenant\x12\x18\n" +
 	"\apreview\x18\x04 \x01(\tR\apreview\"]\n" +
 	"\x1cListServiceDeletionsResponse\x12=\n" +
-	"\tdeletions\x18\x01 \x03(\v2\x1f.skerry.node.v1.ServiceDeletionR\tdeletions\"\xfb\x01\n" +
+	"\tdeletions\x18\x01 \x03(\v2\x1f.skerry.node.v1.ServiceDeletionR\tdeletions\"\x93\x02\n" +
 	"\x0fServiceDeletion\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\x04R\x05until\x12\x16\n" +
@@ -370,7 +379,8 @@ const file_node_v1_services_proto_rawDesc = "" +
 	"\astopped\x18\a \x01(\bR\astopped\x12\x1e\n" +
 	"\n" +
 	"incomplete\x18\b \x01(\bR\n" +
-	"incompleteB1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"incomplete\x12\x16\n" +
+	"\x06paused\x18\t \x01(\bR\x06pausedB1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
 
 var (
 	file_node_v1_services_proto_rawDescOnce sync.Once

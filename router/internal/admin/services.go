@@ -42,8 +42,9 @@ func (s *Service) DeleteService(ctx context.Context, request *adminv1.DeleteServ
 	switch {
 	case affected.GetUntil() == 0 && request.GetRetry():
 		return nil, status.Errorf(codes.NotFound, "service %q of tenant %q was never deleted, so there is nothing to retry", deletion.Service, deletion.Tenant)
-	case affected.GetUntil() == 0 && affected.GetBlocks() == 0:
-		return nil, status.Errorf(codes.NotFound, "tenant %q has no data of a service %q: check both names", deletion.Tenant, deletion.Service)
+	case affected.GetUntil() == 0 && affected.GetBlocks() == 0 && !request.GetForce():
+		return nil, status.Errorf(codes.NotFound, "tenant %q has no data of a service %q: check both names; if its data may still come, "+
+			"from dead letters or a rebuild, add -force to record the deletion anyway", deletion.Tenant, deletion.Service)
 	case request.GetDryRun():
 		return affected, nil
 	case request.GetRetry():
@@ -122,6 +123,7 @@ func (s *Service) serviceDeletions(ctx context.Context, tenant, preview string) 
 		}
 		t.Blocks, t.ObjectBytes, t.ServiceBytes = t.Blocks+d.Blocks, t.ObjectBytes+d.ObjectBytes, t.ServiceBytes+d.ServiceBytes
 		t.Tombstoned, t.Stopped = t.Tombstoned+d.Tombstoned, t.Stopped || d.Stopped && d.Blocks > 0
+		t.Paused = t.Paused || d.Paused && d.Blocks+d.Tombstoned > 0
 		t.Incomplete = knownBy[d.Service] < len(parts)
 	}
 	return totals, nil

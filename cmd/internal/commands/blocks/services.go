@@ -10,6 +10,8 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/grpc/codes"
+
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
@@ -21,6 +23,13 @@ import (
 
 // deletionPollInterval is the time between two reads of a deletion's progress. Each read scans the blocks that are left.
 const deletionPollInterval = 10 * time.Second
+
+// stallTime is how long a deletion may make no progress. Replaced objects wait for up to 45 minutes.
+const stallTime = time.Hour
+
+// stallAdvice says how to find out why a deletion makes no progress.
+const stallAdvice = "see that compaction-workers run, and look for lost or damaged blocks with skerry doctor and skerry check objects; " +
+	"skerry block remove takes such a block out"
 
 // openSegmentTime is how long a segment-writer may still put new profiles into a segment that it has opened: four times Pyroscope's
 // default. A deletion covers the segments that were open at its cutoff time, so the commands wait this long before they report it.
@@ -70,7 +79,7 @@ func deleteService(ctx context.Context, std cli.Streams, c *client.Client, reque
 	admin := adminv1.NewAdminServiceClient(conn)
 	affected, err := client.Call(ctx, c, admin.DeleteService, request)
 	if err != nil {
-		return err
+		return deletionFailed(request, err)
 	}
 	d, name := deletionOf(affected), output.OneLine(name)
 	text := fmt.Sprintf("deleted %s: all data stored until %s\nworkers now remove %s", name, d.Until, d.size())
@@ -92,11 +101,20 @@ func deleteService(ctx context.Context, std cli.Streams, c *client.Client, reque
 	return awaitDeletion(ctx, std, c, admin, request.Tenant, request.Service)
 }
 
+// deletionFailed adds a warning to the error of a deletion, unless the request was refused or deletes nothing.
+func deletionFailed(request *adminv1.DeleteServiceRequest, err error) error {
+	refusals := []codes.Code{codes.InvalidArgument, codes.NotFound, codes.FailedPrecondition, codes.PermissionDenied, codes.Unauthenticated, codes.Unimplemented}
+	if failed, ok := errors.AsType[*client.Error](err); request.DryRun || request.Retry || ok && slices.Contains(refusals, failed.Status.Code()) {
+		return err
+	}
+	return fmt.Errorf("%w; the service may be partly deleted: repeat this command", err)
+}
+
 // awaitDeletion shows the progress of a deletion until its objects are gone, or until it needs an operator.
 func awaitDeletion(ctx context.Context, std cli.Streams, c *client.Client, admin adminv1.AdminServiceClient, tenant, service string) error {
 	line := cli.ProgressLine{Std: std, Lines: time.Minute}
 	defer line.Clear()
-	for {
+	for left, advanced := uint64(0), time.Now(); ; {
 		response, err := client.Call(ctx, c, admin.ListServiceDeletions, &adminv1.ListServiceDeletionsRequest{Tenant: tenant})
 		at := slices.IndexFunc(response.GetDeletions(), func(d *nodev1.ServiceDeletion) bool { return d.GetService() == service })
 		switch {
@@ -109,6 +127,12 @@ func awaitDeletion(ctx context.Context, std cli.Streams, c *client.Client, admin
 		if err := needsOperator(tenant, d); err != nil || d.GetBlocks()+d.GetTombstoned() == 0 {
 			return err
 		}
+		// While blocks are left only they count, because the compaction of other blocks changes the number of objects too.
+		if now := cmp.Or(d.GetBlocks(), d.GetTombstoned()); now != left {
+			left, advanced = now, time.Now()
+		} else if time.Since(advanced) >= stallTime {
+			return fmt.Errorf("%q stays hidden, but its removal has not advanced for an hour (%s): %s", service, d.State(), stallAdvice)
+		}
 		line.Write(fmt.Sprintf("left to remove: %s; left to delete: %s", deletionOf(d).size(), output.Plural(d.GetTombstoned(), "object")))
 		retry.Pause(ctx, deletionPollInterval) // If the context ends, the next call fails.
 	}
@@ -119,10 +143,13 @@ func needsOperator(tenant string, d *nodev1.ServiceDeletion) error {
 	command := fmt.Sprintf("skerry tenants delete %s -service %s", quoted(tenant), quoted(d.GetService()))
 	switch {
 	case d.GetIncomplete():
-		return fmt.Errorf("the deletion of %q has not reached all groups, so queries may still find the data: run again: %s", d.GetService(), command)
+		return fmt.Errorf("the deletion of %q has not reached all groups, so queries may still find the data: run again: %s -confirm %s",
+			d.GetService(), command, quoted(tenant+"/"+d.GetService()))
 	case d.GetStopped():
 		return fmt.Errorf("%q stays hidden, but no space was freed in %s, because compaction-workers copy the deleted data: "+
 			"run them without -compaction-worker.metadata-source=object-storage, and then: %s -retry", d.GetService(), output.Plural(d.GetBlocks(), "block"), command)
+	case d.GetPaused():
+		return fmt.Errorf("%q stays hidden, but no space is freed while compaction is paused: to go on, run: skerry compaction resume", d.GetService())
 	}
 	return nil
 }
@@ -131,7 +158,8 @@ func tenantsDeletionsCommand() cli.Command {
 	return cli.Command{
 		Name: "tenants deletions", Args: "TENANT", Summary: "show how far the deletions of a tenant's services have come",
 		Detail: "The table shows the blocks that still hold a deleted service, and the replaced objects that may hold it.\n" +
-			"The exit code is 1 if a deletion cannot end without an operator.\n",
+			"The exit code is 1 if a deletion is incomplete, has stopped, or waits for paused compaction.\n" +
+			"A lost or damaged block also keeps a deletion from ending: skerry doctor finds those.\n",
 		Setup: setUpTenantsDeletions,
 	}
 }
@@ -155,6 +183,9 @@ func setUpTenantsDeletions(set *flag.FlagSet) cli.Action {
 		for _, found := range response.GetDeletions() {
 			d := deletionOf(found)
 			all, err = append(all, d), cmp.Or(err, needsOperator(args[0], found))
+			if d.Blocks > 0 && time.Since(time.UnixMilli(int64(found.GetUntil()))) > stallTime {
+				fmt.Fprintf(std.Err, "%q was deleted over an hour ago; if its blocks do not become fewer, %s\n", d.Service, stallAdvice)
+			}
 			table.Row(d.Service, d.Until, d.Blocks, output.Bytes(d.ServiceBytes), d.Tombstoned, d.State)
 		}
 		if len(all) == 0 && c.Format.Value == client.FormatTable {

@@ -213,7 +213,8 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 	set.StringVar(&ofService.Service, "service", "", "`NAME` delete only the data of this service")
 	set.BoolVar(&ofService.DryRun, "dry-run", false, "with -service: show the blocks and bytes that hold the service, and change nothing")
 	set.BoolVar(&ofService.Retry, "retry", false, "with -service: delete no more data, but start again a rewriting that has stopped")
-	wait := set.Bool("wait", false, "with -service: show the progress until the data has left the bucket")
+	set.BoolVar(&ofService.Force, "force", false, "with -service: record the deletion even if no indexed block holds the service")
+	wait := set.Bool("wait", false, "with -service: show the progress until the data has left the bucket; fail after an hour without progress")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) != 1 || args[0] == "" {
 			return flags.Usagef("give one tenant")
@@ -224,8 +225,8 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 			ofService.Tenant = args[0]
 			return deleteService(ctx, std, c, ofService, *sure, *wait)
 		}
-		if ofService.DryRun || ofService.Retry || *wait {
-			return flags.Usagef("-dry-run, -retry and -wait need -service; nothing was deleted")
+		if ofService.DryRun || ofService.Retry || ofService.Force || *wait {
+			return flags.Usagef("-dry-run, -force, -retry and -wait need -service; nothing was deleted")
 		}
 		if strings.HasPrefix(*sure, args[0]+"/") {
 			return flags.Usagef("-confirm names a service, but -service is missing; nothing was deleted")

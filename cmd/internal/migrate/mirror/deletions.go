@@ -69,8 +69,8 @@ func (m *Mirror) checkEarlierDeletions(ctx context.Context) error {
 	return err
 }
 
-// checkRewritten refuses the way back while a block holds a deleted service. Pyroscope's metastore could only serve such a block whole,
-// or leave it out of queries without a service name.
+// checkRewritten refuses the way back until all deletions of services are done. Pyroscope's metastore would serve a block that
+// holds such a service, and would never delete the replaced objects.
 func (m *Mirror) checkRewritten(ctx context.Context) error {
 	if err := m.refreshDeletions(ctx); err != nil || m.toSkerry() {
 		return err
@@ -81,9 +81,9 @@ func (m *Mirror) checkRewritten(ctx context.Context) error {
 			return err
 		}
 		for _, d := range response.GetDeletions() {
-			if d.GetBlocks() > 0 {
-				return fmt.Errorf("%d blocks still hold the deleted service %q of tenant %q, and Pyroscope's metastore cannot hide it: "+
-					"let the compaction-workers run until skerry tenants deletions shows no block left", d.GetBlocks(), d.GetService(), tenant)
+			if d.GetIncomplete() || d.GetBlocks()+d.GetTombstoned() > 0 {
+				return fmt.Errorf("objects may still hold the deleted service %q of tenant %q (%s), and Pyroscope's metastore can neither hide nor delete it: "+
+					"let the compaction-workers run until skerry tenants deletions shows done", d.GetService(), tenant, d.State())
 			}
 		}
 	}

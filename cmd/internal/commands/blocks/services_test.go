@@ -1,0 +1,58 @@
+package blocks
+
+import (
+	"context"
+	"io"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// stuckAdmin is a fake server whose one deletion never advances.
+type stuckAdmin struct {
+	adminv1.AdminServiceClient
+	deletion *nodev1.ServiceDeletion
+}
+
+func (s stuckAdmin) ListServiceDeletions(
+	ctx context.Context, _ *adminv1.ListServiceDeletionsRequest, _ ...grpc.CallOption,
+) (*nodev1.ListServiceDeletionsResponse, error) {
+	s.deletion.Tombstoned++
+	return &nodev1.ListServiceDeletionsResponse{Deletions: []*nodev1.ServiceDeletion{s.deletion}}, ctx.Err()
+}
+
+func TestWaitEndsIfAnOperatorIsNeeded(t *testing.T) {
+	for advice, d := range map[string]*nodev1.ServiceDeletion{
+		"skerry block remove":      {Service: "s", Blocks: 1},
+		"skerry compaction resume": {Service: "s", Blocks: 1, Paused: true},
+		"-service s -confirm a/s":  {Service: "s", Incomplete: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), 2*stallTime)
+			defer cancel()
+			err := awaitDeletion(ctx, cli.Streams{Err: io.Discard}, &client.Client{Timeout: time.Minute}, stuckAdmin{deletion: d}, "a", "s")
+			if err == nil || !strings.Contains(err.Error(), advice) {
+				t.Errorf("got %v, want %q", err, advice)
+			}
+		})
+	}
+}
+
+func TestFailedDeletionMayBePartial(t *testing.T) {
+	for code, partial := range map[codes.Code]bool{codes.Unavailable: true, codes.DeadlineExceeded: true, codes.NotFound: false} {
+		err := deletionFailed(&adminv1.DeleteServiceRequest{}, &client.Error{Status: status.New(code, "failed")})
+		if strings.Contains(err.Error(), "partly deleted") != partial {
+			t.Errorf("%v: %v", code, err)
+		}
+	}
+}
