@@ -92,6 +92,7 @@ func TestMethodRole(t *testing.T) {
 		"/metastore.v1.IndexService/AddBlock":                Write,
 		"/metastore.v1.CompactionService/PollCompactionJobs": Write,
 		"/metastore.v1.TenantService/DeleteTenant":           Operate,
+		"/skerry.admin.v1.AdminService/DeleteService":        Operate,
 		"/skerry.admin.v1.AdminService/ControlCompaction":    Operate,
 		"/skerry.admin.v1.AdminService/ImportBlocks":         Operate,
 		"/skerry.admin.v1.AdminService/ImportTombstones":     Operate,

@@ -388,6 +388,16 @@ func TestHostileRequests(t *testing.T) {
 }
 
 // The record of a move says which range went to which group, and why.
+func TestDeletionOfAServiceIsDescribed(t *testing.T) {
+	request := &adminv1.DeleteServiceRequest{Tenant: "acme", Service: "cart", DryRun: true}
+	if got := summarize(request); got != `delete service "cart" of tenant "acme"` {
+		t.Errorf("got %s", got)
+	}
+	if _, dry := describe(request); !dry {
+		t.Error("the dry run is recorded as a deletion")
+	}
+}
+
 func TestMovesAreDescribed(t *testing.T) {
 	for _, test := range []struct {
 		request *nodev1.OperateRequest
