@@ -60,7 +60,12 @@ func (m *model) mayLoseTombstones(call time.Time) bool {
 
 // mayCountTwice reports whether an operator has added a second copy of a datum. It counts twice until a repair (objects.md), and again
 // after a restore from before that repair. Profiles of a lost or removed block may come back from several older objects (objects.md).
-func (d *datum) mayCountTwice() bool { return d.imported || d.givenUp }
+// So may the deleted profiles of a service, while the cluster does not know the deletion (backups.md).
+func (d *datum) mayCountTwice() bool {
+	return d.imported || d.givenUp || slices.ContainsFunc(d.tenant.deletions, func(x *deletion) bool {
+		return x.service == d.service && x.forgotten && d.made.Before(x.done)
+	})
+}
 
 // giveUp records that a block's object is lost, or that an operator is about to remove the block. Its profiles may be missing from then
 // on, and an object that is kept stays in the bucket (objects.md).

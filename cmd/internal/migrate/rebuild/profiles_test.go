@@ -222,3 +222,46 @@ func TestSegmentOfARewrittenResult(t *testing.T) {
 		t.Errorf("the catch-up gives %v", found)
 	}
 }
+
+// A rebuild or an undo may run while the cluster does not know a deletion. It must not add a block beside its rewritten copy.
+func TestRewrittenBlockStaysOut(t *testing.T) {
+	for level := range uint32(2) {
+		bucket := folder(t)
+		source := storeRows(t, bucket, level, 1, rows{"a/gone": {profile(1, 1), profile(2, 2)}, "a/kept": {profile(3, 3)}})
+		rewritten := storeRows(t, bucket, level+1, 1, rows{"a/kept": {profile(3, 3), profile(4, 4)}})
+		if level > 0 { // Another job has compacted one of the same segments.
+			storeRows(t, bucket, level, 2, rows{"a/kept": {profile(3, 3)}})
+		}
+		for _, index := range []*fakeIndex{newFakeIndex(rewritten), newFakeIndex()} {
+			found, counts := run(t, bucket, index, nil)
+			if found[nameOf(source)] != rebuild.Compacted || counts.Unproven != 1 || index.blocks[nameOf(rewritten)] == nil {
+				t.Errorf("level %d: %v, %d unproven", level, found, counts.Unproven)
+			}
+		}
+	}
+}
+
+// Invariant discarded-results-keep-a-copy: the result of b looks like that of a failed job, because the last segment has no result for c.
+// Only then does the result of a show that the job has completed, so that the second segment cannot keep the profile of b.
+func TestCompletedJobGetsItsResultsBack(t *testing.T) {
+	for name, restored := range map[string]bool{"catch-up": true, "rebuild": false} {
+		bucket, index := folder(t), newFakeIndex()
+		storeRows(t, bucket, 0, 1, rows{"a/x": {profile(1, 1)}, "c/kept": {profile(2, 2)}})
+		storeRows(t, bucket, 0, 2, rows{"a/x": {profile(3, 3)}, "b/x": {profile(4, 4)}})
+		storeRows(t, bucket, 0, 3, rows{"b/x": {profile(5, 5)}, "c/gone": {profile(6, 6)}})
+		storeRows(t, bucket, 1, 1, rows{"c/kept": {profile(2, 2)}, "c/gone": {profile(6, 6)}})
+		want := []string{
+			nameOf(storeRows(t, bucket, 1, 1, rows{"a/x": {profile(1, 1), profile(3, 3)}})),
+			nameOf(storeRows(t, bucket, 1, 1, rows{"b/x": {profile(4, 4), profile(5, 5)}})),
+			nameOf(storeRows(t, bucket, 2, 1, rows{"c/kept": {profile(2, 2)}})),
+		}
+		found, _ := run(t, bucket, index, func(o *rebuild.Options) {
+			if restored {
+				o.Restored = &rebuild.Restored{Index: index, At: epoch}
+			}
+		})
+		if !slices.Equal(slices.Sorted(maps.Keys(index.blocks)), want) {
+			t.Errorf("the %s gives %v", name, found)
+		}
+	}
+}

@@ -24,6 +24,8 @@ type succession struct {
 	live []*object
 	// parts caches which other blocks hold the profiles of a result.
 	parts map[*object][]part
+	// discarded holds the sources of each result that was marked as unfinished.
+	discarded map[*object][]*object
 	// shared caches the results of the method common, because settle examines a source again for each of its results.
 	shared sync.Map
 	// unproven holds the results that could not be compared with a block that may be their source.
@@ -45,7 +47,7 @@ func (r *run) newSuccession(all []*object) *succession {
 	everything := sync.OnceValue(func() cover {
 		return newCover(filter(all, func(o *object) bool { return o.block != nil }))
 	})
-	return &succession{run: r, live: live, parts: map[*object][]part{}, everything: everything}
+	return &succession{run: r, live: live, parts: map[*object][]part{}, discarded: map[*object][]*object{}, everything: everything}
 }
 
 // leaveOutPending marks the unindexed results whose oldest source is still indexed, and takes them out of s.live.
@@ -87,8 +89,32 @@ func (s *succession) settle(ctx context.Context, open []*object) error {
 			return err
 		}
 		open = filter(s.live, func(o *object) bool { return slices.Contains(o.holders, decided) })
+		if !decided.unfinished {
+			open = s.reconsider(open)
+			continue
+		}
+		s.discarded[decided] = open
 		s.live = slices.DeleteFunc(s.live, func(o *object) bool { return o.unfinished })
 	}
+}
+
+// reconsider is called with the sources of a job that has turned out to be complete. It takes back the discarded results that share one
+// of them, and returns the sources to examine again. It keeps the invariant discarded-results-keep-a-copy: such a result was given up
+// because its sources could stay, and now they cannot.
+func (s *succession) reconsider(sources []*object) []*object {
+	again := slices.Clone(sources)
+	for result, its := range s.discarded {
+		if slices.ContainsFunc(its, func(o *object) bool { return slices.Contains(sources, o) }) {
+			delete(s.discarded, result)
+			result.unfinished = false
+			s.live, again = append(s.live, result), append(again, its...)
+			if len(result.holders) > 0 { // They may have been discarded since.
+				again = append(again, result)
+			}
+		}
+	}
+	slices.SortStableFunc(s.live, func(a, b *object) int { return a.location.ID.Compare(b.location.ID) })
+	return filter(s.live, func(o *object) bool { return slices.Contains(again, o) })
 }
 
 // The method without removes from s.live the blocks that the given function selects. It returns those of the remaining blocks whose
@@ -254,10 +280,13 @@ func (s *succession) trace(ctx context.Context, c cover, o *object) (err error) 
 		if err != nil {
 			return err
 		}
+		// An index that is only added to keeps the segments instead of a result that lacks a service, unless its job has completed.
+		trusted := func(result *object) bool { return s.options.Restored != nil || result.expired || completed(result) }
+		whole = whole && (len(h.proven)+len(h.guessed) > 0 || slices.ContainsFunc(reduced, trusted))
 		if len(reduced) > 0 {
 			h.proven, o.reduced, doubt = append(h.proven, reduced...), true, byDeletedService
 		}
-		o.holders, whole = slices.Concat(o.holders, h.proven, h.guessed), whole && len(h.proven)+len(h.guessed) > 0
+		o.holders = slices.Concat(o.holders, h.proven, h.guessed)
 		switch {
 		case o.block.CompactionLevel == 0 && slices.ContainsFunc(h.proven, completed):
 			compacted = append(compacted, byTenant[tenant]...)
@@ -361,12 +390,10 @@ func (s *succession) holders(ctx context.Context, c cover, o *object, datasets [
 }
 
 // holdersWithoutServices is like holders, for results that lack some of the block's services altogether. Such results are made after a
-// service's deletion, which a backup may be too old to know. A result does not count if it may have been made from another
-// block instead: one of the same level that shares a profile and lacks those services too, as after a client's retry.
+// service's deletion, which a restored or new cluster may not know, also long after its catch-up. For a segment or an indexed block, a
+// result does not count if it may have been made from another block instead: one of the same level that shares a profile and lacks those
+// services too, as after a client's retry.
 func (s *succession) holdersWithoutServices(ctx context.Context, c cover, o *object, datasets []*metastorev1.Dataset) (found []*object, err error) {
-	if s.options.Restored == nil {
-		return nil, nil // An index that is only added to can keep the sources instead.
-	}
 	in := func(other *object) []*metastorev1.Dataset { // the datasets whose services the other block has
 		return slices.DeleteFunc(slices.Clone(datasets), func(d *metastorev1.Dataset) bool {
 			key := datasetOf(o.block, d)
@@ -381,7 +408,7 @@ func (s *succession) holdersWithoutServices(ctx context.Context, c cover, o *obj
 			}
 			seen[over.of] = true
 			kept := in(over.of)
-			if len(kept) == len(datasets) {
+			if len(kept) == len(datasets) || s.besideItsSource(over.of) {
 				continue
 			}
 			h, err := s.holders(ctx, c, o, kept)
@@ -397,12 +424,24 @@ func (s *succession) holdersWithoutServices(ctx context.Context, c cover, o *obj
 			if err != nil {
 				return nil, err
 			}
-			if alone {
+			// Results share profiles whenever segments were compacted twice. Leaving one out can be undone, and adding it cannot.
+			if alone || !o.indexed && o.block.CompactionLevel > 0 {
 				found = append(found, over.of)
 			}
 		}
 	}
 	return found, nil
+}
+
+// besideItsSource reports whether an index that is up to date lists both a result and its oldest source. No job has then replaced
+// blocks with that result, so a service that it lacks is no sign of a deletion.
+func (s *succession) besideItsSource(result *object) bool {
+	for source := range s.everything().sourcesOf(result) {
+		if s.options.Restored == nil && result.indexed && source.of.indexed {
+			return true
+		}
+	}
+	return false
 }
 
 func unreadable(err error) bool {
