@@ -15,8 +15,19 @@ type suspect struct {
 
 // part is a subset of one block's profiles. All profiles in a part have copies in exactly the same other blocks.
 type part struct {
+	service  datasetKey
 	profiles int
 	in       []*object
+}
+
+// lacksOnlyServices reports whether the given blocks are results with all the suspect's profiles, except for services that they lack.
+// Such a service must be in no other block, which may have been dropped in favour of the suspect.
+func (s *suspect) lacksOnlyServices(in []*object) bool {
+	return len(in) > 0 && !slices.ContainsFunc(s.parts, func(p part) bool {
+		held := slices.ContainsFunc(p.in, func(o *object) bool { return slices.Contains(in, o) })
+		return !held && (len(p.in) > 0 || slices.Contains(s.keeps, p.service) ||
+			slices.ContainsFunc(in, func(o *object) bool { return o.block.CompactionLevel == 0 || o.has(p.service) }))
+	})
 }
 
 // madeOfOthers reports whether the suspect appears to be compacted from other blocks: all its profiles are also in other blocks, and

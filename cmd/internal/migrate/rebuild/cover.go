@@ -95,6 +95,11 @@ func (c cover) sourcesOf(o *object) iter.Seq2[span, *metastorev1.Dataset] {
 	}
 }
 
+// has reports whether a block has a dataset of the given tenant and service.
+func (o *object) has(service datasetKey) bool {
+	return slices.ContainsFunc(o.block.Datasets, func(d *metastorev1.Dataset) bool { return datasetOf(o.block, d) == service })
+}
+
 func datasetOf(block *metastorev1.BlockMeta, dataset *metastorev1.Dataset) datasetKey {
 	return datasetKey{text(block, dataset.Tenant), text(block, dataset.Name)}
 }

@@ -265,3 +265,32 @@ func TestCompletedJobGetsItsResultsBack(t *testing.T) {
 		}
 	}
 }
+
+// An abandoned result is no source of the blocks that hold its profiles. A deleted service must not make it look mostly unique.
+func TestAbandonedResultWithADeletedService(t *testing.T) {
+	bucket := folder(t)
+	abandoned := storeRows(t, bucket, 1, 1, rows{"a/gone": {profile(1, 1), profile(2, 2), profile(5, 5)}, "a/kept": {profile(3, 3), profile(4, 4)}})
+	storeRows(t, bucket, 1, 2, rows{"a/kept": {profile(3, 3), profile(6, 6)}})
+	storeRows(t, bucket, 2, 3, rows{"a/kept": {profile(4, 4), profile(7, 7)}})
+	index := newFakeIndex()
+	if found := catchUp(t, bucket, index, false); found[nameOf(abandoned)] != rebuild.Repeated || len(index.blocks) != 2 {
+		t.Errorf("the catch-up gives %v", found)
+	}
+	if found, counts := run(t, bucket, index, nil); found[nameOf(abandoned)] != rebuild.Repeated || counts.Unproven != 1 {
+		t.Errorf("a later rebuild gives %v, %d unproven", found, counts.Unproven)
+	}
+
+	// A block that is dropped in favour of the abandoned result must not lose its profiles, whether its segment is left or not.
+	for _, withSegment := range []bool{false, true} {
+		bucket, index := folder(t), newFakeIndex()
+		abandoned := storeRows(t, bucket, 1, 1, rows{"a/gone": {profile(1, 1)}, "a/x": {profile(2, 2)}, "a/y": {profile(3, 3), profile(5, 5)}})
+		storeRows(t, bucket, 1, 2, rows{"a/x": {profile(2, 2), profile(4, 4), profile(6, 6)}})
+		other := storeRows(t, bucket, 1, 3, rows{"a/y": {profile(3, 3), profile(5, 5)}})
+		if withSegment {
+			storeRows(t, bucket, 0, 3, rows{"a/y": {profile(3, 3)}})
+		}
+		if found := catchUp(t, bucket, index, false); index.blocks[nameOf(abandoned)] == nil && index.blocks[nameOf(other)] == nil {
+			t.Errorf("with the segment %t: the catch-up gives %v", withSegment, found)
+		}
+	}
+}

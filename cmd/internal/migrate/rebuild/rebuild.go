@@ -237,6 +237,8 @@ type object struct {
 	succeeded, unfinished, needed bool
 	// reduced is set if a holder lacks one of the block's services.
 	reduced bool
+	// keeps lists the services of which this block has profiles of a discarded result.
+	keeps []datasetKey
 	// pending is set for an unindexed result whose oldest source is indexed, while compaction runs.
 	pending bool
 	// doubt says why the profiles do not prove the block's verdict. It is empty if they do.

@@ -117,6 +117,11 @@ func (c *comparison) conclude(ctx context.Context, s *suspect) error {
 	}
 	made := s.indexed && s.madeOfOthers()
 	profiles, elsewhere, in := s.share(c.gone)
+	if !s.indexed && s.block.CompactionLevel > 0 && elsewhere < profiles && s.lacksOnlyServices(in) {
+		s.verdict, c.gone[s.object] = Repeated, true
+		s.doubt = fmt.Sprintf("its profiles are in %s, except for whole services, which are taken for deleted", names(in))
+		return nil
+	}
 	if !made && 2*elsewhere <= profiles {
 		return nil
 	}
@@ -167,16 +172,29 @@ func names(of []*object) string {
 // need comparing.
 //
 // Only the block's largest dataset is tested. If that dataset has a close neighbour, its profiles are read, and decide whether
-// the whole block is compared.
+// the whole block is compared. That service may have been deleted, so for an unindexed result the largest dataset with a close neighbour
+// in a result without that service is tested too.
 func (c *comparison) suspected(ctx context.Context, o *object) (bool, error) {
 	datasets := profileDatasets(o.block)
 	if len(datasets) == 0 {
 		return false, nil
 	}
-	if !slices.ContainsFunc(c.beside(o, datasets[0]), func(s span) bool { return c.options.Restored != nil || closely(s, datasets[0]) }) {
+	var tested []*metastorev1.Dataset
+	for i, d := range datasets {
+		near := slices.ContainsFunc(c.beside(o, d), func(s span) bool {
+			return (c.options.Restored != nil || closely(s, d)) && (i == 0 || s.level > 0 && !s.of.has(datasetOf(o.block, datasets[0])))
+		})
+		if near {
+			tested = append(tested, d)
+		}
+		if near && i > 0 || o.indexed || o.block.CompactionLevel == 0 {
+			break
+		}
+	}
+	if len(tested) == 0 {
 		return false, nil
 	}
-	parts, err := c.parts(ctx, o, datasets[:1])
+	parts, err := c.parts(ctx, o, tested)
 	if errors.Is(err, profileids.ErrUnreadable) {
 		return true, nil
 	}
@@ -252,6 +270,7 @@ func (c *comparison) parts(ctx context.Context, o *object, datasets []*metastore
 			}
 		}
 		for _, set := range of {
+			sets[set].service = datasetOf(o.block, dataset)
 			sets[set].profiles++
 		}
 		mu.Lock()

@@ -170,6 +170,11 @@ func (s *succession) decide(ctx context.Context, c cover) (*object, error) {
 		return cmp.Or(staying[b]-staying[a], a.entry.Modified.Compare(b.entry.Modified), cmp.Compare(b.entry.Size, a.entry.Size),
 			cmp.Compare(a.entry.Name, b.entry.Name))
 	})
+	for _, p := range s.parts[failed] {
+		for _, in := range p.in {
+			in.keeps = append(in.keeps, p.service)
+		}
+	}
 	failed.unfinished = true
 	return failed, nil
 }
@@ -395,10 +400,7 @@ func (s *succession) holders(ctx context.Context, c cover, o *object, datasets [
 // services too, as after a client's retry.
 func (s *succession) holdersWithoutServices(ctx context.Context, c cover, o *object, datasets []*metastorev1.Dataset) (found []*object, err error) {
 	in := func(other *object) []*metastorev1.Dataset { // the datasets whose services the other block has
-		return slices.DeleteFunc(slices.Clone(datasets), func(d *metastorev1.Dataset) bool {
-			key := datasetOf(o.block, d)
-			return !slices.ContainsFunc(other.block.Datasets, func(theirs *metastorev1.Dataset) bool { return datasetOf(other.block, theirs) == key })
-		})
+		return slices.DeleteFunc(slices.Clone(datasets), func(d *metastorev1.Dataset) bool { return !other.has(datasetOf(o.block, d)) })
 	}
 	seen := map[*object]bool{}
 	for _, first := range datasets {
