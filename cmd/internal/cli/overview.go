@@ -25,7 +25,7 @@ var Sections = []section{
 		"drain", "decommission", "replace", "leaders transfer", "groups" + More,
 		"rebalance", "ranges" + More, "operations" + More, "settings set", "upgrade",
 	}},
-	{"Use the index", []string{"block", "query", "labels", "usage", "tenants", "tenants delete", "tenants deletions"}},
+	{"Use the index", []string{"block", "query", "labels", "usage", "tenants", "tenants" + More}},
 	{"Manage background work", []string{"compaction", "transfers", "tombstones list", "retention", "dlq", "placement show"}},
 	{"Migrate, back up and restore", []string{"mirror", "mirror finish", "import", "backup", "backup" + More, "restore", "restore finish", "recover",
 		"rebuild", "check"}},
@@ -36,6 +36,7 @@ var Sections = []section{
 // Families maps the first word of a family of commands to its summary. The overview lists the subcommands after the summary.
 var Families = map[string]string{
 	"block":      "single blocks",
+	"tenants":    "delete a tenant or one of its services",
 	"compaction": "inspect and control compaction",
 	"retention":  "inspect and control retention",
 	"rebalance":  "even out the groups",
