@@ -185,3 +185,45 @@ func TestIdenticalQueriesOutliveTheFirstCaller(t *testing.T) {
 		close(r.gate)
 	})
 }
+
+// A round of several queries is followed by a gap, in which further queries gather. A round of one query is not.
+func TestSharedRoundsLeaveAGap(t *testing.T) {
+	withRounds(t, func(r *roundsRig) {
+		r.setBefore(func(e entry) error {
+			if e.call == "QueryStreams" {
+				time.Sleep(20 * time.Millisecond) // in simulated time
+			}
+			return nil
+		})
+		close(r.gate)
+		began := time.Now()
+		for _, tenant := range []string{"a", "b", "c"} {
+			r.start(tenant, rigSegments)
+		}
+		r.queries.Wait()
+		two := time.Since(began)
+		r.start("d", rigSegments)
+		r.queries.Wait()
+		if three := time.Since(began); two != 40*time.Millisecond || three != 65*time.Millisecond {
+			t.Errorf("two rounds end after %v, and the third after %v: want a gap of 5 ms only before the third", two, three)
+		}
+	})
+}
+
+func TestQueriesWaitForOneBadRoundAtMost(t *testing.T) {
+	withRounds(t, func(r *roundsRig) {
+		r.setBefore(func(e entry) error {
+			if e.call == "QueryStreams" {
+				<-e.ctx.Done()
+			}
+			return e.ctx.Err()
+		})
+		began := time.Now()
+		r.start("a", rigSegments)
+		r.start("b", rigSegments)
+		r.queries.Wait()
+		if took := time.Since(began); took != time.Second {
+			t.Errorf("the queries took %v, want the timeout of one round", took)
+		}
+	})
+}
