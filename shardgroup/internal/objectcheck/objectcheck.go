@@ -62,6 +62,9 @@ type Checker struct {
 
 	mu     sync.Mutex
 	broken map[block]nodev1.BrokenBlock_Problem
+
+	// logged is when an error of the bucket was last logged. Only Run uses it.
+	logged time.Time
 }
 
 // block identifies an entry in the index of a group.
@@ -164,7 +167,7 @@ func (c *Checker) Run(ctx context.Context, all groups.Groups, interval time.Dura
 			}
 			for g, w := range walks {
 				if running, _ := all.Data(g.GroupID); running == g {
-					_ = g.Inspect(w.review)
+					_ = g.Inspect(w.review) // After an error the next review reads the same rows.
 					continue
 				}
 				delete(walks, g)
@@ -173,7 +176,7 @@ func (c *Checker) Run(ctx context.Context, all groups.Groups, interval time.Dura
 		case <-turns:
 			for g, w := range walks { // The order is random, so no group starves.
 				if len(w.suspects) > 0 || g.Epoch() != 0 && time.Since(w.ended) >= w.rest {
-					_ = w.step(ctx)
+					_ = w.step(ctx) // A block that was skipped is checked in the next pass.
 					break
 				}
 			}
@@ -251,6 +254,10 @@ func (w *walk) step(ctx context.Context) error {
 	object, err := w.bucket.Store().Attributes(ctx, b.object())
 	lost := errors.Is(err, objects.ErrNotFound) || errors.Is(err, objects.ErrName)
 	if err != nil && !lost {
+		if ctx.Err() == nil && time.Since(w.logged) >= time.Hour { // a bucket that fails would do so at every step
+			w.logged = time.Now()
+			w.log.Info("an object could not be checked, so its loss would go unnoticed", zap.String("object", b.object()), zap.Error(err))
+		}
 		return err
 	}
 	// The index is read after the bucket, because compaction may replace the block at any time.
