@@ -104,7 +104,9 @@ func TestCompactionMetrics(t *testing.T) {
 		add(t, node, m, testBlock(100+serial, "", 2, 0, "bert"))
 	}
 	for _, piece := range m.Cover(clusterv1.Keyspace_KEYSPACE_STREAM, 0, 0) {
-		request := &nodev1.DeleteTenantRequest{GroupId: piece.GroupID, Ranges: []*clusterv1.RangeRef{piece.Ref}, Tenant: "bert", Until: uint64(clock.now().UnixMilli())}
+		request := &nodev1.DeleteTenantRequest{
+			GroupId: piece.GroupID, Ranges: []*clusterv1.RangeRef{piece.Ref}, Tenant: "bert", Until: uint64(clock.now().UnixMilli()),
+		}
 		if _, err := node.Service().DeleteTenant(t.Context(), request); err != nil {
 			t.Fatal(err)
 		}

@@ -42,7 +42,8 @@ func TestServeUsage(t *testing.T) {
 		return o.String(), e.String()
 	}
 	for line, want := range map[string]string{
-		"usage -price 0.5": "TENANT  BLOCKS  SIZE     LAST DAY  COST/MONTH\nold     2       9.0 GiB  1.0 GiB   4.5000\nnew     1       4.0 GiB  4.0 GiB   2.0000\n\n" +
+		"usage -price 0.5": "TENANT  BLOCKS  SIZE     LAST DAY  COST/MONTH\n" +
+			"old     2       9.0 GiB  1.0 GiB   4.5000\nnew     1       4.0 GiB  4.0 GiB   2.0000\n\n" +
 			"total: 13.0 GiB in 3 blocks, 5.0 GiB in the last day, costing 6.5000 a month\n",
 		"usage -sort growth -o csv": "TENANT,BLOCKS,SIZE,LAST DAY\nnew,1,4294967296,4294967296\nold,2,9663676416,1073741824\n",
 		"usage -by service -tenant new -o csv -price 2": "TENANT,SERVICE,BLOCKS,SIZE,LAST DAY,COST/MONTH\n" +
@@ -57,7 +58,8 @@ func TestServeUsage(t *testing.T) {
 	var document struct {
 		Total struct{ Blocks, Bytes uint64 }
 	}
-	if out, _ := command("usage -by service -o json", 0); json.Unmarshal([]byte(out), &document) != nil || document.Total.Blocks != 3 || document.Total.Bytes != 13*gib {
+	if out, _ := command("usage -by service -o json", 0); json.Unmarshal([]byte(out), &document) != nil ||
+		document.Total.Blocks != 3 || document.Total.Bytes != 13*gib {
 		t.Errorf("the total is wrong:\n%s", out)
 	}
 	if out, _ := command("tenants -stats -o csv", 0); !strings.HasSuffix(out, ",2,9663676416\n") {

@@ -225,7 +225,8 @@ func (o *operation) check(ctx context.Context, c *cluster, options recovery.Chec
 	report, err := o.commands(c).CheckObjects(ctx, o.scan(), options)
 	o.record(report)
 	o.forbid(report, RuleCommand, func(f rebuild.Finding) bool {
-		return slices.Contains([]rebuild.Verdict{rebuild.Absent, rebuild.Dropped, rebuild.Damaged}, f.Verdict) && !o.model.incomplete(call) && !o.model.objects[f.Object].lost
+		return slices.Contains([]rebuild.Verdict{rebuild.Absent, rebuild.Dropped, rebuild.Damaged}, f.Verdict) &&
+			!o.model.incomplete(call) && !o.model.objects[f.Object].lost
 	})
 	if errors.Is(err, recovery.ErrProblems) {
 		return report, nil

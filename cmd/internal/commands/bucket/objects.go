@@ -137,7 +137,9 @@ func setUpCheckObjects(set *flag.FlagSet) cli.Action {
 			return flags.Usagef("this cannot be undone: check with -dry-run first, then add -confirm remove")
 		}
 		return s.Run(std, args, func(c *recovery.Client, scan recovery.Scan) (*recovery.ScanReport, error) {
-			return c.CheckObjects(ctx, scan, recovery.CheckOptions{Repair: *repair, DropAbsent: *dropAbsent, Leftovers: *find, DeleteLeftovers: *leftovers, DryRun: *dryRun})
+			return c.CheckObjects(ctx, scan, recovery.CheckOptions{
+				Repair: *repair, DropAbsent: *dropAbsent, Leftovers: *find, DeleteLeftovers: *leftovers, DryRun: *dryRun,
+			})
 		})
 	}
 }

@@ -115,7 +115,8 @@ func writeComparisons(std cli.Streams, c *client.Client, groups []*clusterv1.Gro
 		views = append(views, comparisonView{
 			g.GetGroupId(), at, last.GetIndex(), last.GetReplicas(), last.GetBytes(), work.Seconds(), last.GetMajority(), last.GetDifferences(), last.GetReplaced(),
 		})
-		rows.Row(g.GetGroupId(), output.Span(time.Since(at)), last.GetIndex(), last.GetReplicas(), output.Bytes(last.GetBytes()), work.Round(time.Millisecond), result)
+		rows.Row(g.GetGroupId(), output.Span(time.Since(at)), last.GetIndex(), last.GetReplicas(), output.Bytes(last.GetBytes()),
+			work.Round(time.Millisecond), result)
 	}
 	return client.Show(std, c, views, rows.Write, fault)
 }

@@ -46,7 +46,9 @@ jobs that failed. The age is that of the block that has waited longest.
 }
 
 // setUpCompaction sets up compaction status and compaction jobs, which print different views of the same response.
-func setUpCompaction(set *flag.FlagSet, write func(io.Writer, compactionView, *adminv1.CompactionStatusResponse, uint) error, moreFormats ...string) cli.Action {
+func setUpCompaction(
+	set *flag.FlagSet, write func(io.Writer, compactionView, *adminv1.CompactionStatusResponse, uint) error, moreFormats ...string,
+) cli.Action {
 	c := client.Flags(set, moreFormats...)
 	g := client.GroupListFlags(set)
 	return func(ctx context.Context, std cli.Streams, args []string) error {
