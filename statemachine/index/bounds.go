@@ -102,6 +102,7 @@ func (r *boundsReader) exact(row timelineRow, owner string) (Bounds, error) {
 		return bounds, known.wrap(err)
 	}
 	shard := &shardView{}
+	defer shard.release()
 	if found, err := r.openCached(row.shard, shard); !found {
 		return Bounds{}, cmp.Or(err, wrap(row.shard, errRecord))
 	}

@@ -31,8 +31,8 @@ type Cache struct {
 	recent, writers *list.List
 }
 
-// writersPart limits the writers' state to 1/writersPart of the cache.
-const writersPart = 4
+// The writers' state is limited to 1/writersPart of the cache, and to mostWriterBytes, which is enough for millions of series.
+const writersPart, mostWriterBytes = 4, 256 << 20
 
 type cacheKey struct {
 	group uint64
@@ -192,7 +192,7 @@ func (c *Cache) put(shard *cachedShard) {
 }
 
 func (c *Cache) shrink() {
-	for c.writerBytes > c.limit/writersPart && c.writers.Len() > 0 {
+	for c.writerBytes > min(c.limit/writersPart, mostWriterBytes) && c.writers.Len() > 0 {
 		oldest := c.writers.Back().Value.(*cachedShard)
 		c.forgetWriter(oldest)
 		oldest.dictionary.dropWriterIndex()

@@ -130,7 +130,7 @@ func (d *dictionary) addString(s string) int32 {
 	if d.byString != nil {
 		d.byString[s] = number
 	}
-	d.bytes += len(s) + 80
+	d.bytes += len(s) + stringBytes
 	return number
 }
 
@@ -191,6 +191,9 @@ func (d *dictionary) indexSeries() {
 // typicalSeries is the typical number of series in a tenant's block.
 const typicalSeries = 40
 
+// stringBytes is the memory that a string takes besides its text, and mappedBytes is what it takes in dictionary.byString.
+const stringBytes, mappedBytes = 24, 56
+
 // cost estimates the dictionary's memory in bytes: the shared part, and the part that only the writer needs.
 func (d *dictionary) cost() (shared, writers int) {
 	d.mu.RLock()
@@ -199,14 +202,20 @@ func (d *dictionary) cost() (shared, writers int) {
 	if d.byTenant != nil {
 		shared += 8 * d.series.len()
 	}
-	return shared, d.bySeries.bytes()
+	if len(d.strings) < worthIndexing {
+		return shared, d.bySeries.bytes() + mappedBytes*len(d.byString)
+	}
+	return shared + mappedBytes*len(d.strings), d.bySeries.bytes()
 }
 
-// dropWriterIndex frees the lookup table that only the writer needs.
+// dropWriterIndex frees the lookup tables that only the writer needs.
 func (d *dictionary) dropWriterIndex() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.bySeries = nil
+	if len(d.strings) < worthIndexing {
+		d.byString = nil
+	}
 }
 
 // terms is the prefix of a dictionary that one snapshot of the shard sees. It does not change when the dictionary grows.
@@ -226,9 +235,9 @@ func (d *dictionary) terms(record Record) terms {
 
 const absent = -1
 
-// A map lookup is faster than a linear scan once a shard has this many strings, or this many series.
+// A map is worth building once a shard has this many strings, or this many series. Below that, a linear scan is nearly as fast.
 const (
-	worthIndexing       = 48
+	worthIndexing       = 256
 	worthIndexingSeries = 2048
 )
 

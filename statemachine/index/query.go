@@ -131,6 +131,7 @@ func (r Reader) scan(ctx context.Context, q *Query, cost *nodev1.QueryCost, fn f
 		return err
 	}
 	shard := &shardView{}
+	defer shard.release()
 	for _, key := range keys {
 		if err := turn.Await(ctx); err != nil {
 			return err
@@ -153,11 +154,6 @@ func (r Reader) scan(ctx context.Context, q *Query, cost *nodev1.QueryCost, fn f
 		if selected == nil {
 			cost.ShardsSkipped++
 			continue
-		}
-		loaded, err = r.begin(shard)
-		cost.BytesLoaded += uint64(loaded)
-		if err != nil {
-			return err
 		}
 		tested, decoded := cost.BlocksTested, cost.BlocksDecoded
 		if err := fn(shard, tenants, selected); err != nil {

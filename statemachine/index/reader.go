@@ -40,8 +40,9 @@ type shardView struct {
 	// dictionary is set by Reader.openCached, and terms by Reader.loadTerms.
 	dictionary *dictionary
 	terms      terms
-	// frontier is set by Reader.begin before the shard is searched.
-	frontier *frontier
+	// front is the cursor with which Reader.openCached has read the record, or nil. The dictionary's rows follow the record.
+	front *rowCursor
+	cache *GroupCache
 }
 
 func (s *shardView) wrap(err error) error { return wrap(s.key, err) }
@@ -49,27 +50,38 @@ func (s *shardView) wrap(err error) error { return wrap(s.key, err) }
 // rows returns the shard's bucket.
 func (s *shardView) rows() *kv.Bucket {
 	if s.bucket == nil {
-		s.bucket = s.tx.BucketAt(rootName(s.key.Keyspace), s.key.encode())
+		s.bucket = s.tx.PresumedBucket(rootName(s.key.Keyspace), s.key.encode())
 	}
 	return s.bucket
 }
 
+// release gives up the cursor that Reader.openCached has left on the record.
+func (s *shardView) release() {
+	if s.front != nil {
+		s.front.cursor.Release()
+		s.front = nil
+	}
+}
+
 // openCached is like open, but reads nothing if the shard has not changed since the last query. Scans of all shards must not use
-// it, because they would push the shards of queries out of the cache.
+// it, because they would push the shards of queries out of the cache. The caller must release the view, or reuse it.
 func (r Reader) openCached(key ShardKey, into *shardView) (found bool, err error) {
 	var room [96]byte
 	name := append(key.appendFixed(append(room[:0], byte(key.Keyspace))), key.Tenant...)
 	stamp := r.tx.Stamp(rootName(key.Keyspace), name[1:])
-	*into = shardView{key: key, tx: r.tx}
+	into.release()
+	*into = shardView{key: key, tx: r.tx, cache: r.cache}
 	if into.dictionary = r.cache.unchanged(name, stamp, &into.record); into.dictionary != nil {
 		return true, nil
 	}
-	shard, err := r.open(key)
-	if shard == nil || err != nil {
-		return false, err
+	if into.rows() == nil {
+		return false, nil
 	}
-	*into = *shard
-	into.dictionary = r.cache.opened(string(name), stamp, shard.record)
+	into.front = newRowCursor(into.bucket)
+	if into.record, err = DecodeRecord(into.front.get([]byte{tagRecord})); err != nil {
+		return false, into.wrap(err)
+	}
+	into.dictionary = r.cache.opened(string(name), stamp, into.record)
 	return true, nil
 }
 
@@ -93,27 +105,18 @@ func (r Reader) loadTerms(s *shardView) (int, error) {
 		s.dictionary = r.cache.dictionary(shardName(s.key), s.record.Born)
 	}
 	d, read := s.dictionary, 0
+	defer s.release()
 	if !d.complete(s.record) {
-		rows := newRowCursor(s.rows())
-		defer rows.cursor.Release()
+		if s.front == nil {
+			s.front = newRowCursor(s.rows())
+		}
 		var err error
-		if read, err = d.extend(rows, s.record); err != nil {
+		if read, err = d.extend(s.front, s.record); err != nil {
 			return read, s.wrap(err)
 		}
 		r.cache.grown(shardName(s.key), d)
 	}
 	s.terms = d.terms(s.record)
-	return read, nil
-}
-
-// begin loads the shard's frontier, and returns the number of bytes read from the store. The caller must have called loadTerms.
-func (r Reader) begin(s *shardView) (read int, err error) {
-	if s.frontier, read, err = s.readFrontier(); err != nil {
-		return read, s.wrap(err)
-	}
-	if read > 0 {
-		r.cache.grown(shardName(s.key), s.terms.dictionary)
-	}
 	return read, nil
 }
 

@@ -38,7 +38,14 @@ type search struct {
 func (s *search) run(ctx context.Context, found func(head) error) error {
 	s.ctx, s.found = ctx, found
 	defer s.release()
-	begin := s.shard.frontier
+	begin, read, err := s.shard.readFrontier()
+	if err != nil {
+		return err
+	}
+	if read > 0 {
+		s.cost.BytesLoaded += uint64(read)
+		s.shard.cache.grown(shardName(s.shard.key), s.shard.dictionary)
+	}
 	s.first, s.missed = s.shard.knownRemoved(), false
 	for _, root := range begin.roots {
 		if !root.overlaps(s.time) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"math/bits"
+	"slices"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/storage/kv"
@@ -169,15 +170,19 @@ func owned(tx *kv.Tx, keyspace clusterv1.Keyspace, owner string, query Bounds, f
 	if rows == nil {
 		return nil
 	}
-	// Rows of segment shards are deleted all the time. With a prefix cursor, the store does not have to step over the deleted rows
-	// of the owners that sort after this one.
-	prefix := ownerKey(owner)
-	cursor := rows.PrefixCursor(prefix)
-	defer cursor.Release()
+	prefix := slices.Clip(ownerKey(owner))
 	for level := 0; level <= maxLevel; level++ {
 		first := place{byte(level), earliestStart(query.Min, level)}
-		key, _ := cursor.Seek(first.append(prefix[:len(prefix):len(prefix)]))
-		for ; ownedBy(key, prefix); key, _ = cursor.Next() {
+		if first.start > query.Max {
+			continue
+		}
+		end := append(prefix, dormant)
+		if level < passedLevels {
+			end = append(place{byte(level), query.Max}.append(prefix), beyondOwner...)
+		}
+		cursor := rows.RangeCursor(first.append(prefix), end)
+		key, _ := cursor.First()
+		for ; key != nil; key, _ = cursor.Next() {
 			row, err := decodeTimelineKey(keyspace, key)
 			if err != nil {
 				return err
@@ -194,12 +199,18 @@ func owned(tx *kv.Tx, keyspace clusterv1.Keyspace, owner string, query Bounds, f
 				return err
 			}
 		}
-		if !ownedBy(key, prefix) {
-			return nil
+		cursor.Release()
+		if key == nil && level >= passedLevels {
+			break
 		}
 	}
 	return nil
 }
+
+// passedLevels is the number of levels that a shard passes through while it grows to the length of a partition. Each step leaves a
+// deleted row behind. A cursor in these levels ends with the query's time range, or the store would step over the deleted rows of all
+// later times and higher levels. Above them, one cursor finds the next level that is in use.
+const passedLevels = 4
 
 // earliestStart returns the earliest time at which an interval of the given level can start and still extend to the given time.
 func earliestStart(reach int64, level int) int64 {

@@ -18,9 +18,13 @@ import (
 type stepCounter struct {
 	rowstore.Store
 	gets, steps int
+	// bounds lists the key ranges that iterators were given.
+	bounds    [][2][]byte
+	namespace rowstore.Namespace
 }
 
 func (s *stepCounter) View(n rowstore.Namespace) (rowstore.View, error) {
+	s.namespace = n
 	v, err := s.Store.View(n)
 	return steppingView{v, s}, err
 }
@@ -36,6 +40,7 @@ func (v steppingView) Get(key []byte) ([]byte, io.Closer, bool, error) {
 }
 
 func (v steppingView) Iterate(lower, upper []byte) (rowstore.Iterator, error) {
+	v.store.bounds = append(v.store.bounds, [2][]byte{lower, upper})
 	it, err := v.View.Iterate(lower, upper)
 	return steppingIterator{it, v.store}, err
 }
@@ -43,6 +48,11 @@ func (v steppingView) Iterate(lower, upper []byte) (rowstore.Iterator, error) {
 type steppingIterator struct {
 	rowstore.Iterator
 	store *stepCounter
+}
+
+func (it steppingIterator) Reset(lower, upper []byte) {
+	it.store.bounds = append(it.store.bounds, [2][]byte{lower, upper})
+	it.Iterator.Reset(lower, upper)
 }
 
 func (it steppingIterator) Next() bool {
@@ -98,6 +108,33 @@ func TestUnchangedShardsAreNotRead(t *testing.T) {
 	})
 	if found := ask(t, s, "anna", "{}", always()).GetBlocks(); len(found) != 361 {
 		t.Errorf("%d blocks were found after an add to a cached shard", len(found))
+	}
+}
+
+// A store steps over every deleted row within an iterator's bounds, so the bounds must not include the timeline rows of other days.
+func TestQueriesSeeOnlyTheirPartOfTheTimeline(t *testing.T) {
+	s, counted, own := quarterOfAYear(t)
+	counted.gets, counted.bounds = 0, nil
+	if found := ask(t, s, "anna", "{}", index.Bounds{Min: own(7).MinTime, Max: own(7).MaxTime}).GetBlocks(); len(found) != 1 || counted.gets > 3 {
+		t.Errorf("%d blocks were found with %d lookups", len(found), counted.gets)
+	}
+	view, err := counted.Store.View(counted.namespace)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer view.Close()
+	for _, bounds := range counted.bounds {
+		it, err := view.Iterate(bounds[0], bounds[1])
+		if err != nil {
+			t.Fatal(err)
+		}
+		rows := 0
+		for more := it.First(); more; more = it.Next() {
+			rows++
+		}
+		if err := it.Close(); err != nil || rows > 10 {
+			t.Errorf("an iterator from %q to %q has %d rows: %v", bounds[0], bounds[1], rows, err)
+		}
 	}
 }
 

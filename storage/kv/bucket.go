@@ -69,6 +69,15 @@ func (b *Bucket) PrefixCursor(prefix []byte) *Cursor {
 	return c
 }
 
+// RangeCursor is like PrefixCursor, for the names that are at least from and less than to. The caller must make sure that from is the
+// smaller of the two.
+func (b *Bucket) RangeCursor(from, to []byte) *Cursor {
+	c, n := b.LendingCursor(), len(b.prefix)
+	keys := appendName(append(make([]byte, 0, 2*(n+len(from)+len(to))), b.prefix...), from)
+	c.lower, c.upper = keys[:len(keys):len(keys)], appendName(append(keys[len(keys):], b.prefix...), to)
+	return c
+}
+
 // HeadCursor returns a PrefixCursor optimized for a queue, in which the smallest names are deleted and greater ones are added.
 // The cost of Cursor.First then does not depend on how many names were deleted recently. The optimization applies only to read
 // transactions. If HeadCursor is used with two overlapping prefixes, only the prefix that was iterated first is optimized.

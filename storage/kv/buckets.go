@@ -25,6 +25,16 @@ func (tx *Tx) BucketAt(path ...[]byte) *Bucket {
 	return tx.openBucket(key)
 }
 
+// PresumedBucket is like BucketAt for a nested bucket that the caller knows to exist. In a read transaction it saves the lookup: if the
+// bucket is missing after all, it reads as empty. Use the handle only for Get, Peek and cursors. bbolt has no such method.
+func (tx *Tx) PresumedBucket(top, nested []byte) *Bucket {
+	if tx.db == nil || tx.writable {
+		return tx.BucketAt(top, nested)
+	}
+	tx.keyBuf = appendElement(appendElement(append(tx.keyBuf[:0], tx.root.prefix...), top, endBucket), nested, endBucket)
+	return &Bucket{tx: tx, span: newSpan(tx.keyBuf), alive: true}
+}
+
 // CreateBucket creates a bucket in the root. See Bucket.CreateBucket.
 func (tx *Tx) CreateBucket(name []byte) (*Bucket, error) { return tx.root.CreateBucket(name) }
 

@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// A prefix cursor must return the same names as a filtered plain cursor, from any starting key and in both directions.
+// A prefix cursor must return the same names as a filtered plain cursor, from any starting key and in both directions. So must a
+// range cursor.
 func TestPrefixCursor(t *testing.T) {
 	db := testDB(t)
 	random := rand.New(rand.NewPCG(3, 3))
@@ -69,6 +70,20 @@ func TestPrefixCursor(t *testing.T) {
 			slices.Reverse(backwards)
 			if !slices.Equal(backwards, want) {
 				t.Fatalf("prefix %q down to %q: %q, want %q", prefix, seek, backwards, want)
+			}
+			if bytes.Compare(prefix, seek) >= 0 {
+				continue
+			}
+			got, want = nil, nil
+			for k, _ := all.Seek(prefix); k != nil && bytes.Compare(k, seek) < 0; k, _ = all.Next() {
+				want = append(want, string(k))
+			}
+			c = b.RangeCursor(prefix, seek)
+			for k, _ := c.First(); k != nil; k, _ = c.Next() {
+				got = append(got, string(k))
+			}
+			if !slices.Equal(got, want) {
+				t.Fatalf("the range from %q to %q: %q, want %q", prefix, seek, got, want)
 			}
 		}
 		return nil
@@ -134,5 +149,30 @@ func TestLending(t *testing.T) {
 			return err
 		}
 		return compare(tx)
+	}))
+}
+
+func TestPresumedBucket(t *testing.T) {
+	db := testDB(t)
+	top, nested, key := []byte("top"), []byte("nes\x00ted"), []byte("key")
+	must(t, db.Update(func(tx *Tx) error {
+		b, err := tx.CreateBucket(top)
+		if err == nil {
+			b, err = b.CreateBucket(nested)
+		}
+		if err != nil {
+			return err
+		}
+		return b.Put(key, key)
+	}))
+	must(t, db.View(func(tx *Tx) error {
+		if k, v := tx.PresumedBucket(top, nested).Cursor().First(); !bytes.Equal(k, key) || !bytes.Equal(v, key) {
+			t.Errorf("the first row is %q: %q", k, v)
+		}
+		missing := tx.PresumedBucket(top, []byte("nes"))
+		if k, _ := missing.Cursor().First(); k != nil || missing.Get(key) != nil {
+			t.Errorf("a missing bucket has the row %q", k)
+		}
+		return nil
 	}))
 }
