@@ -5,7 +5,7 @@
 //	       └─ Go: the rest, set as the runtime's memory limit
 //
 // The kernel kills a process that exceeds its limit, even if much of its heap is garbage. Setting Go's limit makes the garbage
-// collector run more often before that happens. Without a container limit only the memory for responses depends on the machine.
+// collector run more often before that happens. Without a container limit the caches and the memory for responses depend on the machine.
 package memory
 
 // Sizes holds the settings that determine a node's peak memory. 0 means automatic.
@@ -16,7 +16,7 @@ type Sizes struct {
 	IndexCache, Answers, Requests int64
 }
 
-// Ample holds the default sizes, which apply if there is enough memory. The index cache and the memory for responses grow further.
+// Ample holds the default sizes, which apply if there is enough memory. The caches and the memory for responses grow further.
 var Ample = Sizes{StoreCache: 256 << 20, Memtable: 64 << 20, IndexCache: 64 << 20, Answers: 512 << 20, Requests: 512 << 20}
 
 // least holds the minimum of each automatic size. Its field Answers must fit one response, which may take 100 MiB. Its field
@@ -34,7 +34,9 @@ const (
 	// mostAnswers limits the automatic memory for responses. With more, a node would start more responses than it can finish in time.
 	mostAnswers = 16 << 30
 	// mostIndexCache limits the automatic index cache, because each garbage collection scans it.
-	mostIndexCache = 1 << 30
+	mostIndexCache = 4 << 30
+	// mostStoreCache limits the automatic block cache. It holds a week of a hundred million blocks.
+	mostStoreCache = 16 << 30
 )
 
 // Plan is how a limit is divided.
@@ -60,6 +62,9 @@ func Divide(limit int64, set Sizes, stores bool) Plan {
 	wanted := set.Or(Ample).stores() - fixed
 	p := Plan{Sizes: set}
 	p.StoreCache = part(set.StoreCache, Ample.StoreCache, least.StoreCache, room-fixed, wanted)
+	if set.StoreCache == 0 && room-fixed >= wanted {
+		p.StoreCache = min(storeCache(limit), (Ample.StoreCache+room-fixed-wanted)>>20<<20)
+	}
 	p.Memtable = part(set.Memtable, Ample.Memtable, least.Memtable, room-fixed, wanted)
 	rest := limit - limit/reservePart - raftLogBytes - p.stores()
 	p.Go = max(rest, limit/leastGoPart)
@@ -70,13 +75,18 @@ func Divide(limit int64, set Sizes, stores bool) Plan {
 	return p
 }
 
-// Unlimited returns the plan for a process that has no memory limit, on a machine with the given memory. Responses get an eighth of
-// that memory, and the index cache a thirty-second, because other processes share it.
+// Unlimited returns the plan for a process that has no memory limit, on a machine with the given memory. Responses and the block
+// cache each get an eighth of that memory, and the index cache a sixteenth, because other processes share it. Caches fill only with data.
 func Unlimited(machine int64, set Sizes) Plan {
 	sizes := Ample
 	sizes.Answers = max(Ample.Answers, min(machine/8, mostAnswers)>>20<<20)
-	sizes.IndexCache = indexCache(machine / 32)
+	sizes.StoreCache, sizes.IndexCache = storeCache(machine), indexCache(machine/16)
 	return Plan{Sizes: set.Or(sizes)}
+}
+
+// storeCache returns the size of the block cache in a machine or container with the given memory, unless memory is short.
+func storeCache(memory int64) int64 {
+	return max(Ample.StoreCache, min(memory/8, mostStoreCache)>>20<<20)
 }
 
 // indexCache returns the size of an index cache that may take the given share, unless memory is short.

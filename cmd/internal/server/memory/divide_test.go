@@ -16,6 +16,7 @@ func TestDivide(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var before memory.Plan
+			var last int64
 			for limit := int64(64 * mib); limit < 8192*mib; limit += 37 * mib / 2 {
 				p := memory.Divide(limit, set, true)
 				outside := max(p.StoreCache+2*p.Memtable, 4*p.Memtable)
@@ -28,10 +29,10 @@ func TestDivide(t *testing.T) {
 				if p.StoreCache < before.StoreCache || p.Memtable < before.Memtable || p.IndexCache < before.IndexCache || p.Answers < before.Answers {
 					t.Fatalf("limit %d: %+v, with less memory %+v", limit, p, before)
 				}
-				before = p
+				before, last = p, limit
 			}
 			ample := memory.Ample
-			ample.Answers, ample.IndexCache = before.Go/4/mib*mib, before.Go/8/mib*mib
+			ample.StoreCache, ample.Answers, ample.IndexCache = last/8/mib*mib, before.Go/4/mib*mib, before.Go/8/mib*mib
 			if before.Sizes != set.Or(ample) || before.Excess != 0 {
 				t.Errorf("8 GiB are not ample: %+v", before)
 			}
@@ -51,15 +52,15 @@ func TestDivide(t *testing.T) {
 	}
 }
 
-func TestMemoryForResponsesGrowsWithTheMachine(t *testing.T) {
+func TestMemoryGrowsWithTheMachine(t *testing.T) {
 	for machine, want := range map[int64]int64{1024 * mib: 512 * mib, 24 << 30: 3 << 30, 1 << 50: 16 << 30} {
 		if got := memory.Unlimited(machine, memory.Sizes{}).Answers; got != want {
 			t.Errorf("a machine with %d MiB: %d MiB", machine/mib, got/mib)
 		}
 	}
-	for machine, want := range map[int64]int64{1 << 30: 64 * mib, 24 << 30: 768 * mib, 512 << 30: 1024 * mib} {
-		if got := memory.Unlimited(machine, memory.Sizes{}).IndexCache; got != want {
-			t.Errorf("a machine with %d MiB gets an index cache of %d MiB", machine/mib, got/mib)
+	for machine, want := range map[int64][2]int64{1 << 30: {256 * mib, 64 * mib}, 24 << 30: {3 << 30, 1536 * mib}, 512 << 30: {16 << 30, 4 << 30}} {
+		if got := memory.Unlimited(machine, memory.Sizes{}); [2]int64{got.StoreCache, got.IndexCache} != want {
+			t.Errorf("a machine with %d MiB gets %+v", machine/mib, got.Sizes)
 		}
 	}
 	if got := memory.Unlimited(24<<30, memory.Sizes{Answers: 100 * mib}).Answers; got != 100*mib {
