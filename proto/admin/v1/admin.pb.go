@@ -2759,7 +2759,11 @@ type GetActivityResponse struct {
 	// Sorted by node id.
 	Nodes []*NodeActivity `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	// The compaction workers that poll the responding router.
-	Workers       []*v11.Worker `protobuf:"bytes,2,rep,name=workers,proto3" json:"workers,omitempty"`
+	Workers []*v11.Worker `protobuf:"bytes,2,rep,name=workers,proto3" json:"workers,omitempty"`
+	// The failures of the responding router.
+	CallFailures *v11.CallFailures `protobuf:"bytes,3,opt,name=call_failures,json=callFailures,proto3" json:"call_failures,omitempty"`
+	// The number of groups, including the directory. If the nodes lead fewer, their gauges are incomplete.
+	Groups        uint32 `protobuf:"varint,4,opt,name=groups,proto3" json:"groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2806,6 +2810,20 @@ func (x *GetActivityResponse) GetWorkers() []*v11.Worker {
 		return x.Workers
 	}
 	return nil
+}
+
+func (x *GetActivityResponse) GetCallFailures() *v11.CallFailures {
+	if x != nil {
+		return x.CallFailures
+	}
+	return nil
+}
+
+func (x *GetActivityResponse) GetGroups() uint32 {
+	if x != nil {
+		return x.Groups
+	}
+	return 0
 }
 
 type NodeActivity struct {
@@ -3031,10 +3049,12 @@ const file_admin_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"tenant_ids\x18\x01 \x03(\tR\ttenantIds\"J\n" +
 	"\x17ListTenantStatsResponse\x12/\n" +
-	"\x05stats\x18\x01 \x03(\v2\x19.metastore.v1.TenantStatsR\x05stats\"|\n" +
+	"\x05stats\x18\x01 \x03(\v2\x19.metastore.v1.TenantStatsR\x05stats\"\xd7\x01\n" +
 	"\x13GetActivityResponse\x123\n" +
 	"\x05nodes\x18\x01 \x03(\v2\x1d.skerry.admin.v1.NodeActivityR\x05nodes\x120\n" +
-	"\aworkers\x18\x02 \x03(\v2\x16.skerry.node.v1.WorkerR\aworkers\"{\n" +
+	"\aworkers\x18\x02 \x03(\v2\x16.skerry.node.v1.WorkerR\aworkers\x12A\n" +
+	"\rcall_failures\x18\x03 \x01(\v2\x1c.skerry.node.v1.CallFailuresR\fcallFailures\x12\x16\n" +
+	"\x06groups\x18\x04 \x01(\rR\x06groups\"{\n" +
 	"\fNodeActivity\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12<\n" +
 	"\bactivity\x18\x02 \x01(\v2 .skerry.node.v1.ActivityResponseR\bactivity\x12\x14\n" +
@@ -3171,22 +3191,23 @@ var file_admin_v1_admin_proto_goTypes = []any{
 	(*v11.DescribePlacementResponse)(nil),    // 83: skerry.node.v1.DescribePlacementResponse
 	(*v12.TenantStats)(nil),                  // 84: metastore.v1.TenantStats
 	(*v11.Worker)(nil),                       // 85: skerry.node.v1.Worker
-	(*v11.ActivityResponse)(nil),             // 86: skerry.node.v1.ActivityResponse
-	(*v11.PlanRebalanceRequest)(nil),         // 87: skerry.node.v1.PlanRebalanceRequest
-	(*DeleteServiceRequest)(nil),             // 88: skerry.admin.v1.DeleteServiceRequest
-	(*ListServiceDeletionsRequest)(nil),      // 89: skerry.admin.v1.ListServiceDeletionsRequest
-	(*v11.PinRequest)(nil),                   // 90: skerry.node.v1.PinRequest
-	(*v11.ReadTableRequest)(nil),             // 91: skerry.node.v1.ReadTableRequest
-	(*v11.RestoreGroupRequest)(nil),          // 92: skerry.node.v1.RestoreGroupRequest
-	(*v11.ActivityRequest)(nil),              // 93: skerry.node.v1.ActivityRequest
-	(*v11.TenantSizesRequest)(nil),           // 94: skerry.node.v1.TenantSizesRequest
-	(*v11.PlanRebalanceResponse)(nil),        // 95: skerry.node.v1.PlanRebalanceResponse
-	(*v11.ServiceDeletion)(nil),              // 96: skerry.node.v1.ServiceDeletion
-	(*v11.ListServiceDeletionsResponse)(nil), // 97: skerry.node.v1.ListServiceDeletionsResponse
-	(*v11.PinResponse)(nil),                  // 98: skerry.node.v1.PinResponse
-	(*v11.ReadTableResponse)(nil),            // 99: skerry.node.v1.ReadTableResponse
-	(*v11.RestoreGroupResponse)(nil),         // 100: skerry.node.v1.RestoreGroupResponse
-	(*v11.TenantSizesResponse)(nil),          // 101: skerry.node.v1.TenantSizesResponse
+	(*v11.CallFailures)(nil),                 // 86: skerry.node.v1.CallFailures
+	(*v11.ActivityResponse)(nil),             // 87: skerry.node.v1.ActivityResponse
+	(*v11.PlanRebalanceRequest)(nil),         // 88: skerry.node.v1.PlanRebalanceRequest
+	(*DeleteServiceRequest)(nil),             // 89: skerry.admin.v1.DeleteServiceRequest
+	(*ListServiceDeletionsRequest)(nil),      // 90: skerry.admin.v1.ListServiceDeletionsRequest
+	(*v11.PinRequest)(nil),                   // 91: skerry.node.v1.PinRequest
+	(*v11.ReadTableRequest)(nil),             // 92: skerry.node.v1.ReadTableRequest
+	(*v11.RestoreGroupRequest)(nil),          // 93: skerry.node.v1.RestoreGroupRequest
+	(*v11.ActivityRequest)(nil),              // 94: skerry.node.v1.ActivityRequest
+	(*v11.TenantSizesRequest)(nil),           // 95: skerry.node.v1.TenantSizesRequest
+	(*v11.PlanRebalanceResponse)(nil),        // 96: skerry.node.v1.PlanRebalanceResponse
+	(*v11.ServiceDeletion)(nil),              // 97: skerry.node.v1.ServiceDeletion
+	(*v11.ListServiceDeletionsResponse)(nil), // 98: skerry.node.v1.ListServiceDeletionsResponse
+	(*v11.PinResponse)(nil),                  // 99: skerry.node.v1.PinResponse
+	(*v11.ReadTableResponse)(nil),            // 100: skerry.node.v1.ReadTableResponse
+	(*v11.RestoreGroupResponse)(nil),         // 101: skerry.node.v1.RestoreGroupResponse
+	(*v11.TenantSizesResponse)(nil),          // 102: skerry.node.v1.TenantSizesResponse
 }
 var file_admin_v1_admin_proto_depIdxs = []int32{
 	54,  // 0: skerry.admin.v1.StatusResponse.map:type_name -> skerry.cluster.v1.RangeMap
@@ -3234,70 +3255,71 @@ var file_admin_v1_admin_proto_depIdxs = []int32{
 	84,  // 42: skerry.admin.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
 	53,  // 43: skerry.admin.v1.GetActivityResponse.nodes:type_name -> skerry.admin.v1.NodeActivity
 	85,  // 44: skerry.admin.v1.GetActivityResponse.workers:type_name -> skerry.node.v1.Worker
-	86,  // 45: skerry.admin.v1.NodeActivity.activity:type_name -> skerry.node.v1.ActivityResponse
-	0,   // 46: skerry.admin.v1.AdminService.Status:input_type -> skerry.admin.v1.StatusRequest
-	14,  // 47: skerry.admin.v1.AdminService.CompactionStatus:input_type -> skerry.admin.v1.CompactionStatusRequest
-	17,  // 48: skerry.admin.v1.AdminService.ListTombstones:input_type -> skerry.admin.v1.ListTombstonesRequest
-	20,  // 49: skerry.admin.v1.AdminService.TransferStatus:input_type -> skerry.admin.v1.TransferStatusRequest
-	23,  // 50: skerry.admin.v1.AdminService.PlanRetention:input_type -> skerry.admin.v1.PlanRetentionRequest
-	26,  // 51: skerry.admin.v1.AdminService.ApproveRetention:input_type -> skerry.admin.v1.ApproveRetentionRequest
-	28,  // 52: skerry.admin.v1.AdminService.UndoRetention:input_type -> skerry.admin.v1.UndoRetentionRequest
-	32,  // 53: skerry.admin.v1.AdminService.ControlCompaction:input_type -> skerry.admin.v1.ControlCompactionRequest
-	3,   // 54: skerry.admin.v1.AdminService.ClusterState:input_type -> skerry.admin.v1.ClusterStateRequest
-	35,  // 55: skerry.admin.v1.AdminService.GetDLQStatus:input_type -> skerry.admin.v1.GetDLQStatusRequest
-	38,  // 56: skerry.admin.v1.AdminService.ListDLQ:input_type -> skerry.admin.v1.ListDLQRequest
-	40,  // 57: skerry.admin.v1.AdminService.GetDLQEntry:input_type -> skerry.admin.v1.GetDLQEntryRequest
-	42,  // 58: skerry.admin.v1.AdminService.RetryDLQ:input_type -> skerry.admin.v1.RetryDLQRequest
-	44,  // 59: skerry.admin.v1.AdminService.PurgeDLQ:input_type -> skerry.admin.v1.PurgeDLQRequest
-	87,  // 60: skerry.admin.v1.AdminService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	5,   // 61: skerry.admin.v1.AdminService.Operate:input_type -> skerry.admin.v1.OperateRequest
-	7,   // 62: skerry.admin.v1.AdminService.ImportBlocks:input_type -> skerry.admin.v1.ImportBlocksRequest
-	10,  // 63: skerry.admin.v1.AdminService.ImportTombstones:input_type -> skerry.admin.v1.ImportTombstonesRequest
-	12,  // 64: skerry.admin.v1.AdminService.RemoveBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
-	12,  // 65: skerry.admin.v1.AdminService.ForgetBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
-	88,  // 66: skerry.admin.v1.AdminService.DeleteService:input_type -> skerry.admin.v1.DeleteServiceRequest
-	89,  // 67: skerry.admin.v1.AdminService.ListServiceDeletions:input_type -> skerry.admin.v1.ListServiceDeletionsRequest
-	90,  // 68: skerry.admin.v1.AdminService.Pin:input_type -> skerry.node.v1.PinRequest
-	91,  // 69: skerry.admin.v1.AdminService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	92,  // 70: skerry.admin.v1.AdminService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	48,  // 71: skerry.admin.v1.AdminService.DescribePlacement:input_type -> skerry.admin.v1.DescribePlacementRequest
-	93,  // 72: skerry.admin.v1.AdminService.GetActivity:input_type -> skerry.node.v1.ActivityRequest
-	94,  // 73: skerry.admin.v1.AdminService.ListTenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
-	50,  // 74: skerry.admin.v1.TenantStatsService.ListTenantStats:input_type -> skerry.admin.v1.ListTenantStatsRequest
-	1,   // 75: skerry.admin.v1.AdminService.Status:output_type -> skerry.admin.v1.StatusResponse
-	15,  // 76: skerry.admin.v1.AdminService.CompactionStatus:output_type -> skerry.admin.v1.CompactionStatusResponse
-	18,  // 77: skerry.admin.v1.AdminService.ListTombstones:output_type -> skerry.admin.v1.ListTombstonesResponse
-	21,  // 78: skerry.admin.v1.AdminService.TransferStatus:output_type -> skerry.admin.v1.TransferStatusResponse
-	24,  // 79: skerry.admin.v1.AdminService.PlanRetention:output_type -> skerry.admin.v1.PlanRetentionResponse
-	27,  // 80: skerry.admin.v1.AdminService.ApproveRetention:output_type -> skerry.admin.v1.ApproveRetentionResponse
-	29,  // 81: skerry.admin.v1.AdminService.UndoRetention:output_type -> skerry.admin.v1.UndoRetentionResponse
-	33,  // 82: skerry.admin.v1.AdminService.ControlCompaction:output_type -> skerry.admin.v1.ControlCompactionResponse
-	4,   // 83: skerry.admin.v1.AdminService.ClusterState:output_type -> skerry.admin.v1.ClusterStateResponse
-	36,  // 84: skerry.admin.v1.AdminService.GetDLQStatus:output_type -> skerry.admin.v1.GetDLQStatusResponse
-	39,  // 85: skerry.admin.v1.AdminService.ListDLQ:output_type -> skerry.admin.v1.ListDLQResponse
-	41,  // 86: skerry.admin.v1.AdminService.GetDLQEntry:output_type -> skerry.admin.v1.GetDLQEntryResponse
-	43,  // 87: skerry.admin.v1.AdminService.RetryDLQ:output_type -> skerry.admin.v1.RetryDLQResponse
-	45,  // 88: skerry.admin.v1.AdminService.PurgeDLQ:output_type -> skerry.admin.v1.PurgeDLQResponse
-	95,  // 89: skerry.admin.v1.AdminService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	6,   // 90: skerry.admin.v1.AdminService.Operate:output_type -> skerry.admin.v1.OperateResponse
-	8,   // 91: skerry.admin.v1.AdminService.ImportBlocks:output_type -> skerry.admin.v1.ImportBlocksResponse
-	11,  // 92: skerry.admin.v1.AdminService.ImportTombstones:output_type -> skerry.admin.v1.ImportTombstonesResponse
-	13,  // 93: skerry.admin.v1.AdminService.RemoveBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
-	13,  // 94: skerry.admin.v1.AdminService.ForgetBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
-	96,  // 95: skerry.admin.v1.AdminService.DeleteService:output_type -> skerry.node.v1.ServiceDeletion
-	97,  // 96: skerry.admin.v1.AdminService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
-	98,  // 97: skerry.admin.v1.AdminService.Pin:output_type -> skerry.node.v1.PinResponse
-	99,  // 98: skerry.admin.v1.AdminService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	100, // 99: skerry.admin.v1.AdminService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	49,  // 100: skerry.admin.v1.AdminService.DescribePlacement:output_type -> skerry.admin.v1.DescribePlacementResponse
-	52,  // 101: skerry.admin.v1.AdminService.GetActivity:output_type -> skerry.admin.v1.GetActivityResponse
-	101, // 102: skerry.admin.v1.AdminService.ListTenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
-	51,  // 103: skerry.admin.v1.TenantStatsService.ListTenantStats:output_type -> skerry.admin.v1.ListTenantStatsResponse
-	75,  // [75:104] is the sub-list for method output_type
-	46,  // [46:75] is the sub-list for method input_type
-	46,  // [46:46] is the sub-list for extension type_name
-	46,  // [46:46] is the sub-list for extension extendee
-	0,   // [0:46] is the sub-list for field type_name
+	86,  // 45: skerry.admin.v1.GetActivityResponse.call_failures:type_name -> skerry.node.v1.CallFailures
+	87,  // 46: skerry.admin.v1.NodeActivity.activity:type_name -> skerry.node.v1.ActivityResponse
+	0,   // 47: skerry.admin.v1.AdminService.Status:input_type -> skerry.admin.v1.StatusRequest
+	14,  // 48: skerry.admin.v1.AdminService.CompactionStatus:input_type -> skerry.admin.v1.CompactionStatusRequest
+	17,  // 49: skerry.admin.v1.AdminService.ListTombstones:input_type -> skerry.admin.v1.ListTombstonesRequest
+	20,  // 50: skerry.admin.v1.AdminService.TransferStatus:input_type -> skerry.admin.v1.TransferStatusRequest
+	23,  // 51: skerry.admin.v1.AdminService.PlanRetention:input_type -> skerry.admin.v1.PlanRetentionRequest
+	26,  // 52: skerry.admin.v1.AdminService.ApproveRetention:input_type -> skerry.admin.v1.ApproveRetentionRequest
+	28,  // 53: skerry.admin.v1.AdminService.UndoRetention:input_type -> skerry.admin.v1.UndoRetentionRequest
+	32,  // 54: skerry.admin.v1.AdminService.ControlCompaction:input_type -> skerry.admin.v1.ControlCompactionRequest
+	3,   // 55: skerry.admin.v1.AdminService.ClusterState:input_type -> skerry.admin.v1.ClusterStateRequest
+	35,  // 56: skerry.admin.v1.AdminService.GetDLQStatus:input_type -> skerry.admin.v1.GetDLQStatusRequest
+	38,  // 57: skerry.admin.v1.AdminService.ListDLQ:input_type -> skerry.admin.v1.ListDLQRequest
+	40,  // 58: skerry.admin.v1.AdminService.GetDLQEntry:input_type -> skerry.admin.v1.GetDLQEntryRequest
+	42,  // 59: skerry.admin.v1.AdminService.RetryDLQ:input_type -> skerry.admin.v1.RetryDLQRequest
+	44,  // 60: skerry.admin.v1.AdminService.PurgeDLQ:input_type -> skerry.admin.v1.PurgeDLQRequest
+	88,  // 61: skerry.admin.v1.AdminService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	5,   // 62: skerry.admin.v1.AdminService.Operate:input_type -> skerry.admin.v1.OperateRequest
+	7,   // 63: skerry.admin.v1.AdminService.ImportBlocks:input_type -> skerry.admin.v1.ImportBlocksRequest
+	10,  // 64: skerry.admin.v1.AdminService.ImportTombstones:input_type -> skerry.admin.v1.ImportTombstonesRequest
+	12,  // 65: skerry.admin.v1.AdminService.RemoveBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
+	12,  // 66: skerry.admin.v1.AdminService.ForgetBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
+	89,  // 67: skerry.admin.v1.AdminService.DeleteService:input_type -> skerry.admin.v1.DeleteServiceRequest
+	90,  // 68: skerry.admin.v1.AdminService.ListServiceDeletions:input_type -> skerry.admin.v1.ListServiceDeletionsRequest
+	91,  // 69: skerry.admin.v1.AdminService.Pin:input_type -> skerry.node.v1.PinRequest
+	92,  // 70: skerry.admin.v1.AdminService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	93,  // 71: skerry.admin.v1.AdminService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	48,  // 72: skerry.admin.v1.AdminService.DescribePlacement:input_type -> skerry.admin.v1.DescribePlacementRequest
+	94,  // 73: skerry.admin.v1.AdminService.GetActivity:input_type -> skerry.node.v1.ActivityRequest
+	95,  // 74: skerry.admin.v1.AdminService.ListTenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	50,  // 75: skerry.admin.v1.TenantStatsService.ListTenantStats:input_type -> skerry.admin.v1.ListTenantStatsRequest
+	1,   // 76: skerry.admin.v1.AdminService.Status:output_type -> skerry.admin.v1.StatusResponse
+	15,  // 77: skerry.admin.v1.AdminService.CompactionStatus:output_type -> skerry.admin.v1.CompactionStatusResponse
+	18,  // 78: skerry.admin.v1.AdminService.ListTombstones:output_type -> skerry.admin.v1.ListTombstonesResponse
+	21,  // 79: skerry.admin.v1.AdminService.TransferStatus:output_type -> skerry.admin.v1.TransferStatusResponse
+	24,  // 80: skerry.admin.v1.AdminService.PlanRetention:output_type -> skerry.admin.v1.PlanRetentionResponse
+	27,  // 81: skerry.admin.v1.AdminService.ApproveRetention:output_type -> skerry.admin.v1.ApproveRetentionResponse
+	29,  // 82: skerry.admin.v1.AdminService.UndoRetention:output_type -> skerry.admin.v1.UndoRetentionResponse
+	33,  // 83: skerry.admin.v1.AdminService.ControlCompaction:output_type -> skerry.admin.v1.ControlCompactionResponse
+	4,   // 84: skerry.admin.v1.AdminService.ClusterState:output_type -> skerry.admin.v1.ClusterStateResponse
+	36,  // 85: skerry.admin.v1.AdminService.GetDLQStatus:output_type -> skerry.admin.v1.GetDLQStatusResponse
+	39,  // 86: skerry.admin.v1.AdminService.ListDLQ:output_type -> skerry.admin.v1.ListDLQResponse
+	41,  // 87: skerry.admin.v1.AdminService.GetDLQEntry:output_type -> skerry.admin.v1.GetDLQEntryResponse
+	43,  // 88: skerry.admin.v1.AdminService.RetryDLQ:output_type -> skerry.admin.v1.RetryDLQResponse
+	45,  // 89: skerry.admin.v1.AdminService.PurgeDLQ:output_type -> skerry.admin.v1.PurgeDLQResponse
+	96,  // 90: skerry.admin.v1.AdminService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	6,   // 91: skerry.admin.v1.AdminService.Operate:output_type -> skerry.admin.v1.OperateResponse
+	8,   // 92: skerry.admin.v1.AdminService.ImportBlocks:output_type -> skerry.admin.v1.ImportBlocksResponse
+	11,  // 93: skerry.admin.v1.AdminService.ImportTombstones:output_type -> skerry.admin.v1.ImportTombstonesResponse
+	13,  // 94: skerry.admin.v1.AdminService.RemoveBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
+	13,  // 95: skerry.admin.v1.AdminService.ForgetBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
+	97,  // 96: skerry.admin.v1.AdminService.DeleteService:output_type -> skerry.node.v1.ServiceDeletion
+	98,  // 97: skerry.admin.v1.AdminService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
+	99,  // 98: skerry.admin.v1.AdminService.Pin:output_type -> skerry.node.v1.PinResponse
+	100, // 99: skerry.admin.v1.AdminService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	101, // 100: skerry.admin.v1.AdminService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	49,  // 101: skerry.admin.v1.AdminService.DescribePlacement:output_type -> skerry.admin.v1.DescribePlacementResponse
+	52,  // 102: skerry.admin.v1.AdminService.GetActivity:output_type -> skerry.admin.v1.GetActivityResponse
+	102, // 103: skerry.admin.v1.AdminService.ListTenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	51,  // 104: skerry.admin.v1.TenantStatsService.ListTenantStats:output_type -> skerry.admin.v1.ListTenantStatsResponse
+	76,  // [76:105] is the sub-list for method output_type
+	47,  // [47:76] is the sub-list for method input_type
+	47,  // [47:47] is the sub-list for extension type_name
+	47,  // [47:47] is the sub-list for extension extendee
+	0,   // [0:47] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_admin_proto_init() }

@@ -137,7 +137,18 @@ type ActivityResponse struct {
 	// The compaction workers that poll the router in the node's process.
 	Workers []*Worker `protobuf:"bytes,9,rep,name=workers,proto3" json:"workers,omitempty"`
 	// The most recent job failures in the groups that the node has led.
-	JobFailures   []*JobFailure `protobuf:"bytes,10,rep,name=job_failures,json=jobFailures,proto3" json:"job_failures,omitempty"`
+	JobFailures []*JobFailure `protobuf:"bytes,10,rep,name=job_failures,json=jobFailures,proto3" json:"job_failures,omitempty"`
+	// The number of groups that the node leads, including the directory.
+	GroupsLed uint32 `protobuf:"varint,11,opt,name=groups_led,json=groupsLed,proto3" json:"groups_led,omitempty"`
+	// The CPU quota of the process's container, in CPUs; 0 without a quota.
+	CpuQuota float64 `protobuf:"fixed64,12,opt,name=cpu_quota,json=cpuQuota,proto3" json:"cpu_quota,omitempty"`
+	// The memory in use, and the container's limit or the machine's memory. Each is 0 if unknown.
+	MemoryBytes      uint64 `protobuf:"varint,13,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	MemoryLimitBytes uint64 `protobuf:"varint,14,opt,name=memory_limit_bytes,json=memoryLimitBytes,proto3" json:"memory_limit_bytes,omitempty"`
+	// Nanoseconds since the process started.
+	Uptime int64 `protobuf:"varint,15,opt,name=uptime,proto3" json:"uptime,omitempty"`
+	// The failures of the router in the node's process.
+	CallFailures  *CallFailures `protobuf:"bytes,16,opt,name=call_failures,json=callFailures,proto3" json:"call_failures,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -242,6 +253,138 @@ func (x *ActivityResponse) GetJobFailures() []*JobFailure {
 	return nil
 }
 
+func (x *ActivityResponse) GetGroupsLed() uint32 {
+	if x != nil {
+		return x.GroupsLed
+	}
+	return 0
+}
+
+func (x *ActivityResponse) GetCpuQuota() float64 {
+	if x != nil {
+		return x.CpuQuota
+	}
+	return 0
+}
+
+func (x *ActivityResponse) GetMemoryBytes() uint64 {
+	if x != nil {
+		return x.MemoryBytes
+	}
+	return 0
+}
+
+func (x *ActivityResponse) GetMemoryLimitBytes() uint64 {
+	if x != nil {
+		return x.MemoryLimitBytes
+	}
+	return 0
+}
+
+func (x *ActivityResponse) GetUptime() int64 {
+	if x != nil {
+		return x.Uptime
+	}
+	return 0
+}
+
+func (x *ActivityResponse) GetCallFailures() *CallFailures {
+	if x != nil {
+		return x.CallFailures
+	}
+	return nil
+}
+
+// CallFailures counts the calls of Pyroscope's API that a router could not serve. Invalid calls are not counted.
+type CallFailures struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Changes when the router restarts, which resets the counters.
+	RouterId string `protobuf:"bytes,1,opt,name=router_id,json=routerId,proto3" json:"router_id,omitempty"`
+	// Calls that were refused because of overload, and calls that failed for another reason.
+	Refused uint64 `protobuf:"varint,2,opt,name=refused,proto3" json:"refused,omitempty"`
+	Failed  uint64 `protobuf:"varint,3,opt,name=failed,proto3" json:"failed,omitempty"`
+	// The nanoseconds between the first and the last call of the current run of failures. A run ends after some seconds without a
+	// failure. This field and the following ones are then empty.
+	Lasting   int64  `protobuf:"varint,4,opt,name=lasting,proto3" json:"lasting,omitempty"`
+	LastError string `protobuf:"bytes,5,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
+	// Some of the tenants whose calls have failed in this run.
+	Tenants       []string `protobuf:"bytes,6,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CallFailures) Reset() {
+	*x = CallFailures{}
+	mi := &file_node_v1_activity_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallFailures) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallFailures) ProtoMessage() {}
+
+func (x *CallFailures) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_activity_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallFailures.ProtoReflect.Descriptor instead.
+func (*CallFailures) Descriptor() ([]byte, []int) {
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *CallFailures) GetRouterId() string {
+	if x != nil {
+		return x.RouterId
+	}
+	return ""
+}
+
+func (x *CallFailures) GetRefused() uint64 {
+	if x != nil {
+		return x.Refused
+	}
+	return 0
+}
+
+func (x *CallFailures) GetFailed() uint64 {
+	if x != nil {
+		return x.Failed
+	}
+	return 0
+}
+
+func (x *CallFailures) GetLasting() int64 {
+	if x != nil {
+		return x.Lasting
+	}
+	return 0
+}
+
+func (x *CallFailures) GetLastError() string {
+	if x != nil {
+		return x.LastError
+	}
+	return ""
+}
+
+func (x *CallFailures) GetTenants() []string {
+	if x != nil {
+		return x.Tenants
+	}
+	return nil
+}
+
 type JobFailure struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Job   string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
@@ -254,7 +397,7 @@ type JobFailure struct {
 
 func (x *JobFailure) Reset() {
 	*x = JobFailure{}
-	mi := &file_node_v1_activity_proto_msgTypes[2]
+	mi := &file_node_v1_activity_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -266,7 +409,7 @@ func (x *JobFailure) String() string {
 func (*JobFailure) ProtoMessage() {}
 
 func (x *JobFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[2]
+	mi := &file_node_v1_activity_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -279,7 +422,7 @@ func (x *JobFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailure.ProtoReflect.Descriptor instead.
 func (*JobFailure) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{2}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *JobFailure) GetJob() string {
@@ -320,7 +463,7 @@ type Worker struct {
 
 func (x *Worker) Reset() {
 	*x = Worker{}
-	mi := &file_node_v1_activity_proto_msgTypes[3]
+	mi := &file_node_v1_activity_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -332,7 +475,7 @@ func (x *Worker) String() string {
 func (*Worker) ProtoMessage() {}
 
 func (x *Worker) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[3]
+	mi := &file_node_v1_activity_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -345,7 +488,7 @@ func (x *Worker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Worker.ProtoReflect.Descriptor instead.
 func (*Worker) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{3}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Worker) GetAddress() string {
@@ -399,7 +542,7 @@ type TenantSizesRequest struct {
 
 func (x *TenantSizesRequest) Reset() {
 	*x = TenantSizesRequest{}
-	mi := &file_node_v1_activity_proto_msgTypes[4]
+	mi := &file_node_v1_activity_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -411,7 +554,7 @@ func (x *TenantSizesRequest) String() string {
 func (*TenantSizesRequest) ProtoMessage() {}
 
 func (x *TenantSizesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[4]
+	mi := &file_node_v1_activity_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -424,7 +567,7 @@ func (x *TenantSizesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSizesRequest.ProtoReflect.Descriptor instead.
 func (*TenantSizesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{4}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *TenantSizesRequest) GetGroupId() uint64 {
@@ -479,7 +622,7 @@ type TenantSizesResponse struct {
 
 func (x *TenantSizesResponse) Reset() {
 	*x = TenantSizesResponse{}
-	mi := &file_node_v1_activity_proto_msgTypes[5]
+	mi := &file_node_v1_activity_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -491,7 +634,7 @@ func (x *TenantSizesResponse) String() string {
 func (*TenantSizesResponse) ProtoMessage() {}
 
 func (x *TenantSizesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[5]
+	mi := &file_node_v1_activity_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -504,7 +647,7 @@ func (x *TenantSizesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSizesResponse.ProtoReflect.Descriptor instead.
 func (*TenantSizesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{5}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *TenantSizesResponse) GetTenants() []*TenantSize {
@@ -561,7 +704,7 @@ type TenantSize struct {
 
 func (x *TenantSize) Reset() {
 	*x = TenantSize{}
-	mi := &file_node_v1_activity_proto_msgTypes[6]
+	mi := &file_node_v1_activity_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -573,7 +716,7 @@ func (x *TenantSize) String() string {
 func (*TenantSize) ProtoMessage() {}
 
 func (x *TenantSize) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[6]
+	mi := &file_node_v1_activity_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -586,7 +729,7 @@ func (x *TenantSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSize.ProtoReflect.Descriptor instead.
 func (*TenantSize) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{6}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *TenantSize) GetTenant() string {
@@ -650,7 +793,7 @@ type TenantLimits struct {
 
 func (x *TenantLimits) Reset() {
 	*x = TenantLimits{}
-	mi := &file_node_v1_activity_proto_msgTypes[7]
+	mi := &file_node_v1_activity_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -662,7 +805,7 @@ func (x *TenantLimits) String() string {
 func (*TenantLimits) ProtoMessage() {}
 
 func (x *TenantLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[7]
+	mi := &file_node_v1_activity_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -675,7 +818,7 @@ func (x *TenantLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLimits.ProtoReflect.Descriptor instead.
 func (*TenantLimits) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{7}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *TenantLimits) GetRetention() int64 {
@@ -726,7 +869,7 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\n" +
 	"\x16node/v1/activity.proto\x12\x0eskerry.node.v1\x1a\x17node/v1/rebalance.proto\"4\n" +
 	"\x0fActivityRequest\x12!\n" +
-	"\fload_samples\x18\x01 \x01(\rR\vloadSamples\"\xff\x02\n" +
+	"\fload_samples\x18\x01 \x01(\rR\vloadSamples\"\xe7\x04\n" +
 	"\x10ActivityResponse\x12\x1d\n" +
 	"\n" +
 	"process_id\x18\x01 \x01(\tR\tprocessId\x12\x1f\n" +
@@ -740,7 +883,22 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\x04load\x18\b \x03(\v2\x1a.skerry.node.v1.LoadSampleR\x04load\x120\n" +
 	"\aworkers\x18\t \x03(\v2\x16.skerry.node.v1.WorkerR\aworkers\x12=\n" +
 	"\fjob_failures\x18\n" +
-	" \x03(\v2\x1a.skerry.node.v1.JobFailureR\vjobFailures\"F\n" +
+	" \x03(\v2\x1a.skerry.node.v1.JobFailureR\vjobFailures\x12\x1d\n" +
+	"\n" +
+	"groups_led\x18\v \x01(\rR\tgroupsLed\x12\x1b\n" +
+	"\tcpu_quota\x18\f \x01(\x01R\bcpuQuota\x12!\n" +
+	"\fmemory_bytes\x18\r \x01(\x04R\vmemoryBytes\x12,\n" +
+	"\x12memory_limit_bytes\x18\x0e \x01(\x04R\x10memoryLimitBytes\x12\x16\n" +
+	"\x06uptime\x18\x0f \x01(\x03R\x06uptime\x12A\n" +
+	"\rcall_failures\x18\x10 \x01(\v2\x1c.skerry.node.v1.CallFailuresR\fcallFailures\"\xb0\x01\n" +
+	"\fCallFailures\x12\x1b\n" +
+	"\trouter_id\x18\x01 \x01(\tR\brouterId\x12\x18\n" +
+	"\arefused\x18\x02 \x01(\x04R\arefused\x12\x16\n" +
+	"\x06failed\x18\x03 \x01(\x04R\x06failed\x12\x18\n" +
+	"\alasting\x18\x04 \x01(\x03R\alasting\x12\x1d\n" +
+	"\n" +
+	"last_error\x18\x05 \x01(\tR\tlastError\x12\x18\n" +
+	"\atenants\x18\x06 \x03(\tR\atenants\"F\n" +
 	"\n" +
 	"JobFailure\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x0e\n" +
@@ -803,32 +961,34 @@ func file_node_v1_activity_proto_rawDescGZIP() []byte {
 }
 
 var file_node_v1_activity_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_node_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_node_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_node_v1_activity_proto_goTypes = []any{
 	(Breakdown)(0),              // 0: skerry.node.v1.Breakdown
 	(*ActivityRequest)(nil),     // 1: skerry.node.v1.ActivityRequest
 	(*ActivityResponse)(nil),    // 2: skerry.node.v1.ActivityResponse
-	(*JobFailure)(nil),          // 3: skerry.node.v1.JobFailure
-	(*Worker)(nil),              // 4: skerry.node.v1.Worker
-	(*TenantSizesRequest)(nil),  // 5: skerry.node.v1.TenantSizesRequest
-	(*TenantSizesResponse)(nil), // 6: skerry.node.v1.TenantSizesResponse
-	(*TenantSize)(nil),          // 7: skerry.node.v1.TenantSize
-	(*TenantLimits)(nil),        // 8: skerry.node.v1.TenantLimits
-	(*LoadSample)(nil),          // 9: skerry.node.v1.LoadSample
+	(*CallFailures)(nil),        // 3: skerry.node.v1.CallFailures
+	(*JobFailure)(nil),          // 4: skerry.node.v1.JobFailure
+	(*Worker)(nil),              // 5: skerry.node.v1.Worker
+	(*TenantSizesRequest)(nil),  // 6: skerry.node.v1.TenantSizesRequest
+	(*TenantSizesResponse)(nil), // 7: skerry.node.v1.TenantSizesResponse
+	(*TenantSize)(nil),          // 8: skerry.node.v1.TenantSize
+	(*TenantLimits)(nil),        // 9: skerry.node.v1.TenantLimits
+	(*LoadSample)(nil),          // 10: skerry.node.v1.LoadSample
 }
 var file_node_v1_activity_proto_depIdxs = []int32{
-	9, // 0: skerry.node.v1.ActivityResponse.load:type_name -> skerry.node.v1.LoadSample
-	4, // 1: skerry.node.v1.ActivityResponse.workers:type_name -> skerry.node.v1.Worker
-	3, // 2: skerry.node.v1.ActivityResponse.job_failures:type_name -> skerry.node.v1.JobFailure
-	0, // 3: skerry.node.v1.TenantSizesRequest.by:type_name -> skerry.node.v1.Breakdown
-	7, // 4: skerry.node.v1.TenantSizesResponse.tenants:type_name -> skerry.node.v1.TenantSize
-	8, // 5: skerry.node.v1.TenantSizesResponse.limits:type_name -> skerry.node.v1.TenantLimits
-	0, // 6: skerry.node.v1.TenantSizesResponse.by:type_name -> skerry.node.v1.Breakdown
-	7, // [7:7] is the sub-list for method output_type
-	7, // [7:7] is the sub-list for method input_type
-	7, // [7:7] is the sub-list for extension type_name
-	7, // [7:7] is the sub-list for extension extendee
-	0, // [0:7] is the sub-list for field type_name
+	10, // 0: skerry.node.v1.ActivityResponse.load:type_name -> skerry.node.v1.LoadSample
+	5,  // 1: skerry.node.v1.ActivityResponse.workers:type_name -> skerry.node.v1.Worker
+	4,  // 2: skerry.node.v1.ActivityResponse.job_failures:type_name -> skerry.node.v1.JobFailure
+	3,  // 3: skerry.node.v1.ActivityResponse.call_failures:type_name -> skerry.node.v1.CallFailures
+	0,  // 4: skerry.node.v1.TenantSizesRequest.by:type_name -> skerry.node.v1.Breakdown
+	8,  // 5: skerry.node.v1.TenantSizesResponse.tenants:type_name -> skerry.node.v1.TenantSize
+	9,  // 6: skerry.node.v1.TenantSizesResponse.limits:type_name -> skerry.node.v1.TenantLimits
+	0,  // 7: skerry.node.v1.TenantSizesResponse.by:type_name -> skerry.node.v1.Breakdown
+	8,  // [8:8] is the sub-list for method output_type
+	8,  // [8:8] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_activity_proto_init() }
@@ -837,14 +997,14 @@ func file_node_v1_activity_proto_init() {
 		return
 	}
 	file_node_v1_rebalance_proto_init()
-	file_node_v1_activity_proto_msgTypes[7].OneofWrappers = []any{}
+	file_node_v1_activity_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_activity_proto_rawDesc), len(file_node_v1_activity_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
