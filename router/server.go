@@ -28,6 +28,10 @@ const maxNodeStreams = 100_000
 // are busy, a call gets a new goroutine.
 const streamWorkers = 64
 
+// anyPings accepts keepalive pings at any rate. A service mesh or a proxy chooses its own interval, and gRPC's default policy closes
+// the connection after three early pings. A ping costs less than a health check, which any caller may send. A MinTime of 0 means 5 minutes.
+var anyPings = keepalive.EnforcementPolicy{MinTime: time.Nanosecond, PermitWithoutStream: true}
+
 // ServerOptions returns the options for a gRPC server of the public API: the codec, the interceptors, and the size limits and
 // keepalive rules that Pyroscope's clients expect. The logger and the registerer may be nil.
 //
@@ -54,8 +58,7 @@ func ServerOptions(options Options, log *zap.Logger, registerer prometheus.Regis
 		grpc.MaxConcurrentStreams(options.MaxConcurrentStreams),
 		grpc.NumStreamWorkers(streamWorkers),
 		grpc.StaticStreamWindowSize(nodeclient.CallWindow), grpc.StaticConnWindowSize(nodeclient.ConnectionWindow),
-		// Clients ping every 20 s, also when idle.
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second, PermitWithoutStream: true}),
+		grpc.KeepaliveEnforcementPolicy(anyPings),
 		grpc.KeepaliveParams(keepalive.ServerParameters{
 			// Detect clients that disappeared without closing the connection.
 			Time: time.Minute, Timeout: 20 * time.Second,
@@ -87,7 +90,7 @@ func NodeServerOptions(tracing trace.TracerProvider, log *zap.Logger, registerer
 		grpc.NumStreamWorkers(streamWorkers),
 		grpc.StaticStreamWindowSize(nodeclient.CallWindow), grpc.StaticConnWindowSize(nodeclient.ConnectionWindow),
 		grpc.ConnectionTimeout(3 * time.Second),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: nodeclient.NodePing / 2, PermitWithoutStream: true}),
+		grpc.KeepaliveEnforcementPolicy(anyPings),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: nodeclient.NodePing, Timeout: nodeclient.NodePingTimeout, MaxConnectionIdle: maxConnectionIdle}),
 		grpc.ChainUnaryInterceptor(g.Unary), grpc.ChainStreamInterceptor(g.Stream),
 	}

@@ -30,10 +30,12 @@ func (s *server) serveHTTP(failed chan<- error) error {
 	for _, path := range statuspage.Paths() {
 		mux.HandleFunc("GET "+path, s.servePage)
 	}
-	// Liveness only shows that the process responds. It never depends on groups or peers.
-	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
-	mux.HandleFunc("GET /readyz", s.readyz)
-	mux.HandleFunc("GET /ready", s.readyz) // Pyroscope's name
+	for _, method := range []string{"GET", "OPTIONS"} { // HAProxy checks with OPTIONS by default
+		// Liveness only shows that the process responds. It never depends on groups or peers.
+		mux.HandleFunc(method+" /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
+		mux.HandleFunc(method+" /readyz", s.readyz)
+		mux.HandleFunc(method+" /ready", s.readyz) // Pyroscope's name
+	}
 	mux.Handle("GET /metrics", s.metricsHandler())
 	mux.HandleFunc("GET /buildinfo", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
@@ -89,7 +91,7 @@ func commandLine(w http.ResponseWriter, _ *http.Request) {
 // readyz responds with 200, "ready" and any warnings if the process can serve, and otherwise with 503 and the reason. It checks only
 // this process, so peers that are down do not make it unready.
 func (s *server) readyz(w http.ResponseWriter, _ *http.Request) {
-	if err := s.ready(); err != nil {
+	if err := s.probe(); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}

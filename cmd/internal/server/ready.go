@@ -26,20 +26,20 @@ type readyWatch struct {
 // look checks readiness once. It must always be called from the same goroutine.
 func (w *readyWatch) look(now time.Time, stdout io.Writer) error {
 	s := w.server
-	s.router.SetServing(s.router.Ready())
+	s.router.SetServing(s.router.Ready() && !s.leaving.Load())
 	// A router exits here only if the process has no node. If it has one, the node triggers the exit, after recording in its data
 	// directory that its cluster was superseded.
 	if err := s.router.Fault(); errors.Is(err, router.ErrSuperseded) && s.node == nil {
 		return err
 	}
-	fault := s.ready()
+	fault := s.probe()
 	if ready := fault == nil; ready != w.ready {
 		w.ready = ready
 		s.setHealth(ready)
-		if !ready {
-			s.log.Warn("not ready any more", zap.Error(fault))
-		} else {
+		if ready {
 			s.log.Info("ready", s.identity()...)
+		} else if !s.leaving.Load() {
+			s.log.Warn("not ready any more", zap.Error(fault))
 		}
 	}
 	if fault == nil {
@@ -57,6 +57,14 @@ func (w *readyWatch) look(now time.Time, stdout io.Writer) error {
 		s.log.Info("not ready yet", zap.Error(fault))
 	}
 	return nil
+}
+
+// probe returns nil if load balancers should send calls to the process, and otherwise the reason.
+func (s *server) probe() error {
+	if s.leaving.Load() {
+		return errors.New("stopping: the process still serves calls, but load balancers should send no more")
+	}
+	return s.ready()
 }
 
 // pause returns the time until the next readiness check.

@@ -82,6 +82,8 @@ type server struct {
 
 	// phase, if not empty, is a reason why the process is unready. The process is then unready regardless of its node and router.
 	phase atomic.Pointer[string]
+	// leaving is true from the start of -shutdown.delay. Probes then fail, while calls are still served.
+	leaving atomic.Bool
 	// streams is cancelled at shutdown, to end long-running streams and background work.
 	streams    context.Context
 	endStreams context.CancelFunc
@@ -213,8 +215,17 @@ func (s *server) serve(ctx context.Context, stdout io.Writer, failed <-chan erro
 	watch := readyWatch{server: s}
 	mayStop, cancel := s.awaitStop(ctx)
 	defer cancel()
+	var delayStarts <-chan struct{}
+	if s.settings.ShutdownDelay > 0 {
+		delayStarts = ctx.Done()
+	}
 	for {
 		select {
+		case <-delayStarts:
+			delayStarts = nil
+			s.leaving.Store(true)
+			s.log.Info("told to stop: reporting not ready, and still serving calls", zap.Duration("delay", s.settings.ShutdownDelay))
+			look.Reset(0)
 		case <-mayStop:
 			s.log.Info("stopping", zap.Duration("at_most", s.settings.ShutdownTimeout))
 			return nil
@@ -249,6 +260,7 @@ const removalDelays = 3
 func (s *server) leaveBalancers(mayStop <-chan struct{}) {
 	s.setPhase("the node was removed from its cluster")
 	s.setHealth(false)
+	s.router.SetServing(false)
 	select {
 	case <-time.After(removalDelays * s.settings.ShutdownDelay):
 	case <-mayStop:
