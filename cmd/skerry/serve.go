@@ -48,6 +48,10 @@ func logUnused(log *zap.Logger, unused []config.Unused) {
 		keys[u.Why] = append(keys[u.Why], u.Key)
 	}
 	for _, why := range slices.Sorted(maps.Keys(keys)) {
-		log.Info("settings without effect: "+why, zap.Strings("keys", keys[why]))
+		level := zap.InfoLevel
+		if why == config.WhyUnknown {
+			level = zap.WarnLevel
+		}
+		log.Log(level, "settings without effect: "+why, zap.Strings("keys", keys[why]))
 	}
 }

@@ -3,11 +3,11 @@ package overrides
 import (
 	"cmp"
 	"fmt"
-	"io"
 	"maps"
 	"os"
 	"strings"
 
+	"github.com/skerrydb/skerry/internal/textfile"
 	"github.com/skerrydb/skerry/planner/adaptive"
 )
 
@@ -35,7 +35,7 @@ func Load(list string) (*Overrides, error) {
 
 func readAll(paths []string) (contents [][]byte, err error) {
 	for _, path := range paths {
-		content, err := read(path)
+		content, err := textfile.Read(path, maxBytes)
 		if err != nil {
 			return nil, err
 		}
@@ -45,7 +45,7 @@ func readAll(paths []string) (contents [][]byte, err error) {
 }
 
 // parseAll parses and merges the files. It fails if any file is unusable, because skipping that file could shorten retention
-// periods and so delete data. Each message in Faults is prefixed with the path of its file.
+// periods and so delete data. Each message in Faults and Warnings is prefixed with the path of its file.
 func parseAll(paths []string, contents [][]byte) (all *Overrides, err error) {
 	for i, path := range paths {
 		parsed, err := Parse(contents[i])
@@ -54,6 +54,9 @@ func parseAll(paths []string, contents [][]byte) (all *Overrides, err error) {
 		}
 		for j, fault := range parsed.Faults {
 			parsed.Faults[j] = path + ": " + fault
+		}
+		for j, warning := range parsed.Warnings {
+			parsed.Warnings[j] = path + ": " + warning
 		}
 		if all == nil {
 			all = parsed
@@ -69,6 +72,7 @@ func parseAll(paths []string, contents [][]byte) (all *Overrides, err error) {
 func (o *Overrides) overlay(later *Overrides) {
 	maps.Copy(o.Periods, later.Periods)
 	maps.Copy(o.Doubts, later.Doubts)
+	maps.Copy(o.V1Retention, later.V1Retention)
 	maps.Copy(o.mistaken, later.mistaken)
 	for tenant := range o.Doubts {
 		o.Periods[tenant] = 0
@@ -87,22 +91,7 @@ func (o *Overrides) overlay(later *Overrides) {
 		o.Reads[tenant] = ReadLimits{AtATime: cmp.Or(b.AtATime, a.AtATime), AnswerBytes: cmp.Or(b.AnswerBytes, a.AnswerBytes), Time: cmp.Or(b.Time, a.Time)}
 	}
 	o.Faults = append(o.Faults, later.Faults[:min(len(later.Faults), faultsMax-len(o.Faults))]...)
+	o.Warnings = append(o.Warnings, later.Warnings...)
 	o.FaultCount += later.FaultCount
 	o.Digest = digest(o.Periods)
-}
-
-func read(path string) ([]byte, error) {
-	file, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close()
-	content, err := io.ReadAll(io.LimitReader(file, maxBytes+1))
-	switch {
-	case err != nil:
-		return nil, err
-	case len(content) > maxBytes:
-		return nil, fmt.Errorf("%s is larger than %d bytes", path, maxBytes)
-	}
-	return content, nil
 }

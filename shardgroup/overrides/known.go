@@ -2,7 +2,14 @@ package overrides
 
 import (
 	_ "embed"
+	"maps"
+	"regexp"
+	"slices"
 	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/skerrydb/skerry/internal/spelling"
 )
 
 //go:embed limits.txt
@@ -21,3 +28,34 @@ var known = func() map[string]bool {
 
 // OfPyroscope reports whether Pyroscope has a limit with this name.
 func OfPyroscope(name string) bool { return known[name] && !strings.HasPrefix(name, "skerry_") }
+
+// v1Retention is the retention key of Pyroscope's older storage. Neither Pyroscope v2 nor Skerry applies it.
+const v1Retention = "compactor_blocks_retention_period"
+
+var (
+	limitName     = regexp.MustCompile(`^[a-z][a-z0-9_]{0,63}$`)
+	retentionWord = regexp.MustCompile(`(?i)reten|retain|expir|(^|_)(ttl|days)(_|$)`)
+	// durationText also matches durations that no parser accepts, such as "3 months". A number without a unit does not match.
+	durationText = regexp.MustCompile(`(?i)(^|\W)(([0-9.]+\W*([nuµm]s|[smhdwy]|(sec|min|hour|day|week|month|year)[a-z]*))+|for ?ever)\W*$`)
+)
+
+// MayBeNewLimit reports whether an unknown key may be a limit of a later Pyroscope release, and can safely be ignored. It keeps the
+// invariant unknown-keys-delete-nothing: a key that may have been meant to set a retention period is never ignored.
+func MayBeNewLimit(name string, value *yaml.Node) bool {
+	return limitName.MatchString(name) && !retentionWord.MatchString(name) && !suggestsRetention(value) &&
+		spelling.Nearest(name, []string{"retention", "retention_period", v1Retention}) == ""
+}
+
+// suggestsRetention reports whether a value contains a duration or a word for retention. Aliases count too, because they are not followed.
+func suggestsRetention(node *yaml.Node) bool {
+	return node.Kind == yaml.AliasNode || durationText.MatchString(node.Value) || retentionWord.MatchString(node.Value) ||
+		slices.ContainsFunc(node.Content, suggestsRetention)
+}
+
+// didYouMean returns a hint with the limit that an unknown name resembles, or "" if there is none.
+func didYouMean(name string) string {
+	if near := spelling.Nearest(name, slices.Sorted(maps.Keys(known))); near != "" {
+		return " (did you mean " + near + "?)"
+	}
+	return ""
+}

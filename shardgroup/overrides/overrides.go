@@ -186,6 +186,9 @@ func (f *File) take(parsed *Overrides, err error) {
 	}
 	log := f.log.With(zap.Int("retention_periods", len(parsed.Periods)-len(parsed.Doubts)), zap.Int("placement_limits", len(parsed.Placement)),
 		zap.Int("read_limits", len(parsed.Reads)))
+	if len(parsed.Warnings) > 0 {
+		f.log.Warn("the overrides file has unknown limits: check their spelling", zap.Strings("warnings", parsed.Warnings))
+	}
 	if parsed.FaultCount == 0 {
 		log.Info("loaded the overrides file")
 		return

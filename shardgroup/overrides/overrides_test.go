@@ -63,7 +63,9 @@ func TestParseNothing(t *testing.T) {
 		"- overrides: {}\n": "line 1: the file must begin with the key `overrides`",
 		"text\n":            "must begin with the key",
 		"overrides: {\n":    "yaml:",
-		"overrides:\n  a:\n  \tretention_period: 1d\n":                "line 3: found character that cannot start any token; YAML does not allow tabs",
+		"overrides:\n  a:\n  \tretention_period: 1d\n":                "line 3 is indented with a tab",
+		"```yaml\noverrides: {}\n```\n":                               "line 1 is a Markdown code fence",
+		"overrides:\u00a0\n  a:\n    retention_period: 1d\n":          "line 1 has a no-break space",
 		"overrides: {}\noverrides: {a: {retention_period: 1d}}\n":     "line 2: `overrides` appears a second time",
 		"overrides: {}\n---\noverrides: {a: {retention_period: 1d}}":  "line 3: a second document begins",
 		"overrides: {}\n---\n{":                                       "yaml:",
@@ -85,7 +87,15 @@ func TestParseDoubts(t *testing.T) {
 		"a: {retention-period: 90d}":                             {"a": `line 2: tenant "a" has the unknown limit "retention-period"`},
 		"a: {retention.period: 90d}":                             {"a": `unknown limit "retention.period"`},
 		"a:\n    max_query_length: 1d\n    retention_perod: 90d": {"a": `line 4: tenant "a" has the unknown limit "retention_perod"`},
-		"a: {retention_period: 1d, limit_of_later_releases: {}}": {"a": `unknown limit "limit_of_later_releases"`},
+		"a: {retention_period: 1d, limit_of_later_releases: 5m}": {"a": `unknown limit "limit_of_later_releases"`},
+		"a: {retension_period: 90}":                              {"a": `"retension_period" (did you mean retention_period?)`},
+		"a: {rentention: 0}":                                     {"a": "unknown limit"},
+		"a: {data_retention_enabled: false}":                     {"a": "unknown limit"},
+		"a: {keep_days: 90}":                                     {"a": "unknown limit"},
+		"a: {keep: 3 months}":                                    {"a": "unknown limit"},
+		"a: {keep: forever}":                                     {"a": "unknown limit"},
+		"a: {keep: {profiles: [1h30m]}}":                         {"a": "unknown limit"},
+		"a: {retention_period: “90d”}":                           {"a": "starts with a curly quote"},
 		"a: {retention_period: 3m}":                              {"a": `line 2: retention_period of tenant "a": "3m" is less than an hour`},
 		"a: {retention_period: 59m59s}":                          {"a": "less than an hour"},
 		"a: {retention_period: soon}":                            {"a": `"soon" is not a duration: write a duration such as 31d, or 0 to keep data forever`},
@@ -130,6 +140,31 @@ func TestParseDoubts(t *testing.T) {
 		if len(got.Doubts) != len(want) || got.FaultCount == 0 || len(got.Faults) != got.FaultCount {
 			t.Errorf("%s: got %+v, want %v", content, got, want)
 		}
+	}
+}
+
+// An unknown limit that cannot stand for a retention period gets one warning, however many tenants have it.
+func TestLimitsOfLaterReleases(t *testing.T) {
+	for limit, want := range map[string]string{
+		"profile_id_deterministic: true": "",
+		"dataset_deletion_enabled: true": `line 1: tenant "a" has the unknown limit "dataset_deletion_enabled", which Skerry ignores`,
+		"throttle_bytes: 16MiB":          "throttle_bytes",
+		"max_later: 0":                   "max_later",
+		"later: {rules: [{drop: k8s}]}":  "later",
+		"skerry_max_read: 8":             "did you mean skerry_max_reads?",
+	} {
+		got, err := overrides.Parse(fmt.Appendf(nil, "overrides: {a: {retention_period: 1d, %s}, b: {%[1]s}}", limit))
+		if err != nil || got.FaultCount != 0 || !maps.Equal(got.Periods, map[string]time.Duration{"a": day}) ||
+			len(got.Warnings) != min(len(want), 1) || !strings.Contains(strings.Join(got.Warnings, ""), want) {
+			t.Errorf("%s: got %+v, %v", limit, got, err)
+		}
+	}
+}
+
+func TestPastedSpaceIsNamed(t *testing.T) {
+	got, err := overrides.Parse([]byte("overrides:\n  a:\n    retention_period:\u00a090d\n"))
+	if err != nil || got.Doubts["a"] == "" || !strings.Contains(got.Faults[0], "line 3 has a no-break space") {
+		t.Errorf("got %+v, %v", got, err)
 	}
 }
 
@@ -184,7 +219,7 @@ func TestManyFaults(t *testing.T) {
 
 // Nested aliases can expand a few lines into a huge number of keys. The parser must bound that work.
 func TestAliasesAreBounded(t *testing.T) {
-	content := "a0: &a0 {x0: 1}\n"
+	content := "a0: &a0 {x0: 1d}\n"
 	for i := range 40 {
 		content += fmt.Sprintf("a%d: &a%d {<<: [*a%d, *a%d], x%d: 1}\n", i+1, i+1, i, i, i+1)
 	}
@@ -215,7 +250,7 @@ func TestParsePlacement(t *testing.T) {
     adaptive_placement_decay_window: 1d
     ingestion_tenant_shard_size: 7
   none: {retention_period: 1d}
-  one: {adaptive_placement_unit_size_bytes: 65536}
+  one: {adaptive_placement_unit_size_bytes: 64KiB}
 `))
 	if err != nil || len(parsed.Placement) != 2 {
 		t.Fatalf("got %v, %v", parsed, err)
@@ -274,7 +309,7 @@ func TestWrongPlacement(t *testing.T) {
 // Read limits are per tenant, and keep their previous values while the file has errors.
 func TestLimitsOfReads(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "overrides.yaml")
-	replace(t, path, "overrides: {a: {skerry_max_reads: 8, skerry_max_answer_bytes: 1048576, skerry_query_timeout: 5s}, b: {retention_period: 1d}}")
+	replace(t, path, "overrides: {a: {skerry_max_reads: 8, skerry_max_answer_bytes: 1MiB, skerry_query_timeout: 5s}, b: {retention_period: 1d}}")
 	file, err := overrides.Open(path, zap.NewNop(), prometheus.NewRegistry())
 	if err != nil {
 		t.Fatal(err)
@@ -283,8 +318,9 @@ func TestLimitsOfReads(t *testing.T) {
 	for content, fault := range map[string]string{
 		"":                                      "",
 		"overrides: {a: {skerry_max_reads: 0}}": "line 1: skerry_max_reads of tenant \"a\": \"0\": write a whole number from 1 to",
-		"overrides: {a: {skerry_max_answer_bytes: 1MB}, b: {symbolizer: {}}}": "write a whole number from 1 to",
-		"overrides: {a: {skerry_query_timeout: 0}}":                           "longer than 0",
+		"overrides: {a: {skerry_max_answer_bytes: 2TiB}, b: {symbolizer: {}}}": "write a whole number from 1 to",
+		"overrides: {a: {skerry_max_reads: 1KiB}}":                             "write a whole number from 1 to",
+		"overrides: {a: {skerry_query_timeout: 0}}":                            "longer than 0",
 	} {
 		if content != "" {
 			replace(t, path, content)

@@ -2,16 +2,17 @@ package overrides
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"hash/fnv"
 	"io"
-	"regexp"
 	"strings"
 	"time"
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/skerrydb/skerry/internal/textfile"
 	"github.com/skerrydb/skerry/planner/adaptive"
 )
 
@@ -29,6 +30,10 @@ type Overrides struct {
 	// Faults has the first errors in the file, with line numbers. FaultCount is the total number of errors.
 	Faults     []string
 	FaultCount int
+	// Warnings names the first unknown limits that are ignored (see MayBeNewLimit). They are not errors.
+	Warnings []string
+	// V1Retention is the set of tenants that have the retention key of Pyroscope v1, which has no effect.
+	V1Retention map[string]bool
 	// Digest is a checksum of Periods. It is 0 if Periods is empty.
 	Digest uint64
 
@@ -52,6 +57,22 @@ const faultsMax = 10
 // Parse parses the content of a file. It fails if an error cannot be attributed to particular tenants. Errors that affect only some
 // tenants are reported in Overrides.Faults.
 func Parse(content []byte) (*Overrides, error) {
+	parsed, err := parse(content)
+	if err == nil && parsed.FaultCount == 0 {
+		return parsed, nil
+	}
+	// A wrong encoding, or characters from copy and paste, cause confusing errors about lines that look correct.
+	cause := cmp.Or(textfile.Check(content), textfile.CheckPasted(content))
+	switch {
+	case cause != nil && err != nil:
+		err = fmt.Errorf("%w; %w", cause, err)
+	case cause != nil && !strings.Contains(parsed.Faults[0], "(U+"): // unless the error names the character already
+		parsed.Faults[0] += "; " + cause.Error()
+	}
+	return parsed, err
+}
+
+func parse(content []byte) (*Overrides, error) {
 	if len(bytes.TrimSpace(content)) == 0 {
 		// An empty file is probably still being written. Accepting it would shorten retention periods.
 		return nil, errors.New("the file is empty: write `overrides: {}` if no tenant has overrides")
@@ -60,9 +81,9 @@ func Parse(content []byte) (*Overrides, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &reader{left: entriesMax, parsed: &Overrides{
+	r := &reader{left: entriesMax, hints: map[string]string{}, parsed: &Overrides{
 		Periods: map[string]time.Duration{}, Doubts: map[string]string{}, Placement: map[string]adaptive.Override{},
-		Reads: map[string]ReadLimits{}, mistaken: map[string]bool{},
+		Reads: map[string]ReadLimits{}, V1Retention: map[string]bool{}, mistaken: map[string]bool{},
 	}}
 	if err := r.document(document); err != nil {
 		return nil, err
@@ -87,20 +108,7 @@ func digest(periods map[string]time.Duration) (sum uint64) {
 	return sum
 }
 
-// explain translates common errors of the YAML parser into advice. It truncates the parser's errors, because they quote the file.
-func explain(content []byte, err error) error {
-	if before, _, found := bytes.Cut(bytes.ToValidUTF8(content, []byte{0}), []byte{0}); found && strings.Contains(err.Error(), "UTF-8") {
-		return fmt.Errorf("line %d is not in UTF-8: save the file in that encoding", bytes.Count(before, []byte("\n"))+1)
-	}
-	if indentedByTabs.Match(content) {
-		return fmt.Errorf("%.300s; YAML does not allow tabs for indentation: use spaces", err)
-	}
-	return fmt.Errorf("%.300s", err)
-}
-
-var indentedByTabs = regexp.MustCompile(`(?m)^ *\t`)
-
-// decode returns the file's single YAML document, or nil if there is none.
+// decode returns the file's single YAML document, or nil if there is none. It truncates the parser's errors, because they quote the file.
 func decode(content []byte) (*yaml.Node, error) {
 	decoder := yaml.NewDecoder(bytes.NewReader(content))
 	var document, more yaml.Node
@@ -108,12 +116,12 @@ func decode(content []byte) (*yaml.Node, error) {
 	case errors.Is(err, io.EOF):
 		return nil, nil
 	case err != nil:
-		return nil, explain(content, err)
+		return nil, fmt.Errorf("%.300s", err)
 	}
 	switch err := decoder.Decode(&more); {
 	case errors.Is(err, io.EOF):
 	case err != nil:
-		return nil, explain(content, err)
+		return nil, fmt.Errorf("%.300s", err)
 	case !empty(more.Content[0]):
 		return nil, fmt.Errorf("line %d: a second document begins here, but only one YAML document is allowed: "+
 			"put all tenants under one `overrides` key", more.Content[0].Line)
@@ -203,12 +211,14 @@ func (r *reader) tenant(tenant string, entries []entry) {
 		case e.again != 0:
 			r.suspendRetention(e.again, fmt.Sprintf("%.64q of tenant %.64q appears a second time, first in line %d: remove one", e.name, tenant, e.line), tenant)
 		case !known[e.name]:
-			r.suspendRetention(e.line, fmt.Sprintf("tenant %.64q has the unknown limit %.64q: correct or remove it; "+
-				"retention is set with retention_period", tenant, e.name), tenant)
+			r.unknownLimit(tenant, e)
 			r.strays(e)
 		default:
 			limits[e.name] = e.value
 		}
+	}
+	if limits[v1Retention] != nil {
+		r.parsed.V1Retention[tenant] = true
 	}
 	v := values{tenant: tenant}
 	if period := v.period(limits["retention_period"]); period != nil {

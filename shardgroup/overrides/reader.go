@@ -14,6 +14,8 @@ const entriesMax = 4 << 20
 type reader struct {
 	parsed *Overrides
 	left   int // number of keys that may still be visited
+	// The field hints holds the result of didYouMean for the first unknown limits. Many tenants usually share such a limit.
+	hints map[string]string
 }
 
 // entry is a key and its value, with aliases resolved.
@@ -108,5 +110,21 @@ func (r *reader) suspendRetention(line int, text string, tenants ...string) {
 		if r.parsed.Doubts[tenant] == "" {
 			r.parsed.Doubts[tenant] = text
 		}
+	}
+}
+
+// unknownLimit warns once about each limit that a later Pyroscope release may have added. Any other unknown key suspends retention.
+func (r *reader) unknownLimit(tenant string, e entry) {
+	hint, seen := r.hints[e.name]
+	if !seen && len(r.hints) < faultsMax {
+		hint = didYouMean(e.name)
+		r.hints[e.name] = hint
+	}
+	text := fmt.Sprintf("tenant %.64q has the unknown limit %.64q%s", tenant, e.name, hint)
+	switch {
+	case !MayBeNewLimit(e.name, e.value):
+		r.suspendRetention(e.line, text+": correct or remove it; retention is set with retention_period", tenant)
+	case !seen && len(r.parsed.Warnings) < faultsMax:
+		r.parsed.Warnings = append(r.parsed.Warnings, fmt.Sprintf("line %d: %s, which Skerry ignores for all tenants", e.line, text))
 	}
 }

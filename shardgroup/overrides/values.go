@@ -3,11 +3,13 @@ package overrides
 import (
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/prometheus/common/model"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/skerrydb/skerry/internal/bytesize"
 	"github.com/skerrydb/skerry/planner/adaptive"
 )
 
@@ -36,7 +38,7 @@ func (v *values) period(node *yaml.Node) *time.Duration {
 }
 
 func (v *values) placement(limits map[string]*yaml.Node) adaptive.Override {
-	number := func(name string, most uint64) *uint64 { return v.number(limits[name], name, most) }
+	number := func(name string, most uint64) *uint64 { return v.between(limits[name], name, 0, most) }
 	return adaptive.Override{
 		TenantShards:          number("adaptive_placement_tenant_shards", adaptive.MaxShards),
 		IngestionTenantShards: number("ingestion_tenant_shard_size", adaptive.MaxShards),
@@ -57,8 +59,8 @@ func (v *values) reads(limits map[string]*yaml.Node) ReadLimits {
 		longest = nil
 	}
 	return ReadLimits{
-		AtATime:     v.positive(limits["skerry_max_reads"], "skerry_max_reads", 1<<20),
-		AnswerBytes: v.positive(limits["skerry_max_answer_bytes"], "skerry_max_answer_bytes", 1<<40),
+		AtATime:     v.between(limits["skerry_max_reads"], "skerry_max_reads", 1, 1<<20),
+		AnswerBytes: v.between(limits["skerry_max_answer_bytes"], "skerry_max_answer_bytes", 1, 1<<40),
 		Time:        longest,
 	}
 }
@@ -88,6 +90,9 @@ func (v *values) scalar(node *yaml.Node, name, advice string) bool {
 	case node.Kind != yaml.ScalarNode:
 		v.fault(node, name, "the key has several values instead of one: "+advice)
 		return false
+	case strings.IndexAny(node.Value, "“”„‘’‚«") == 0:
+		v.fault(node, name, `the value starts with a curly quote, which YAML takes for a letter: write straight quotes (")`)
+		return false
 	}
 	return true
 }
@@ -104,20 +109,20 @@ func (v *values) duration(node *yaml.Node, name, advice string) *time.Duration {
 	return (*time.Duration)(&duration)
 }
 
-func (v *values) number(node *yaml.Node, name string, most uint64) *uint64 {
-	return v.between(node, name, 0, most)
-}
-
-func (v *values) positive(node *yaml.Node, name string, most uint64) *uint64 {
-	return v.between(node, name, 1, most)
-}
-
+// between parses a whole number. A limit whose name ends in _bytes may also have a unit, like a size in the config file.
 func (v *values) between(node *yaml.Node, name string, least, most uint64) *uint64 {
 	advice := fmt.Sprintf("write a whole number from %d to %d", least, most)
+	isSize := strings.HasSuffix(name, "_bytes")
+	if isSize {
+		advice += ", or a size such as 16MiB"
+	}
 	if !v.scalar(node, name, advice) {
 		return nil
 	}
 	n, err := strconv.ParseUint(node.Value, 10, 64)
+	if size, wrong := bytesize.Parse(node.Value); isSize && wrong == nil {
+		n, err = uint64(size), nil
+	}
 	if err != nil || n < least || n > most {
 		v.fault(node, name, fmt.Sprintf("%.32q: %s", node.Value, advice))
 		return nil

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/operation"
+	"github.com/skerrydb/skerry/internal/spelling"
 )
 
 // Action does a command's work. args holds the positional arguments.
@@ -126,7 +127,7 @@ func mistyped(table []Command, args []string) error {
 		}
 		known := NextWords(table, meant)
 		if !slices.Contains(known, word) {
-			word = flags.Nearest(word, known)
+			word = spelling.Nearest(word, known)
 			if word == "" {
 				break
 			}

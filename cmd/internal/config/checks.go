@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/internal/bytesize"
 )
 
 func filled(v *string) func() error {
@@ -46,7 +46,7 @@ func noneOrBetween(v *time.Duration, low, high time.Duration) func() error {
 func automaticOrBetween(v *int64, low, high int64) func() error {
 	return func() error {
 		if *v != 0 && between(v, low, high)() != nil {
-			return fmt.Errorf("want 0, or %s to %s", flags.FormatBytes(low), flags.FormatBytes(high))
+			return fmt.Errorf("want 0, or %s to %s", bytesize.Format(low), bytesize.Format(high))
 		}
 		return nil
 	}
@@ -55,7 +55,7 @@ func automaticOrBetween(v *int64, low, high int64) func() error {
 // readable formats a limit in the notation of its setting.
 func readable(bound any) string {
 	if n, ok := bound.(int64); ok {
-		return flags.FormatBytes(n)
+		return bytesize.Format(n)
 	}
 	return fmt.Sprint(bound)
 }

@@ -104,7 +104,7 @@ func (p *Process) process() settings {
 			oneOf(&p.LogLevel, "debug", "info", "warn", "error"), nil},
 		{"log.format", "FORMAT", "format of the log: console or json",
 			oneOf(&p.LogFormat, "console", "json"), nil},
-		{"shutdown.delay", "DURATION", "after SIGTERM, keep serving for this long, so that load balancers can remove the process first; " +
+		{"shutdown.delay", "DURATION", "after SIGTERM, report not ready but keep serving for this long, so that load balancers can remove the process; " +
 			"a node that was removed from the cluster reports not ready for three times this delay, and then exits",
 			(*duration)(&p.ShutdownDelay), between(&p.ShutdownDelay, 0, time.Hour)},
 		{"shutdown.timeout", "DURATION", "how long a stop may take before it is forced",

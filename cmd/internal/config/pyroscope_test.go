@@ -77,6 +77,17 @@ func TestPyroscopesFile(t *testing.T) {
 	}
 }
 
+func TestLimitsOfLaterReleases(t *testing.T) {
+	file := writeFile(t, "limits: {profile_id_deterministic: true, later_limit: 0}")
+	want := []Unused{{"limits.profile_id_deterministic", forOthers}, {"limits.later_limit", WhyUnknown}}
+	for command, more := range map[Command][]string{CommandServe: nil, CommandRouter: {"-join=a:1"}} {
+		got, err := Parse(command, append(more, "-config.file", file), environment(), io.Discard)
+		if err != nil || !cmp.Equal(got.Unused, want) {
+			t.Errorf("%s: %v, %v", command, got.Unused, err)
+		}
+	}
+}
+
 func TestCommandsTakeTheBucketOfAFile(t *testing.T) {
 	set := flags.New("")
 	store := ObjectFlags(set)
@@ -96,6 +107,11 @@ func TestWhatCannotBeHonoured(t *testing.T) {
 		{"limits: {retention_periode: 1y}", "did you mean limits.retention_period?"},
 		{"limit: {retention_period: 1y}", `unknown key "limit"`},
 		{"limits: {retention_period: }", "want one value"},
+		{"limits: {later_limit: 90d}", `unknown key "limits.later_limit", which may stand for a retention period`},
+		{"limits: {keep_days: 90}", `unknown key "limits.keep_days"`},
+		{"limits: {max_inflight_request: 3}", "did you mean limits.max_inflight_requests?"},
+		{"limits: {storage: {backend: s3}}", "check its indentation"},
+		{"limits: {later_limit: {storage: {backend: s3}}}", "belongs at the top level"},
 		{"limits: {skerry_max_reads: 1}", "unknown key"},
 		{"retention-period: 1d\nlimits: {retention_period: 1y}", "given on line 1"},
 		{"storage: {prefix: a, storage_prefix: b}", "given on line 1"},

@@ -176,6 +176,8 @@ func (r *yamlReader) entry(written string, key, value *yaml.Node) {
 	case whyUnused(name) != "":
 		r.unused = append(r.unused, Unused{written, whyUnused(name)})
 		r.findMisplaced(written, value)
+	case strings.HasPrefix(name, "limits.") && !strings.HasPrefix(name, "limits.skerry-") && r.hint(written, key, value) == "":
+		r.unknownLimit(written, key, value)
 	default:
 		r.fault(key, "unknown key %q%s", written, r.hint(written, key, value))
 	}

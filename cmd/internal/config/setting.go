@@ -10,6 +10,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/security/redact"
+	"github.com/skerrydb/skerry/internal/spelling"
 )
 
 // setting is one row of a command's table.
@@ -76,7 +77,7 @@ func (all settings) near(name string) string {
 		known = append(known, s.name)
 	}
 	known = append(known, slices.Sorted(maps.Keys(renamed))...)
-	if near := flags.Nearest(strings.ReplaceAll(name, "_", "-"), known); near != "" {
+	if near := spelling.Nearest(strings.ReplaceAll(name, "_", "-"), known); near != "" {
 		if strings.Contains(name, "_") {
 			near = strings.ReplaceAll(near, "-", "_")
 		}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/internal/bytesize"
 	"github.com/skerrydb/skerry/planner/retention"
 	"github.com/skerrydb/skerry/planner/schedule"
 )
@@ -217,16 +217,16 @@ func TestBytes(t *testing.T) {
 		"3GB": 3e9, "1GiB": 1 << 30, "1TB": 1e12, " 7MB ": 7e6, "8388607TiB": 8388607 << 40,
 		"1.5GiB": 3 << 29, "0.5 Gi": 1 << 29, ".1GB": 1e8, "0.3KiB": 307, "010": 10,
 	} {
-		got, err := flags.ParseBytes(text)
+		got, err := bytesize.Parse(text)
 		if err != nil || got != want {
 			t.Errorf("%q: got %d, %v; want %d", text, got, err, want)
 		}
-		if again, err := flags.ParseBytes(flags.FormatBytes(want)); err != nil || again != want {
-			t.Errorf("%q: formatted as %s", text, flags.FormatBytes(want))
+		if again, err := bytesize.Parse(bytesize.Format(want)); err != nil || again != want {
+			t.Errorf("%q: formatted as %s", text, bytesize.Format(want))
 		}
 	}
 	for _, text := range []string{"", "MiB", "-1", "-1MiB", "1,5GiB", "1.500", "1.2.3GB", "1e3", "1/2GB", "1XB", "8388608TiB", "9223372036854775808", "1 2"} {
-		if got, err := flags.ParseBytes(text); err == nil {
+		if got, err := bytesize.Parse(text); err == nil {
 			t.Errorf("%q: got %d", text, got)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/internal/bytesize"
 )
 
 type text string
@@ -124,7 +124,7 @@ func (v *duration) yamlTag() string { return "!!str" }
 type byteCount int64
 
 func (v *byteCount) Set(s string) error {
-	n, err := flags.ParseBytes(s)
+	n, err := bytesize.Parse(s)
 	if err != nil {
 		return err
 	}
@@ -132,7 +132,7 @@ func (v *byteCount) Set(s string) error {
 	return nil
 }
 
-func (v *byteCount) String() string  { return flags.FormatBytes(int64(*v)) }
+func (v *byteCount) String() string  { return bytesize.Format(int64(*v)) }
 func (v *byteCount) yamlTag() string { return "!!str" }
 
 // period is a duration that also accepts years (365 days), weeks and days, in that order, before Go's usual units.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/operation"
+	"github.com/skerrydb/skerry/internal/spelling"
 )
 
 // UsageError reports an invalid command line.
@@ -98,7 +99,7 @@ func withWanted(f *flag.Flag, fault error) error {
 func withNearest(set *flag.FlagSet, arg string, fault error) error {
 	var known []string
 	set.VisitAll(func(f *flag.Flag) { known = append(known, f.Name) })
-	if near := Nearest(nameOf(arg), known); near != "" {
+	if near := spelling.Nearest(nameOf(arg), known); near != "" {
 		return fmt.Errorf("%w (did you mean -%s?)", fault, near)
 	}
 	return fault

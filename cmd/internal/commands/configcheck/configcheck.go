@@ -39,7 +39,7 @@ type view struct {
 	Notes    []string         `json:"notes"`
 	// Retention is nil for a router, and if the overrides cannot be read.
 	Retention *retentionView `json:"retention,omitempty"`
-	// unusable is true if a configured file, folder or address cannot be used on this machine.
+	// unusable is true if a configured file, folder or address cannot be used on this machine, or if the overrides have errors.
 	unusable bool
 }
 
@@ -61,15 +61,20 @@ func setUp(set *flag.FlagSet) cli.Action {
 			return err
 		}
 		v := view{Command: server.Command, Settings: settings, Unused: append([]config.Unused{}, server.Unused...), Notes: []string{}}
+		for _, u := range v.Unused {
+			if u.Why == config.WhyUnknown {
+				v.Notes = append(v.Notes, "warning: "+u.Key+" is ignored: "+u.Why)
+			}
+		}
 		if server.HasNode() {
 			err = v.examine(server.Node)
 		}
 		// Show the settings even if they cannot be used on this machine, because a file is often checked on a machine other than the
 		// server's.
 		if unusable := process.Check(server); unusable != nil {
-			v.unusable = true
 			err = errors.Join(err, fmt.Errorf("skerry %s cannot work with these settings here: %w", server.Command, unusable))
 		}
+		v.unusable = err != nil
 		if format.Value == "json" {
 			return errors.Join(output.WriteJSON(std.Out, v), err)
 		}

@@ -47,6 +47,9 @@ func (v *view) examineRetention(settings config.Retention) error {
 	v.Retention = newRetentionView(settings.Period, said)
 	v.Notes = append(v.Notes, fmt.Sprintf("overrides: retention periods for %s, placement limits for %d, read limits for %d",
 		output.Plural(uint64(len(said.Periods)-len(said.Doubts)), "tenant"), len(said.Placement), len(said.Reads)))
+	for _, warning := range said.Warnings {
+		v.Notes = append(v.Notes, "warning: "+warning)
+	}
 	if said.FaultCount > 0 {
 		return fmt.Errorf("the overrides have %s: %s", output.Plural(uint64(said.FaultCount), "error"), strings.Join(said.Faults, "; "))
 	}
@@ -55,10 +58,15 @@ func (v *view) examineRetention(settings config.Retention) error {
 
 func newRetentionView(fallback time.Duration, said *overrides.Overrides) *retentionView {
 	r := &retentionView{Default: periodText(fallback), Tenants: []tenantPeriod{}}
-	for _, tenant := range slices.Sorted(maps.Keys(said.Periods)) {
-		period := said.Periods[tenant]
+	tenants := slices.AppendSeq(slices.Collect(maps.Keys(said.Periods)), maps.Keys(said.V1Retention))
+	slices.Sort(tenants)
+	for _, tenant := range slices.Compact(tenants) {
+		period, own := said.Periods[tenant]
 		row := tenantPeriod{Tenant: tenant, Period: periodText(period), HeldBack: said.Doubts[tenant]}
 		switch {
+		case !own:
+			row.Period = r.Default
+			row.Note = "compactor_blocks_retention_period is for Pyroscope v1 and has no effect, so the default applies: add retention_period"
 		case strings.Contains(tenant, "*"):
 			row.Note = "applies only to a tenant of exactly this name: * is not a wildcard"
 		case period > 0 && period < retention.PartitionDuration:

@@ -10,6 +10,8 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/internal/bytesize"
+	"github.com/skerrydb/skerry/internal/spelling"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
@@ -99,9 +101,9 @@ func All() []Setting {
 			func(s *clusterv1.Settings) { s.RebalanceAfter = 0 },
 		},
 		{
-			"rebalance-rate", "maximum bytes per second that a rebalance copies", flags.FormatBytes(int64(unset.RebalanceRateOrDefault())),
+			"rebalance-rate", "maximum bytes per second that a rebalance copies", bytesize.Format(int64(unset.RebalanceRateOrDefault())),
 			func(s *clusterv1.Settings) string {
-				return ifSet(s.GetRebalanceRate(), flags.FormatBytes(int64(s.GetRebalanceRate())))
+				return ifSet(s.GetRebalanceRate(), bytesize.Format(int64(s.GetRebalanceRate())))
 			},
 			func(s *clusterv1.Settings, value string) error { return SetRate(&s.RebalanceRate)(value) },
 			func(s *clusterv1.Settings) { s.RebalanceRate = 0 },
@@ -168,7 +170,7 @@ func All() []Setting {
 		{
 			"job-bytes", "size limit of the segments in one compaction job; auto means 512MiB if job-segments is above 20", "auto",
 			func(s *clusterv1.Settings) string {
-				return ifSet(s.GetJobBytes(), flags.FormatBytes(int64(s.GetJobBytes())))
+				return ifSet(s.GetJobBytes(), bytesize.Format(int64(s.GetJobBytes())))
 			},
 			setJobBytes,
 			func(s *clusterv1.Settings) { s.JobBytes = 0 },
@@ -190,7 +192,7 @@ func setJobBytes(s *clusterv1.Settings, value string) error {
 		s.JobBytes = 0
 		return nil
 	}
-	n, err := flags.ParseBytes(value)
+	n, err := bytesize.Parse(value)
 	if err != nil || n < clusterv1.MinJobBytes {
 		return fmt.Errorf("want a size of at least 1MiB, or auto")
 	}
@@ -239,10 +241,10 @@ func SetNumber(to *uint32, most uint64) func(string) error {
 // SetRate returns a parser for the bytes per second of a rebalance.
 func SetRate(to *uint64) func(string) error {
 	return func(text string) error {
-		n, err := flags.ParseBytes(strings.TrimSuffix(text, "/s"))
+		n, err := bytesize.Parse(strings.TrimSuffix(text, "/s"))
 		*to = uint64(n)
 		if err != nil || n < clusterv1.MinRebalanceRate {
-			return fmt.Errorf("want bytes such as 16MiB, at least %s", flags.FormatBytes(clusterv1.MinRebalanceRate))
+			return fmt.Errorf("want bytes such as 16MiB, at least %s", bytesize.Format(clusterv1.MinRebalanceRate))
 		}
 		return nil
 	}
@@ -299,11 +301,11 @@ func Change(settings *clusterv1.Settings, args []string) error {
 	for _, arg := range args {
 		name, value, ok := strings.Cut(arg, "=")
 		i := slices.IndexFunc(known, func(s Setting) bool { return s.Name == name })
-		if near := nearestSetting(known, name); ok && i < 0 && near != "" {
-			return flags.Usagef("%q is not a setting: did you mean %s?", name, near)
+		if i < 0 {
+			return unknownSetting(known, name)
 		}
-		if !ok || i < 0 {
-			return flags.Usagef("%q is not a setting with a value: want NAME=VALUE; see: skerry settings", arg)
+		if !ok {
+			return flags.Usagef("%s has no value: write %[1]s=VALUE, without spaces", name)
 		}
 		if value == "default" {
 			known[i].reset(settings)
@@ -314,10 +316,17 @@ func Change(settings *clusterv1.Settings, args []string) error {
 	return nil
 }
 
-func nearestSetting(known []Setting, name string) string {
+// unknownSetting returns the usage error for a name that is not a cluster-wide setting.
+func unknownSetting(known []Setting, name string) error {
+	if config.Flags(config.CommandServe).Lookup(strings.ReplaceAll(name, "_", "-")) != nil {
+		return flags.Usagef("%q is a setting of each process, not of the cluster: set it as a flag or in the config file", name)
+	}
 	var names []string
 	for _, s := range known {
 		names = append(names, s.Name)
 	}
-	return flags.Nearest(name, names)
+	if near := spelling.Nearest(name, names); near != "" {
+		return flags.Usagef("%q is not a setting: did you mean %s?", name, near)
+	}
+	return flags.Usagef("%q is not a setting: want one of %s", name, strings.Join(names, ", "))
 }

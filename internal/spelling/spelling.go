@@ -1,4 +1,5 @@
-package flags
+// Package spelling finds the name that a misspelled word probably means.
+package spelling
 
 import "strings"
 

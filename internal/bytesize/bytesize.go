@@ -1,4 +1,5 @@
-package flags
+// Package bytesize parses and formats sizes such as 64MiB.
+package bytesize
 
 import (
 	"errors"
@@ -8,7 +9,7 @@ import (
 	"strings"
 )
 
-// byteUnits lists binary units before decimal ones, each from large to small. The order matters, because FormatBytes uses the first
+// byteUnits lists binary units before decimal ones, each from large to small. The order matters, because Format uses the first
 // unit that divides the size without a remainder.
 var byteUnits = []struct {
 	suffix string
@@ -21,8 +22,8 @@ var byteUnits = []struct {
 
 var decimal = regexp.MustCompile(`^\+?([0-9]+|[0-9]*\.[0-9]+)$`)
 
-// ParseBytes reads a number with an optional unit: 512, 64MiB, 64Mi, 1 gb, 1.5GiB. A fraction of a byte is dropped.
-func ParseBytes(text string) (int64, error) {
+// Parse reads a number with an optional unit: 512, 64MiB, 64Mi, 1 gb, 1.5GiB. A fraction of a byte is dropped.
+func Parse(text string) (int64, error) {
 	size := int64(1)
 	digits := strings.TrimSpace(text)
 	for _, unit := range byteUnits {
@@ -44,8 +45,8 @@ func ParseBytes(text string) (int64, error) {
 	return whole.Int64(), nil
 }
 
-// FormatBytes formats a size in a form that ParseBytes accepts.
-func FormatBytes(n int64) string {
+// Format formats a size in a form that Parse accepts.
+func Format(n int64) string {
 	for _, unit := range byteUnits[:4] {
 		if n != 0 && n%unit.size == 0 {
 			return strconv.FormatInt(n/unit.size, 10) + unit.suffix
