@@ -52,11 +52,10 @@ func parseAll(paths []string, contents [][]byte) (all *Overrides, err error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", path, err)
 		}
-		for j, fault := range parsed.Faults {
-			parsed.Faults[j] = path + ": " + fault
-		}
-		for j, warning := range parsed.Warnings {
-			parsed.Warnings[j] = path + ": " + warning
+		for _, messages := range [][]string{parsed.Faults, parsed.Warnings} {
+			for j := range messages {
+				messages[j] = path + ": " + messages[j]
+			}
 		}
 		if all == nil {
 			all = parsed

@@ -2,7 +2,6 @@ package overrides
 
 import (
 	_ "embed"
-	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -50,12 +49,4 @@ func MayBeNewLimit(name string, value *yaml.Node) bool {
 func suggestsRetention(node *yaml.Node) bool {
 	return node.Kind == yaml.AliasNode || durationText.MatchString(node.Value) || retentionWord.MatchString(node.Value) ||
 		slices.ContainsFunc(node.Content, suggestsRetention)
-}
-
-// didYouMean returns a hint with the limit that an unknown name resembles, or "" if there is none.
-func didYouMean(name string) string {
-	if near := spelling.Nearest(name, slices.Sorted(maps.Keys(known))); near != "" {
-		return " (did you mean " + near + "?)"
-	}
-	return ""
 }

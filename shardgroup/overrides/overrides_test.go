@@ -147,7 +147,7 @@ func TestParseDoubts(t *testing.T) {
 func TestLimitsOfLaterReleases(t *testing.T) {
 	for limit, want := range map[string]string{
 		"profile_id_deterministic: true": "",
-		"dataset_deletion_enabled: true": `line 1: tenant "a" has the unknown limit "dataset_deletion_enabled", which Skerry ignores`,
+		"dataset_deletion_enabled: true": `line 1: warning: tenant "a" has the unknown limit "dataset_deletion_enabled", which Skerry ignores`,
 		"throttle_bytes: 16MiB":          "throttle_bytes",
 		"max_later: 0":                   "max_later",
 		"later: {rules: [{drop: k8s}]}":  "later",

@@ -2,9 +2,13 @@ package overrides
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/skerrydb/skerry/internal/spelling"
 )
 
 // entriesMax limits the number of keys that are visited, because aliases can expand a small file enormously.
@@ -14,7 +18,7 @@ const entriesMax = 4 << 20
 type reader struct {
 	parsed *Overrides
 	left   int // number of keys that may still be visited
-	// The field hints holds the result of didYouMean for the first unknown limits. Many tenants usually share such a limit.
+	// The field hints caches the spelling hints of the first unknown limits. Many tenants usually share such a limit.
 	hints map[string]string
 }
 
@@ -117,7 +121,9 @@ func (r *reader) suspendRetention(line int, text string, tenants ...string) {
 func (r *reader) unknownLimit(tenant string, e entry) {
 	hint, seen := r.hints[e.name]
 	if !seen && len(r.hints) < faultsMax {
-		hint = didYouMean(e.name)
+		if near := spelling.Nearest(e.name, slices.Sorted(maps.Keys(known))); near != "" {
+			hint = " (did you mean " + near + "?)"
+		}
 		r.hints[e.name] = hint
 	}
 	text := fmt.Sprintf("tenant %.64q has the unknown limit %.64q%s", tenant, e.name, hint)
@@ -125,6 +131,6 @@ func (r *reader) unknownLimit(tenant string, e entry) {
 	case !MayBeNewLimit(e.name, e.value):
 		r.suspendRetention(e.line, text+": correct or remove it; retention is set with retention_period", tenant)
 	case !seen && len(r.parsed.Warnings) < faultsMax:
-		r.parsed.Warnings = append(r.parsed.Warnings, fmt.Sprintf("line %d: %s, which Skerry ignores for all tenants", e.line, text))
+		r.parsed.Warnings = append(r.parsed.Warnings, fmt.Sprintf("line %d: warning: %s, which Skerry ignores for all tenants", e.line, text))
 	}
 }

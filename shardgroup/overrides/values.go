@@ -112,16 +112,13 @@ func (v *values) duration(node *yaml.Node, name, advice string) *time.Duration {
 // between parses a whole number. A limit whose name ends in _bytes may also have a unit, like a size in the config file.
 func (v *values) between(node *yaml.Node, name string, least, most uint64) *uint64 {
 	advice := fmt.Sprintf("write a whole number from %d to %d", least, most)
-	isSize := strings.HasSuffix(name, "_bytes")
-	if isSize {
-		advice += ", or a size such as 16MiB"
-	}
 	if !v.scalar(node, name, advice) {
 		return nil
 	}
 	n, err := strconv.ParseUint(node.Value, 10, 64)
-	if size, wrong := bytesize.Parse(node.Value); isSize && wrong == nil {
-		n, err = uint64(size), nil
+	if strings.HasSuffix(name, "_bytes") {
+		size, wrong := bytesize.Parse(node.Value)
+		n, err, advice = uint64(size), wrong, advice+", or a size such as 16MiB"
 	}
 	if err != nil || n < least || n > most {
 		v.fault(node, name, fmt.Sprintf("%.32q: %s", node.Value, advice))

@@ -13,8 +13,7 @@ import (
 
 // This file maps the keys of Pyroscope's configuration file to Skerry's settings. All names here use hyphens in place of underscores.
 
-// pyroscopeSections are checked key by key. An unknown key in them is an error, because it may be a misspelt retention period.
-// The only exception is described at unknownLimit.
+// pyroscopeSections are checked key by key. An unknown key in them may be a misspelt retention period, so it is an error (but see unknownLimit).
 var pyroscopeSections = []string{"storage", "metastore", "limits", "runtime-config", "adaptive-placement"}
 
 // renamed maps Pyroscope's keys to the settings that have a different name in Skerry.
@@ -94,7 +93,7 @@ func whyUnused(name string) string {
 }
 
 // WhyUnknown is the reason in Unused for a limit that Skerry does not know. Such a key deserves a warning, because it may be misspelt.
-const WhyUnknown = "unknown limit: check its spelling, unless a later release of Pyroscope added it"
+const WhyUnknown = "warning: unknown limit; check its spelling, unless a later release of Pyroscope added it"
 
 // unknownLimit ignores a limit that a later Pyroscope release may have added, unless the key may stand for a retention period.
 func (r *yamlReader) unknownLimit(written string, key, value *yaml.Node) {

@@ -61,11 +61,6 @@ func setUp(set *flag.FlagSet) cli.Action {
 			return err
 		}
 		v := view{Command: server.Command, Settings: settings, Unused: append([]config.Unused{}, server.Unused...), Notes: []string{}}
-		for _, u := range v.Unused {
-			if u.Why == config.WhyUnknown {
-				v.Notes = append(v.Notes, "warning: "+u.Key+" is ignored: "+u.Why)
-			}
-		}
 		if server.HasNode() {
 			err = v.examine(server.Node)
 		}

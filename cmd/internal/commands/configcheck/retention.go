@@ -47,9 +47,7 @@ func (v *view) examineRetention(settings config.Retention) error {
 	v.Retention = newRetentionView(settings.Period, said)
 	v.Notes = append(v.Notes, fmt.Sprintf("overrides: retention periods for %s, placement limits for %d, read limits for %d",
 		output.Plural(uint64(len(said.Periods)-len(said.Doubts)), "tenant"), len(said.Placement), len(said.Reads)))
-	for _, warning := range said.Warnings {
-		v.Notes = append(v.Notes, "warning: "+warning)
-	}
+	v.Notes = append(v.Notes, said.Warnings...)
 	if said.FaultCount > 0 {
 		return fmt.Errorf("the overrides have %s: %s", output.Plural(uint64(said.FaultCount), "error"), strings.Join(said.Faults, "; "))
 	}
@@ -59,8 +57,7 @@ func (v *view) examineRetention(settings config.Retention) error {
 func newRetentionView(fallback time.Duration, said *overrides.Overrides) *retentionView {
 	r := &retentionView{Default: periodText(fallback), Tenants: []tenantPeriod{}}
 	tenants := slices.AppendSeq(slices.Collect(maps.Keys(said.Periods)), maps.Keys(said.V1Retention))
-	slices.Sort(tenants)
-	for _, tenant := range slices.Compact(tenants) {
+	for _, tenant := range slices.Compact(slices.Sorted(slices.Values(tenants))) {
 		period, own := said.Periods[tenant]
 		row := tenantPeriod{Tenant: tenant, Period: periodText(period), HeldBack: said.Doubts[tenant]}
 		switch {

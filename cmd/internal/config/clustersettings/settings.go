@@ -316,7 +316,6 @@ func Change(settings *clusterv1.Settings, args []string) error {
 	return nil
 }
 
-// unknownSetting returns the usage error for a name that is not a cluster-wide setting.
 func unknownSetting(known []Setting, name string) error {
 	if config.Flags(config.CommandServe).Lookup(strings.ReplaceAll(name, "_", "-")) != nil {
 		return flags.Usagef("%q is a setting of each process, not of the cluster: set it as a flag or in the config file", name)
