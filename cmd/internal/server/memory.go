@@ -1,20 +1,26 @@
 package server
 
 import (
+	"io/fs"
 	"os"
 	"runtime/debug"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/bench/usage/cgroup"
 	"github.com/skerrydb/skerry/cmd/internal/server/memory"
+	"github.com/skerrydb/skerry/internal/retry"
 	"github.com/skerrydb/skerry/proto/wirecodec"
 )
 
+const memoryLimitInterval = 5 * time.Second
+
 // divideMemory resolves the automatic memory sizes. Under a cgroup limit it also sets Go's memory limit, unless GOMEMLIMIT is set.
 func (s *server) divideMemory() {
-	limit, limited := cgroup.Find(os.DirFS("/"))
+	root := os.DirFS("/")
+	limit, limited := cgroup.Find(root)
 	set := memory.Sizes{
 		StoreCache: s.settings.CacheBytes, Memtable: s.settings.MemtableBytes,
 		IndexCache: s.settings.IndexCacheBytes, Answers: s.settings.AnswersBytesMax, Requests: s.settings.RequestsBytesMax,
@@ -30,6 +36,21 @@ func (s *server) divideMemory() {
 	s.boundAnswers(plan.Answers)
 	if os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" {
 		plan.KeepHeadroom()
+	}
+	s.background.Go(func() { s.followMemoryLimit(root, limit, plan.Sizes) })
+}
+
+// followMemoryLimit adapts Go's memory limit and the metrics when the cgroup's limit is set or changed. The given sizes stay fixed.
+func (s *server) followMemoryLimit(root fs.FS, last cgroup.Limit, sizes memory.Sizes) {
+	for retry.Pause(s.streams, memoryLimitInterval) {
+		limit, limited := cgroup.Find(root)
+		if !limited || limit.Bytes == last.Bytes {
+			continue
+		}
+		s.log.Warn("the memory limit has changed: Go's heap follows it, but caches, responses and requests keep their sizes until a restart",
+			zap.Int64("from", last.Bytes), zap.Int64("to", limit.Bytes))
+		s.boundMemory(limit, memory.Divide(limit.Bytes, sizes, s.settings.HasNode()))
+		last = limit
 	}
 }
 
@@ -70,12 +91,15 @@ func (s *server) boundMemory(limit cgroup.Limit, plan memory.Plan) {
 	} else {
 		s.log.Info("memory is limited: dividing the limit among the components", fields...)
 	}
-	s.metrics.MustRegister(
+	for _, gauge := range []prometheus.Collector{
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "skerry_memory_limit_bytes", Help: "Memory limit of the process's cgroup. Absent if there is no limit.",
 		}, func() float64 { return float64(limit.Bytes) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "skerry_memory_used_bytes", Help: "Memory that counts towards the limit, excluding inactive file pages. At the limit the process is killed.",
 		}, func() float64 { return float64(limit.Used()) }),
-	)
+	} {
+		s.metrics.Unregister(gauge) // the gauge of an earlier limit
+		s.metrics.MustRegister(gauge)
+	}
 }
