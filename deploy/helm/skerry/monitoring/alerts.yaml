@@ -4,7 +4,10 @@ groups:
     rules:
       - alert: SkerryDown
         expr: |-
-          (group by (cluster, namespace, job) (last_over_time(up{job=~".*skerry.*"}[1h])) unless on (cluster, namespace, job) skerry_node_map_version{job=~".*skerry.*"})
+          (
+            group by (cluster, namespace, job) (last_over_time(up{job=~".*skerry.*"}[1h]) unless on (cluster, namespace, job, instance) last_over_time(skerry_mirror_lag_seconds{job=~".*skerry.*"}[1d]))
+            unless on (cluster, namespace, job) skerry_node_map_version{job=~".*skerry.*"}
+          )
           or absent_over_time(up{job=~".*skerry.*"}[1h])
         for: 5m
         keep_firing_for: 2m

@@ -7,8 +7,12 @@
 critical:
 - alert: SkerryDown
   # Only nodes count, not routers. If a cluster disappears from service discovery, this fires for an hour, or indefinitely if no cluster is left.
+  # A mirror is no cluster, even if it has a job of its own.
   expr: |
-    (group by ($scope) (last_over_time(up[1h])) unless on ($scope) skerry_node_map_version)
+    (
+      group by ($scope) (last_over_time(up[1h]) unless on ($scope, instance) last_over_time(skerry_mirror_lag_seconds[1d]))
+      unless on ($scope) skerry_node_map_version
+    )
     or absent_over_time(up[1h])
   for: 5m
   summary: Prometheus cannot scrape any node of the cluster.

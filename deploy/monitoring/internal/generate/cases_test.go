@@ -86,6 +86,8 @@ var cases = []ruleCase{
 		r skerry_server_calls_total{call="AddBlock",code="OK"} 0+600x10 stale`},
 	{name: "only routers left", fires: "SkerryDown", series: addsTimeOut + "abc * gone \n abc up 0+0…"},
 	{name: "cluster gone from discovery", fires: "SkerryDown", series: "abcr * gone \n abcr up 1 stale"},
+	{name: "a mirror, which ends", series: "abcr * gone \n m up 1x19 0+0… \n m skerry_mirror_lag_seconds 2x19 stale"},
+	{name: "only a mirror left", fires: "SkerryDown", series: "abcr * gone \n abc up 0+0… \n m up 1+0… \n m skerry_mirror_lag_seconds 2+0…"},
 	{name: "leader is no target", fires: "SkerryHealthUnknown", series: "a * gone"},
 	{name: "node killed", fires: "SkerryProcessDown", series: withoutB + `
 		b * gone
