@@ -94,6 +94,6 @@ func commands() []cli.Command {
 	return slices.Concat(demo.Commands(cluster.Commands()), serverCommands(), []cli.Command{founding.Command(), configcheck.Command()},
 		blocks.Commands(), cluster.Commands(), []cli.Command{doctor.Command()},
 		compaction.Commands(), retention.Commands(), mirrors.Commands(), bucket.Commands(), backups.Commands(),
-		kubernetes.Commands(append(cluster.Commands(), founding.Command())),
+		kubernetes.Commands(append(cluster.Commands(), founding.Command(), doctor.Command())),
 		[]cli.Command{completion.Command(), versionCommand()}, bench.Commands(), inspect.Commands())
 }

@@ -43,7 +43,7 @@ var Families = map[string]string{
 	"check":      "run consistency checks",
 	"backup":     "manage existing backups",
 	"operations": "control the move of a range",
-	"kubernetes": "jobs of the Helm chart",
+	"kubernetes": "in pods of the Helm chart",
 	"demo":       "change a running demo",
 	"groups":     "change the number of groups",
 	"ranges":     "change the ranges",

@@ -3,13 +3,16 @@ package server
 import (
 	"context"
 	"errors"
+	"net"
 	"os"
+	"path/filepath"
 	"runtime/pprof"
 	"sync"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
 	"github.com/skerrydb/skerry/internal/retry"
 )
 
@@ -20,8 +23,11 @@ func (s *server) awaitStop(told context.Context) (<-chan struct{}, context.Cance
 	mayStop := make(chan struct{})
 	forget := context.AfterFunc(told, func() {
 		defer close(mayStop)
-		retry.Pause(ctx, s.settings.ShutdownDelay)
-		if s.node == nil || s.settings.QuorumWait == 0 {
+		waits := s.node != nil && s.settings.QuorumWait > 0
+		if waits {
+			defer s.listenForStop(cancel)()
+		}
+		if !retry.Pause(ctx, s.settings.ShutdownDelay) || !waits {
 			return
 		}
 		limited, cancel := context.WithTimeout(ctx, s.settings.QuorumWait)
@@ -37,6 +43,26 @@ func (s *server) awaitStop(told context.Context) (<-chan struct{}, context.Cance
 			<-mayStop
 		}
 	}
+}
+
+// listenForStop calls endWait when skerry kubernetes stop connects. A pod needs that command, because the kubelet sends no second signal,
+// and the image has no kill. The returned function removes the socket.
+func (s *server) listenForStop(endWait func()) (remove func()) {
+	socket := filepath.Join(s.settings.DataDir, signpost.StopSocket)
+	_ = os.Remove(socket) // a killed process leaves its socket behind
+	listener, err := net.Listen("unix", socket)
+	if err != nil {
+		s.log.Warn("skerry kubernetes stop cannot reach this node", zap.Error(err))
+		return func() {}
+	}
+	go func() {
+		if conn, err := listener.Accept(); err == nil {
+			s.log.Warn("skerry kubernetes stop has ended the wait, so the node stops even if groups lose their quorum")
+			conn.Close()
+			endWait()
+		}
+	}()
+	return func() { listener.Close() }
 }
 
 // stop shuts down whatever has been started: it becomes unready, transfers leaderships, finishes calls, and closes the router, the

@@ -37,7 +37,7 @@ rebalance:
 # The pods of the jobs and of helm test. You can also set nodeSelector, tolerations and priorityClassName here; the default is the nodes'.
 jobs:
   timeout: 6h            # how long to wait for the pods to become ready, and separately for the rebalance
-  serviceAccountName: "" # an existing account for the setup job; empty: the chart creates one with the role that README.md describes
+  serviceAccountName: "" # an existing account for setup and test; empty: the chart creates one with the role that README.md describes
   resources:
     requests: {cpu: 10m, memory: 64Mi}
     limits: {memory: 128Mi}

@@ -19,7 +19,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// apiServer is a fake Kubernetes API server for the setup job. A pod is ready if its process passes the readiness probe.
+// apiServer is a fake Kubernetes API server for the setup job and helm test. A pod is ready if its process passes the readiness probe.
 type apiServer struct {
 	// env holds the environment variables that point a job at this server.
 	env []string
@@ -28,6 +28,8 @@ type apiServer struct {
 
 	mu       sync.Mutex
 	outdated []int
+	// owner is the id of the object that owns the test's pod.
+	owner string
 }
 
 // serveAPI starts a fake API server. The last arguments are the ordinals of outdated pods. The server reports that these pods are not
@@ -37,7 +39,8 @@ func (m machine) serveAPI(ctx context.Context, t *testing.T, probe *corev1.Probe
 	routes := http.NewServeMux()
 	routes.HandleFunc("GET /apis/apps/v1/namespaces/"+namespace+"/statefulsets/skerry", func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode(appsv1.StatefulSet{
-			Spec: appsv1.StatefulSetSpec{Replicas: new(int32(m.pods))}, Status: appsv1.StatefulSetStatus{UpdateRevision: "new"},
+			ObjectMeta: metav1.ObjectMeta{UID: "the-set"},
+			Spec:       appsv1.StatefulSetSpec{Replicas: new(int32(m.pods))}, Status: appsv1.StatefulSetStatus{UpdateRevision: "new"},
 		})
 	})
 	routes.HandleFunc("GET /api/v1/namespaces/"+namespace+"/pods", func(w http.ResponseWriter, _ *http.Request) {
@@ -68,6 +71,14 @@ func (m machine) serveAPI(ctx context.Context, t *testing.T, probe *corev1.Probe
 		}
 		a.deleted <- a.outdated[at]
 		a.outdated = slices.Delete(a.outdated, at, at+1)
+	})
+	routes.HandleFunc("PATCH /api/v1/namespaces/"+namespace+"/pods/skerry-test", func(_ http.ResponseWriter, r *http.Request) {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		var pod corev1.Pod
+		if json.NewDecoder(r.Body).Decode(&pod) == nil && r.Header.Get("Content-Type") == "application/merge-patch+json" {
+			a.owner = string(pod.OwnerReferences[0].UID)
+		}
 	})
 	server := httptest.NewTLSServer(routes)
 	t.Cleanup(server.Close)

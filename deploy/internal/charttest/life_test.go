@@ -156,6 +156,13 @@ func TestLife(t *testing.T) {
 	m.startJob(ctx, t, r, "setup", api.env...)(true)
 	m.awaitOutput(ctx, t, container, r, `(?m)^ +1 +active +( [0-9a-f]{8}){5}`, "groups")
 
+	m.startJob(ctx, t, r, "test", api.env...)(true)
+	api.mu.Lock()
+	if api.owner != "the-set" {
+		t.Errorf("the test's pod belongs to %q", api.owner)
+	}
+	api.mu.Unlock()
+
 	m.startJob(ctx, t, r, "decommission")(true)
 	refused := m.startJob(ctx, t, skerry(t, values+"replicas: 2", nil), "decommission")(false)
 	if !strings.Contains(refused, "nothing was changed") || strings.Contains(m.run(ctx, t, container, r, "nodes"), "decommissioning") {
@@ -165,6 +172,10 @@ func TestLife(t *testing.T) {
 	m.startJob(ctx, t, smaller, "decommission")(true)
 	ended(3)
 	ended(4)
+	// The cluster is healthy, but the stateful set still has five pods, and two of them are down.
+	if log := m.startJob(ctx, t, r, "test", api.env...)(false); !strings.Contains(log, "pod skerry-3 is missing, terminating or not ready") {
+		t.Errorf("helm test with two pods down: %s", log)
+	}
 	// The removed node's container restarts in the same pod, and must not rejoin the cluster.
 	start(3)
 	ended(3)
@@ -204,12 +215,15 @@ func (m machine) start(t *testing.T, pod int, node *exec.Cmd) *exec.Cmd {
 	return node
 }
 
-// startJob starts one of the release's jobs. The returned function waits for the job, checks that it succeeded or failed as expected,
-// and returns its log.
+// startJob starts one of the release's jobs, or its test. The returned function waits for the job, checks that it succeeded or failed
+// as expected, and returns its log.
 func (m machine) startJob(ctx context.Context, t *testing.T, r release, name string, env ...string) func(succeeds bool) string {
 	t.Helper()
-	container := r.job(t, name).Spec.Template.Spec.Containers[0]
-	if name == "setup" {
+	container := all[*corev1.Pod](r)[0].Spec.Containers[0]
+	if name != "test" {
+		container = r.job(t, name).Spec.Template.Spec.Containers[0]
+	}
+	if name != "decommission" {
 		container.Args = append(slices.Clone(container.Args), "-service-account", filepath.Join(m.dir, "account"))
 	}
 	var log bytes.Buffer

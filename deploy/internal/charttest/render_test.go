@@ -20,6 +20,7 @@ import (
 	dependencies "helm.sh/helm/v4/pkg/chart/v2/util"
 	"helm.sh/helm/v4/pkg/engine"
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/runtime/serializer"
@@ -34,11 +35,16 @@ const (
 	namespace = "monitoring"
 )
 
-// present answers the calls that the chart's templates make to Helm's lookup function. The only object that it can return is the
-// stateful set.
-type present struct{ set *appsv1.StatefulSet }
+// present answers the calls that the chart's templates make to Helm's lookup function. It can return the stateful set, and jobs.
+type present struct {
+	set  *appsv1.StatefulSet
+	jobs []runtime.Object
+}
 
-func (p present) GetClientFor(string, string) (dynamic.NamespaceableResourceInterface, bool, error) {
+func (p present) GetClientFor(_, kind string) (dynamic.NamespaceableResourceInterface, bool, error) {
+	if kind == "Job" {
+		return fake.NewSimpleDynamicClient(scheme.Scheme, p.jobs...).Resource(batchv1.SchemeGroupVersion.WithResource("jobs")), true, nil
+	}
 	var objects []runtime.Object
 	if p.set != nil {
 		set := p.set.DeepCopy()
@@ -49,8 +55,8 @@ func (p present) GetClientFor(string, string) (dynamic.NamespaceableResourceInte
 }
 
 // render returns the chart's non-empty files as Helm would render them, for values given in YAML. If an existing stateful set is
-// given, it renders an upgrade instead of an install.
-func render(dir, release, values string, before *appsv1.StatefulSet) (map[string]string, error) {
+// given, it renders an upgrade instead of an install. With existing jobs, it renders for a real cluster, unlike helm template.
+func render(dir, release, values string, before *appsv1.StatefulSet, jobs ...runtime.Object) (map[string]string, error) {
 	chart, err := loader.Load(dir)
 	if err != nil {
 		return nil, err
@@ -63,11 +69,15 @@ func render(dir, release, values string, before *appsv1.StatefulSet) (map[string
 		return nil, err
 	}
 	options := common.ReleaseOptions{Name: release, Namespace: namespace, Revision: 1, IsInstall: before == nil, IsUpgrade: before != nil}
-	all, err := chartutil.ToRenderValues(chart, given, options, common.DefaultCapabilities)
+	capabilities := common.DefaultCapabilities.Copy()
+	if len(jobs) > 0 {
+		capabilities.APIVersions = append(slices.Clone(capabilities.APIVersions), "batch/v1/Job")
+	}
+	all, err := chartutil.ToRenderValues(chart, given, options, capabilities)
 	if err != nil {
 		return nil, err
 	}
-	files, err := engine.RenderWithClientProvider(chart, all, present{before})
+	files, err := engine.RenderWithClientProvider(chart, all, present{before, jobs})
 	maps.DeleteFunc(files, func(_, content string) bool { return strings.TrimSpace(content) == "" })
 	return files, err
 }
@@ -109,9 +119,9 @@ func decode(t *testing.T, files map[string]string) []runtime.Object {
 	return objects
 }
 
-func skerry(t *testing.T, values string, before *appsv1.StatefulSet) release {
+func skerry(t *testing.T, values string, before *appsv1.StatefulSet, jobs ...runtime.Object) release {
 	t.Helper()
-	files, err := render(chartDir, "skerry", values, before)
+	files, err := render(chartDir, "skerry", values, before, jobs...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,6 +2,8 @@ package charttest
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -10,6 +12,9 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/validation"
 )
 
 const digest = "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
@@ -117,5 +122,54 @@ func TestRoutineWorkKeepsTheMajority(t *testing.T) {
 	_, err := render(chartDir, "skerry", "replicas: 2", set)
 	if err == nil || !strings.Contains(err.Error(), "4 nodes cannot become 2") {
 		t.Errorf("4 to 2: %v", err)
+	}
+}
+
+// Flux appends +REVISION to the chart's version. A label must not contain that sign, or be longer than 63 characters.
+func TestLabelsWithRevision(t *testing.T) {
+	dir := t.TempDir()
+	version := "0.1.0+" + strings.Repeat("a", 49) + ".12"
+	chart := fmt.Sprintf("{apiVersion: v2, name: skerry, version: %s, appVersion: 0.1.0+abc}", version)
+	if err := os.CopyFS(dir, os.DirFS(chartDir)); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(filepath.Join(dir, "Chart.yaml"), []byte(chart), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	files, err := render(dir, "skerry", cases["routers"], nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, object := range decode(t, files) {
+		for name, value := range object.(metav1.Object).GetLabels() {
+			if problems := validation.IsValidLabelValue(value); len(problems) > 0 {
+				t.Errorf("%T has the label %s=%s: %v", object, name, value, problems)
+			}
+		}
+	}
+}
+
+// This test covers the invariant "Uninstall leaves only volumes" in helm/DESIGN.md. Jobs that are not the chart's must stay.
+func TestUninstallDeletesLeftoverJobs(t *testing.T) {
+	var jobs []runtime.Object
+	for name, instance := range map[string]string{"skerry-setup-0123abcd": "skerry", "skerry-setup-4567abcd": "other", "skerry-backup": "skerry"} {
+		labels := map[string]string{"app.kubernetes.io/instance": instance}
+		jobs = append(jobs, &batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: namespace, Labels: labels}})
+	}
+	deleted := func(r release) (names []string) {
+		for _, job := range all[*batchv1.Job](r) {
+			if job.Annotations["helm.sh/hook"] == "post-delete" && *job.Spec.Completions == 0 {
+				names = append(names, job.Name)
+			}
+		}
+		return names
+	}
+	template := skerry(t, "", nil)
+	upgrade := skerry(t, "", all[*appsv1.StatefulSet](template)[0], jobs...)
+	if got := deleted(upgrade); !slices.Equal(got, []string{upgrade.job(t, "decommission").Name, "skerry-setup-0123abcd"}) {
+		t.Errorf("an uninstall deletes %v", got)
+	}
+	if got := deleted(template); len(got) > 0 {
+		t.Errorf("kubectl apply would create %v", got)
 	}
 }

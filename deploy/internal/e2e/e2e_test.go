@@ -106,6 +106,18 @@ func TestHelm(t *testing.T) {
 		n.kubectl("rollout", "status", "deployment/skerry-router", "--timeout="+stepTimeout.String())
 		n.awaitWhole(3)
 	})
+	l.step("a pod that waits for its quorum", func() {
+		n.kubectl("set", "image", "pod/skerry-0", "metastore="+n.image+"-no-such-tag")
+		n.kubectl("wait", "--for=condition=Ready=false", "pod/skerry-0", "--timeout="+stepTimeout.String())
+		if _, err := n.try("", "helm", "test", "skerry"); err == nil {
+			t.Error("helm test passes while a pod is down")
+		}
+		uid := n.kubectl("get", "pod", "skerry-2", "-o", "jsonpath={.metadata.uid}")
+		n.kubectl("delete", "pod", "skerry-2", "--wait=false")
+		n.awaitLog("keeps serving until stopping is safe", "skerry-2")
+		n.kubectl("exec", "skerry-2", "--", "skerry", "kubernetes", "stop")
+		n.await("the pod to go", func() bool { return !strings.Contains(n.pods("metadata.uid"), uid) })
+	})
 	l.step("install over kept volumes", func() {
 		n.uninstall()
 		n.upgrade(secured...)
@@ -174,7 +186,7 @@ func (n *namespace) loseVolume(pod string) {
 func (n *namespace) uninstall() {
 	n.Helper()
 	n.helm("uninstall", "skerry")
-	n.await("all pods to stop", func() bool {
-		return n.kubectl("get", "pods", "-l", "app.kubernetes.io/name=skerry,skerry/job notin (test, decommission)", "-o", "name") == ""
+	n.await("all pods and jobs to go", func() bool {
+		return n.kubectl("get", "pods,jobs", "-l", "app.kubernetes.io/name=skerry", "-o", "name") == ""
 	})
 }

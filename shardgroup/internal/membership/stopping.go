@@ -36,7 +36,8 @@ func (m *Member) AwaitStop(ctx context.Context) error {
 		}
 		if time.Since(logged) >= waitingLog {
 			logged = time.Now()
-			m.log.Warn("the node was told to stop, but keeps serving until stopping is safe; a second signal stops it at once", zap.String("reason", obstacle))
+			m.log.Warn("the node was told to stop, but keeps serving until stopping is safe; "+
+				"to stop it regardless, send a second signal, or run in its pod: skerry kubernetes stop", zap.String("reason", obstacle))
 		}
 	}
 }

@@ -26,7 +26,7 @@ const (
 	maxResponseBytes = 32 << 20
 )
 
-// api makes the three calls to Kubernetes that the setup needs. The official client library would double the size of the binary.
+// api makes the few calls to Kubernetes that the commands need. The official client library would double the size of the binary.
 type api struct {
 	server, namespace, folder string
 	http                      *http.Client
@@ -152,6 +152,9 @@ func (a *api) call(ctx context.Context, method, path string, body []byte) ([]byt
 	}
 	request.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
 	request.Header.Set("Content-Type", "application/json")
+	if method == http.MethodPatch {
+		request.Header.Set("Content-Type", "application/merge-patch+json")
+	}
 	response, err := a.http.Do(request)
 	if err != nil {
 		return nil, err

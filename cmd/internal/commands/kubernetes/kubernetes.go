@@ -1,4 +1,4 @@
-// Package kubernetes has the commands that the jobs of the Helm chart run. deploy/helm/DESIGN.md says why they exist.
+// Package kubernetes has the commands that run in the pods of the Helm chart. deploy/helm/DESIGN.md says why they exist.
 package kubernetes
 
 import (
@@ -19,10 +19,10 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
 )
 
-// Commands returns skerry kubernetes setup and skerry kubernetes shrink. They run skerry init and the commands that change a cluster,
+// Commands returns the subcommands of skerry kubernetes. They run skerry init, skerry doctor and the commands that change a cluster,
 // which table must hold.
 func Commands(table []cli.Command) []cli.Command {
-	return []cli.Command{setupCommand(table), shrinkCommand(table)}
+	return []cli.Command{setupCommand(table), shrinkCommand(table), testCommand(table), stopCommand()}
 }
 
 const connectionHelp = `The command finds the cluster through SKERRY_ADDR and the SKERRY_TLS variables. It is safe to

@@ -113,3 +113,6 @@ func OnLoopback(address string) bool {
 	ip := net.ParseIP(host)
 	return err == nil && (host == "localhost" || ip != nil && ip.IsLoopback())
 }
+
+// StopSocket names a Unix socket in a node's data directory. A connection to it ends the node's wait for a quorum.
+const StopSocket = "stop.sock"

@@ -13,9 +13,9 @@ app.kubernetes.io/component: {{ index . 1 }}
 {{- define "skerry.labels" -}}
 {{- $ := index . 0 -}}
 {{ include "skerry.selector" . }}
-app.kubernetes.io/version: {{ $.Values.image.tag | splitList "@" | first | default $.Chart.AppVersion | trunc 63 | trimAll "-_." | quote }}
+app.kubernetes.io/version: {{ $.Values.image.tag | splitList "@" | first | default $.Chart.AppVersion | replace "+" "_" | trunc 63 | trimAll "-_." | quote }}
 app.kubernetes.io/managed-by: {{ $.Release.Service }}
-helm.sh/chart: {{ $.Chart.Name }}-{{ $.Chart.Version }}
+helm.sh/chart: {{ print $.Chart.Name "-" $.Chart.Version | replace "+" "_" | trunc 63 | trimAll "-_." }}
 {{- end }}
 
 {{/* The DNS domain of the nodes' pods. */}}
@@ -26,6 +26,11 @@ helm.sh/chart: {{ $.Chart.Name }}-{{ $.Chart.Version }}
 {{/* The service account of nodes and routers, or nothing for the namespace's default. */}}
 {{- define "skerry.serviceAccount" -}}
 {{ .Values.serviceAccountName | default (.Values.serviceAccount.create | ternary (include "skerry.name" .) "") }}
+{{- end }}
+
+{{/* The service account of the setup job and of helm test. */}}
+{{- define "skerry.jobAccount" -}}
+{{ .Values.jobs.serviceAccountName | default (print (include "skerry.name" .) "-setup") }}
 {{- end }}
 
 {{/* Fields that all pods share. Call with (list $ VALUES). Scheduling fields that VALUES lacks are taken from the nodes' values. */}}

@@ -20,7 +20,7 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   {{- include "skerry.jobPolicy" . | nindent 2 }}
-  # Helm does not delete a failed hook, not even when it uninstalls the release.
+  # A failed job stays for a week, for its log.
   ttlSecondsAfterFinished: 604800
   template:
     {{- include "skerry.jobPod" (list . "decommission" $args) | nindent 4 }}

@@ -2,7 +2,7 @@
 This is a regular job, not a hook. With --wait, hooks run only after all pods are ready, and the pods may need this job to become ready.
 */}}
 {{- $name := include "skerry.name" . }}
-{{- $account := .Values.jobs.serviceAccountName | default (print $name "-setup") }}
+{{- $account := include "skerry.jobAccount" . }}
 {{- $args := concat (list "kubernetes" "setup") (include "skerry.releaseArgs" . | fromJsonArray) }}
 {{- $args = concat $args (list (print "-wait-timeout=" .Values.jobs.timeout) (print "-rebalance=" .Values.rebalance.enabled)) }}
 {{- if .Values.init.enabled }}
@@ -35,6 +35,7 @@ metadata:
 rules:
 - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $name }}], verbs: [get]}
 - {apiGroups: [""], resources: [pods], verbs: [list]}
+- {apiGroups: [""], resources: [pods], resourceNames: [{{ $name }}-test], verbs: [patch]}
 - apiGroups: [""]
   resources: [pods]
   verbs: [delete]

@@ -1,9 +1,10 @@
-{{- $pod := include "skerry.jobPod" (list . "test" (list "doctor")) | fromYaml }}
-{{- $_ := merge $pod.spec (include "skerry.noToken" . | fromYaml) -}}
+{{- $args := list "kubernetes" "test" (print "-statefulset=" (include "skerry.name" .)) }}
+{{- $pod := include "skerry.jobPod" (list . "test" $args) | fromYaml }}
+{{- $_ := merge $pod.spec (dict "serviceAccountName" (include "skerry.jobAccount" .) "automountServiceAccountToken" true) -}}
 apiVersion: v1
 kind: Pod
 metadata:
-  name: {{ include "skerry.name" . }}-test-{{ include "skerry.suffix" . }}
+  name: {{ include "skerry.name" . }}-test
   labels: {{ toJson $pod.metadata.labels }}
   annotations:
     helm.sh/hook: test
