@@ -73,7 +73,7 @@ func New(options Options, nodes Nodes, seeds Seeds, log *zap.Logger, registerer 
 	r.admin = admin.New(fanout, admin.Options{
 		Version: options.Version, Budget: options.GetBlocksBudget, LongBudget: options.QueryBudget,
 		Calls: options.FanOut, MaxAnswerBytes: options.MaxAnswerBytes, RouterFault: watcher.Fault, Workers: r.Workers,
-		AllowDeletion: options.AllowTenantDeletion,
+		AllowDeletion: options.AllowTenantDeletion, CallFailures: r.CallFailures,
 	}, func(ctx context.Context, block *metastorev1.BlockMeta, encoded []byte) (bool, error) {
 		// Imports are not latency-sensitive, so each block gets the long timeout.
 		return r.addBlock(ctx, block, encoded, false, options.QueryBudget)
@@ -116,6 +116,9 @@ func (r *Router) RegisterAdmin(server grpc.ServiceRegistrar) {
 
 // Workers lists the compaction-workers that have polled this router in the last minute.
 func (r *Router) Workers() []*nodev1.Worker { return r.compaction.Workers() }
+
+// CallFailures counts the calls of Pyroscope's API that this router could not serve.
+func (r *Router) CallFailures() *nodev1.CallFailures { return r.requests.Failures() }
 
 // Maps gives access to the range map.
 func (r *Router) Maps() *MapSource { return r.source }

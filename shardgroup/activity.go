@@ -36,6 +36,14 @@ func (s service) Activity(_ context.Context, request *nodev1.ActivityRequest) (*
 	if n.options.Workers != nil {
 		response.Workers = n.options.Workers()
 	}
+	if n.options.DescribeProcess != nil {
+		n.options.DescribeProcess(response)
+	}
+	for _, group := range n.Groups() {
+		if n.LeaderEpoch(group) != 0 {
+			response.GroupsLed++
+		}
+	}
 	return response, nil
 }
 

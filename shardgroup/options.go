@@ -60,6 +60,8 @@ type Options struct {
 	Certificates func() []*nodev1.CertificateReport
 	// Workers lists the compaction-workers that poll the router in the same process, for the status page. It may be nil.
 	Workers func() []*nodev1.Worker
+	// DescribeProcess adds to the node's activity what only the surrounding process knows, such as its limits. It may be nil.
+	DescribeProcess func(*nodev1.ActivityResponse)
 	// OpenPorts lists the ports that other machines can use without authentication, each by the name of its setting. It is used for
 	// diagnostics, and may be nil.
 	OpenPorts func() []string

@@ -92,6 +92,19 @@ func (c *Cluster) Leader(ctx context.Context) (at int, err error) {
 	return at, err
 }
 
+// NodeID returns the id of the node with the given index. It waits until that node is a member.
+func (c *Cluster) NodeID(ctx context.Context, at int) (id string, err error) {
+	err = c.await(ctx, c.nodes[at].name+" is a member", func(state *nodev1.ClusterStateResponse) bool {
+		for _, record := range state.GetMap().GetNodes() {
+			if record.GetApiAddress() == c.nodes[at].api && record.GetState() != clusterv1.NodeState_NODE_STATE_REMOVED {
+				id = record.GetNodeId()
+			}
+		}
+		return id != ""
+	})
+	return id, err
+}
+
 // Replace kills the last node, deletes its data, and replaces it with a new node. It returns when the new node has caught up: all its
 // replicas are voters, and the old node has been removed.
 func (c *Cluster) Replace(ctx context.Context) error {
@@ -99,16 +112,8 @@ func (c *Cluster) Replace(ctx context.Context) error {
 		return errors.New("cannot replace a node in a cluster that has only one node")
 	}
 	old := c.nodes[len(c.nodes)-1]
-	id := ""
-	find := func(state *nodev1.ClusterStateResponse) bool {
-		for _, record := range state.GetMap().GetNodes() {
-			if record.GetApiAddress() == old.api && record.GetState() != clusterv1.NodeState_NODE_STATE_REMOVED {
-				id = record.GetNodeId()
-			}
-		}
-		return id != ""
-	}
-	if err := c.await(ctx, old.name+" is a member", find); err != nil {
+	id, err := c.NodeID(ctx, len(c.nodes)-1)
+	if err != nil {
 		return err
 	}
 	if err := errors.Join(old.kill(), old.remove()); err != nil {

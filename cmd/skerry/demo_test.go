@@ -127,7 +127,7 @@ func TestDemo(t *testing.T) {
 	}
 	d.paste(grow, exitFailure, "has 6 nodes already")
 
-	d.paste(kill, exitOK, "Killed node 3")
+	d.paste(kill, exitOK, " in zone-3 with SIGKILL")
 	killed := time.Now().UTC().Format(time.RFC3339Nano)
 	if d.nodes() != 5 {
 		t.Errorf("after kill: %d nodes, want 5", d.nodes())

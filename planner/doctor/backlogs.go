@@ -12,7 +12,8 @@ import (
 )
 
 // compactionLate is how long blocks may be due for compaction before doctor reports them. Workers normally take due blocks within seconds.
-const compactionLate = 15 * time.Minute
+// The alert SkerryCompactionLate has the same bound.
+const compactionLate = 5 * time.Minute
 
 // examineCompaction reports groups with blocks that are due for compaction but that no worker takes. It also reports groups whose
 // compaction is paused, for example by an interrupted import.

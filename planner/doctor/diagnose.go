@@ -39,6 +39,7 @@ func Diagnose(p placement.Picture, operations []*clusterv1.Operation, c placemen
 	d.brokenBlocks()
 	d.retention()
 	d.groups()
+	d.zones()
 	d.operations(operations)
 	d.formats()
 	d.leaders()
@@ -90,6 +91,9 @@ func (d *diagnosis) join() {
 	for _, key := range d.order {
 		about := d.together[key]
 		about.finding.Subject = nodev1.GroupNames(about.groups)
+		if about.finding.Code == "no-leader" {
+			about.finding.Consequence = cmp.Or(impact(d.picture.Map, about.groups...), about.finding.Consequence)
+		}
 		d.findings = append(d.findings, about.finding)
 	}
 }

@@ -9,5 +9,7 @@
 //	a router that cannot reach it     WithoutDirectory  the router's map, and the nodes' responses
 //	the command skerry doctor         Survey.Findings   the responses of one router
 //
+// Survey.Verdict sums up the findings in one headline, for skerry doctor and the status page.
+//
 // The package changes nothing, and does not report problems that resolve themselves within seconds.
 package doctor

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/skerrydb/skerry/planner/placement"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -25,7 +26,7 @@ func (d *diagnosis) groupStopped(g placement.GroupHealth) bool {
 			failures = append(failures, failure)
 		}
 	}
-	finding := stoppedFinding(g.ID, g.Voters, failures, d.recovery())
+	finding := stoppedFinding(d.picture.Map, g.ID, g.Voters, failures, d.recovery())
 	if finding != nil {
 		d.findings = append(d.findings, finding)
 	}
@@ -35,14 +36,14 @@ func (d *diagnosis) groupStopped(g placement.GroupHealth) bool {
 // stoppedFinding returns the finding for a group that has lost its majority because voters have stopped, or nil if a majority
 // remains. The parameter recovery is the CLI command that recovers all groups without a majority, or empty if that command is
 // unknown.
-func stoppedFinding(groupID uint64, voters int, failures []*nodev1.ReplicaFailure, recovery string) *nodev1.Finding {
+func stoppedFinding(m *clusterv1.RangeMap, groupID uint64, voters int, failures []*nodev1.ReplicaFailure, recovery string) *nodev1.Finding {
 	if len(failures) == 0 || 2*(voters-len(failures)) > voters {
 		return nil
 	}
 	finding := &nodev1.Finding{
 		Severity: critical, Code: "group-stopped", Subject: fmt.Sprintf("group %d", groupID),
 		Cause:       fmt.Sprintf("%d of %d voters have stopped: %s", len(failures), voters, failures[0].GetError()),
-		Consequence: "the group accepts no blocks and answers no queries; the other groups are not affected",
+		Consequence: cmp.Or(impact(m, groupID), "the group accepts no blocks and answers no queries; the other groups are not affected"),
 		Command:     cmp.Or(recovery, fmt.Sprintf("skerry recover %d", groupID)),
 	}
 	if groupID == placement.DirectoryGroup {
@@ -100,7 +101,7 @@ func (d *review) findStoppedGroups() {
 				failures = append(failures, failure)
 			}
 		}
-		if finding := stoppedFinding(group.GetGroupId(), len(group.Voters()), failures, ""); finding != nil {
+		if finding := stoppedFinding(d.Status.GetMap(), group.GetGroupId(), len(group.Voters()), failures, ""); finding != nil {
 			d.findings = slices.DeleteFunc(d.findings, func(f *nodev1.Finding) bool { return f.GetSubject() == finding.GetSubject() })
 			d.find(finding)
 		}

@@ -28,6 +28,7 @@ type Survey struct {
 	BucketFaults map[string]BucketFault
 	Transfers    *adminv1.TransferStatusResponse
 	Compaction   *adminv1.CompactionStatusResponse
+	Activity     *adminv1.GetActivityResponse
 	// Later holds the result of a second check, which is made only if the first check found an outdated copy of the cluster map.
 	Later *LaterLook
 }
@@ -70,6 +71,7 @@ func (s Survey) Findings() []*nodev1.Finding {
 	d.examineTransfers()
 	d.examineCompaction()
 	d.examineMaps()
+	d.examineCalls()
 	return d.findings
 }
 
@@ -130,21 +132,13 @@ func (d *review) directoryFailed(failed *Failure) {
 // examineLeaders reports groups without a leader, based on the nodes' responses to the router. It is a less accurate fallback for
 // when the directory is unavailable.
 func (d *review) examineLeaders() {
-	leads := map[uint64]bool{}
-	for _, node := range d.Status.GetNodes() {
-		for _, replica := range node.GetReplicas() {
-			if replica.GetLeaderReplicaId() != 0 && replica.GetLeaderReplicaId() == replica.GetReplicaId() {
-				leads[replica.GetGroupId()] = true
-			}
-		}
-	}
-	for _, group := range d.Status.GetMap().GetGroups() {
-		// Skip the directory (group 1), because a separate finding covers it.
-		if id := group.GetGroupId(); id > 1 && !leads[id] {
+	for _, id := range d.leaderless() {
+		if id != clusterv1.DirectoryGroup { // A separate finding covers the directory.
 			d.find(&nodev1.Finding{
 				Severity: critical, Code: "no-leader", Subject: fmt.Sprintf("group %d", id),
-				Cause: "no reachable node leads the group", Consequence: "the group's data can be neither written nor queried",
-				Command: "start the nodes that have replicas of the group; see: skerry status",
+				Cause:       "no reachable node leads the group",
+				Consequence: text(impact(d.Status.GetMap(), id), "the group's data can be neither written nor queried"),
+				Command:     "start the nodes that have replicas of the group; see: skerry status",
 			})
 		}
 	}
@@ -180,6 +174,31 @@ func (d *review) examineNodes() {
 		}
 		d.find(finding)
 	}
+}
+
+// callsFailing is how long calls must keep failing to be reported. It is longer than an election takes.
+const callsFailing = 10 * time.Second
+
+// examineCalls keeps the invariant never-green-by-mistake for causes that no other check knows.
+func (d *review) examineCalls() {
+	for _, failures := range d.callFailures() {
+		if lasting := time.Duration(failures.GetLasting()); lasting >= callsFailing {
+			d.find(&nodev1.Finding{
+				Severity: warning, Code: "calls-failing", Subject: "cluster",
+				Cause:       fmt.Sprintf("calls have been failing for %s; the last error was: %s", span(lasting), failures.GetLastError()),
+				Consequence: "some queries or adds fail", Command: "fix the other findings first; if there are none, read the routers' logs",
+			})
+		}
+	}
+}
+
+// callFailures returns the failures of the router that was called, and of the routers in the nodes.
+func (s Survey) callFailures() []*nodev1.CallFailures {
+	all := []*nodev1.CallFailures{s.Activity.GetCallFailures()}
+	for _, node := range s.Activity.GetNodes() {
+		all = append(all, node.GetActivity().GetCallFailures())
+	}
+	return all
 }
 
 // liveness returns a node's entry in the cluster state, or nil.

@@ -54,14 +54,12 @@ func WithoutDirectory(m *clusterv1.Map, statuses []*adminv1.NodeStatus, reason s
 			cause := fmt.Sprintf("none of the reachable replicas knows a leader; %d of %d nodes answer", up, len(group.GetReplicas()))
 			key := cause + remedy
 			if leaderless[key] == nil {
-				leaderless[key] = &nodev1.Finding{
-					Severity: critical, Code: "no-quorum", Cause: cause,
-					Consequence: "reads and writes in these groups fail", Command: remedy,
-				}
+				leaderless[key] = &nodev1.Finding{Severity: critical, Code: "no-quorum", Cause: cause, Command: remedy}
 				findings = append(findings, leaderless[key])
 			}
 			lost[key] = append(lost[key], id)
 			leaderless[key].Subject = nodev1.GroupNames(lost[key])
+			leaderless[key].Consequence = text(impact(m.Proto(), lost[key]...), "reads and writes in these groups fail")
 		}
 	}
 	for _, node := range slices.Sorted(maps.Keys(full)) {

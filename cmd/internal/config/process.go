@@ -3,6 +3,7 @@ package config
 import (
 	"errors"
 	"net"
+	"regexp"
 	"time"
 )
 
@@ -12,6 +13,8 @@ type Process struct {
 	HTTPAddress string
 	// PageDetails says who sees tenant names, queries and settings on the status page while there is no AccessFile.
 	PageDetails string
+	// PathPrefix is a path below which the HTTP port also serves everything. It may be empty.
+	PathPrefix string
 	// AdminAddress is a separate address for the admin API. If it is empty, the other gRPC ports serve that API. Port 0 picks a free port.
 	AdminAddress string
 	// LocalIP is the source address of outgoing connections; empty lets the system choose.
@@ -70,6 +73,15 @@ const (
 	PageDetailsEverybody = "everybody"
 )
 
+func pathPrefix(v *string) func() error {
+	return func() error {
+		if !regexp.MustCompile(`^(/[\w~-][\w.~-]*)*/?$`).MatchString(*v) {
+			return errors.New("want a path such as /skerry, with only letters, digits and - _ . ~ between its slashes")
+		}
+		return nil
+	}
+}
+
 func defaultProcess() Process {
 	return Process{HTTPAddress: "127.0.0.1:9096", PageDetails: PageDetailsLocal, LogLevel: "info", LogFormat: "console", ShutdownTimeout: 10 * time.Second}
 }
@@ -80,6 +92,8 @@ func (p *Process) process() settings {
 			(*text)(&p.HTTPAddress), listenAddress(&p.HTTPAddress)},
 		{"http.page-details", "WHO", "if -auth.file is not set, who sees tenant names, queries and settings on the status page: localhost or everybody",
 			oneOf(&p.PageDetails, PageDetailsLocal, PageDetailsEverybody), nil},
+		{"http.path-prefix", "PATH", "path at which a reverse proxy serves the status page, such as /skerry; the paths without it keep working",
+			(*text)(&p.PathPrefix), optional(&p.PathPrefix, pathPrefix)},
 		{"admin.address", "HOST:PORT",
 			"separate address for the admin API; if empty, that API is served on -node.address, " +
 				"and also on -grpc.address if that is a loopback address or if -auth.file is set",

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/operation"
 	"github.com/skerrydb/skerry/internal/netfault"
+	"github.com/skerrydb/skerry/planner/doctor"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/backup"
@@ -99,6 +100,9 @@ func (i *initialization) establish(ctx context.Context) error {
 		return err
 	}
 	i.warnUnlessSuperseding(plan)
+	if cause := doctor.ZoneMajority(plan.layout.GetNodes(), plan.layout.GetCluster().GetSettings(), ""); cause != "" {
+		i.Progress.Warn("warning: " + cause + "; a group loses its quorum if that zone fails")
+	}
 	if plan.again && len(plan.rest) == 0 && i.backup == nil {
 		return i.stepf("\nThese nodes already form cluster %s: nothing to do.\n", plan.clusterID)
 	}

@@ -51,7 +51,7 @@ func (s *server) serveHTTP(failed chan<- error) error {
 	mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
 	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
 	s.http = &http.Server{
-		Handler: withBodyTimeout(s.security.gate.HTTP(mux, statuspage.Paths()...)), ConnState: bounded.ConnState,
+		Handler: withBodyTimeout(statuspage.Below(s.settings.PathPrefix, s.security.gate.HTTP(mux, statuspage.Paths()...))), ConnState: bounded.ConnState,
 		// The write timeout does not cut off long profiles, because pprof extends it by the duration of the requested profile.
 		ReadHeaderTimeout: httpReadTimeout, WriteTimeout: time.Minute, IdleTimeout: 2 * time.Minute,
 	}

@@ -111,7 +111,7 @@ func (s *server) nodeOptions() (shardgroup.Options, error) {
 		Compaction: s.settings.Compaction.Schedule(), Retention: s.settings.Retention.Plan(), RetentionInterval: sweepInterval(s.settings.Retention.Interval),
 		OverridesPath: s.settings.Retention.OverridesFile, OverridesInterval: s.settings.Retention.OverridesReload,
 		ClockOff: clockOff(), RecordWork: recordWork(),
-		Certificates: s.security.certificates(), OpenPorts: s.openPortSettings, Workers: s.workers,
+		Certificates: s.security.certificates(), OpenPorts: s.openPortSettings, Workers: s.workers, DescribeProcess: s.describeActivity,
 	}, nil
 }
 

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"os"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -13,6 +15,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/skerrydb/skerry/bench/usage"
+	"github.com/skerrydb/skerry/bench/usage/cgroup"
 	"github.com/skerrydb/skerry/cmd/internal/cli/build"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/cmd/internal/config"
@@ -62,6 +66,7 @@ func (s *server) startPage() error {
 func (s *server) pageOptions(conn *grpc.ClientConn) statuspage.Options {
 	options := statuspage.Options{
 		Conn: conn, Process: "router", Version: build.Read().Version, Settings: s.settings.InForce, Log: s.log.Named("page"),
+		Prefix: s.settings.PathPrefix,
 		// With access control enabled, only callers with the read role get as far as the page, so it may show them everything.
 		Public:         s.security.rolesEnabled() || s.settings.PageDetails == config.PageDetailsEverybody,
 		LeadsDirectory: func() bool { return s.node != nil && s.node.LeaderEpoch(clusterv1.DirectoryGroup) != 0 },
@@ -112,4 +117,21 @@ func (s *server) workers() []*nodev1.Worker {
 		return nil
 	}
 	return s.router.Workers()
+}
+
+// processStart approximates the start of the process.
+var processStart = time.Now()
+
+// describeActivity adds the process's resources and failed calls to the node's activity. It reads the limits anew, because they can change.
+func (s *server) describeActivity(a *nodev1.ActivityResponse) {
+	root := os.DirFS("/")
+	a.Uptime, a.CpuQuota, a.MemoryBytes = int64(time.Since(processStart)), cgroup.CPUs(root), uint64(usage.AnonymousBytes(os.Getpid()))
+	if limit, limited := cgroup.Find(root); limited {
+		a.MemoryBytes, a.MemoryLimitBytes = uint64(limit.Used()), uint64(limit.Bytes)
+	} else if a.MemoryBytes > 0 { // Without /proc the machine's memory is not known either.
+		a.MemoryLimitBytes = uint64(limit.Bytes)
+	}
+	if s.page.Load() != nil { // The router starts before the page.
+		a.CallFailures = s.router.CallFailures()
+	}
 }

@@ -22,7 +22,7 @@ func (s *Service) GetActivity(ctx context.Context, request *nodev1.ActivityReque
 	answers := everyNode(ctx, s, presentNodes(m), "GetActivity", func(ctx context.Context, node nodev1.NodeServiceClient) (*nodev1.ActivityResponse, error) {
 		return node.Activity(ctx, request)
 	})
-	response := &adminv1.GetActivityResponse{Workers: s.options.Workers()}
+	response := &adminv1.GetActivityResponse{Workers: s.options.Workers(), CallFailures: s.options.CallFailures(), Groups: uint32(len(m.Proto().GetGroups()))}
 	for _, a := range answers {
 		response.Nodes = append(response.Nodes, &adminv1.NodeActivity{NodeId: a.node, Activity: a.answer, Error: a.fault})
 	}

@@ -47,6 +47,8 @@ type Options struct {
 	RouterFault func() error
 	// Workers lists the compaction-workers that poll this router.
 	Workers func() []*nodev1.Worker
+	// CallFailures counts the calls that this router could not serve.
+	CallFailures func() *nodev1.CallFailures
 }
 
 // New returns the admin service.

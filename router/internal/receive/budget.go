@@ -59,6 +59,7 @@ type Budget struct {
 
 	refused     *prometheus.CounterVec
 	undecodable *prometheus.CounterVec
+	failures    failures
 }
 
 // NewBudget returns a budget of the given size. The logger should be rate-limited, because every refusal is logged.

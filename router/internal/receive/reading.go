@@ -60,8 +60,8 @@ type call struct {
 	// held is how many bytes the call has reserved, and used is the counter of the budget that includes them.
 	held int64
 	used *atomic.Int64
-	// refused is the request's message if it could not be received.
-	refused any
+	// request is the request's message. refused is the same if the message could not be received.
+	request, refused any
 	// prefix precedes each message: whether it is compressed, and its length.
 	prefix [5]byte
 	// block is the original encoding of an AddBlockRequest's block, or nil if the block must be re-encoded.
@@ -105,6 +105,7 @@ func (c *call) receiveOrNote(message any) error {
 
 // receive reads the call's only request into a message.
 func (c *call) receive(message any) error {
+	c.request = message
 	if err := c.hold(0); err != nil {
 		return err
 	}

@@ -86,6 +86,9 @@ func (m *method) unary(handler grpc.MethodHandler) grpc.MethodHandler {
 			_, _ = interceptor(context.WithValue(ctx, refusedKey{}, true), request, &grpc.UnaryServerInfo{Server: service, FullMethod: m.route},
 				func(context.Context, any) (any, error) { return nil, err })
 		}
+		if err != nil && !m.port.Inner && strings.HasPrefix(m.route, publicRoutes) {
+			m.budget.failures.note(ctx, c.request, err)
+		}
 		return response, err
 	}
 }

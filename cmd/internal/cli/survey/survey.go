@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -16,8 +17,10 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/operation"
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
+	"github.com/skerrydb/skerry/internal/netfault"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -122,7 +125,7 @@ func (d *collector) askOpenPorts() {
 	d.survey.OpenPorts = header.Get(access.OpenPortsHeader)
 }
 
-// askBacklogs fetches the status of dead letters, transfers and compaction. It ignores all errors except an interruption: older
+// askBacklogs fetches the status of dead letters, transfers, compaction and calls. It ignores all errors except an interruption: older
 // routers lack these calls, and other checks report unreachable nodes.
 func (d *collector) askBacklogs() (err error) {
 	s := &d.survey
@@ -136,6 +139,10 @@ func (d *collector) askBacklogs() (err error) {
 		return err
 	}
 	s.Compaction, err = client.Call(d.ctx, d.client, d.admin().CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
+	if errors.Is(err, client.ErrInterrupted) {
+		return err
+	}
+	s.Activity, err = client.Call(d.ctx, d.client, d.admin().GetActivity, &nodev1.ActivityRequest{})
 	if errors.Is(err, client.ErrInterrupted) {
 		return err
 	}
@@ -173,4 +180,15 @@ func (d *collector) askMapsAgain() error {
 		later.Status, later.State = status, state.ClusterStateResponse
 	}
 	return nil
+}
+
+// Readable returns a function that prepares a text for people. Nodes get the names that skerry nodes shows, and gRPC's boilerplate goes.
+func Readable(m *clusterv1.RangeMap) func(string) string {
+	shorten := clusterstate.State{ClusterStateResponse: &nodev1.ClusterStateResponse{Map: m}}.Shortener()
+	var pairs []string
+	for _, node := range m.GetNodes() {
+		pairs = append(pairs, node.GetNodeId(), shorten(node.GetNodeId()))
+	}
+	names := strings.NewReplacer(pairs...)
+	return func(text string) string { return names.Replace(netfault.OneLine(text)) }
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/planner/doctor"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -68,6 +69,14 @@ func stillNeeded(state clusterstate.State, node string) string {
 		}
 	}
 	return ""
+}
+
+// warnOfZones warns if other settings, or the departure of a node, put most voters of a group in one zone.
+func warnOfZones(std cli.Streams, state clusterstate.State, settings *clusterv1.Settings, leaving string) {
+	nodes := state.GetMap().GetNodes()
+	if after := doctor.ZoneMajority(nodes, settings, leaving); after != "" && after != doctor.ZoneMajority(nodes, state.GetMap().GetCluster().GetSettings(), "") {
+		fmt.Fprintf(std.Err, "warning: after this change %s; a group loses its quorum if that zone fails\n", after)
+	}
 }
 
 // replicasLeft describes what remains to be done before a node is removed. It returns "" once the node is removed.
@@ -130,6 +139,9 @@ func (n nodeChange) setUp(set *flag.FlagSet) cli.Action {
 				return &change.Plan{Nothing: fmt.Sprintf("node %s is REMOVED already", id)}, nil
 			}
 			if !*off {
+				if n.removes {
+					warnOfZones(std, state, state.GetMap().GetCluster().GetSettings(), id)
+				}
 				return &change.Plan{
 					Action: setNodeState(id, n.state),
 					Watch:  "skerry nodes",

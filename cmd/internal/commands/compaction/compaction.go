@@ -8,11 +8,13 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -195,11 +197,13 @@ func writeCompactionStatus(w io.Writer, view compactionView, answer *adminv1.Com
 			r.group, output.OneLine(r.row.GetReason()))
 	}
 	state := "running"
-	switch {
+	switch verdict := doctor.CompactionVerdict(answer); {
 	case len(paused) > 0 && len(paused) == len(answer.GetGroups()):
 		state = "paused: no jobs are created or assigned; resume with: skerry compaction resume"
 	case len(paused) > 0:
 		state = fmt.Sprintf("paused in groups %v; resume with: skerry compaction resume", paused)
+	case verdict.Level != doctor.Good:
+		state = strings.TrimPrefix(verdict.Cause, "compaction is ") + "; " + verdict.Remedy
 	}
 	_, err := fmt.Fprintf(w, "compaction  %s\ntombstones  %s held, %s not assigned to a job\n", state, output.Thousands(tombstones), output.Thousands(waiting))
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 )
 
 const (
@@ -104,7 +105,7 @@ func (d *demo) serve(ctx context.Context, conn net.Conn) {
 	case what == requestAddNodes:
 		r.Message, err = d.addNodes(ctx)
 	case what == requestKill:
-		r.Message, err = d.killNode()
+		r.Message, err = d.killNode(ctx)
 	default:
 		err = fmt.Errorf("the demo does not know the request %q", what)
 	}
@@ -135,17 +136,20 @@ func (d *demo) addNodes(ctx context.Context) (string, error) {
 	return fmt.Sprintf("Added a node in each zone. The cluster has %d nodes now.", d.cluster.Size()), nil
 }
 
-func (d *demo) killNode() (string, error) {
+func (d *demo) killNode(ctx context.Context) (string, error) {
 	if d.restart != nil {
-		return "", fmt.Errorf("node %d is down already, and starts again within %s; killing a second node could cost groups their quorum",
-			victim+1, downtime)
+		return "", fmt.Errorf("node %s is down already, and starts again within %s; killing a second node could cost groups their quorum",
+			d.killed, downtime)
 	}
-	address := d.cluster.Addresses()[victim]
+	id, err := d.cluster.NodeID(ctx, victim)
+	if err != nil {
+		return "", err
+	}
 	if err := d.cluster.KillNode(victim); err != nil {
 		return "", err
 	}
-	d.restart = time.After(downtime)
-	return fmt.Sprintf("Killed node %d (zone-%[1]d, %s) with SIGKILL. It starts again in %s.", victim+1, address, downtime), nil
+	d.restart, d.killed = time.After(downtime), output.Short(id)
+	return fmt.Sprintf("Killed node %s in zone-%d with SIGKILL. It starts again in %s.", d.killed, victim+1, downtime), nil
 }
 
 func (d *demo) restartNode(ctx context.Context) error {
@@ -153,6 +157,6 @@ func (d *demo) restartNode(ctx context.Context) error {
 		return fmt.Errorf("restart of the killed node: %w", err)
 	}
 	d.restart = nil
-	fmt.Fprintf(d.std.Out, "Node %d is running again, and has caught up.\n", victim+1)
+	fmt.Fprintf(d.std.Out, "Node %s is running again, and has caught up.\n", d.killed)
 	return nil
 }

@@ -65,6 +65,8 @@ type demo struct {
 	address string
 	// restart fires when the killed node is due to start again. It is nil while all nodes run.
 	restart <-chan time.Time
+	// killed is the name of the killed node, as the status page and the commands show it.
+	killed string
 }
 
 // commands holds the other commands that the demo runs.

@@ -26,9 +26,10 @@ import (
 func Command() cli.Command {
 	return cli.Command{
 		Name: "doctor", Summary: "diagnose the cluster's problems, with their consequences and fixes",
-		Detail: `Reports the findings of the directory's leader, and problems that the client can see: a router
-that does not respond, nodes that the router cannot reach, stale copies of the map, and mixed
-releases. The codes of findings are stable.
+		Detail: `Starts with the cause, who is affected, and one remedy. Then reports the findings of the
+directory's leader, and problems that the client can see: a router that does not respond, nodes
+that the router cannot reach, failing calls, stale copies of the map, and mixed releases. The
+codes of findings are stable.
 
 Exit codes: 0 no critical finding; 1 a critical finding, or with -strict a warning; 2 wrong
 usage.
@@ -46,7 +47,7 @@ func setUpDoctor(set *flag.FlagSet) cli.Action {
 			return err
 		}
 		view := newDoctorView(found)
-		return client.Show(std, c, view, func(w io.Writer) error { return writeDiagnosis(w, view) }, view.verdict(*strict))
+		return client.Show(std, c, view, func(w io.Writer) error { return writeDiagnosis(w, view, survey.Readable(found.Status.GetMap())) }, view.verdict(*strict))
 	})
 }
 
@@ -64,6 +65,8 @@ type doctorView struct {
 	Plan     []string      `json:"plan"`
 	// Whole is true if the directory's leader responded. The node counts are valid only then.
 	Whole bool `json:"directory_answered"`
+
+	headline diagnosis.Verdict
 }
 
 type findingView struct {
@@ -79,7 +82,7 @@ func newDoctorView(found *diagnosis.Survey) doctorView {
 	state := clusterstate.State{ClusterStateResponse: found.State}
 	view := doctorView{
 		ClusterID: cmp.Or(state.GetMap().GetCluster().GetClusterId(), found.Status.GetMap().GetCluster().GetClusterId()),
-		Findings:  []findingView{}, Plan: append([]string{}, state.GetPlan()...), Whole: state.Whole(),
+		Findings:  []findingView{}, Plan: append([]string{}, state.GetPlan()...), Whole: state.Whole(), headline: found.Verdict(),
 	}
 	if view.Whole {
 		for _, node := range state.Present() {
@@ -122,23 +125,31 @@ func (v doctorView) verdict(strict bool) error {
 	return nil
 }
 
-func writeDiagnosis(w io.Writer, view doctorView) error {
+func writeDiagnosis(w io.Writer, view doctorView, readable func(string) string) error {
+	var text strings.Builder
+	part := func(name, value string) {
+		if value != "" {
+			fmt.Fprintf(&text, "  %-12s %s\n", name, readable(value))
+		}
+	}
+	if v := view.headline; v.Level != diagnosis.Good {
+		fmt.Fprintln(&text, readable(diagnosis.Sentence(v.Cause)+" "+diagnosis.Sentence(v.Effect)))
+		for _, node := range v.Nodes {
+			part("node", node)
+		}
+		part("tenants", strings.Join(v.Tenants, ", "))
+		part("do", v.Remedy)
+		text.WriteString("\n")
+	}
 	for _, f := range view.Findings {
-		if _, err := fmt.Fprintf(w, "%s: %s: %s\n", strings.ToUpper(f.Severity), output.Printable(output.OneLine(f.Subject)),
-			output.Printable(output.OneLine(f.Code))); err != nil {
-			return err
-		}
-		for _, part := range []struct{ name, text string }{{"cause", f.Cause}, {"consequence", f.Consequence}, {"do", f.Command}} {
-			if part.text == "" {
-				continue
-			}
-			if _, err := fmt.Fprintf(w, "  %-12s %s\n", part.name, output.OneLine(part.text)); err != nil {
-				return err
-			}
-		}
-		if _, err := fmt.Fprintln(w); err != nil {
-			return err
-		}
+		fmt.Fprintf(&text, "%s: %s: %s\n", strings.ToUpper(f.Severity), output.Printable(readable(f.Subject)), output.Printable(output.OneLine(f.Code)))
+		part("cause", f.Cause)
+		part("consequence", f.Consequence)
+		part("do", f.Command)
+		text.WriteString("\n")
+	}
+	if _, err := io.WriteString(w, text.String()); err != nil {
+		return err
 	}
 	if err := output.WritePlan(w, "", view.Plan, "\n"); err != nil {
 		return err

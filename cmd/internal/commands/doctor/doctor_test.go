@@ -21,7 +21,7 @@ import (
 )
 
 // compactionLate is how long blocks must be overdue to cause the finding compaction-late.
-const compactionLate = 15 * time.Minute
+const compactionLate = 5 * time.Minute
 
 // examine runs doctor against a fake cluster, and returns the severity, code and subject of each finding.
 func examine(t *testing.T, prepare func(*routertest.Cluster)) ([]string, error) {

@@ -136,7 +136,7 @@ func TestEmptyCluster(t *testing.T) {
 	t.Parallel()
 	b := startBrowser(t)
 	waiting := start(t, config.CommandNode)
-	b.open(waiting, "/", "Something is broken", "no-cluster", "skerry init")
+	b.open(waiting, "/", "Nothing can be written or queried", "no-cluster", "skerry init")
 	b.open(waiting, "/cluster", "The cluster cannot be shown")
 	b.open(waiting, "/settings", "The cluster's settings are not known", "data-dir")
 
@@ -192,7 +192,7 @@ func TestNormalAndBrokenCluster(t *testing.T) {
 	p.until("three voters in all groups", func() (string, bool) {
 		_, body := p.get("/cluster")
 		_, overview := p.get("/")
-		return body + overview, strings.Count(body, "3 of 3") == 4 && strings.Contains(overview, "The cluster is healthy") && !strings.Contains(overview, "finding")
+		return body + overview, strings.Count(body, "<small>lag ") == 2*5 && strings.Contains(overview, "The cluster is healthy") && !strings.Contains(overview, "finding")
 	})
 	p.await("/tenant?name=fresh", "<b>1.0 MiB</b>")
 	p.await("/tenant?name=fresh", "service of fresh")
@@ -201,7 +201,7 @@ func TestNormalAndBrokenCluster(t *testing.T) {
 	p.operate(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_Split{Split: &nodev1.SplitAction{RangeId: first.GetRangeId()}}})
 
 	b.open(router, "/", "3 of 3", "data format", "Dead letters waiting")
-	b.open(router, "/cluster", "Zone a", "Zone b", "Zone c", "Streams of segments", "split in group")
+	b.open(router, "/cluster", "Zone a", "Zone b", "Zone c", "Streams of segments", "split in group", "Memory", "up for", "leads")
 	b.open(p, "/compaction", "Some jobs have failed", "result refused, failure 1", "Level 2", hostileNames[0])
 	b.open(p, "/tenants?order=growth&search=o", "shop 30 30.0 MiB +30.0 MiB")
 	b.open(p, "/tenants", "archive 60 60.0 MiB +0 B", hostileNames[0], hostileNames[2], `"report\u202egnp.exe"`)
@@ -230,12 +230,12 @@ func TestNormalAndBrokenCluster(t *testing.T) {
 	second.stop()
 	p.await("/", "directory-unavailable")
 	p.await("/tenants", "Some tenants cannot be listed")
-	b.open(p, "/", "Something is broken", "directory-unavailable", "1 of 3", "skerry recover")
-	b.open(p, "/cluster", "2 of 3 nodes do not respond", "no response", "Streams of segments")
+	b.open(p, "/", "2 of 3 nodes are down", "All queries and adds fail", "directory-unavailable", "1 of 3", "skerry recover")
+	b.open(p, "/cluster", "2 of 3 nodes are down", "no response", "Unknown: the directory does not respond", "Streams of segments")
 	b.open(p, "/tenants", "Some tenants cannot be listed")
 	b.open(p, "/tenant?name=shop", "The tenant's size is not known")
 	b.open(p, "/query?tenant=shop", "The query failed")
-	b.open(p, "/compaction", "No group responds")
+	b.open(p, "/compaction", "The state of compaction is not known")
 	b.open(p, "/settings", "replication-factor", "the directory does not respond")
 }
 

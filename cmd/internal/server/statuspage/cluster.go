@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -25,12 +26,15 @@ const (
 )
 
 type clusterView struct {
+	Verdict           diagnosis.Verdict
 	Balance, Capacity verdict
-	Ribbons           []ribbon
-	Zones             []zone
-	Groups            []*groupView
-	Rebalance         *rebalanceView
-	Operations        []operationView
+	// MovesKnown is set if the directory has responded.
+	MovesKnown bool
+	Ribbons    []ribbon
+	Zones      []zone
+	Groups     []*groupView
+	Rebalance  *rebalanceView
+	Operations []operationView
 }
 
 // verdict is a one-line assessment at the top of a page, with its reason and a suggested command.
@@ -50,17 +54,29 @@ type nodeView struct {
 	// CPU and Disk are the fractions in use, or negative if unknown.
 	CPU, Disk float64
 	DiskFree  uint64
+	Activity  *nodev1.ActivityResponse
 }
 
 type groupView struct {
 	ID uint64
 	// Leader is empty if no node that responds leads the group.
-	Leader                       string
-	Replicas, Responding, Ranges int
-	Blocks, ObjectBytes          uint64
+	Leader              string
+	Responding, Ranges  int
+	Blocks, ObjectBytes uint64
 	// Load is measured in CPUs, as estimated by the planner. Share is the group's fraction of the cluster's load.
 	Load, Share float64
 	Heat        heat
+	// Streams is set if the group owns streams, so that every query needs it.
+	Streams bool
+	Members []*member
+	applied uint64
+}
+
+// member is a replica of a group.
+type member struct {
+	Node string
+	// Applied is the replica's applied index, or 0 if the replica does not respond.
+	Applied uint64
 }
 
 type rebalanceView struct {
@@ -84,11 +100,14 @@ func (p *Pages) cluster(ctx context.Context, f *frame) (v clusterView) {
 	activity, err := activityCall()
 	f.failed("The load is not known", err)
 	response, err := stateCall()
-	f.failed("Moves cannot be shown", leaderless(response, err))
 	state := response.GetState()
+	v.MovesKnown = leaderless(response, err) == nil
+	// This page leaves compaction to the other pages.
+	found := diagnosis.Survey{Status: status, State: state, Activity: activity, Compaction: &adminv1.CompactionStatusResponse{}}
+	v.Verdict = f.headline(found.Verdict(), status.GetMap())
 
 	_, cpu := p.history.read()
-	nodes := nodesOf(status, cpu)
+	nodes := nodesOf(status, cpu, activity)
 	for _, node := range nodes {
 		if len(v.Zones) == 0 || v.Zones[len(v.Zones)-1].Name != node.GetZone() {
 			v.Zones = append(v.Zones, zone{Name: node.GetZone()})
@@ -97,8 +116,12 @@ func (p *Pages) cluster(ctx context.Context, f *frame) (v clusterView) {
 		last.Nodes = append(last.Nodes, node)
 	}
 	v.Groups = groupsOf(status)
-	v.Ribbons = drawRibbons(status.GetMap(), activity.GetNodes(), v.Groups)
-	v.Balance, v.Capacity = judgeBalance(f, state, v.Groups), judgeCapacity(f, nodes)
+	data := slices.DeleteFunc(slices.Clone(v.Groups), func(g *groupView) bool { return g.ID == clusterv1.DirectoryGroup })
+	v.Ribbons = drawRibbons(status.GetMap(), activity.GetNodes(), data)
+	// The load of a cluster that does not serve fully says nothing about its balance or capacity.
+	if v.Verdict.Level == diagnosis.Good || v.Verdict.Level == diagnosis.Warning && len(v.Verdict.Nodes) == 0 && v.Verdict.Code != "calls-failing" {
+		v.Balance, v.Capacity = judgeBalance(f, state, data), judgeCapacity(f, nodes)
+	}
 	v.Rebalance, v.Operations = rebalanceOf(state.GetRebalance()), operationsOf(state.GetOperations())
 	if state.GetRebalance().GetRebalance().GetState() == clusterv1.Rebalance_STATE_RUNNING || len(v.Operations) > 0 && v.Operations[0].Running {
 		f.Refresh = movingRefresh
@@ -119,7 +142,7 @@ func leads(r *nodev1.GroupReplica) bool {
 }
 
 // nodesOf lists the nodes that were not removed, by zone and address.
-func nodesOf(status *adminv1.StatusResponse, cpu map[string]float64) (nodes []nodeView) {
+func nodesOf(status *adminv1.StatusResponse, cpu map[string]float64, activity *adminv1.GetActivityResponse) (nodes []nodeView) {
 	reports, replicas := map[string]*adminv1.NodeStatus{}, map[string]int{}
 	for _, report := range status.GetNodes() {
 		reports[report.GetNodeId()] = report
@@ -146,6 +169,11 @@ func nodesOf(status *adminv1.StatusResponse, cpu map[string]float64) (nodes []no
 		if used, known := cpu[node.GetNodeId()]; known && v.Error == "" {
 			v.CPU = used
 		}
+		for _, a := range activity.GetNodes() {
+			if a.GetNodeId() == node.GetNodeId() {
+				v.Activity = a.GetActivity()
+			}
+		}
 		if total := report.GetDisk().GetTotalBytes(); total > 0 {
 			v.Disk = 1 - float64(v.DiskFree)/float64(total)
 		}
@@ -157,42 +185,51 @@ func nodesOf(status *adminv1.StatusResponse, cpu map[string]float64) (nodes []no
 	return nodes
 }
 
-// groupsOf lists the data groups. Their sizes come from the replica with the highest applied index.
+// groupsOf lists the groups. Their sizes come from the replica with the highest applied index.
 func groupsOf(status *adminv1.StatusResponse) (groups []*groupView) {
-	byID, applied := map[uint64]*groupView{}, map[uint64]uint64{}
+	byID := map[uint64]*groupView{}
 	for _, group := range status.GetMap().GetGroups() {
-		if id := group.GetGroupId(); id != clusterv1.DirectoryGroup {
-			byID[id] = &groupView{ID: id, Replicas: len(group.GetReplicas())}
-			groups = append(groups, byID[id])
+		v := &groupView{ID: group.GetGroupId()}
+		for _, replica := range group.GetReplicas() {
+			v.Members = append(v.Members, &member{Node: replica.GetNodeId()})
 		}
+		byID[v.ID], groups = v, append(groups, v)
 	}
 	for _, r := range status.GetMap().GetRanges() {
 		if group := byID[r.GetGroupId()]; group != nil {
-			group.Ranges++
+			group.Ranges, group.Streams = group.Ranges+1, group.Streams || r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM
 		}
 	}
 	for _, node := range status.GetNodes() {
 		for _, replica := range node.GetReplicas() {
 			group := byID[replica.GetGroupId()]
-			if group == nil || replica.GetError() != "" {
+			if group == nil || replica.GetError() != "" || replica.GetAppliedIndex() == 0 {
 				continue
 			}
 			group.Responding++
 			if leads(replica) {
 				group.Leader = node.GetNodeId()
 			}
-			if replica.GetAppliedIndex() >= applied[group.ID] {
-				applied[group.ID], group.Blocks, group.ObjectBytes = replica.GetAppliedIndex(), replica.GetBlocks(), replica.GetObjectBytes()
+			if replica.GetAppliedIndex() >= group.applied {
+				group.applied, group.Blocks, group.ObjectBytes = replica.GetAppliedIndex(), replica.GetBlocks(), replica.GetObjectBytes()
+			}
+			for _, m := range group.Members {
+				if m.Node == node.GetNodeId() {
+					m.Applied = replica.GetAppliedIndex()
+				}
 			}
 		}
 	}
 	return groups
 }
 
+// Behind returns how many log entries a replica lacks, compared with the group's most advanced replica.
+func (g *groupView) Behind(m *member) uint64 { return g.applied - m.Applied }
+
 // judgeBalance advises a rebalance only if the cluster's own planner does, so that the page and skerry doctor agree.
 func judgeBalance(f *frame, state *nodev1.ClusterStateResponse, groups []*groupView) verdict {
 	if state.GetLeaderNodeId() == "" || len(groups) == 0 {
-		return verdict{"critical", "The balance is not known", "The directory has no leader.", f.Command("doctor")}
+		return verdict{"unknown", "The balance is not known", "The directory has no leader.", f.Command("doctor")}
 	}
 	busiest := slices.MaxFunc(groups, func(a, b *groupView) int { return cmp.Compare(a.Load, b.Load) })
 	reason := fmt.Sprintf("The busiest group, %d, has %.1f times the mean load.", busiest.ID, busiest.Share*float64(len(groups)))
@@ -215,25 +252,19 @@ func judgeBalance(f *frame, state *nodev1.ClusterStateResponse, groups []*groupV
 
 func judgeCapacity(f *frame, nodes []nodeView) verdict {
 	var cpu, disk, measured float64
-	silent := 0
 	for _, node := range nodes {
 		disk = max(disk, node.Disk)
 		if node.CPU >= 0 {
 			cpu, measured = cpu+node.CPU, measured+1
 		}
-		if node.Error != "" {
-			silent++
-		}
 	}
 	cpu /= max(measured, 1)
 	reason := fmt.Sprintf("The nodes use %s of their CPUs, and the fullest disk is %s full.", percent(cpu), percent(disk))
 	switch {
-	case silent > 0:
-		return verdict{"critical", "Not all nodes respond", fmt.Sprintf("%d of %d nodes do not respond.", silent, len(nodes)), f.Command("doctor")}
 	case disk > fullDisk:
 		return verdict{"warning", "Add disk space or nodes", reason + " After adding nodes, run:", f.Command("rebalance start")}
 	case measured == 0:
-		return verdict{Severity: "info", Headline: "CPU usage is not known yet",
+		return verdict{Severity: "unknown", Headline: "CPU usage is not known yet",
 			Reason: "CPU usage is measured every few seconds, but not on nodes that run an older release."}
 	case cpu > busyCPU:
 		return verdict{"warning", "Add nodes", reason + " After adding nodes, run:", f.Command("rebalance start")}

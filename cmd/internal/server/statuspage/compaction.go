@@ -3,10 +3,9 @@ package statuspage
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
-	"time"
 
+	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -14,52 +13,52 @@ import (
 const (
 	// jobsPerGroup limits the entries requested from each group. maxRows limits the rows in each table of the page.
 	jobsPerGroup, maxRows = 200, 25
-	// lateAfter is how long work may be due before the page calls it late. The alert SkerryCompactionLate has the same bound.
-	lateAfter = 5 * time.Minute
 )
 
 type compactionView struct {
-	Verdict         verdict
-	Levels          []*nodev1.LevelBacklog
-	MostQueued      uint64
-	Tombstones      uint64
-	Jobs            []*nodev1.JobInfo
-	Failures        []*nodev1.JobFailure
-	Queues          []*nodev1.QueueKey
-	Workers         []*nodev1.Worker
-	WorkersInTotal  int
-	SomeAreLeftOut  bool
-	GroupsResponded bool
+	Verdict diagnosis.Verdict
+	// Failing is set if jobs have failed, and are waiting for a retry or running again.
+	Failing, WorkersKnown bool
+	Levels                []*nodev1.LevelBacklog
+	MostQueued            uint64
+	Tombstones            uint64
+	Jobs                  []*nodev1.JobInfo
+	Failures              []*nodev1.JobFailure
+	Queues                []*nodev1.QueueKey
+	Workers               []*nodev1.Worker
+	WorkersInTotal        int
+	SomeAreLeftOut        bool
+	GroupsResponded       bool
 }
 
 func (p *Pages) compaction(ctx context.Context, f *frame) (v compactionView) {
 	activityCall := call(ctx, p.admin.GetActivity, &nodev1.ActivityRequest{})
 	response, err := p.admin.CompactionStatus(ctx, &adminv1.CompactionStatusRequest{Limit: jobsPerGroup})
+	v.Verdict = diagnosis.CompactionVerdict(response)
 	if f.failed("Compaction cannot be shown", err) {
 		return v
 	}
-	paused := false
+	var silent []uint64
 	for _, group := range response.GetGroups() {
 		if group.GetError() != "" {
-			f.Errors = append(f.Errors, fmt.Sprintf("Group %d cannot be shown: %s", group.GetGroupId(), group.GetError()))
+			silent = append(silent, group.GetGroupId())
 			continue
 		}
 		s := group.GetStatus()
-		v.GroupsResponded, paused, v.Tombstones = true, paused || s.GetPaused(), v.Tombstones+s.GetTombstones()
+		v.GroupsResponded, v.Tombstones = true, v.Tombstones+s.GetTombstones()
 		v.Queues, v.SomeAreLeftOut = append(v.Queues, s.GetKeys()...), v.SomeAreLeftOut || s.GetTruncated()
 		v.Jobs = append(v.Jobs, s.GetJobs()...)
 	}
+	if len(silent) > 0 {
+		f.Errors = append(f.Errors, "This page lacks the blocks and jobs of "+nodev1.GroupNames(silent)+". The Overview page says why.")
+	}
 	v.Levels = response.GetLevels()
-	var late time.Duration
-	var returned uint64
+	v.Failing = slices.ContainsFunc(v.Jobs, func(job *nodev1.JobInfo) bool { return job.GetFailures() > 0 })
 	for _, level := range v.Levels {
-		v.MostQueued, returned = max(v.MostQueued, level.GetBlocksQueued()), returned+level.GetBlocksReturned()
-		if level.GetDueSince() != 0 {
-			late = max(late, f.Now.Sub(time.Unix(0, level.GetDueSince())))
-		}
+		v.MostQueued, v.Failing = max(v.MostQueued, level.GetBlocksQueued()), v.Failing || level.GetBlocksReturned() > 0
 	}
 	activity, err := activityCall()
-	f.failed("The workers are not known", err)
+	v.WorkersKnown = !f.failed("The workers are not known", err)
 	v.Workers = workersOf(activity)
 	v.WorkersInTotal = len(v.Workers)
 	for _, node := range activity.GetNodes() {
@@ -67,20 +66,6 @@ func (p *Pages) compaction(ctx context.Context, f *frame) (v compactionView) {
 	}
 	slices.SortFunc(v.Failures, func(a, b *nodev1.JobFailure) int { return cmp.Compare(b.GetAt(), a.GetAt()) })
 	v.Failures = v.Failures[:min(len(v.Failures), maxRows)]
-
-	switch {
-	case !v.GroupsResponded:
-		v.Verdict = verdict{"critical", "No group responds", "Compaction needs a quorum in each group.", f.Command("doctor")}
-	case paused:
-		v.Verdict = verdict{"warning", "Compaction is paused", "Unless a mirror, an import or a restore is running, resume it:", f.Command("compaction resume")}
-	case late > lateAfter:
-		v.Verdict = verdict{"warning", "Compaction is late", "Work has waited for a worker for " + span(late) + ". Start or add compaction-workers.", ""}
-	case returned > 0 || slices.ContainsFunc(v.Jobs, func(job *nodev1.JobInfo) bool { return job.GetFailures() > 0 }):
-		v.Verdict = verdict{"warning", "Some jobs have failed", "Failed jobs are retried. The logs of the compaction-workers may have details.",
-			f.Command("compaction jobs")}
-	default:
-		v.Verdict = verdict{Severity: "good", Headline: "Compaction keeps up", Reason: "No work has waited for a worker for more than " + span(lateAfter) + "."}
-	}
 	v.Jobs = oldest(&v, v.Jobs, (*nodev1.JobInfo).GetCreatedAt)
 	v.Queues, v.Workers = oldest(&v, v.Queues, (*nodev1.QueueKey).GetOldest), v.Workers[:min(len(v.Workers), maxRows)]
 	return v

@@ -18,6 +18,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/internal/netfault"
+	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 )
 
 // functions are what templates may call.
@@ -28,8 +30,8 @@ var functions = template.FuncMap{
 	"nanos":  func(d int64) string { return span(time.Duration(d)) },
 	"millis": func(at int64) string { return moment(time.UnixMilli(at)) },
 	"cutoff": func(at uint64) string { return moment(time.UnixMilli(int64(at))) },
-	"moment": moment,
-	"ago":    ago,
+	"moment": moment, "plain": netfault.Plain, "phrases": phrases, "sentence": diagnosis.Sentence,
+	"ago": ago,
 }
 
 // zeroUnit matches the end of "90d0h".
@@ -106,14 +108,19 @@ func errorText(err error) string {
 	if s.Code() == codes.DeadlineExceeded || errors.Is(err, context.DeadlineExceeded) {
 		return "no response in time; a group may have lost its quorum, or its nodes are overloaded"
 	}
-	return s.Message()
+	return netfault.Plain(s.Message())
 }
 
 // call starts a call, and returns a function that waits for its result.
 func call[Request, Response any](
 	ctx context.Context, method func(context.Context, Request, ...grpc.CallOption) (Response, error), request Request,
 ) func() (Response, error) {
-	result := sync.OnceValues(func() (Response, error) { return method(ctx, request) })
-	go result() //nolint:errcheck // The caller gets the result.
-	return result
+	var response Response
+	var err error
+	var running sync.WaitGroup
+	running.Go(func() { response, err = method(ctx, request) })
+	return func() (Response, error) {
+		running.Wait()
+		return response, err
+	}
 }

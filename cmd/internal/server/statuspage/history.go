@@ -1,6 +1,7 @@
 package statuspage
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -18,12 +19,12 @@ const (
 // sample is the activity of all responding nodes between two polls.
 type sample struct {
 	at time.Time
-	// adds and queries are calls per second.
-	adds, queries float64
+	// These are calls per second. Negative values are unknown, here and below.
+	adds, queries, failed, refused float64
 	// These are the 99th percentile latencies in milliseconds. They are negative if there was no call.
 	addLatency, queryLatency float64
-	lag                      time.Duration
-	deadLetters              uint64
+	// The lag is in seconds. Only leaders report these two, so they are unknown while a group has no responding leader.
+	lag, deadLetters float64
 }
 
 // history keeps the samples of the last hour. It is safe for concurrent use.
@@ -35,6 +36,8 @@ type history struct {
 	// counters holds the last poll's counters by process id. The field looked is the time of that poll.
 	counters map[string]*nodev1.ActivityResponse
 	looked   time.Time
+	// failures holds the last poll's failed calls by router id.
+	failures map[string]*nodev1.CallFailures
 }
 
 func (p *Pages) collectHistory(ctx context.Context) {
@@ -49,37 +52,53 @@ func (p *Pages) collectHistory(ctx context.Context) {
 		response, err := p.admin.GetActivity(limited, &nodev1.ActivityRequest{})
 		cancel()
 		if err == nil { // A failed poll leaves a gap in the charts.
-			p.history.add(time.Now(), response.GetNodes())
+			p.history.add(time.Now(), response)
 		}
 	}
 }
 
 // add computes a sample from the nodes' counters. It skips processes that were not in the previous poll, so that a restart causes no spike.
-func (h *history) add(now time.Time, nodes []*adminv1.NodeActivity) {
+func (h *history) add(now time.Time, response *adminv1.GetActivityResponse) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	s, seconds := sample{at: now}, now.Sub(h.looked).Seconds()
 	counters, cpu := map[string]*nodev1.ActivityResponse{}, map[string]float64{}
 	var adds, queries latencies
-	for _, node := range nodes {
+	failures, led := map[string]*nodev1.CallFailures{response.GetCallFailures().GetRouterId(): response.GetCallFailures()}, uint32(0)
+	for _, node := range response.GetNodes() {
 		latest := node.GetActivity()
 		if latest == nil {
 			continue
 		}
 		counters[latest.GetProcessId()] = latest
-		s.lag, s.deadLetters = max(s.lag, time.Duration(latest.GetCompactionLag())), s.deadLetters+latest.GetDeadLetters()
+		failures[latest.GetCallFailures().GetRouterId()], led = latest.GetCallFailures(), led+latest.GetGroupsLed()
+		s.lag, s.deadLetters = max(s.lag, time.Duration(latest.GetCompactionLag()).Seconds()), s.deadLetters+float64(latest.GetDeadLetters())
 		if before := h.counters[latest.GetProcessId()]; before != nil {
 			adds.addSince(before.GetAdds(), latest.GetAdds())
 			queries.addSince(before.GetQueries(), latest.GetQueries())
-			cpu[node.GetNodeId()] = (latest.GetCpuSeconds() - before.GetCpuSeconds()) / seconds / float64(max(latest.GetCpus(), 1))
+			cpus := float64(max(latest.GetCpus(), 1))
+			cpu[node.GetNodeId()] = (latest.GetCpuSeconds() - before.GetCpuSeconds()) / seconds / min(cpus, cmp.Or(latest.GetCpuQuota(), cpus))
 		}
 	}
-	h.counters, h.looked, h.cpu = counters, now, cpu
-	if len(cpu) == 0 {
+	for id, latest := range failures {
+		if before := h.failures[id]; before != nil {
+			s.failed += float64(latest.GetFailed()-before.GetFailed()) / seconds
+			s.refused += float64(latest.GetRefused()-before.GetRefused()) / seconds
+		}
+	}
+	first := h.looked.IsZero()
+	h.counters, h.failures, h.looked, h.cpu = counters, failures, now, cpu
+	if first {
 		return
 	}
 	s.adds, s.addLatency = adds.total()/seconds, adds.p99()
 	s.queries, s.queryLatency = queries.total()/seconds, queries.p99()
+	if len(cpu) == 0 {
+		s.adds, s.queries = -1, -1
+	}
+	if led < response.GetGroups() {
+		s.lag, s.deadLetters = -1, -1
+	}
 	h.samples = append(slices.DeleteFunc(h.samples, func(old sample) bool { return now.Sub(old.at) > historyLength }), s)
 }
 

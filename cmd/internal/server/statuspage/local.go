@@ -4,8 +4,12 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"regexp"
 	"strings"
 )
+
+// forwarding matches the names of the headers with which proxies name themselves or their clients.
+var forwarding = regexp.MustCompile(`(?i)forwarded|^via$|-ip$|^x-(original|envoy|proxy)`)
 
 // isLocal reports whether a request comes from a browser on this machine. The Host header must name this machine too: otherwise any
 // website could read the pages, through a domain name that resolves to 127.0.0.1. A request that a proxy on this machine has
@@ -15,8 +19,8 @@ func isLocal(r *http.Request) bool {
 	if err != nil || !peer.Addr().IsLoopback() {
 		return false
 	}
-	for _, header := range []string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Real-Ip"} {
-		if r.Header.Get(header) != "" {
+	for header := range r.Header {
+		if forwarding.MatchString(header) {
 			return false
 		}
 	}

@@ -15,15 +15,13 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// maxFindings bounds the findings on the page. The most severe ones come first.
-const maxFindings = 50
+// A card shows at most maxPerCard findings.
+const maxPerCard = 10
 
 type overviewView struct {
-	// Severity is that of the worst finding, or "good".
-	Severity string
-	Findings []finding
-	// MoreFindings is the number of findings that are left out.
-	MoreFindings        uint64
+	Verdict diagnosis.Verdict
+	// Cards are sorted by severity.
+	Cards               []*card
 	Cluster             *clusterv1.Cluster
 	Nodes, NodesAlive   int
 	Blocks, ObjectBytes uint64
@@ -33,10 +31,15 @@ type overviewView struct {
 	Charts        []chart
 }
 
-type finding struct {
-	Severity, Code, Subject, Cause, Consequence string
-	Remedy                                      []phrase
+// card holds the findings of one kind. Findings with the same effect and remedy are adjacent, and only the last of them has these texts.
+type card struct {
+	Severity, Code string
+	Findings       []finding
+	// More is the number of findings that are left out.
+	More int
 }
+
+type finding struct{ Subject, Cause, Consequence, Remedy string }
 
 // phrase is a part of a finding's advice: plain words, followed by a command to copy.
 type phrase struct{ Words, Command string }
@@ -44,20 +47,10 @@ type phrase struct{ Words, Command string }
 func (p *Pages) overview(ctx context.Context, f *frame) overviewView {
 	found := p.survey(ctx)
 	m := found.Status.GetMap()
-	v := overviewView{Severity: "good", Cluster: m.GetCluster(), Charts: p.charts(f)}
-	findings := found.Findings()
-	slices.SortStableFunc(findings, func(a, b *nodev1.Finding) int {
-		return cmp.Or(cmp.Compare(b.GetSeverity(), a.GetSeverity()), cmp.Compare(a.GetCode(), b.GetCode()), cmp.Compare(a.GetSubject(), b.GetSubject()))
-	})
-	for _, found := range findings[:min(len(findings), maxFindings)] {
-		v.Findings = append(v.Findings, newFinding(found, f.Details))
-	}
-	v.MoreFindings = uint64(len(findings) - len(v.Findings))
-	if len(findings) > 0 && findings[0].GetSeverity() > nodev1.Finding_SEVERITY_INFO {
-		v.Severity = v.Findings[0].Severity
-	}
+	readable := survey.Readable(m)
+	v := overviewView{Verdict: f.headline(found.Verdict(), m), Cards: cardsOf(found.Findings(), f.Details, readable), Cluster: m.GetCluster(), Charts: p.charts(f)}
 	versions := map[string]bool{}
-	for _, node := range nodesOf(found.Status, nil) {
+	for _, node := range nodesOf(found.Status, nil, nil) {
 		v.Nodes++
 		if node.Error == "" {
 			v.NodesAlive++
@@ -79,6 +72,7 @@ func (p *Pages) survey(ctx context.Context) diagnosis.Survey {
 	letters := call(ctx, p.admin.GetDLQStatus, &adminv1.GetDLQStatusRequest{})
 	transfers := call(ctx, p.admin.TransferStatus, &adminv1.TransferStatusRequest{Limit: survey.LateOutboxes})
 	compaction := call(ctx, p.admin.CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
+	activity := call(ctx, p.admin.GetActivity, &nodev1.ActivityRequest{})
 	s := diagnosis.Survey{Router: p.options.Address}
 	var err error
 	s.Status, err = status()
@@ -96,6 +90,7 @@ func (p *Pages) survey(ctx context.Context) diagnosis.Survey {
 	s.DeadLetters, _ = letters()
 	s.Transfers, _ = transfers()
 	s.Compaction, _ = compaction()
+	s.Activity, _ = activity()
 	s.BucketFaults = survey.BucketFaults(s.DeadLetters.GetNodes())
 	return s
 }
@@ -107,27 +102,61 @@ var (
 	nameless = regexp.MustCompile(`^(nodes?|groups?) [0-9a-f, -]+$`)
 )
 
-// newFinding converts a finding for display. For a viewer who may not see details, it omits the texts, because they can contain
-// tenant names.
-func newFinding(found *nodev1.Finding, details bool) finding {
-	f := finding{Severity: enumWord(found.GetSeverity(), "SEVERITY_"), Code: found.GetCode()}
-	if details || nameless.MatchString(found.GetSubject()) {
-		f.Subject = found.GetSubject()
-	}
-	if !details {
-		return f
-	}
-	f.Cause, f.Consequence = found.GetCause(), found.GetConsequence()
-	for rest := found.GetCommand(); rest != ""; {
-		at := commandInRemedy.FindStringSubmatchIndex(rest)
-		// A command that contains quotes is shown as plain text, because the punctuation that seems to end it may be part of a quoted name.
-		if at == nil || strings.ContainsAny(rest[at[2]:at[3]], `'"`) {
-			f.Remedy = append(f.Remedy, phrase{Words: rest})
-			break
+// headline prepares a verdict for display. A viewer who may not see details gets no text that can contain a tenant name.
+func (f *frame) headline(v diagnosis.Verdict, m *clusterv1.RangeMap) diagnosis.Verdict {
+	if !f.Details {
+		v.Tenants = nil
+		if v.Code != "" && !strings.HasPrefix(v.Code, "compaction-") {
+			v.Cause, v.Effect, v.Remedy = "there is a finding: "+v.Code, "", "see its cause and remedy: "+f.Command("doctor")
 		}
-		f.Remedy, rest = append(f.Remedy, phrase{Words: rest[:at[2]], Command: rest[at[2]:at[3]]}), rest[at[3]:]
 	}
-	return f
+	readable := survey.Readable(m)
+	v.Cause, v.Effect, v.Remedy = readable(v.Cause), readable(v.Effect), readable(v.Remedy)
+	for i, node := range v.Nodes {
+		v.Nodes[i] = readable(node)
+	}
+	return v
+}
+
+// cardsOf puts findings of one kind on one card. For a viewer who may not see details, it omits the texts, because they can contain
+// tenant names.
+func cardsOf(findings []*nodev1.Finding, details bool, readable func(string) string) (cards []*card) {
+	slices.SortStableFunc(findings, func(a, b *nodev1.Finding) int {
+		return cmp.Or(cmp.Compare(b.GetSeverity(), a.GetSeverity()), cmp.Compare(a.GetCode(), b.GetCode()),
+			cmp.Compare(a.GetConsequence(), b.GetConsequence()), cmp.Compare(a.GetCommand(), b.GetCommand()), cmp.Compare(a.GetSubject(), b.GetSubject()))
+	})
+	c := &card{}
+	for _, found := range findings {
+		if severity := enumWord(found.GetSeverity(), "SEVERITY_"); c.Severity != severity || c.Code != found.GetCode() {
+			c = &card{Severity: severity, Code: found.GetCode()}
+			cards = append(cards, c)
+		}
+		f := finding{readable(found.GetSubject()), readable(found.GetCause()), readable(found.GetConsequence()), readable(found.GetCommand())}
+		switch last := len(c.Findings) - 1; {
+		case last+1 == maxPerCard:
+			c.More++
+			continue
+		case !details:
+			f = finding{Subject: nameless.FindString(f.Subject)}
+		case last >= 0 && c.Findings[last].Consequence == f.Consequence && c.Findings[last].Remedy == f.Remedy:
+			c.Findings[last].Consequence, c.Findings[last].Remedy = "", ""
+		}
+		c.Findings = append(c.Findings, f)
+	}
+	return cards
+}
+
+// phrases splits a remedy into words and commands.
+func phrases(remedy string) (parts []phrase) {
+	for remedy != "" {
+		at := commandInRemedy.FindStringSubmatchIndex(remedy)
+		// A command that contains quotes is shown as plain text, because the punctuation that seems to end it may be part of a quoted name.
+		if at == nil || strings.ContainsAny(remedy[at[2]:at[3]], `'"`) {
+			return append(parts, phrase{Words: remedy})
+		}
+		parts, remedy = append(parts, phrase{Words: remedy[:at[2]], Command: remedy[at[2]:at[3]]}), remedy[at[3]:]
+	}
+	return parts
 }
 
 func (p *Pages) charts(f *frame) []chart {
@@ -135,9 +164,11 @@ func (p *Pages) charts(f *frame) []chart {
 	return []chart{
 		newChart("Adds", "/s", samples, f.Now, func(s sample) float64 { return s.adds }),
 		newChart("Queries to groups", "/s", samples, f.Now, func(s sample) float64 { return s.queries }),
-		newChart("Compaction lag", "s", samples, f.Now, func(s sample) float64 { return s.lag.Seconds() }),
+		newChart("Failed calls", "/s", samples, f.Now, func(s sample) float64 { return s.failed }),
+		newChart("Refused calls", "/s", samples, f.Now, func(s sample) float64 { return s.refused }),
 		newChart("Add latency, p99", "ms", samples, f.Now, func(s sample) float64 { return s.addLatency }),
 		newChart("Query latency, p99", "ms", samples, f.Now, func(s sample) float64 { return s.queryLatency }),
-		newChart("Dead letters waiting", "", samples, f.Now, func(s sample) float64 { return float64(s.deadLetters) }),
+		newChart("Compaction lag", "s", samples, f.Now, func(s sample) float64 { return s.lag }),
+		newChart("Dead letters waiting", "", samples, f.Now, func(s sample) float64 { return s.deadLetters }),
 	}
 }

@@ -29,7 +29,7 @@ const (
 	// maxURLBytes bounds the parameters of a request.
 	maxURLBytes = 16 << 10
 
-	securityPolicy = "default-src 'none'; style-src 'self'; img-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+	securityPolicy = "default-src 'none'; style-src 'self'; img-src 'self'; form-action 'self'; base-uri 'self'; frame-ancestors 'none'"
 )
 
 //go:embed templates static
@@ -43,6 +43,8 @@ type Options struct {
 	Process, Version string
 	// Address is a gRPC address for the commands that the pages show.
 	Address string
+	// Prefix is the path at which a proxy serves the pages. It may be empty.
+	Prefix string
 	// Public shows tenant names, queries and settings to every client that reaches the pages, and not only to clients on this machine.
 	Public bool
 	// Settings are those of this process, without secrets.
@@ -123,7 +125,7 @@ type route struct {
 
 // frame holds the data that the layout of every page needs. A page's build function may change it.
 type frame struct {
-	Tab, Process, Version string
+	Tab, Process, Version, Base string
 	// Details reports whether the viewer may see tenant names, queries and settings.
 	Details bool
 	Refresh int
@@ -189,7 +191,7 @@ func handle[View any](p *Pages, r route, build func(context.Context, *frame) Vie
 		}
 		f := &frame{
 			Tab: r.tab, Process: p.options.Process, Version: p.options.Version, Details: p.options.Public || isLocal(request),
-			Refresh: r.refresh, Now: time.Now(), address: p.options.Address, params: request.URL.Query(), status: http.StatusOK,
+			Refresh: r.refresh, Now: time.Now(), address: p.options.Address, params: request.URL.Query(), status: http.StatusOK, Base: p.base(request),
 		}
 		f.Paused = f.Param("refresh") == "off"
 		// Release the rendering slot before sending the page, so that a slow client does not occupy a slot.

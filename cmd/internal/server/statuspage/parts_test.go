@@ -1,14 +1,19 @@
 package statuspage
 
 import (
+	"cmp"
+	"fmt"
 	"math"
+	"net/http"
 	"net/http/httptest"
 	"os/exec"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -32,11 +37,66 @@ func TestFindings(t *testing.T) {
 		Command: "look: skerry compaction status; skerry dlq list -rejected, then wait",
 	}
 	want := []phrase{{"look: ", "skerry compaction status"}, {"; ", "skerry dlq list -rejected"}, {Words: ", then wait"}}
-	if got := newFinding(found, true).Remedy; !reflect.DeepEqual(got, want) {
+	if got := phrases(found.Command); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %q", got)
 	}
-	if got := newFinding(found, false); !reflect.DeepEqual(got, finding{Severity: "warning", Code: "code"}) {
-		t.Errorf("a stranger sees %q", got)
+	if got := cardsOf([]*nodev1.Finding{found}, false, strings.Clone); !reflect.DeepEqual(got, []*card{{"warning", "code", []finding{{}}, 0}}) {
+		t.Errorf("a stranger sees %+v", got[0])
+	}
+	verdict := diagnosis.Verdict{Cause: "acme", Effect: "acme", Remedy: "acme", Tenants: []string{"acme"}, Code: "code"}
+	if got := fmt.Sprint((&frame{}).headline(verdict, nil)); strings.Contains(got, "acme") {
+		t.Errorf("a stranger sees %s", got)
+	}
+	cards := cardsOf(slices.Repeat([]*nodev1.Finding{found}, maxPerCard+2), true, strings.Clone)
+	if c := cards[0]; len(cards) != 1 || c.More != 2 || c.Findings[0].Remedy != "" || c.Findings[maxPerCard-1].Remedy != found.Command {
+		t.Errorf("findings of one kind make %d cards; the first is %+v", len(cards), c)
+	}
+}
+
+func TestAnyForwardingHeaderIsRemote(t *testing.T) {
+	for header, want := range map[string]bool{
+		"Accept": true, "Via": false, "Forwarded": false, "X-Forwarded-Proto": false, "X-Forwarded-Prefix": false, "X-Real-Ip": false,
+		"Cf-Connecting-Ip": false, "X-Original-Uri": false, "X-Envoy-External-Address": false,
+	} {
+		request := httptest.NewRequest("GET", "http://localhost", nil)
+		request.RemoteAddr = "127.0.0.1:1"
+		request.Header.Set(header, "")
+		if isLocal(request) != want {
+			t.Errorf("with %s: want local to be %t", header, want)
+		}
+	}
+}
+
+func TestPathPrefix(t *testing.T) {
+	p := &Pages{}
+	handler := Below("/ops/skerry/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.URL.Path, " ", p.base(r)) }))
+	for _, c := range []struct{ path, header, want string }{
+		{"/ops/skerry/cluster", "", "/cluster "}, {"/metrics", "", "/metrics "}, {"/ops/skerry", "", "/ops/skerry/"},
+		{"/", "/skerry", "/ /skerry/"}, {"/", "/skerry/", "/ /skerry/"}, {"/cluster", "/skerry", "/cluster "},
+		{"/", "//other.example", "/ "}, {"/", `/\other.example`, "/ "}, {"/", "https://other.example", "/ "},
+	} {
+		request, response := httptest.NewRequest("GET", c.path, nil), httptest.NewRecorder()
+		request.Header.Set("X-Forwarded-Prefix", c.header)
+		handler.ServeHTTP(response, request)
+		if got := cmp.Or(response.Header().Get("Location"), response.Body.String()); got != c.want {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+}
+
+func TestHistoryOfAnOutage(t *testing.T) {
+	var h history
+	now := time.Now()
+	for i := range uint64(2) {
+		// The process's own router appears twice, and must be counted once.
+		failures := &nodev1.CallFailures{RouterId: "a", Failed: 30 * i, Refused: 10 * i}
+		activity := &nodev1.ActivityResponse{ProcessId: "a", CpuSeconds: 4 * float64(i), Cpus: 2, CpuQuota: 0.5, GroupsLed: 2, CallFailures: failures}
+		now = now.Add(sampleInterval)
+		h.add(now, &adminv1.GetActivityResponse{Groups: 3, CallFailures: failures, Nodes: []*adminv1.NodeActivity{{NodeId: "a", Activity: activity}}})
+	}
+	samples, cpu := h.read()
+	if s := samples[0]; s.failed != 3 || s.refused != 1 || s.lag >= 0 || s.deadLetters >= 0 || cpu["a"] != 0.8 {
+		t.Errorf("got %+v, %v", s, cpu)
 	}
 }
 
@@ -56,9 +116,9 @@ func TestHistory(t *testing.T) {
 		adds := make([]uint64, nodev1.LatencyBuckets)
 		adds[nodev1.LatencyBucket(time.Millisecond)], adds[nodev1.LatencyBucket(time.Second)] = quick, slow
 		now = now.Add(sampleInterval)
-		h.add(now, []*adminv1.NodeActivity{
+		h.add(now, &adminv1.GetActivityResponse{Nodes: []*adminv1.NodeActivity{
 			{NodeId: "a", Activity: &nodev1.ActivityResponse{ProcessId: process, Adds: adds, CpuSeconds: cpuSeconds, Cpus: 4}}, {NodeId: "b", Error: "down"},
-		})
+		}})
 	}
 	look("first", 5000, 0, 100)
 	look("first", 5980, 20, 110)
@@ -94,7 +154,7 @@ func TestRibbonsShowTheHotGroup(t *testing.T) {
 		m.Ranges = append(m.Ranges, &clusterv1.Range{RangeId: i + 1, Keyspace: tenants, Lo: i * quarter, Hi: (i + 1) * quarter, GroupId: i + 2, Epoch: 1})
 	}
 	m.Ranges = append(m.Ranges, &clusterv1.Range{RangeId: 5, Keyspace: clusterv1.Keyspace_KEYSPACE_STREAM, GroupId: 2, Epoch: 1})
-	groups := groupsOf(&adminv1.StatusResponse{Map: m})
+	groups := groupsOf(&adminv1.StatusResponse{Map: m})[1:]
 	ribbons := drawRibbons(m, []*adminv1.NodeActivity{{Activity: &nodev1.ActivityResponse{Load: []*nodev1.LoadSample{
 		{Keyspace: tenants, First: 0, Last: math.MaxUint64, Load: &nodev1.Load{QuerySeconds: 0.4}},
 		{Keyspace: tenants, First: 3 * quarter, Last: 3 * quarter, Load: &nodev1.Load{QuerySeconds: 0.6}},

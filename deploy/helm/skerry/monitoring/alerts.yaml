@@ -182,7 +182,7 @@ groups:
             skerry_cluster_findings{job=~".*skerry.*", severity!="info", code=~"disk-damaged|replica-damaged|replica-failed|replica-lagging|replica-unread|single-replica"}
             or
             (
-              skerry_cluster_findings{job=~".*skerry.*", code=~"under-replicated|members-unknown|zone-spread"}
+              skerry_cluster_findings{job=~".*skerry.*", code=~"under-replicated|members-unknown|zone-spread|zone-majority"}
               unless on (cluster, namespace, job) skerry_cluster_node_alive{job=~".*skerry.*"} == 0
             )
           )

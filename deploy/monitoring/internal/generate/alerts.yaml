@@ -136,7 +136,7 @@ warning:
       skerry_cluster_findings{severity!="info", code=~"disk-damaged|replica-damaged|replica-failed|replica-lagging|replica-unread|single-replica"}
       or
       (
-        skerry_cluster_findings{code=~"under-replicated|members-unknown|zone-spread"}
+        skerry_cluster_findings{code=~"under-replicated|members-unknown|zone-spread|zone-majority"}
         unless on ($scope) skerry_cluster_node_alive == 0
       )
     )

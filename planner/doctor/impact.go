@@ -1,0 +1,48 @@
+package doctor
+
+import (
+	"fmt"
+	"math"
+	"slices"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+)
+
+// impact says whose calls fail while some groups do not serve, or returns "" if these groups own no range. Every query reads all
+// streams, and writers add only to streams. So a group with streams affects every tenant, and another group only its own tenants.
+func impact(m *clusterv1.RangeMap, lost ...uint64) string {
+	share := map[clusterv1.Keyspace]float64{}
+	for _, r := range m.GetRanges() {
+		if slices.Contains(lost, r.GetGroupId()) {
+			share[r.GetKeyspace()] += 100 * (float64(r.GetHi()-1-r.GetLo()) + 1) / math.Exp2(64)
+		}
+	}
+	switch streams, tenants := share[clusterv1.Keyspace_KEYSPACE_STREAM], share[clusterv1.Keyspace_KEYSPACE_TENANT]; {
+	case streams > 99.99:
+		return "all queries and adds fail, for all tenants"
+	case streams > 0:
+		return fmt.Sprintf("all queries fail, for all tenants, and so do about %.0f %% of the adds", max(streams, 1))
+	case tenants > 0:
+		return fmt.Sprintf("the queries of about %.0f %% of the tenants fail", max(tenants, 1))
+	}
+	return ""
+}
+
+// tenantsOf names tenants of the given groups. Those groups cannot be asked, so the names come from failed calls and waiting transfers.
+func (s Survey) tenantsOf(groups []uint64) (names []string) {
+	for _, failures := range s.callFailures() {
+		names = append(names, failures.GetTenants()...)
+	}
+	for _, group := range s.Transfers.GetGroups() {
+		for _, outbox := range group.GetStatus().GetOutboxes() {
+			names = append(names, outbox.GetTenant())
+		}
+	}
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(tenant string) bool {
+		lo, hi := clusterv1.TenantSpan(tenant)
+		return !slices.ContainsFunc(s.Status.GetMap().GetRanges(), func(r *clusterv1.Range) bool {
+			return r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT && slices.Contains(groups, r.GetGroupId()) && r.GetLo() <= hi-1 && lo <= r.GetHi()-1
+		})
+	})
+}

@@ -1,0 +1,170 @@
+package doctor
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// Level is how good or bad a verdict is.
+type Level string
+
+// These are the levels. Good needs evidence: without it the level is Unknown.
+const (
+	Good     Level = "good"
+	Unknown  Level = "unknown"
+	Warning  Level = "warning"
+	Critical Level = "critical"
+)
+
+// Verdict is the headline that the status page and the commands show: the cause, who is affected, and one remedy.
+type Verdict struct {
+	Level                 Level
+	Cause, Effect, Remedy string
+	// Nodes describes the nodes that the cause is about. Tenants names some of the affected tenants, if not all are affected.
+	Nodes, Tenants []string
+	// Code is set if the texts come from the finding with this code. They may then contain tenant names.
+	Code string
+}
+
+// symptoms are the findings that another finding of the same severity usually explains.
+var symptoms = []string{"calls-failing", "directory-unavailable", "no-leader", "no-quorum", "under-replicated", "replica-lagging", "map-behind"}
+
+// Verdict sums up the survey and its findings.
+func (s Survey) Verdict() Verdict {
+	findings := s.Findings()
+	slices.SortStableFunc(findings, func(a, b *nodev1.Finding) int {
+		return cmp.Or(cmp.Compare(b.GetSeverity(), a.GetSeverity()), one(slices.Contains(symptoms, a.GetCode()))-one(slices.Contains(symptoms, b.GetCode())))
+	})
+	v := Verdict{Level: Good, Cause: "the cluster is healthy", Effect: "nothing needs to be done"}
+	if len(findings) > 0 && findings[0].GetSeverity() >= warning {
+		v = verdictOf(findings[0])
+	}
+	lost := s.leaderless()
+	effect := impact(s.Status.GetMap(), lost...)
+	// Nodes that are down or full are the cause, unless a critical finding has another one.
+	if nodes := s.nodesVerdict(); nodes.Cause != "" && (v.Level != Critical || v.Code == "disk-full" || slices.Contains(symptoms, v.Code)) {
+		nodes.Level, nodes.Effect = Warning, "queries and adds still work, with less redundancy"
+		if v.Level == Critical {
+			nodes.Level = Critical
+		}
+		switch {
+		case v.Code == "no-quorum" || v.Code == "no-leader": // A leader takes a moment to notice that it has lost its quorum.
+			nodes.Effect = v.Effect
+		case slices.Contains(lost, clusterv1.DirectoryGroup):
+			nodes.Effect = "queries and adds still work, but nothing is repaired or changed"
+		case slices.ContainsFunc(findings, func(f *nodev1.Finding) bool { return f.GetCode() == "calls-failing" }):
+			nodes.Effect = "every group has a leader, but some queries or adds have failed in the last seconds"
+		}
+		v = nodes
+	}
+	switch {
+	case effect != "" && (v.Level == Critical || len(v.Nodes) > 0):
+		v.Level, v.Effect = Critical, effect
+		if !strings.HasPrefix(effect, "all queries") {
+			v.Effect, v.Tenants = effect+"; other tenants and all adds are not affected", s.tenantsOf(lost)
+		}
+	case effect != "", v.Level == Good && CompactionVerdict(s.Compaction).Level == Unknown: // such as during an election
+		v = Verdict{Level: Unknown, Cause: "not all groups respond", Effect: "their calls may fail", Remedy: "look again in a few seconds: skerry doctor"}
+	}
+	return v
+}
+
+// A headline has only the first clause of a cause that is longer than headlineMax. The finding has the rest.
+const headlineMax = 120
+
+var clauseEnd = regexp.MustCompile(`[:;] | \(`)
+
+func verdictOf(f *nodev1.Finding) Verdict {
+	v := Verdict{Level: Warning, Cause: f.GetSubject() + ": " + f.GetCause(), Effect: f.GetConsequence(), Remedy: f.GetCommand(), Code: f.GetCode()}
+	if f.GetSeverity() == critical {
+		v.Level = Critical
+	}
+	if end := clauseEnd.FindStringIndex(f.GetCause()); end != nil && len(f.GetCause()) > headlineMax {
+		v.Cause = f.GetSubject() + ": " + f.GetCause()[:end[0]]
+	}
+	if v.Code == "compaction-late" {
+		v.Cause, v.Effect = "compaction is late: no compaction-worker takes the jobs", "queries and adds still work, but "+v.Effect
+	}
+	return v
+}
+
+// leaderless returns the groups that no responding node leads.
+func (s Survey) leaderless() (lost []uint64) {
+	led := map[uint64]bool{}
+	for _, node := range s.Status.GetNodes() {
+		for _, r := range node.GetReplicas() {
+			led[r.GetGroupId()] = led[r.GetGroupId()] || r.GetLeaderReplicaId() != 0 && r.GetLeaderReplicaId() == r.GetReplicaId()
+		}
+	}
+	for _, group := range s.Status.GetMap().GetGroups() {
+		if !led[group.GetGroupId()] {
+			lost = append(lost, group.GetGroupId())
+		}
+	}
+	return lost
+}
+
+// nodesVerdict returns the cause and the remedy if nodes are down, or else if their disks are full.
+func (s Survey) nodesVerdict() Verdict {
+	var down, full []string
+	all, state := 0, "down"
+	for _, node := range s.Status.GetMap().GetNodes() {
+		id := node.GetNodeId()
+		at := slices.IndexFunc(s.Status.GetNodes(), func(n *adminv1.NodeStatus) bool { return n.GetNodeId() == id })
+		if at < 0 || s.gone(id) {
+			continue
+		}
+		all++
+		name := id + " at " + whereIs(node)
+		if node.GetZone() != "" {
+			name += ", zone " + node.GetZone()
+		}
+		if status := s.Status.GetNodes()[at]; status.GetError() != "" {
+			down = append(down, name)
+			if s.liveness(id).GetAlive() {
+				state = "unreachable from this router"
+			}
+		} else if status.GetDisk().GetLevel() == nodev1.DiskReport_LEVEL_FULL {
+			full = append(full, name)
+		}
+	}
+	v := Verdict{Nodes: down, Remedy: "start the listed nodes again, with their data; if they are running, check the network"}
+	if len(down) == 0 {
+		state, v = "out of disk space", Verdict{Nodes: full, Remedy: "free space on the listed nodes, or enlarge their disks; the replicas then resume by themselves"}
+	}
+	if n := len(v.Nodes); n > 0 {
+		v.Cause = fmt.Sprintf("%d of %s %s %s", n, count(all, "node"), []string{"are", "is"}[one(n == 1)], state)
+		if n > namesMax {
+			v.Nodes = append(v.Nodes[:namesMax], fmt.Sprintf("and %d more", n-namesMax))
+		}
+	}
+	return v
+}
+
+// CompactionVerdict says whether compaction keeps up. The response is nil if the call failed.
+func CompactionVerdict(response *adminv1.CompactionStatusResponse) Verdict {
+	d := &review{Survey: Survey{Compaction: response}}
+	d.examineCompaction()
+	switch {
+	case len(d.findings) > 0:
+		return verdictOf(d.findings[0])
+	case response == nil || slices.ContainsFunc(response.GetGroups(), func(g *adminv1.GroupCompaction) bool { return g.GetError() != "" }):
+		return Verdict{Level: Unknown, Cause: "the state of compaction is not known", Effect: "not all groups respond", Remedy: "see why: skerry doctor"}
+	}
+	return Verdict{Level: Good, Cause: "compaction keeps up", Effect: "no work has waited for a worker for " + count(int(compactionLate.Minutes()), "minute")}
+}
+
+// Sentence turns a text of a verdict into a sentence.
+func Sentence(text string) string {
+	if text == "" {
+		return ""
+	}
+	return strings.ToUpper(text[:1]) + text[1:] + "."
+}

@@ -1,0 +1,78 @@
+package receive
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/router/internal/fanout"
+)
+
+const (
+	// A run of failures ends after runGap without one. The gap exceeds a query's timeout, so that a single client keeps a run going.
+	runGap = 20 * time.Second
+	// A run names at most runTenants tenants.
+	runTenants = 20
+	// A client that cancels a call within cancelMargin of the call's deadline has timed out.
+	cancelMargin = 100 * time.Millisecond
+)
+
+// failures counts the calls of Pyroscope's API that the router could not serve.
+type failures struct {
+	mu              sync.Mutex
+	id              string
+	refused, failed uint64
+	first, last     time.Time
+	lastError       string
+	tenants         []string
+}
+
+// note records the error of a call, unless the caller has caused it.
+func (f *failures) note(ctx context.Context, request any, err error) {
+	switch deadline, limited := ctx.Deadline(); status.Code(err) {
+	case codes.InvalidArgument, codes.NotFound, codes.ResourceExhausted, codes.Unauthenticated, codes.PermissionDenied, codes.Unimplemented:
+		return
+	case codes.Canceled:
+		if !limited || time.Until(deadline) > cancelMargin {
+			return
+		}
+		err = errors.New("the client has timed out")
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if fanout.IsOverload(err) {
+		f.refused++
+	} else {
+		f.failed++
+	}
+	if time.Since(f.last) > runGap {
+		f.first, f.tenants = time.Now(), nil
+	}
+	f.last, f.lastError = time.Now(), fmt.Sprintf("%.300s", status.Convert(err).Message())
+	if tenant := fmt.Sprintf("%.150s", tenantOf(request)); tenant != "" && len(f.tenants) < runTenants && !slices.Contains(f.tenants, tenant) {
+		f.tenants = append(f.tenants, tenant)
+	}
+}
+
+// Failures returns the failures of the calls that were received on public ports.
+func (b *Budget) Failures() *nodev1.CallFailures {
+	f := &b.failures
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.id == "" {
+		f.id = rand.Text()
+	}
+	report := &nodev1.CallFailures{RouterId: f.id, Refused: f.refused, Failed: f.failed}
+	if time.Since(f.last) <= runGap {
+		report.Lasting, report.LastError, report.Tenants = int64(f.last.Sub(f.first)), f.lastError, slices.Clone(f.tenants)
+	}
+	return report
+}
