@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -28,5 +29,19 @@ func TestDrainedNodeIsStillNeeded(t *testing.T) {
 	}
 	if reason := stillNeeded(state, "c"); reason != "" {
 		t.Errorf("the silent node itself: %s", reason)
+	}
+}
+
+func TestWarningOfZones(t *testing.T) {
+	m := &clusterv1.RangeMap{}
+	for _, id := range []string{"x1", "x2", "y1", "z1"} {
+		m.Nodes = append(m.Nodes, &clusterv1.Node{NodeId: id, Zone: id[:1]})
+	}
+	for leaving, want := range map[string]bool{"x2": false, "z1": true} {
+		var screen strings.Builder
+		warnOfZones(cli.Streams{Err: &screen}, clusterstate.State{ClusterStateResponse: &nodev1.ClusterStateResponse{Map: m}}, nil, leaving)
+		if strings.Contains(screen.String(), `zone "x" has 2 of the 3 nodes`) != want {
+			t.Errorf("without %s: %q", leaving, screen.String())
+		}
 	}
 }
