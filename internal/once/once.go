@@ -3,8 +3,8 @@ package once
 
 import "sync/atomic"
 
-// Values is like sync.OnceValues, but later callers wait on a channel. In a test with simulated time, the clock stands still while a
-// goroutine waits for a mutex, so the first call would never end.
+// Values is like sync.OnceValues, but later callers wait on a channel instead of a mutex. Simulated time (testing/synctest) stands
+// still while a goroutine waits for a mutex, so a first call that sleeps would never end.
 func Values[T any](load func() (T, error)) func() (T, error) {
 	var started atomic.Bool
 	var value T

@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 )
 
-// Test is synctest.Test for whole nodes. They keep timers and channels in instances of sync.Pool, and these must not cross the border
-// of a bubble. So Test empties all pools before and after, and the test must not run in parallel with others.
+// Test is synctest.Test for tests that run whole nodes. Nodes keep timers and channels in sync.Pool, and these must not be used both
+// inside and outside a synctest bubble. So Test empties all pools before and after the test, which must not run in parallel with others.
 func Test(t *testing.T, test func(*testing.T)) {
 	t.Helper()
 	emptyPools := func() {

@@ -29,7 +29,7 @@ type Network struct {
 	listeners map[string]*listener
 	endpoints map[string]*endpoint
 	cuts      map[*Cut]bool
-	// healed is closed and replaced whenever a cut ends.
+	// healed is closed and replaced whenever a network partition (a Cut) ends.
 	healed chan struct{}
 }
 
@@ -41,7 +41,7 @@ func New() *Network {
 // Cut reports whether traffic from one host to another is blocked. Hosts are given by their names.
 type Cut func(from, to string) bool
 
-// Block applies a cut until the returned function is called. Raft's messages across the cut are lost, and connections stall.
+// Block blocks the traffic that a Cut selects, until the returned function is called. Raft messages are lost, and connections stall.
 func (n *Network) Block(cut Cut) (heal func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -190,8 +190,8 @@ func (c *conn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Write drops bytes if the connection is closed, and leaves it to Read to report that. gRPC repeats calls without a pause while its
-// writer has failed and its reader has not, and that would stop the clock.
+// Write reports success if the connection is closed, and leaves it to Read to report the close. While only its writer has failed,
+// gRPC retries calls without a pause, and such a busy loop would stop the simulated clock.
 func (c *conn) Write(p []byte) (int, error) {
 	if n, err := c.Conn.Write(p); !errors.Is(err, io.ErrClosedPipe) {
 		return n, err

@@ -72,7 +72,7 @@ type link struct {
 
 func (link) Close() {}
 
-// deliver waits for the network's latency, and calls a function with the receiver, unless nothing arrives.
+// deliver waits for the network's latency, and calls handle with the receiver. It does nothing if either host is down or the traffic is blocked.
 func (l link) deliver(handle func(*endpoint)) {
 	time.Sleep(Latency)
 	n := l.from.network

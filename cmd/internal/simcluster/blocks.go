@@ -22,11 +22,11 @@ import (
 const (
 	// profileLength is the time that a profile covers. It is longer than a segment, so neighbouring blocks overlap in time.
 	profileLength = 10 * time.Second
-	// batchLabel has one value for every batchSize data of a tenant, so that a query of labels shows which data it has seen.
+	// The value of batchLabel changes after every batchSize profiles of a tenant, so that a label query shows which profiles it has seen.
 	batchLabel, batchSize = "batch", 32
 )
 
-// content holds the data of a block, by the names of its datasets.
+// content holds the profiles of a block, keyed by TENANT/SERVICE.
 type content map[string][]*datum
 
 func (c content) add(d *datum) {
@@ -34,15 +34,15 @@ func (c content) add(d *datum) {
 	c[name] = append(c[name], d)
 }
 
-// of returns the data of one of a block's datasets.
+// of returns the profiles of one of a block's datasets.
 func (c content) of(block *metastorev1.BlockMeta, dataset *metastorev1.Dataset) []*datum {
 	return c[block.StringTable[dataset.Tenant]+"/"+block.StringTable[dataset.Name]]
 }
 
 func (d *datum) batch() string { return strconv.Itoa(int(d.Serial) / batchSize) }
 
-// row returns a datum's profile. The clients of every other tenant always send the same id, and round their timestamps, so that only the
-// series tells their profiles apart.
+// row returns a profile as it is stored in an object. Every second tenant always sends the same id and rounded timestamps, so that
+// only the series tells its profiles apart.
 func (d *datum) row() profileids.Row {
 	if d.Lane%2 == 0 {
 		return profileids.Row{Series: uint64(d.Serial), TimeNanos: uint64(d.made.Truncate(profileLength).UnixNano())}

@@ -17,7 +17,7 @@ import (
 
 const (
 	bucketLatency = 5 * time.Millisecond
-	// listingLag is how far behind a lagging listing is.
+	// listingLag is how old the state is that a listing shows while bucketFault.lagging is set.
 	listingLag = 5 * time.Second
 )
 
@@ -25,10 +25,10 @@ var errBucket = errors.New("injected failure of the bucket")
 
 // bucketFault says how a bucket misbehaves. The zero value is a healthy bucket.
 type bucketFault struct {
-	// failed is the share of calls that fail without an effect, and lost is the share that fail after their effect.
+	// failed is the fraction of calls that fail without an effect. lost is the fraction that take effect, but return an error.
 	failed, lost float64
 	lagging      bool
-	// archived is an object that is listed, but whose ranges cannot be read.
+	// archived names an object that is listed but cannot be read, as in an archive storage class.
 	archived string
 }
 
@@ -87,7 +87,7 @@ func (b *bucket) existing(ctx context.Context, name string, request func(*file))
 	})
 }
 
-// has reports whether an object exists. It is the model's view, so no fault applies.
+// has reports whether an object exists. It is for the model's checks, so it has no latency and no injected faults.
 func (b *bucket) has(name string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -37,11 +37,11 @@ type cluster struct {
 	admin      adminv1.AdminServiceClient
 	// playsPyroscope is set if the cluster stands in for Pyroscope's metastore.
 	playsPyroscope bool
-	// nodes is replaced, never modified, and only by the operation that changes machines.
+	// nodes is copied on write. Only one operation at a time changes it; see the subject machines.
 	nodes atomic.Pointer[[]*machine]
 }
 
-// dial connects a client. Partitions do not cut clients off.
+// dial returns a client connection. Injected partitions never affect it.
 func (s *simulation) dial(address string, interceptors ...grpc.UnaryClientInterceptor) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///"+address, grpc.WithContextDialer(s.clients.Dial), grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(grpc.ForceCodecV2(wirecodec.Codec{})), grpc.WithChainUnaryInterceptor(interceptors...),
@@ -67,7 +67,7 @@ func (s *simulation) newCluster(nodes int) (*cluster, error) {
 	return c, nil
 }
 
-// newMachine gives each machine an IP address, so that nothing is looked up in DNS.
+// newMachine returns a machine with a new address. The address is an IP address, so that nothing is looked up in DNS.
 func (c *cluster) newMachine() *machine {
 	n := c.machines.Add(1)
 	return &machine{simulation: c.simulation, address: fmt.Sprintf("127.1.%d.%d:1", n/250, n%250+1), join: c.addresses}
@@ -151,7 +151,7 @@ func (c *cluster) operate(ctx context.Context, request *nodev1.OperateRequest) (
 	return response.GetOutcome(), err
 }
 
-// settled returns an error unless the directory knows exactly the cluster's machines, and every group has all its voters on them.
+// settled returns an error unless the directory lists exactly the cluster's machines, and every group has its full number of voters and no learner.
 func (c *cluster) settled(ctx context.Context) error {
 	state, err := c.state(ctx)
 	if err != nil {
@@ -181,7 +181,7 @@ func (c *cluster) settled(ctx context.Context) error {
 // commandTimeout is the default -timeout of commands.
 const commandTimeout = 10 * time.Second
 
-// ask makes an operator's call.
+// ask makes one call with commandTimeout, as an operator's command does.
 func ask[Request, Response any](ctx context.Context, method func(context.Context, Request, ...grpc.CallOption) (Response, error), r Request) (Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()

@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-// Pair is two operations that both succeeded and shared a tenant's data. The second started while the first ran, or next after it.
+// Pair is two successful operations that touched the same tenant. The second started while the first ran, or was the next one after it.
 type Pair struct{ First, Second string }
 
-// Coverage says what runs have done.
+// Coverage counts the data, calls, faults and operations of one or more runs.
 type Coverage struct {
 	ClusterTime time.Duration
-	// Partitions counts the tombstones of retention that workers have carried out.
+	// Data counts profiles, Deleted counts deleted objects, and Partitions counts the expired partitions whose objects workers have deleted.
 	Data, Queries, Jobs, Deleted, Partitions, Faults int64
 	Operations                                       map[string]int
 	Pairs                                            map[Pair]int
@@ -39,7 +39,7 @@ func (c Coverage) String() string {
 		c.ClusterTime.Round(time.Second), c.Data, c.Queries, c.Jobs, c.Deleted, c.Partitions, c.Faults, len(c.Pairs), len(kinds)*len(kinds))
 }
 
-// Table has a row for each operation: how often it succeeded, and how often each operation followed it, in the order of the rows.
+// Table formats a row for each operation: its number of successes, and then how often each operation followed it. Columns are ordered like rows.
 func (c Coverage) Table() string {
 	var table strings.Builder
 	for _, first := range Operations() {
@@ -52,7 +52,6 @@ func (c Coverage) Table() string {
 	return table.String()
 }
 
-// coverage summarises the run, once it has ended.
 func (s *simulation) coverage() Coverage {
 	c := Coverage{
 		ClusterTime: time.Since(s.model.start), Queries: s.queries.Load(), Jobs: s.compacted.Load(), Deleted: s.deleted.Load(),

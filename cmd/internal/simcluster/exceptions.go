@@ -15,13 +15,13 @@ import (
 // bucket (recovery.md).
 func (m *model) incomplete(call time.Time) bool { return m.restores.since(call) }
 
-// mayLag reports whether a query may have gone to a mirror's target before the datum was copied there (switching.md).
+// mayLag reports whether a query may have gone to a mirror's target before the profile was copied there (switching.md).
 func (m *model) mayLag(d *datum, call time.Time) bool {
 	return m.rollovers.since(call) && !d.stored.Before(m.synced)
 }
 
-// forgetDeletions records that a switch of metastores does not carry the deletions of tenants, or those of services, over. It returns
-// what must be deleted again (switching.md).
+// forgetDeletions marks the completed deletions of tenants, or with ofServices those of services, as forgotten, because a switch of
+// metastores does not copy them. It returns the tenants or services that must be deleted again (switching.md).
 func (m *model) forgetDeletions(ofServices bool) (again []target) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -35,40 +35,41 @@ func (m *model) forgetDeletions(ofServices bool) (again []target) {
 	return slices.Compact(again)
 }
 
-// mayBeDeleted reports whether a datum was sent before a deletion of its tenant or service had succeeded. Only data that arrives
+// mayBeDeleted reports whether a profile was sent before a deletion of its tenant or service had succeeded. Only data that arrives
 // after the deletion is sure to be kept (compaction.md).
 func (d *datum) mayBeDeleted() bool {
 	return slices.ContainsFunc(d.tenant.deletions, func(x *deletion) bool { return x.concerns(d) && (x.done.IsZero() || !d.made.After(x.done)) })
 }
 
-// mayLookAlive reports whether a tenant may be listed, with a time range, although all its data is deleted. A deleted service counts
-// there until its blocks are gone (compaction.md).
+// mayLookAlive reports whether queries may still list a tenant and its time range although all its data is deleted. They count a
+// deleted service until its blocks are gone (compaction.md).
 func (t *tenant) mayLookAlive() bool {
 	return slices.ContainsFunc(t.deletions, func(x *deletion) bool { return x.service != "" })
 }
 
-// mayReturn reports whether expired data may be back. An undo brings it back (compaction.md), and so do an older backup and a rebuild
-// that finds objects without tombstones (recovery.md).
+// mayReturn reports whether a profile that retention has removed may be visible again. An undo brings it back (compaction.md). So do
+// the restore of an older backup, and a rebuild that finds its object without a tombstone (recovery.md).
 func (m *model) mayReturn(d *datum) bool {
 	return m.readds.since(d.expired) || m.restores.since(d.expired)
 }
 
-// mayLoseTombstones reports whether another operator may have taken the tombstones of retention from a rebuild that is running.
+// mayLoseTombstones reports whether another operation overlapped a rebuild that started at the given time, and may have cancelled or
+// lost the tombstones of expired blocks. The rebuild may then add those blocks.
 func (m *model) mayLoseTombstones(call time.Time) bool {
 	return m.readds.running > 1 || !m.readds.ended.Before(call) || m.restores.since(call)
 }
 
-// mayCountTwice reports whether an operator has added a second copy of a datum. It counts twice until a repair (objects.md), and again
-// after a restore from before that repair. Profiles of a lost or removed block may come back from several older objects (objects.md).
-// So may the deleted profiles of a service, while the cluster does not know the deletion (backups.md).
+// mayCountTwice reports whether a query may return a profile twice. That is allowed in three cases. An operator has added a second
+// copy, which stays until a repair and returns with an older backup (objects.md). Or its block was lost or removed, so that it may come
+// back from several older objects (objects.md). Or its service was deleted, and the cluster has forgotten the deletion (backups.md).
 func (d *datum) mayCountTwice() bool {
 	return d.imported || d.givenUp || slices.ContainsFunc(d.tenant.deletions, func(x *deletion) bool {
 		return x.service == d.service && x.forgotten && d.made.Before(x.done)
 	})
 }
 
-// giveUp records that a block's object is lost, or that an operator is about to remove the block. Its profiles may be missing from then
-// on, and an object that is kept stays in the bucket (objects.md).
+// giveUp records that a block's object is lost, or that an operator is about to remove the block. Queries may miss its profiles from
+// then on. With kept, the object gets no tombstone and may stay in the bucket (objects.md).
 func (o *object) giveUp(lost, kept bool) {
 	o.lost, o.kept = o.lost || lost, o.kept || kept
 	for _, d := range slices.Concat(slices.Collect(maps.Values(o.data))...) {
@@ -76,13 +77,13 @@ func (o *object) giveUp(lost, kept bool) {
 	}
 }
 
-// mayBeListedAgain reports whether a removed block may be back, by a restore or by a rebuild that finds its kept object (objects.md).
+// mayBeListedAgain reports whether a removed block may be in the index again: after a restore, or after a rebuild if its object was kept (objects.md).
 func (m *model) mayBeListedAgain(o *object) bool {
 	return m.restores.since(o.removing) || o.kept && m.readds.since(o.removing)
 }
 
-// forgetBetween records that the cluster has lost what operators did between two times, because it was restored from an older state.
-// It returns what must be deleted again (recovery.md).
+// forgetBetween records that a restore has lost the pause and the deletions that operators made between two times. It returns the
+// tenants and services that must be deleted again (recovery.md).
 func (m *model) forgetBetween(saved, lost time.Time) (again []target) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -99,8 +100,8 @@ func (m *model) forgetBetween(saved, lost time.Time) (again []target) {
 	return slices.Compact(again)
 }
 
-// certainlySaved returns a time before which a restored state has everything. After a fault, the replica that a recovery uses may have been
-// behind without knowing it, so the time of its state is not known (recovery.md).
+// certainlySaved returns a time up to which a restored state certainly has all changes. After a recent fault that is earlier than
+// the state's own time, because a recovery may have used a replica that was behind without knowing it (recovery.md).
 func (o *operation) certainlySaved(saved, lost time.Time) time.Time {
 	behind := false
 	o.model.locked(func() {
@@ -112,30 +113,30 @@ func (o *operation) certainlySaved(saved, lost time.Time) time.Time {
 	return saved
 }
 
-// withoutSkipped drops the backups that a restore of an older state has skipped. They must not be restored later (recovery.md).
+// withoutSkipped drops the backups that are newer than the restored state but older than the loss. They must not be restored later (recovery.md).
 func withoutSkipped(backups []backup.Backup, saved, lost time.Time) []backup.Backup {
 	return slices.DeleteFunc(slices.Clone(backups), func(b backup.Backup) bool {
 		return b.GetTakenAt() > saved.UnixNano() && b.GetTakenAt() < lost.UnixNano()
 	})
 }
 
-// undoable reports whether an undo of the removals since the given time must bring a datum back. Backups do not hold the removals
-// that can still be undone (recovery.md), and a mirror does not copy them (switching.md).
+// undoable reports whether an undo of retention since the given time must bring a profile back. It need not after a restore or a
+// switch of metastores, because neither a backup (recovery.md) nor a mirror (switching.md) has the removals that can still be undone.
 func (m *model) undoable(d *datum, since time.Time) bool {
 	return d.due.After(since) && !m.restores.since(d.due) && !m.switches.since(d.due)
 }
 
-// mayBeLeftOver reports whether an object may stay in the bucket without being listed. That holds if the cluster has not known it since
-// the last restore or switch of metastores, and so also for the results of failed jobs (recovery.md, switching.md).
+// mayBeLeftOver reports whether an object may stay in the bucket although the index does not list it. That is allowed if an operator has kept it, or
+// if the cluster has not known it since the last restore or switch of metastores, as with the results of failed jobs (recovery.md, switching.md).
 func (m *model) mayBeLeftOver(o *object) bool {
 	return o.kept || m.restores.since(o.owed) || m.switches.since(o.owed)
 }
 
-// abandon records that a worker has failed to delete an object, although it reports success (compaction.md).
+// abandon stops requiring that an object is listed or deleted, for example because a worker reported a deletion that had failed (compaction.md).
 func (o *object) abandon() { o.owed = time.Time{} }
 
-// abandonIfExpired is called for a job's result, and for an object whose data a scan has found in other blocks. If a job's sources
-// expire, an undo brings back either the sources or the result, and the rest is left over (recovery.md).
+// abandonIfExpired lets an object stay in the bucket if retention may remove any of its data. It is called for compaction results, and for objects
+// whose data a scan has found in other blocks. An undo brings back either a job's sources or its result, and leaves the rest over (recovery.md).
 func (m *model) abandonIfExpired(o *object) {
 	for _, dataset := range o.data {
 		for _, d := range dataset {
@@ -146,8 +147,8 @@ func (m *model) abandonIfExpired(o *object) {
 	}
 }
 
-// abandonCancelled is called when a segment gets a job. If it had one before, and a tenant was deleted since the segment was made, then
-// a move may have cancelled that job. Its results are left over (recovery.md).
+// abandonCancelled is called when a segment gets a job. If a tenant was deleted since the segment was made, a range move may have
+// cancelled an earlier job of the segment. The results of that job may then stay in the bucket (recovery.md).
 func (m *model) abandonCancelled(segment *object, made time.Time) {
 	for _, t := range m.tenants {
 		if slices.ContainsFunc(t.deletions, func(x *deletion) bool { return x.service == "" && (x.done.IsZero() || !x.done.Before(made)) }) {

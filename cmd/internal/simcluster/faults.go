@@ -31,7 +31,7 @@ var faultKinds = []faultKind{
 	{"lagging listings", func(s *simulation, _ []*machine) (string, func()) { return s.disturb(bucketFault{lagging: true}) }},
 }
 
-// injectFaults follows the plan's faults until the context ends, and then ends those that are left.
+// injectFaults injects the planned faults until the context ends, and then ends those that are still active.
 func (s *simulation) injectFaults(ctx context.Context, faults []Fault) {
 	var lasting sync.WaitGroup
 	defer lasting.Wait()

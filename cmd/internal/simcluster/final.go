@@ -10,7 +10,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// unmet is a rule that does not hold yet.
+// unmet is the error for a rule that does not hold yet. It becomes a violation if the final check times out.
 type unmet struct {
 	rule    Rule
 	detail  string
@@ -19,7 +19,7 @@ type unmet struct {
 
 func (u *unmet) Error() string { return u.detail }
 
-// finalCheck waits, without writers and faults, until the cluster has done all that it still owes.
+// finalCheck runs after writers and faults have stopped. It waits until all dead letters are added, and each object is listed or deleted.
 func (s *simulation) finalCheck() {
 	rules, c := s.scale.compaction.Compaction, s.live.Load()
 	s.model.log("the final check starts")
@@ -29,7 +29,7 @@ func (s *simulation) finalCheck() {
 			owed = append(owed, o)
 		}
 	})
-	// Compaction goes on, so an object may get its tombstone at any time. Once it has been seen listed, it is accounted for.
+	// Compaction continues, so new objects keep getting tombstones. To make the wait end, an object passes for good once a query has listed it.
 	err := await(s.life, operationTimeout+3*(rules.TombstoneDelay+rules.TombstoneRide), func() (err error) {
 		if err := errors.Join(c.settled(s.life), s.idle(), s.rewritten(s.life)); err != nil {
 			return err
@@ -72,7 +72,7 @@ func (s *simulation) idle() error {
 	return errors.Join(err, statusErr)
 }
 
-// unaccounted returns the objects that are in the bucket without a reason. Expired objects have one: they are kept for a day.
+// unaccounted returns the candidates that are still in the bucket, although they are not listed, kept for an undo of retention, or excused.
 func (s *simulation) unaccounted(candidates []*object) (left []*object, err error) {
 	accounted, err := s.live.Load().expired(s.life)
 	if err != nil {
@@ -115,7 +115,7 @@ func (c *cluster) expired(ctx context.Context) (map[string]bool, error) {
 	return names, errors.Join(err, groupErrors(response.GetGroups()))
 }
 
-// lettersAdded returns an error if no query has ever found a datum that has a dead letter.
+// lettersAdded returns an error if a profile has a dead letter, but no query has ever returned it.
 func (m *model) lettersAdded() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// accountOperations is the number of the operators' events that the account of a violation shows.
+// accountOperations limits the operators' events that Violation.Account shows.
 const accountOperations = 24
 
 // Violation is a broken rule.
@@ -28,16 +28,16 @@ func (v *Violation) Error() string {
 type event struct {
 	at   time.Duration
 	text string
-	// tenants is set for the events of operations.
+	// tenants holds the tenants that an operation's event concerns. It is 0 for other events.
 	tenants tenantSet
 }
 
-// tenantSet has one bit for each tenant's lane.
+// tenantSet has one bit for each tenant, at the position tenant.lane.
 type tenantSet uint8
 
 const allTenants tenantSet = 1<<tenantCount - 1
 
-// journal writes the history of a run, and keeps its first violation. Later ones are mostly consequences.
+// journal writes the history of a run, and keeps only its first violation, because later ones mostly follow from the first.
 type journal struct {
 	start time.Time
 	// stop ends the run.
@@ -57,7 +57,7 @@ func (j *journal) line(e event) string {
 
 func (j *journal) log(format string, args ...any) event { return j.logFor(0, format, args...) }
 
-// logFor writes an event to the history, and keeps it for the accounts of the given tenants.
+// logFor writes an event to the history, and keeps it for the report of any violation that concerns one of the given tenants.
 func (j *journal) logFor(tenants tenantSet, format string, args ...any) event {
 	e := event{time.Since(j.start), strings.TrimSpace(fmt.Sprintf(format, args...)), tenants}
 	j.mu.Lock()
@@ -69,7 +69,7 @@ func (j *journal) logFor(tenants tenantSet, format string, args ...any) event {
 	return e
 }
 
-// violate ends the run. The tenant may be nil. If objects are given, the caller holds the model's lock.
+// violate records a violation and ends the run. The tenant may be nil. If objects are given, the caller holds the model's lock.
 func (j *journal) violate(rule Rule, detail string, t *tenant, objects ...*object) {
 	last := j.log("VIOLATION: %s: %s", rule, detail)
 	j.mu.Lock()

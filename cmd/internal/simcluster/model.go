@@ -31,10 +31,10 @@ const (
 	RuleServes       Rule = "the cluster serves after faults end"
 )
 
-// Operators never remove data of the first steadyTenants tenants, so the history checker can judge their queries too.
+// Operators never remove data of the first steadyTenants tenants. Package history requires that, so it checks only their queries.
 const tenantCount, steadyTenants = 5, 2
 
-// datum is one profile.
+// datum is one profile, with all that the model knows about it.
 type datum struct {
 	history.Datum
 	tenant  *tenant
@@ -43,13 +43,13 @@ type datum struct {
 	made, oldest time.Time
 	// stored is the time from which queries must find the datum. It is zero while the outcome of the add is unknown.
 	stored time.Time
-	// lettered is set if the writer has left a dead letter, so that the datum must appear at some time.
+	// lettered is set if the writer has left a dead letter, so that queries must find the datum eventually.
 	lettered bool
 	// due is when retention was first allowed to remove the datum, and expired is when a query showed that it had done so.
 	due, expired time.Time
 	// imported is set if an operator has added a second copy.
 	imported bool
-	// givenUp is set if a block with the datum was lost, or an operator has started to remove one.
+	// givenUp is set if the object of a block with the datum was lost, or an operator has started to remove such a block.
 	givenUp bool
 	objects []*object
 }
@@ -61,7 +61,7 @@ type tenant struct {
 	deletions []*deletion
 	// period is the retention period in the nodes' settings, and approved is the period that an operator has approved. 0 means none.
 	period, approved time.Duration
-	// silentUntil is when the tenant's senders start again.
+	// silentUntil is the time until which writers send no data of this tenant.
 	silentUntil time.Time
 }
 
@@ -78,7 +78,7 @@ type deletion struct {
 	forgotten     bool
 }
 
-// concerns reports whether a datum of the deletion's tenant belongs to its target.
+// concerns reports whether the deletion covers a datum's service. The datum must be of the deletion's tenant.
 func (x *deletion) concerns(d *datum) bool { return x.service == "" || x.service == d.service }
 
 // removes reports whether the deletion has certainly removed a datum of its tenant.
@@ -90,12 +90,12 @@ func (x *deletion) removes(d *datum) bool {
 type object struct {
 	name string
 	data content
-	// owed is the last time at which the cluster showed that it knows the object. It must then list the block, or have it deleted.
+	// owed is when the cluster last showed that it knows the object. From then on it must either list the block, or have the object deleted.
 	owed   time.Time
 	events []event
-	// assigned is the start of the last poll that brought a job over this segment.
+	// assigned is the start time of the last poll that returned a compaction job for this segment.
 	assigned time.Time
-	// results are the blocks that jobs have made of this one.
+	// results holds the blocks that compaction jobs have made from this block.
 	results []*object
 	// lost is set if the bucket has lost the object, and kept if the block is removed without a tombstone.
 	lost, kept bool
@@ -103,7 +103,7 @@ type object struct {
 	removing, removed time.Time
 }
 
-// model knows what a cluster and its bucket must hold. Clients and operators tell it what they do and see.
+// model tracks what the index and the bucket must hold. Clients and operators report to it what they do and see.
 type model struct {
 	*journal
 	bucket *bucket
@@ -113,23 +113,23 @@ type model struct {
 	mu      sync.Mutex
 	tenants []*tenant
 	objects map[string]*object
-	// restores spans the time from a loss to the end of the catch-up. readds spans the commands that add blocks from the bucket.
+	// restores is active from the loss of nodes until the index has caught up with the bucket. readds is active during commands that add blocks from the bucket.
 	restores, readds activity
-	// switches spans a switch of metastores, and rollovers the part of it in which queries use the mirror's target. synced is a time
-	// before which that target has everything.
+	// switches is active during a switch of metastores, and rollovers during the part of it in which queries use the mirror's target.
+	// That target has all data that was stored before the time synced.
 	switches, rollovers activity
 	synced              time.Time
-	// paused is when a pause was acknowledged. It is zero once an operator has started to end the pause.
+	// paused is when the cluster acknowledged a pause of compaction. It is zero once an operator has started to resume compaction.
 	paused time.Time
 }
 
-// activity tracks work of one kind.
+// activity records how many tasks of one kind are running, and when the last one ended.
 type activity struct {
 	running int
 	ended   time.Time
 }
 
-// since reports whether such work has run at any time since the given one.
+// since reports whether such a task has been running at any time from t on.
 func (a activity) since(t time.Time) bool { return a.running > 0 || !a.ended.Before(t) }
 
 func newModel(j *journal, b *bucket, grace time.Duration) *model {
@@ -198,7 +198,7 @@ const (
 	absent
 )
 
-// expect returns what a query that started at the given time, and has just ended, must show of a datum. The caller holds m.mu.
+// expect returns whether a query must, must not or may return a datum. The query started at the given time and has just ended. The caller holds m.mu.
 func (m *model) expect(d *datum, call time.Time) expectation {
 	m.noteDue(d)
 	deleted := func(x *deletion) bool { return x.removes(d) && x.done.Before(call) }
@@ -215,7 +215,7 @@ func (m *model) expect(d *datum, call time.Time) expectation {
 	return either
 }
 
-// noteDue records whether retention may remove a datum now.
+// noteDue sets d.due when retention is first allowed to remove the datum.
 func (m *model) noteDue(d *datum) {
 	if period := d.tenant.approved; period != 0 && d.due.IsZero() && m.pastPeriod(d.oldest, d.made, period) {
 		d.due = time.Now()
@@ -259,7 +259,7 @@ func (m *model) judgeBlocks(t *tenant, call time.Time, blocks []*metastorev1.Blo
 	m.recordQuery(t, call, in)
 }
 
-// judgeDatum checks that a query was right to find a datum in the given object, or to miss it if the object is nil.
+// judgeDatum reports a violation if a query wrongly returned or missed a datum. The object is the one that had the datum, or nil if none did.
 func (m *model) judgeDatum(d *datum, call time.Time, in *object) {
 	switch want := m.expect(d, call); {
 	case in != nil && want == absent:
@@ -273,7 +273,7 @@ func (m *model) judgeDatum(d *datum, call time.Time, in *object) {
 	}
 }
 
-// recordQuery gives the history checker a response's newest data. Older data would make a long history too large.
+// recordQuery passes the newest data of a response to package history. Including older data would take too much memory in a long run.
 func (m *model) recordQuery(t *tenant, call time.Time, in []*object) {
 	if t.lane >= steadyTenants || len(in) == 0 || m.rollovers.since(call) {
 		return
@@ -287,7 +287,7 @@ func (m *model) recordQuery(t *tenant, call time.Time, in []*object) {
 	m.steady.Query(query)
 }
 
-// judgeSummary checks a response that only summarises a tenant's data. key maps a datum to the value that stands for it.
+// judgeSummary checks the response to a label or tenant query. shown holds the response's values, and key returns the value that a datum causes.
 func (m *model) judgeSummary(what string, t *tenant, call time.Time, shown map[string]bool, key func(*datum) string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -309,7 +309,7 @@ func (m *model) judgeSummary(what string, t *tenant, call time.Time, shown map[s
 	}
 }
 
-// judgeJob checks that a poll that started at the given time was allowed to get a job.
+// judgeJob reports a violation if a poll got a job although compaction was paused before the poll started.
 func (m *model) judgeJob(job *metastorev1.CompactionJob, call time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -20,26 +20,27 @@ const (
 	operatorsMax     = 3
 )
 
-// subject is something that only one operator changes at a time.
+// subject is a part of the cluster that only one operation may change at a time.
 type subject int
 
 const (
 	nothing subject = iota
-	// machines are changed in turn, because two losses at once could destroy every copy.
+	// Only one operation at a time changes machines, because two losses at once could destroy every replica.
 	machines
-	// The pause and the retention periods are changed in turn, because otherwise nobody could say what they should be.
+	// The same goes for the pause of compaction and for retention periods, because the model could not predict the outcome of concurrent changes.
 	thePause
 	periods
 )
 
-// kind is an operation of the manual. Its function returns errStuck if a command did not do its job. Other errors are refusals.
+// kind is an operation that the manual describes. Its function returns errStuck if a command that must succeed did not, which is a
+// violation. Any other error means that the cluster refused the operation, which is allowed.
 type kind struct {
 	name    string
 	changes subject
 	run     func(*operation, context.Context) error
 	// replacesIndex is set for restores and recoveries.
 	replacesIndex bool
-	// besideMirror is set if the operation may overlap a switch of metastores. The others need Skerry's compaction or its bucket.
+	// besideMirror is set if the operation may overlap a switch of metastores. Others need compaction or the bucket, which a mirror takes from Skerry.
 	besideMirror bool
 }
 
@@ -79,12 +80,11 @@ func Operations() (names []string) {
 	return names
 }
 
-// operators is what the operators remember. The model's lock guards backups and pausing, and the turn at the machines guards
-// former.
+// operators holds the state that operations share. The model's lock guards backups and pausing. Only operations that change machines use former.
 type operators struct {
 	started []*operation
 	backups []backup.Backup
-	// pausing is when an operator began to want compaction paused, or zero if none does.
+	// pausing is when the running pause operation started, or zero if none runs.
 	pausing time.Time
 	former  *remains
 }
@@ -103,13 +103,13 @@ type operation struct {
 	succeeded    bool
 }
 
-// followSteps starts the plan's operations until the context ends, and then waits for them.
+// followSteps starts the planned operations until the context ends, and then waits until they have ended.
 func (s *simulation) followSteps(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	free, previous := make(chan struct{}, operatorsMax), func() {}
 	last := map[subject]func(){}
-	var apart sync.WaitGroup // This counts the running operations that must not overlap a switch, and the switch itself.
+	var apart sync.WaitGroup // This counts the running operations without besideMirror, including a switch itself.
 	switching := false
 	for number, step := range s.plan.Steps {
 		k := kinds[slices.Index(Operations(), step.Operation)]
@@ -149,8 +149,8 @@ func (s *simulation) followSteps(ctx context.Context) {
 	}
 }
 
-// skips reports whether an operation must not start yet. A run of more than a day begins with retention, whose tombstones would never
-// become due if a restore dropped them or an undo withdrew them.
+// skips reports whether an operation must be left out at this time. A run of more than a day starts with retention, to test the
+// deletion of expired objects a day later. An early restore or undo would drop the tombstones before then.
 func (s *simulation) skips(k kind) bool {
 	elapsed := time.Since(s.model.start)
 	return s.plan.Length > retentionCycle && (k.replacesIndex && elapsed < retentionCycle || k.name == "undo" && elapsed < 2*time.Hour)
@@ -187,7 +187,7 @@ func (o *operation) repeat(ctx context.Context, command func(*cluster) error) er
 	})
 }
 
-// commands returns the commands of package recovery for a cluster.
+// commands returns a recovery.Client that runs commands against a cluster.
 func (o *operation) commands(c *cluster) *recovery.Client {
 	log := recovery.Log(func(text string) { o.model.log("#%d prints: %s", o.number, text) })
 	return &recovery.Client{Dial: o.dialWithRoles, Addr: c.router.address, Timeout: commandTimeout, Actor: o.name, Places: o.places, Progress: progress{log, o}}

@@ -53,7 +53,7 @@ func (o *operation) resume(ctx context.Context) error {
 		if o.model.locked(func() { wanted = !o.pausing.IsZero() }); wanted {
 			return nil
 		}
-		defer o.model.locked(func() { o.model.paused = time.Time{} }) // This may have ended a pause that began at the same time.
+		defer o.model.locked(func() { o.model.paused = time.Time{} }) // This resume may have ended a concurrent pause.
 		return c.controlCompaction(ctx, nodev1.ControlCompactionRequest_ACTION_RESUME)
 	})
 }
@@ -71,7 +71,7 @@ func (m *model) periods() (retention.Periods, error) {
 
 // expire gives a tenant a retention period that needs an approval, approves it, and waits until the expired blocks are gone.
 func (o *operation) expire(ctx context.Context) error {
-	t, period := o.tenant, 20*time.Second+time.Duration(o.number)*time.Millisecond // Earlier approvals do not cover a new period.
+	t, period := o.tenant, 20*time.Second+time.Duration(o.number)*time.Millisecond // The period is unique, so it needs a new approval.
 	o.touched = 1 << t.lane
 	o.model.locked(func() { t.period = period })
 	o.linger(ctx, 20*time.Second)
@@ -91,7 +91,7 @@ func (o *operation) expire(ctx context.Context) error {
 	})
 }
 
-// undo corrects all retention periods, and brings back what retention has removed in the last half hour.
+// undo turns retention off for all tenants, and brings back the blocks that it has removed in the last half hour.
 func (o *operation) undo(ctx context.Context) error {
 	m := o.model
 	eachDatum := func(change func(*datum)) {
@@ -167,7 +167,7 @@ func (o *operation) delete(ctx context.Context, t target) error {
 	})
 }
 
-// deadLetters keeps the writers from the cluster for a while, and then runs skerry dlq retry.
+// deadLetters makes writers leave dead letters instead of adding segments for a while, and then runs skerry dlq retry.
 func (o *operation) deadLetters(ctx context.Context) error {
 	o.lettersOnly.Add(1)
 	o.linger(ctx, 8*o.scale.segment)

@@ -16,8 +16,8 @@ import (
 
 const groupsMax = 4
 
-// change plans a request from the current map and sends it, until it is accepted. It then waits until left returns nil, unless the
-// cluster is replaced first.
+// change builds a request from the current range map and sends it, and retries both until the cluster accepts. It then waits until
+// the function left, which describes the remaining work, returns nil, or until a restore has replaced the cluster.
 func (o *operation) change(ctx context.Context, plan func(*clusterv1.Map, *nodev1.OperateRequest),
 	left func(*nodev1.OperateResponse, *nodev1.ClusterStateResponse) error) error {
 	var response *nodev1.OperateResponse
@@ -63,7 +63,7 @@ func operationLeft(response *nodev1.OperateResponse, state *nodev1.ClusterStateR
 
 func dataGroups(m *clusterv1.Map) []*clusterv1.Group { return m.Proto().GetGroups()[1:] }
 
-// point returns the point of a stream, or of a shard of the operation's tenant.
+// point returns the position in the hash space that the operation works on: that of a shard's segments, or of a shard of its tenant.
 func (o *operation) point() (clusterv1.Keyspace, uint64) {
 	if o.focus.Stream {
 		return clusterv1.BlockPoint("", o.focus.Shard)
@@ -159,7 +159,7 @@ func (o *operation) join(ctx context.Context) error {
 	return o.grow(ctx, len(o.live.Load().members())+1)
 }
 
-// leave shrinks the cluster by at least one node. Each node is either decommissioned, or lost and declared so.
+// leave shrinks the cluster by at least one node. Each node is either decommissioned, or crashes and is marked as lost.
 func (o *operation) leave(ctx context.Context) error {
 	c := o.live.Load()
 	err := o.grow(ctx, nodesMin+1)

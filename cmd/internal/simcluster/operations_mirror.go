@@ -24,7 +24,7 @@ import (
 
 const switchName = "mirror"
 
-// client is a kind of Pyroscope's components.
+// client is a kind of Pyroscope component: readers, writers or workers.
 type client int
 
 const (
@@ -49,7 +49,7 @@ func (m *machine) bucket() objects.Bucket {
 	return m.objects
 }
 
-// ownerless gives one node an owner record of its own, so that it ignores the real one.
+// ownerless is a bucket that stores one node's owner record under another name, so that the node ignores the real record.
 type ownerless struct {
 	objects.Bucket
 	node string
@@ -71,7 +71,7 @@ func (b ownerless) PutIfAbsent(ctx context.Context, name string, content []byte)
 	return b.Bucket.PutIfAbsent(ctx, b.rename(name), content)
 }
 
-// install starts an empty cluster, and waits until it serves. With one node, it plays Pyroscope's metastore.
+// install starts an empty cluster, and waits until it serves. A cluster of one node stands in for Pyroscope's metastore.
 func (o *operation) install(ctx context.Context, nodes int, p Plan) (*cluster, error) {
 	c, err := o.newCluster(nodes)
 	if err != nil {
@@ -90,7 +90,7 @@ func (o *operation) install(ctx context.Context, nodes int, p Plan) (*cluster, e
 
 func (c *cluster) uninstall() error { return c.scrap(append(c.members(), c.router)...) }
 
-// withoutAdmin makes a server look like Pyroscope's metastore.
+// withoutAdmin is an interceptor that rejects calls to Skerry's own services, so that a server looks like Pyroscope's metastore.
 func withoutAdmin(ctx context.Context, method string, request, response any, c *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
 	if strings.HasPrefix(method, "/skerry.") {
 		return status.Error(codes.Unimplemented, "unknown service")
@@ -98,11 +98,11 @@ func withoutAdmin(ctx context.Context, method string, request, response any, c *
 	return invoke(ctx, method, request, response, c, options...)
 }
 
-// switchover has what the commands of one switch share.
+// switchover holds the state that the commands of one switch of metastores share.
 type switchover struct {
 	*operation
 	from, to *cluster
-	// options has the flags, and intercept sees the calls to Pyroscope's metastore.
+	// options holds the commands' flags, and intercept holds the interceptors for calls to Pyroscope's metastore.
 	options   mirror.Options
 	intercept []grpc.UnaryClientInterceptor
 
@@ -157,18 +157,18 @@ func (s *switchover) start(ctx context.Context, run func(context.Context)) (stop
 // follow runs the mirror under a supervisor, which restarts it after a failure.
 func (s *switchover) follow(ctx context.Context) (stop func()) {
 	return s.start(ctx, func(ctx context.Context) {
-		_ = s.repeat(ctx, func(*cluster) error { return s.command(ctx, (*mirror.Mirror).Follow) }) // The operator misses the mirror's output.
+		_ = s.repeat(ctx, func(*cluster) error { return s.command(ctx, (*mirror.Mirror).Follow) }) // A failure shows when prints times out.
 	})
 }
 
-// printed returns how many of the commands' lines have a text.
+// printed counts the lines of the commands' output that contain a text.
 func (s *switchover) printed(text string) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(slices.DeleteFunc(slices.Clone(s.notes), func(line string) bool { return !strings.Contains(line, text) }))
 }
 
-// prints waits until a command prints a text from now on.
+// prints waits until a command prints a new line that contains a text.
 func (s *switchover) prints(ctx context.Context, text string) error {
 	before := s.printed(text)
 	return await(ctx, operationTimeout, func() error {
@@ -179,7 +179,7 @@ func (s *switchover) prints(ctx context.Context, text string) error {
 	})
 }
 
-// stopWorkers stops the workers, and waits until no dead letter from before is left. Its segment may have been compacted already.
+// stopWorkers stops the workers, and waits until all earlier dead letters are recovered, because their segments may already be compacted.
 func (o *operation) stopWorkers(ctx context.Context) error {
 	o.workersStopped.Store(true)
 	sleep(ctx, pollInterval+cleanupTimeout)
@@ -194,7 +194,7 @@ func (o *operation) stopWorkers(ctx context.Context) error {
 	})
 }
 
-// carryOver takes the steps from the one that waits for "in sync" to the end of skerry mirror finish.
+// carryOver completes a switch: it waits until the mirror is in sync, moves readers and writers to the target, and runs skerry mirror finish.
 func (s *switchover) carryOver(ctx context.Context, stopMirror func()) error {
 	defer stopMirror()
 	synced := time.Now()
@@ -203,7 +203,7 @@ func (s *switchover) carryOver(ctx context.Context, stopMirror func()) error {
 	}
 	if s.random.IntN(2) == 0 {
 		s.say("loses the owner record")
-		_ = s.objects.Delete(ctx, ownerObject) // If that fails, the record merely stays.
+		_ = s.objects.Delete(ctx, ownerObject) // If this fails, the test continues with the record in place.
 	}
 	s.model.locked(func() { s.model.synced = synced })
 	defer s.model.begin(&s.model.rollovers)()
@@ -230,7 +230,7 @@ func (s *switchover) carryOver(ctx context.Context, stopMirror func()) error {
 	defer cancel()
 	return s.repeat(ctx, func(*cluster) error {
 		err := s.command(ctx, (*mirror.Mirror).Finish)
-		// The operator may have acted on the verification of the interrupted command.
+		// The simulated operator may have stopped the old metastore when the interrupted command printed "verified". Start it again if asked to.
 		if err != nil && (strings.Contains(err.Error(), "start it again") || strings.Contains(err.Error(), "is Pyroscope's metastore running")) {
 			for _, m := range old {
 				m.start()
@@ -240,7 +240,7 @@ func (s *switchover) carryOver(ctx context.Context, stopMirror func()) error {
 	})
 }
 
-// switchTwice takes the way back to Pyroscope's metastore, lets that work for a while, and then switches to a new Skerry cluster.
+// switchTwice switches back to Pyroscope's metastore, uses it for a while, and then switches to a new Skerry cluster.
 func (o *operation) switchTwice(ctx context.Context) error {
 	defer o.model.begin(&o.model.readds)()
 	end := o.model.begin(&o.model.switches)
@@ -252,7 +252,8 @@ func (o *operation) switchTwice(ctx context.Context) error {
 	if err := o.switchToSkerry(ctx); err != nil {
 		return errors.Join(errStuck, err)
 	}
-	// Deleted services stay away during both switches. But the new cluster does not know them, so a rebuild could add their leftovers.
+	// Delete the services again. Their data stayed hidden during both switches, but the new cluster does not know of the deletions, so a
+	// rebuild could add their leftover objects.
 	again = append(again, o.model.forgetDeletions(true)...)
 	end()
 	var err error
@@ -295,7 +296,7 @@ func (o *operation) switchToSkerry(ctx context.Context) error {
 	}
 	s := o.newSwitchover(stock, c)
 	stop := s.follow(ctx)
-	// Other operators wait for the mirror's start, because it refuses a cluster in which a tenant has been deleted.
+	// Make the cluster live only once the mirror has started, because a new mirror refuses a cluster in which a tenant was deleted.
 	err = s.prints(ctx, "mirroring")
 	if o.live.Store(c); err != nil {
 		stop()

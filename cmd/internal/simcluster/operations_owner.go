@@ -15,15 +15,15 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// This file has the loss of the bucket's owner record.
+// This file has the operation that removes the bucket's owner record.
 
 // RuleOwnerStays is broken if the owner record names another cluster, although no operator has asked for that.
 const RuleOwnerStays Rule = "only an operator changes the bucket's owner"
 
 const ownerObject = "skerry-owner.json"
 
-// recordedOwner returns the cluster that the owner record names, or "". It is the model's view, so no fault applies. With expire it
-// also removes the record, as a lifecycle rule does.
+// recordedOwner returns the cluster that the owner record names, or "". No injected fault applies. With expire it also deletes the
+// record, as a lifecycle rule of the bucket would.
 func (b *bucket) recordedOwner(expire bool) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -41,8 +41,8 @@ func (b *bucket) recordedOwner(expire bool) string {
 	return record.ClusterID
 }
 
-// loseOwnerRecord lets a lifecycle rule remove the owner record, once or again and again. Often a test cluster uses the bucket
-// meanwhile. Its node restarts, or a new node joins it, and it must go on holding back.
+// loseOwnerRecord deletes the owner record once or repeatedly, as a lifecycle rule would. In most cases a second cluster uses the
+// bucket meanwhile. That cluster must not claim the bucket, even if its node restarts or a new node joins it.
 func (o *operation) loseOwnerRecord(ctx context.Context) (err error) {
 	owner, err := o.awaitOwnerRecord(ctx)
 	if err != nil {
@@ -106,7 +106,7 @@ func finds(state *nodev1.ClusterStateResponse, code string) bool {
 	return slices.ContainsFunc(state.GetFindings(), func(f *nodev1.Finding) bool { return f.GetCode() == code })
 }
 
-// secondCluster starts a new cluster on a bucket that has an owner. A client adds a block, so the cluster would claim a free bucket.
+// secondCluster starts another cluster on the live cluster's bucket. It adds a block, because a cluster with a writer claims a bucket without an owner.
 func (o *operation) secondCluster(ctx context.Context) (*cluster, error) {
 	c, err := o.newCluster(1)
 	if err == nil {

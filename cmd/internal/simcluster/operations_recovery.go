@@ -18,8 +18,8 @@ import (
 
 // This file has backups, and the operations that follow the loss of a majority or of all nodes.
 
-// reactionTime is the least time between a loss and the operator's first command. By then workers have finished the deletions of the
-// lost cluster, and listings show all that it has acknowledged.
+// reactionTime is the minimum time between the loss of nodes and the operator's first command. By then workers have finished the
+// deletions that the lost cluster ordered, and even lagging listings show all blocks that it has acknowledged.
 const reactionTime = max(cleanupTimeout, listingLag)
 
 // places keeps backups below prefixes of one bucket.
@@ -70,7 +70,7 @@ func (o *operation) recentBackup(ctx context.Context) (b backup.Backup, err erro
 	return pick(o.random, all[max(0, len(all)-2):]), nil
 }
 
-// catchUp repeats a command that ends a restore. It adds -drop-absent once the command has advised that, since the bucket is right.
+// catchUp repeats a command that completes a restore. It adds -drop-absent or -supersede once an error advises that, because the bucket is the right one.
 func (o *operation) catchUp(ctx context.Context, command func(*recovery.Client, recovery.TakeOver) error) error {
 	takeOver := recovery.TakeOver{Bucket: o.objects}
 	return o.repeat(ctx, func(c *cluster) error {
@@ -83,7 +83,7 @@ func (o *operation) catchUp(ctx context.Context, command func(*recovery.Client, 
 	})
 }
 
-// disaster crashes machines of the live cluster, runs a remedy, and then takes the steps that the manual lists for afterwards.
+// disaster crashes machines of the live cluster, and runs the given restore or recovery. It then takes the steps that the manual lists next.
 func (o *operation) disaster(ctx context.Context, lost *remains, remedy func() error) error {
 	end := o.model.begin(&o.model.restores)
 	o.say("loses %v", addressesOf(lost.nodes))
@@ -91,7 +91,7 @@ func (o *operation) disaster(ctx context.Context, lost *remains, remedy func() e
 	sleep(ctx, reactionTime)
 	lostAt := time.Now()
 	var pause time.Time
-	o.model.locked(func() { pause, o.model.paused = o.model.paused, time.Time{} }) // Only the remedy shows whether the pause was saved.
+	o.model.locked(func() { pause, o.model.paused = o.model.paused, time.Time{} }) // The restore may lose the pause.
 	if err := remedy(); err != nil {
 		return err
 	}
@@ -202,7 +202,7 @@ func (o *operation) restoreCopy(ctx context.Context) error {
 	return errors.Join(err, c.scrap(append(c.members(), c.router)...), c.conn.Close())
 }
 
-// probe polls a cluster that does not own the bucket, and checks that it hands out no deletions. The jobs are left undone.
+// probe polls a cluster that does not own the bucket, and checks that no job deletes objects. It does not run the jobs.
 func (o *operation) probe(ctx context.Context, c *cluster) {
 	for range 4 {
 		sleep(ctx, pollInterval)
@@ -215,7 +215,7 @@ func (o *operation) probe(ctx context.Context, c *cluster) {
 	}
 }
 
-// majority returns the map of a settled cluster, and a majority of the voters of the group that a function chooses.
+// majority waits until the cluster has settled, and returns its range map and a random majority of the voters of the chosen group.
 func (o *operation) majority(ctx context.Context, group func(*clusterv1.Map) uint64) (m *clusterv1.Map, voters []*machine, err error) {
 	err = o.repeat(ctx, func(c *cluster) error {
 		state, err := c.state(ctx)
@@ -244,7 +244,7 @@ func (o *operation) recoverOptions(m *clusterv1.Map, takeOver recovery.TakeOver)
 	return recovery.RecoverOptions{To: fmt.Sprint("recovered-", o.number), Confirm: m.Proto().GetCluster().GetClusterId(), TakeOver: takeOver}
 }
 
-// recoverGroups loses two replicas of a group with data. It takes five nodes for the directory to survive that.
+// recoverGroups crashes two replicas of a data group, and recovers the group. It grows to five nodes first, so that the directory keeps its quorum.
 func (o *operation) recoverGroups(ctx context.Context) error {
 	if err := o.grow(ctx, 5); err != nil {
 		return err
@@ -296,13 +296,13 @@ func (o *operation) recoverCluster(ctx context.Context) error {
 // remains are nodes that have left the live cluster, but still have their disks.
 type remains struct {
 	nodes []*machine
-	// whole is set if the nodes have the majority of an earlier cluster.
+	// whole is set if the nodes include a majority of an earlier cluster's directory, so that they can run as that cluster.
 	whole bool
-	// mustStop is set unless the live cluster comes from a restore that does not supersede.
+	// mustStop is set if the nodes must exit when they meet the live cluster. It is false after a restore that does not supersede their cluster.
 	mustStop bool
 }
 
-// keep remembers the last nodes that have left, and scraps those that left before.
+// keep remembers the nodes that have just left, for returnOldNodes, and deletes the disks of those that left before.
 func (o *operation) keep(left *remains) (err error) {
 	if o.former != nil {
 		err = o.live.Load().scrap(o.former.nodes...)
@@ -311,8 +311,8 @@ func (o *operation) keep(left *remains) (err error) {
 	return err
 }
 
-// returnOldNodes starts the nodes that left last. An earlier cluster first runs cut off from the live one, and must leave the bucket
-// alone. When the nodes then meet the live cluster, they must stop.
+// returnOldNodes restarts the nodes that left last. At first they are cut off from the live cluster, and must not have objects
+// deleted even if they can run as their old cluster. When the partition ends, they must stop (see remains.mustStop).
 func (o *operation) returnOldNodes(ctx context.Context) error {
 	if o.former == nil {
 		if err := o.leave(ctx); err != nil {

@@ -11,8 +11,8 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// removeBlock takes one of a tenant's blocks out of the index with skerry block remove. In half of the cases the bucket has lost the
-// object, and then check objects -drop-absent may do it.
+// removeBlock takes one of a tenant's blocks out of the index with skerry block remove. In half of the cases it first deletes the
+// object, and may then use skerry check objects -drop-absent instead.
 func (o *operation) removeBlock(ctx context.Context) error {
 	o.touched = 1 << o.tenant.lane
 	blocks, _ := o.queryBlocks(ctx, o.tenant) // Without a response there is nothing to remove.

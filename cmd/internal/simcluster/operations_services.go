@@ -30,8 +30,8 @@ func (o *operation) sendServiceDeletion(ctx context.Context, c *cluster, of targ
 	return false, err
 }
 
-// rewritten returns an error until all deletions of services are done. If the rewriting has stopped, it does what the manual says: no
-// worker reads metadata from the bucket any more, and the rewriting is retried.
+// rewritten returns an error until all deletions of services are done. If the cluster has stopped rewriting a service's blocks, it
+// follows the manual: it makes all workers take metadata from the metastore instead of the bucket, and retries the deletion.
 func (s *simulation) rewritten(ctx context.Context) error {
 	c := s.live.Load()
 	for _, t := range s.model.tenants[steadyTenants:] {

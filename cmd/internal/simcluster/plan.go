@@ -21,7 +21,7 @@ const (
 // Options select a plan.
 type Options struct {
 	Seed uint64
-	// Length is the cluster time during which operations and faults start.
+	// Length is the simulated time during which operations and faults start.
 	Length time.Duration
 	// RealDelays keeps the product's default delays of compaction and deletion. Otherwise they are minutes.
 	RealDelays bool
@@ -29,14 +29,14 @@ type Options struct {
 	Only []string
 }
 
-// Plan is everything that a seed fixes. The timing of clients and nodes differs between runs.
+// Plan holds the choices that a seed determines. The timing of clients and nodes still differs between runs with the same plan.
 type Plan struct {
 	Options
 	// Start is a few minutes before the end of a partition, so that retention soon has something to remove.
 	Start  time.Time
 	Format uint32
 	Groups int
-	// Steps has more operations than fit into the run.
+	// Steps lists more operations than the run has time for, so that it never runs out.
 	Steps  []Step
 	Faults []Fault
 }
@@ -44,7 +44,7 @@ type Plan struct {
 // Step is one operation.
 type Step struct {
 	Operation string
-	// The step starts Pause after the previous one has ended or, if Overlaps is set, has started.
+	// The step starts the duration Pause after the end of the previous step, or after its start if Overlaps is set.
 	Pause    time.Duration
 	Overlaps bool
 	Focus    Focus
@@ -52,7 +52,7 @@ type Step struct {
 	Choices uint64
 }
 
-// Focus is the data that an operation works on. It changes rarely, so that operations in a row meet on the same data.
+// Focus is the data that an operation works on. It changes rarely, so that consecutive operations affect the same data.
 type Focus struct {
 	Tenant int
 	Shard  uint32
@@ -129,7 +129,7 @@ func NewPlan(o Options) (Plan, error) {
 	return p, nil
 }
 
-// pairsPerSeed is about the number of pairs of operations that a run of half an hour gets through.
+// pairsPerSeed is roughly the number of pairs of operations that a run of half an hour completes.
 const pairsPerSeed = 20
 
 // operations returns a sequence of n operations. Consecutive even seeds walk through the list of all ordered pairs. An odd seed draws

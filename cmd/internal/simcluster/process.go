@@ -22,7 +22,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/disk"
 )
 
-// errCrashed is the cause with which a process is cut off from the network without a handover.
+// errCrashed is the cancellation cause that simulates a crash: the process loses the network at once, and transfers no leaderships.
 var errCrashed = errors.New("the process has crashed")
 
 // machine runs one process: a node with its router, or a router alone.
@@ -31,17 +31,17 @@ type machine struct {
 	// address is also the machine's name in the network.
 	address string
 	hasNode bool
-	// playsPyroscope is set if the node stands in for Pyroscope's metastore, which knows no owner record and applies no retention here.
+	// playsPyroscope is set if the node stands in for Pyroscope's metastore. It then ignores the owner record, and applies no retention.
 	playsPyroscope bool
 	// join returns the addresses that the process's -join resolves to.
 	join func() []string
-	// founding and founderID are set until the first start of a node that bootstraps a cluster.
+	// founding is the first range map, and founderID is the node's id in it. They are set until the first start of a node that creates a cluster.
 	founding  *clusterv1.RangeMap
 	founderID string
 
 	// node is the node that runs, or that ran last.
 	node atomic.Pointer[shardgroup.Node]
-	// dismissed is set once the machine is meant to leave its cluster. Faults then leave it alone, and its process may exit.
+	// dismissed is set once the machine is meant to leave its cluster. No fault is then injected into it, and its process may exit.
 	dismissed atomic.Bool
 	process   atomic.Pointer[process]
 }
@@ -51,7 +51,7 @@ type process struct {
 	exited context.Context
 }
 
-// start starts the machine's process, unless it runs. As in the real server, a node that a recovery has retired starts again.
+// start starts the machine's process, unless it is running. As in the real server, a node restarts after a recovery has made it leave its cluster.
 func (m *machine) start() {
 	if m.runs() {
 		return
@@ -142,7 +142,7 @@ func (m *machine) serve(ctx context.Context) (err error) {
 	defer host.Close()
 	select {
 	case err := <-node.Failed():
-		sleep(ctx, time.Second) // A real server finishes its calls, such as the one that has retired the node.
+		sleep(ctx, time.Second) // Like a real server, finish the running calls, such as the one that told the node to leave.
 		return err
 	case <-ctx.Done():
 	}

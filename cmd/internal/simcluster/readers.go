@@ -14,7 +14,7 @@ import (
 const (
 	queryTimeout = 10 * time.Second
 	labelQuery   = "QueryMetadataLabels"
-	// Once faults have been over for recoveryTime, fewer than failuresMax calls may fail until the next fault.
+	// From recoveryTime after a fault has ended until the next fault, failuresMax failed calls are a violation.
 	recoveryTime, failuresMax = 15 * time.Second, 3
 )
 
@@ -38,7 +38,7 @@ func (s *simulation) call(ctx context.Context, by client, kind string, timeout t
 	return err
 }
 
-// read is a query-frontend that queries one tenant. simulation.call judges the errors.
+// read simulates a query-frontend that keeps querying one tenant. It ignores errors, because simulation.call checks them.
 func (s *simulation) read(ctx context.Context, t *tenant) {
 	summaries := []func(context.Context, *cluster, *tenant) error{s.queryLabels, s.queryTenant, s.queryTenants}
 	for sleep(ctx, rand.N(2*s.scale.query)) {

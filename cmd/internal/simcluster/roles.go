@@ -11,10 +11,10 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
 )
 
-// dialWithRoles connects as a caller with the roles that the manual names: operate, and node for operations that create a cluster.
+// dialWithRoles connects with only the roles that the manual requires: operate, and also node for operations that create a cluster.
 func (o *operation) dialWithRoles(address string) (*grpc.ClientConn, error) {
 	roles := access.Read | access.Operate
-	if slices.Contains([]string{"restore-copy", "restore", "take-over", "recover-cluster", ""}, o.name) { // A scripted scene has no name.
+	if slices.Contains([]string{"restore-copy", "restore", "take-over", "recover-cluster", ""}, o.name) { // Scripted tests have no name.
 		roles |= access.Node
 	}
 	return o.dial(address, func(ctx context.Context, method string, request, response any, conn *grpc.ClientConn,

@@ -35,22 +35,22 @@ type simulation struct {
 	network  *simnet.Network
 	clients  *simnet.Host
 	machines atomic.Int64
-	// objects is the model's bucket with the retries of a real client, and places is the same for backupBucket.
+	// objects wraps the model's bucket with the retries of a real client, and places does the same for backupBucket.
 	objects      objects.Bucket
 	backupBucket *bucket
 	places       places
 	// live is the cluster that clients use.
 	live atomic.Pointer[cluster]
-	// diverted has the metastore that a kind of client uses instead of the live cluster, during a switch of metastores.
+	// diverted holds, for each kind of client, the metastore that it uses instead of the live cluster during a switch of metastores.
 	diverted       [clientKinds]atomic.Pointer[cluster]
 	workersStopped atomic.Bool
-	// footersOff makes all workers take metadata from the metastore.
+	// footersOff makes all workers take the metadata of source blocks from the metastore, and never from the objects' footers.
 	footersOff atomic.Bool
-	// While lettersOnly is above 0, writers cannot reach the cluster.
+	// While lettersOnly is above 0, writers leave dead letters instead of adding their segments.
 	lettersOnly atomic.Int32
 
 	operators
-	// The model's lock guards faults, and failures, which lists the calls that have failed without a fault.
+	// faults tracks the injected faults, and failures lists the calls that have failed while none was active. The model's lock guards both.
 	faults   activity
 	failures []string
 
@@ -88,7 +88,7 @@ func runWith(ctx context.Context, plan Plan, dir string, script func(*simulation
 	s.processes.Wait()
 	s.clients.Close()
 	covered := s.coverage()
-	time.Sleep(time.Hour) // The bubble may end only after the last timer of its goroutines.
+	time.Sleep(time.Hour) // Let all timers fire, because synctest fails if goroutines remain blocked.
 	for _, broken := range s.model.steady.Check().First {
 		s.model.violate(RuleLinearizable, broken.String(), nil)
 	}
@@ -110,7 +110,7 @@ func (s *simulation) open() (err error) {
 		return err
 	}
 	s.live.Store(c)
-	s.faults.ended = time.Now() // The first elections take as long as those after a fault.
+	s.faults.ended = time.Now() // Give the first elections as much time as those after a fault.
 	return c.bootstrap(s.plan)
 }
 
@@ -148,7 +148,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	return ctx.Err() == nil
 }
 
-// errStuck marks something that had to succeed, and did not in time.
+// errStuck marks a step that had to succeed, but timed out.
 var errStuck = errors.New("no success")
 
 // await repeats an attempt until it succeeds, with pauses that grow to a sixtieth of the timeout.

@@ -28,7 +28,7 @@ var errCrash = errors.New("the job has crashed")
 // worker behaves like a compaction-worker of Pyroscope.
 type worker struct {
 	*simulation
-	// readsFooters makes the worker take the sources' metadata from the bucket, where no dataset is hidden.
+	// readsFooters makes the worker take the metadata of source blocks from the objects' footers, which still list deleted datasets.
 	readsFooters bool
 	jobs         map[string]*job
 	running      sync.WaitGroup
@@ -37,7 +37,7 @@ type worker struct {
 type job struct {
 	*metastorev1.CompactionJob
 	token uint64
-	// assigned is the start of the poll that brought the job.
+	// assigned is the start time of the poll that returned the job.
 	assigned time.Time
 	cancel   context.CancelFunc
 	// done is closed when the job has ended. result is then nil if it has failed.
@@ -64,7 +64,7 @@ func (w *worker) run(ctx context.Context) {
 	}
 }
 
-// reports returns the next poll. A job that has failed is dropped without a report.
+// reports returns the next poll request, with the status of each job. A job that has failed is dropped without a report.
 func (w *worker) reports() *metastorev1.PollCompactionJobsRequest {
 	request, free := &metastorev1.PollCompactionJobsRequest{}, workerSlots
 	for name, j := range w.jobs {
@@ -85,7 +85,7 @@ func (w *worker) reports() *metastorev1.PollCompactionJobsRequest {
 	return request
 }
 
-// reported forgets the jobs whose success a poll has delivered. If a job's lease was surely valid, the cluster now knows its results.
+// reported drops the jobs whose success a poll has reported. If a job's lease was certainly still valid, it tells the model that the cluster knows the results.
 func (w *worker) reported(request *metastorev1.PollCompactionJobsRequest) {
 	for _, update := range request.StatusUpdates {
 		if update.CompactedBlocks == nil {
@@ -111,7 +111,7 @@ func (w *worker) reported(request *metastorev1.PollCompactionJobsRequest) {
 	}
 }
 
-// follow starts the jobs of a response, and cancels those that it does not assign.
+// follow starts the new jobs in a poll's response, and cancels the worker's jobs that the response no longer assigns to it.
 func (w *worker) follow(ctx context.Context, response *metastorev1.PollCompactionJobsResponse, call time.Time) {
 	for _, assigned := range response.CompactionJobs {
 		w.model.judgeJob(assigned, call)
@@ -240,7 +240,7 @@ func (w *worker) clean(ctx context.Context, tombstone *metastorev1.Tombstones) {
 	}
 }
 
-// covered returns the names of a tombstone's objects. A partition's tombstone covers all older objects of its folder too.
+// covered returns the names of the objects that a tombstone deletes. A partition's tombstone also deletes all older objects in its folder.
 func (b *bucket) covered(tombstone *metastorev1.Tombstones) (names []string) {
 	blocks, shard := tombstone.GetBlocks(), tombstone.GetShard()
 	for _, id := range blocks.GetBlocks() {

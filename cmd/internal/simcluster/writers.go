@@ -33,7 +33,7 @@ func (s *simulation) write(ctx context.Context, shard uint32) {
 	}
 }
 
-// ingest returns new data of some of the tenants.
+// ingest creates a new profile for each of some random tenants.
 func (m *model) ingest(made time.Time) (data []*datum) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -82,7 +82,7 @@ func (s *simulation) flush(ctx context.Context, id ulid.ULID, shard uint32, data
 				d.stored = time.Now()
 			}
 		})
-		if rand.N(30) > 0 { // The other adds go on as if their response was lost.
+		if rand.N(30) > 0 { // One add in 30 also leaves a dead letter, as if its response was lost.
 			return
 		}
 	}
