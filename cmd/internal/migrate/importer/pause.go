@@ -46,7 +46,7 @@ func (i *Import) control(ctx context.Context, act nodev1.ControlCompactionReques
 		return nil
 	}
 	request := &adminv1.ControlCompactionRequest{Action: act} // without ids, it also covers empty groups and those that are created later
-	if len(i.report.PausedBefore) > 0 {                       // The resume must then name groups, so the pause must not cover any others.
+	if len(i.report.PausedBefore) > 0 {                       // The resume will list group ids, so pause only those groups.
 		request.GroupIds = i.report.PausedHere
 	}
 	_, err := call(ctx, i, i.controlCompaction, request)

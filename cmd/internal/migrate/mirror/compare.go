@@ -55,7 +55,7 @@ type comparison struct {
 	latencies [2][]time.Duration
 }
 
-// Comparison is what -compare has found so far.
+// Comparison summarizes the queries that -compare has sent to both metastores so far.
 type Comparison struct {
 	Outcomes map[Outcome]uint64
 	Examples []string
@@ -63,7 +63,7 @@ type Comparison struct {
 	Source, Target [2]time.Duration
 }
 
-// Comparison returns what was found so far.
+// Comparison returns the results of -compare so far.
 func (m *Mirror) Comparison() Comparison {
 	c := m.comparison
 	c.mu.Lock()

@@ -24,29 +24,29 @@ const (
 	parallelLookups = 4
 	// parallelAdds is how many blocks of one list are added to Pyroscope's metastore at a time.
 	parallelAdds = 8
-	// rejectionsNoted limits the messages about blocks that the target rejects.
+	// rejectionsNoted limits how many blocks that the target rejects are reported to the operator.
 	rejectionsNoted = 20
 )
 
 // suspects holds the ids of blocks that may be in only one of the two metastores, or may differ between them.
 type suspects map[place][]string
 
-// round is one comparison of suspects. Its lists of blocks are handled concurrently.
+// round compares a set of suspects in both metastores, and fixes the differences. It works on several lists of blocks concurrently.
 type round struct {
 	*Mirror
 	// thorough also compares the metadata of blocks that both sides have.
 	thorough bool
 
 	mu sync.Mutex
-	// results has the blocks that may be successors of those in gone, which only the target has.
+	// gone holds the blocks that only the target has. results holds the source's compacted blocks, which may have replaced them.
 	results results
 	gone    []*metastorev1.BlockMeta
-	// unsaved has the segments that must wait until the state object has their ids.
+	// unsaved holds the segments that may not be copied yet, because their ids must first be stored in the state object.
 	unsaved suspects
 	orphans []*orphan
 }
 
-// newRound returns a round that knows the given blocks of the source.
+// newRound returns a round. The parameter listed holds the blocks that a query of the source has already returned.
 func (m *Mirror) newRound(listed blocks, thorough bool) *round {
 	r := &round{Mirror: m, thorough: thorough, results: results{}, unsaved: suspects{}}
 	for _, block := range listed {
@@ -98,8 +98,8 @@ func inLists(ctx context.Context, all suspects, handle func(context.Context, pla
 	return group.Wait()
 }
 
-// lookUpBoth looks blocks up in the target, and then in the source. If a deletion of a tenant may explain what it has found, it reads
-// the deletions again.
+// lookUpBoth looks blocks up in the target, and then in the source. If the two differ in a way that a deleted tenant or service
+// could explain, it refreshes the list of deletions.
 func (m *Mirror) lookUpBoth(ctx context.Context, at place, ids []string) (inSource, inTarget blocks, err error) {
 	if inTarget, err = m.target.lookUp(ctx, at, ids); err != nil {
 		return nil, nil, err
@@ -231,7 +231,7 @@ func (m *Mirror) add(ctx context.Context, at place, all []*metastorev1.BlockMeta
 	return nil
 }
 
-// count increases a field of m.totals, and returns its new value.
+// count adds n to the given field of m.totals, and returns the new value.
 func (m *Mirror) count(total *uint64, n int) uint64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -239,7 +239,7 @@ func (m *Mirror) count(total *uint64, n int) uint64 {
 	return *total
 }
 
-// reject records that the target does not have a block as it should. That makes the verification fail.
+// reject records that the target lacks a block, or has it with wrong metadata. The verification then fails.
 func (m *Mirror) reject(at place, block *metastorev1.BlockMeta, reason string) {
 	if m.count(&m.totals.Rejected, 1) <= rejectionsNoted {
 		m.notef("%s did not accept block %s of tenant %q, shard %d: %s", m.target, block.GetId(), at.tenant, at.shard, reason)
@@ -303,8 +303,8 @@ func (m *Mirror) addToStock(ctx context.Context, all []*metastorev1.BlockMeta) e
 	return group.Wait()
 }
 
-// forget removes blocks that the source no longer has from Skerry's index. Their objects stay. If they were replaced by a compaction
-// result, Skerry also ignores them if they arrive again, as in a dead letter.
+// forget removes blocks from Skerry's index because the source no longer has them. Their objects stay. Set replaced if compaction
+// has replaced the blocks. Skerry then also ignores them if they are added again, for example from a dead letter.
 func (m *Mirror) forget(ctx context.Context, all suspects, replaced bool) error {
 	return inLists(ctx, all, func(ctx context.Context, at place, ids []string) error {
 		removed, err := m.forgetList(ctx, &raftlogv1.RemoveBlocks{Tenant: at.tenant, Shard: at.shard, Blocks: ids, Replaced: replaced})

@@ -18,8 +18,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// deletions knows the tenants that were deleted in Skerry. Pyroscope's metastore cannot delete a tenant, so it goes on listing their
-// data, and that difference must not stop the switch.
+// deletions tracks the tenants and services that were deleted in Skerry. Pyroscope's metastore cannot delete them, so it still lists
+// their data. That difference must not stop the switch.
 type deletions struct {
 	mu sync.Mutex
 	// until maps a tenant to the time, in Unix milliseconds, up to which it was deleted.
@@ -50,8 +50,8 @@ func (m *Mirror) refreshDeletions(ctx context.Context) error {
 	return nil
 }
 
-// checkEarlierDeletions refuses to copy a tenant that was deleted in Skerry before the mirror started. That deletion was meant for other
-// data, such as that of a trial, but Skerry would refuse the source's blocks too.
+// checkEarlierDeletions fails if the source has a tenant that was deleted in Skerry before the mirror started, or that has a deleted
+// service. Such a deletion was meant for other data, as of a trial, but Skerry would apply it to the source's blocks too.
 func (m *Mirror) checkEarlierDeletions(ctx context.Context) error {
 	if err := m.refreshDeletions(ctx); err != nil || !m.toSkerry() || len(m.deleted.tenants())+len(m.deleted.withServices()) == 0 {
 		return err
@@ -69,8 +69,8 @@ func (m *Mirror) checkEarlierDeletions(ctx context.Context) error {
 	return err
 }
 
-// checkRewritten refuses the way back until all deletions of services are done. Pyroscope's metastore would serve a block that
-// holds such a service, and would never delete the replaced objects.
+// checkRewritten refuses to mirror back to Pyroscope's metastore while a deletion of a service is unfinished. That metastore would
+// serve the blocks that still hold the service, and would never delete their objects.
 func (m *Mirror) checkRewritten(ctx context.Context) error {
 	if err := m.refreshDeletions(ctx); err != nil || m.toSkerry() {
 		return err
@@ -143,8 +143,8 @@ func (d *deletions) agree(a, b *metastorev1.BlockMeta) bool {
 	return sameBlock(a, b) || sameBlock(d.visible(a), d.visible(b))
 }
 
-// buryDeleted has the objects of deleted tenants deleted once Skerry owns the bucket. Skerry has tombstones only for the blocks
-// that it had at the time of a deletion. An object that was written after the deletion may also have newer data, and is kept.
+// buryDeleted imports tombstones for the objects of deleted tenants, which take effect once Skerry owns the bucket. Skerry has its own tombstones only
+// for the blocks that it had at the time of the deletion. An object that was written after the deletion is kept, because it may hold newer data too.
 func (m *Mirror) buryDeleted(ctx context.Context) error {
 	if err := m.refreshDeletions(ctx); err != nil || len(m.deleted.tenants()) == 0 {
 		return err

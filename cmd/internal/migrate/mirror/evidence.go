@@ -17,8 +17,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// This file decides whether Skerry may forget a block that the source no longer has. The absence alone is no reason, because a
-// source that has lost its data lacks every block.
+// This file decides whether Skerry may remove a block that the source no longer has. The absence alone is not enough, because a source
+// that has lost its data lacks every block. The usual evidence is a successor: a compaction result that holds the block's data.
 
 // results holds compacted blocks that the source has, by tenant and shard.
 type results map[place][]*metastorev1.BlockMeta
@@ -29,20 +29,20 @@ func (r results) add(block *metastorev1.BlockMeta) {
 	}
 }
 
-// proof says how a successor must be recognised.
+// proof is the evidence that is required to accept a compaction result as a block's successor.
 type proof int
 
 const (
-	// byTimes trusts a result that spans the block's times and whose id is not newer. That reads no object, but also holds for a
-	// block that the source lost before it compacted the block's neighbours.
+	// byTimes accepts a result that spans the block's time range and whose id is not newer. It reads no object, but it is wrong for a
+	// block that the source lost before it compacted the neighbouring blocks.
 	byTimes proof = iota
-	// byProfilesIfReadable compares profiles, and falls back on times if their format is unknown.
+	// byProfilesIfReadable requires a shared profile, and falls back on byTimes if the profiles have an unknown format.
 	byProfilesIfReadable
 	byProfiles
 )
 
-// proofFor returns the proof for a block that only Skerry has. Times suffice if the mirror has watched the source without a gap, and
-// has not missed the block before.
+// proofFor returns the evidence that is required for a block that only Skerry has. Time ranges are enough only for a block that was
+// copied from the source, if this run has completed a full pass, and that pass did not already find the block missing in the source.
 func (m *Mirror) proofFor(block *metastorev1.BlockMeta) proof {
 	if !m.isCopy(block) {
 		return byProfiles
@@ -55,13 +55,13 @@ func (m *Mirror) proofFor(block *metastorev1.BlockMeta) proof {
 	return byTimes
 }
 
-// isCopy reports whether the source is known to have had a block. Other segments were added by Skerry's own clients.
+// isCopy reports whether a block was copied from the source. That is so for all blocks except the segments that Skerry's own clients added.
 func (m *Mirror) isCopy(block *metastorev1.BlockMeta) bool {
 	return block.GetCompactionLevel() > 0 || m.state.remembers(block.GetId())
 }
 
-// compacted reports whether one of the results is a successor of a block. One dataset is enough, because a job replaces its
-// sources for all their tenants at once.
+// compacted reports whether one of the given compaction results holds a block's data. A match for one dataset is enough, because a
+// job replaces its source blocks for all their tenants at once.
 func (m *Mirror) compacted(ctx context.Context, block *metastorev1.BlockMeta, among results, needed proof) (bool, error) {
 	id, _ := metastorev1.ParseID(block.GetId()) // Skerry lists only valid ids.
 	compared := map[*metastorev1.BlockMeta]bool{}
@@ -77,7 +77,7 @@ func (m *Mirror) compacted(ctx context.Context, block *metastorev1.BlockMeta, am
 			if inOrder && needed == byTimes {
 				return true, nil
 			}
-			// A query returns only some of a result's datasets, so another dataset may have to decide.
+			// A query returns only some of a result's datasets. If this dataset is not among them, try the block's next one.
 			name := block.StringAt(dataset.GetName())
 			i := slices.IndexFunc(result.GetDatasets(), func(d *metastorev1.Dataset) bool { return result.StringAt(d.GetName()) == name })
 			if i < 0 || name == "" {
@@ -110,7 +110,7 @@ func (m *Mirror) shareProfiles(ctx context.Context, a *metastorev1.BlockMeta, of
 	return shared && err == nil, err
 }
 
-// parallelReads is how many blocks are judged at a time, because each may need requests to the bucket.
+// parallelReads limits the blocks that are examined concurrently, because each may need requests to the bucket.
 const parallelReads = 16
 
 // judgeAll calls a function concurrently for all values, and returns its results in their order.
@@ -129,11 +129,11 @@ func judgeAll[T any](ctx context.Context, all []T, judge func(context.Context, T
 	return verdicts, group.Wait()
 }
 
-// orphan is a block of Skerry that the source lacks, and for which no successor was seen.
+// orphan is a block that Skerry has and the source lacks, and for which no compaction result was found in the source.
 type orphan struct {
 	at place
 	id string
-	// tenants have data in the block, and newest is when that data ends.
+	// tenants lists the tenants that have data in the block, and newest is the end of the block's time range.
 	tenants []string
 	newest  time.Time
 	// hasObject is set if a listing of the bucket has shown the block's object.
@@ -156,7 +156,7 @@ func (o *orphan) String() string {
 	return fmt.Sprintf("%s of tenant %q, shard %d", o.id, o.at.tenant, o.at.shard)
 }
 
-// tenantPeriodsMax is the highest number of tenants with a retention period of their own that Skerry lists.
+// tenantPeriodsMax limits how many per-tenant retention periods are requested from Skerry.
 const tenantPeriodsMax = 10_000
 
 // retention returns Skerry's retention periods, which the manual requires to be the same as Pyroscope's. It may return nil.
@@ -187,7 +187,7 @@ func (o *orphan) expired(periods *nodev1.RetentionPeriods) bool {
 	return true
 }
 
-// explained reports whether an orphan has expired, or has no object any more.
+// explained reports whether the source has a good reason to lack an orphan: the block has expired, or its object is gone.
 func (m *Mirror) explained(ctx context.Context, o *orphan, periods *nodev1.RetentionPeriods) (bool, error) {
 	if expired := !o.own && o.expired(periods); expired || o.hasObject {
 		return expired, nil
@@ -200,8 +200,8 @@ func (m *Mirror) explained(ctx context.Context, o *orphan, periods *nodev1.Reten
 	return false, err
 }
 
-// judgeOrphans ends a full pass. It forgets the orphans for which there is evidence, and returns the number of the others. It
-// reports those of them that the previous pass has found too: a single pass can miss a successor, because it is not a snapshot.
+// judgeOrphans ends a full pass. It removes from Skerry the orphans that have expired or have no object, and returns how many copied blocks remain
+// unexplained. It reports these to the operator only if the previous pass found them too, because one pass is not a snapshot and can miss a compaction result.
 func (m *Mirror) judgeOrphans(ctx context.Context, orphans map[string]*orphan) (int, error) {
 	all := slices.Collect(maps.Values(orphans))
 	var periods *nodev1.RetentionPeriods

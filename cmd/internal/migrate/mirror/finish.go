@@ -59,8 +59,9 @@ func (m *Mirror) Finish(ctx context.Context) (next string, err error) {
 		"later, to delete the old metastore's leftover objects, run: skerry check objects -delete-leftovers", nil
 }
 
-// checkStopped checks, after the old metastore has stopped, that the verification still holds. That metastore may have run for any
-// time since, and can no longer be asked. But it cannot have compacted or deleted anything unless a worker has written an object.
+// checkStopped checks, after the old metastore has stopped, that the verification still holds. That metastore may have kept running
+// for a long time after the verification, and can no longer be queried. But it cannot have compacted or deleted anything unless a
+// worker has written an object, so the bucket is checked for new objects.
 func (m *Mirror) checkStopped(ctx context.Context) error {
 	if err := m.checkSkerry(ctx); err != nil {
 		return err
@@ -121,8 +122,8 @@ func (m *Mirror) awaitQuiet(ctx context.Context, since time.Time) error {
 	}
 }
 
-// verify returns after a full pass that has compared all metadata, and during which the source did not change. It returns the time
-// from which the source is known not to have compacted.
+// verify repeats full passes that compare all metadata, until the source does not change during one. It returns a time since which
+// the source has certainly not compacted.
 func (m *Mirror) verify(ctx context.Context) (time.Time, error) {
 	for since := time.Now(); ; {
 		if err := m.awaitQuiet(ctx, since); err != nil {
@@ -144,7 +145,8 @@ func (m *Mirror) verify(ctx context.Context) (time.Time, error) {
 		if rejected := m.Totals().Rejected - before.Rejected; rejected > 0 {
 			return time.Time{}, fmt.Errorf("%s did not accept some blocks of the source, as listed above: fix the cause, and run the command again", m.target)
 		}
-		// Half of the quiet period is a margin for a writer that is slow to write its dead letter, and the other half for clock skew.
+		// Date the verification half of Options.Quiet before this pass, as a margin for a writer that is slow to write its dead letter. The
+		// other half of the quiet period is the margin for clock skew.
 		verified := started.Add(-m.options.Quiet / 2)
 		inBucket, err := m.state.bucketTime(ctx, verified.Add(-bucketClockError))
 		if err != nil {
@@ -163,7 +165,7 @@ func (m *Mirror) verify(ctx context.Context) (time.Time, error) {
 	}
 }
 
-// bucketClockError is how much two conversions of a time to the bucket's clock may differ. Stores report whole seconds.
+// bucketClockError is the uncertainty of a time that is converted to the bucket's clock. It arises because stores report whole seconds.
 const bucketClockError = 2 * time.Second
 
 // awaitStop verifies the target, and waits until the operator has stopped the old metastore.

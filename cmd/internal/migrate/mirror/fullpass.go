@@ -23,24 +23,24 @@ const (
 	progressInterval = 10 * time.Second
 )
 
-// fullPass compares all blocks: first by queries, tenant by tenant, and then by the names of the objects in the bucket.
-// The bucket shows what Pyroscope's queries leave out: tenants that were never compacted, and data that arrived late.
+// fullPass compares all blocks: first through queries, tenant by tenant, and then through a listing of the bucket. The listing finds
+// the blocks that Pyroscope's queries miss: those of tenants that were never compacted, and those with late data.
 type fullPass struct {
 	pass
-	// seen has the blocks that the source has listed, with the place that it has given for each.
+	// seen maps the id of each block that a query of the source has returned to the block's tenant and shard.
 	seen    map[ulid.ULID]unique.Handle[place]
 	orphans map[string]*orphan
 	// listed counts the blocks of the current window, and unlisted has the source's compacted blocks that no query has returned.
 	listed   int
 	unlisted blocks
-	// shards has the shards of all objects.
+	// shards holds the shard numbers that occur in the bucket's listing.
 	shards  map[uint32]bool
 	objects uint64
 	// lastWritten is when the newest compacted object was written, by the bucket's clock.
 	lastWritten time.Time
-	// undecided counts the orphans that the pass has left in Skerry.
+	// undecided counts the copied blocks that the source lacks for no known reason. They stay in Skerry.
 	undecided int
-	// noted is the time of the last line of progress.
+	// noted is when the last progress line was printed.
 	noted time.Time
 }
 
@@ -98,7 +98,8 @@ func (p *fullPass) note(block *metastorev1.BlockMeta) {
 	}
 }
 
-// lateSources judges orphans again whose successors may be among the unlisted results. Pyroscope's queries miss late data.
+// lateSources examines orphans again if their tenant and shard have a compaction result that only the bucket's listing has found.
+// Pyroscope's queries miss results with late data, so such a result may be the orphan's successor.
 func (p *fullPass) lateSources(ctx context.Context) error {
 	places, again := map[place]bool{}, suspects{}
 	for _, result := range p.unlisted {
@@ -135,8 +136,8 @@ func (p *fullPass) bucket(ctx context.Context) error {
 	return p.folder(ctx, blockobject.SegmentPrefix)
 }
 
-// hiddenSegments compares the remembered segments that the pass has not met. If all tenants of a segment were deleted, no query of
-// Skerry returns it, and after its compaction it has no object either. The state does not have its shard, so each shard is tried.
+// hiddenSegments compares the segments that the state object lists, but that this pass has not seen. That happens if all tenants of a segment were deleted,
+// so that no query of Skerry returns it, and its object was deleted after compaction. The state object has no shard numbers, so each shard is tried.
 func (p *fullPass) hiddenSegments(ctx context.Context) error {
 	if len(p.deleted.tenants()) == 0 {
 		return nil

@@ -18,8 +18,8 @@ const (
 	jobsPerGroup = 1000
 )
 
-// awaitHold waits until every live node has read the mirror's owner record. That also proves that the mirror and the nodes
-// use the same bucket. Nodes read the record every 10 s.
+// awaitHold waits until every live node has read the owner record that names the mirror, and so has suspended its work on the
+// bucket. That also proves that the mirror and the nodes use the same bucket. Nodes read the record every 10 s.
 func (m *Mirror) awaitHold(ctx context.Context, id string) error {
 	for started := time.Now(); ; {
 		holding, others, err := m.holders(ctx, id)

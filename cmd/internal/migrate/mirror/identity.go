@@ -48,7 +48,7 @@ func (m *Mirror) identify(ctx context.Context) (string, error) {
 	return cluster.GetClusterId(), nil
 }
 
-// identityMaxAge is how long a check of both sides stays valid if no call fails. No metastore is replaced that fast.
+// identityMaxAge is how long the result of checkSides is cached while all calls reach a replica. No metastore is replaced that fast.
 const identityMaxAge = time.Second
 
 // identityCheck is a successful run of checkSides.
@@ -57,7 +57,7 @@ type identityCheck struct {
 	interruptions uint64
 }
 
-// checkSides returns a fatal error if a side has been replaced. It must be called before each change of the target.
+// checkSides returns a fatal error if the source or the target is not the same metastore as before. Call it before each change to the target.
 func (m *Mirror) checkSides(ctx context.Context) error {
 	now := &identityCheck{time.Now(), m.source.interruptions.Load() + m.target.interruptions.Load()}
 	if last := m.identified.Load(); last != nil && last.interruptions == now.interruptions && now.started.Sub(last.started) < identityMaxAge {
@@ -89,7 +89,7 @@ func (m *Mirror) checkSkerry(ctx context.Context) error {
 
 var errRestored = errors.New("the Skerry cluster was restored and has not caught up with the bucket: run skerry rebuild")
 
-// lostDataf returns the error for a metastore of Pyroscope that is not the one from before.
+// lostDataf returns the fatal error that says that Pyroscope's metastore has lost its data or is a different one.
 func (m *Mirror) lostDataf(format string, args ...any) error {
 	return fatalf("the metastore at %s has lost its data or is a different metastore: %s; no block was removed from Skerry; "+
 		"see \"If something goes wrong\" in docs/switching.md", m.stock, fmt.Sprintf(format, args...))
@@ -110,8 +110,8 @@ func (m *Mirror) checkStock(ctx context.Context) error {
 	return nil
 }
 
-// witness is a compacted block that both sides have had. Pyroscope's metastore has no id, and the Raft index of an emptied one soon
-// passes the old index. But it will never know the old blocks.
+// witness is a compacted block that both sides have had, and by which the mirror recognises Pyroscope's metastore. That metastore
+// has no id, and the Raft index of an emptied one soon passes the old index. But an emptied one never has the old blocks.
 type witness struct {
 	Tenant string `json:"tenant"`
 	Shard  uint32 `json:"shard"`
@@ -119,8 +119,8 @@ type witness struct {
 	ID     string `json:"id"`
 }
 
-// checkWitnesses returns a fatal error if Pyroscope's metastore should have some of the witnesses, but has neither one of them nor
-// a successor of one.
+// checkWitnesses returns a fatal error if Pyroscope's metastore has none of the witnesses and no compaction result of one, unless
+// they have all expired or lost their objects.
 func (m *Mirror) checkWitnesses(ctx context.Context) error {
 	if m.options.DropUnexplained > 0 {
 		return nil // The operator has said that blocks may be missing.

@@ -59,7 +59,7 @@ func doubtful(at place, block *metastorev1.BlockMeta) bool {
 		return true
 	}
 	return slices.ContainsFunc(block.GetDatasets(), func(d *metastorev1.Dataset) bool {
-		// Only a tenant's index of its datasets, which has format 1, has no name.
+		// A dataset without a name is normal only in format 1, which is the index of a tenant's datasets.
 		if block.StringAt(d.GetTenant()) == "" || d.GetFormat() == 0 && block.StringAt(d.GetName()) == "" {
 			return true
 		}
@@ -117,8 +117,8 @@ func (m *Mirror) trusted(ctx context.Context, at place, original *metastorev1.Bl
 	return m.deleted.visible(block), err
 }
 
-// correction compares the full metadata of a block that both sides have. It returns the metadata that must replace the target's,
-// or nil. It rejects the block if the target may be wrong and cannot be corrected.
+// correction compares the full metadata of a block that both sides have. It returns the metadata that must replace the target's, or
+// nil. If the target's copy may be wrong and cannot be corrected, it counts the block as rejected.
 func (m *Mirror) correction(ctx context.Context, at place, original, copied *metastorev1.BlockMeta) (*metastorev1.BlockMeta, error) {
 	agree := m.deleted.agree(original, copied)
 	if agree && !doubtful(at, copied) {

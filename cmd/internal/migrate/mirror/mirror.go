@@ -51,13 +51,13 @@ type Mirror struct {
 	copying    lock
 	identified atomic.Pointer[identityCheck]
 	deleted    deletions
-	// unexplained describes the orphans that wait for an operator. Only full passes use it, and those do not overlap.
+	// unexplained is the error about the blocks that the source has lost for no known reason. Only full passes use it, and they do not overlap.
 	unexplained error
 
 	mu     sync.Mutex
 	totals Totals
-	// orphans are the copies that the last full pass has left in Skerry although the source lacks them. Only full passes replace the
-	// map, and it is nil before the first one has ended.
+	// orphans holds the copied blocks that the last full pass has left in Skerry although the source lacks them. Only full passes
+	// replace the map. It is nil until the first one has ended.
 	orphans map[string]*orphan
 	// lastSegment is when the mirror last copied a segment, and lastResult is when it last copied a compaction result.
 	lastSegment, lastResult time.Time

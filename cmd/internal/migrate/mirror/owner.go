@@ -10,7 +10,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// ownerName is the owner record that Skerry's nodes obey.
+// ownerName is the name of the bucket's owner record. A Skerry cluster has objects deleted only while this record names the cluster.
 const ownerName = "skerry-owner.json"
 
 // ownerRecord is the part of the owner record that a mirror reads and writes.
@@ -21,7 +21,7 @@ type ownerRecord struct {
 	Mirror    bool      `json:"mirror,omitempty"`
 	// Incomplete is set until the target has all blocks, and again if the mirror needs an operator. skerry doctor shows it.
 	Incomplete bool `json:"incomplete,omitempty"`
-	// Released withdraws the record of a mirror that could not start. Nodes remember a record that merely vanishes.
+	// Released marks the record of a mirror that could not start. Deleting the record would not be enough, because nodes remember a vanished one.
 	Released bool `json:"released,omitempty"`
 }
 
@@ -29,7 +29,7 @@ func newOwnerRecord(id string) ownerRecord {
 	return ownerRecord{ClusterID: id, Since: time.Now().UTC().Truncate(time.Second), Reason: "skerry mirror", Mirror: true, Incomplete: true}
 }
 
-// holders returns the nodes that take the mirror with the given id for the bucket's owner, and the live nodes that do not.
+// holders returns the nodes that report the mirror with the given id as the bucket's owner, and the live nodes that do not.
 func (m *Mirror) holders(ctx context.Context, id string) (holding, others []string, err error) {
 	response, err := m.skerry.admin.ClusterState(ctx, &adminv1.ClusterStateRequest{})
 	for _, node := range response.GetState().GetNodes() {
@@ -43,8 +43,8 @@ func (m *Mirror) holders(ctx context.Context, id string) (holding, others []stri
 	return holding, others, err
 }
 
-// mayReclaim returns nil if a mirror may write its owner record again, which has vanished, as by a lifecycle rule. That is safe
-// while all nodes still take the mirror for the owner, because then nobody has taken the bucket over in between.
+// mayReclaim returns nil if a mirror may rewrite its owner record after the record has vanished, for example through a lifecycle
+// rule. That is safe while all live nodes still report the mirror as the owner, because nobody has then taken the bucket over.
 func (m *Mirror) mayReclaim(ctx context.Context, id string) error {
 	holding, others, err := m.holders(ctx, id)
 	if err == nil && (len(holding) == 0 || len(others) > 0) {
@@ -66,7 +66,7 @@ func (m *Mirror) withdraw(ctx context.Context, id string, earlier []byte) error 
 	if err := errors.Join(writeJSON(ctx, m.options.Bucket, ownerName, &released), m.remove(ctx, stateName)); err != nil {
 		return err
 	}
-	// Delete the record once the nodes have read it. Nodes of older releases hold back for as long as it exists.
+	// Delete the record once the nodes have read it, because nodes of older releases suspend their work on the bucket for as long as it exists.
 	for started := time.Now(); time.Since(started) < releaseTimeout; {
 		if err := sleep(ctx, reportDelay); err != nil {
 			return err

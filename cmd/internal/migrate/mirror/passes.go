@@ -34,18 +34,18 @@ type window struct {
 	from, to int64
 }
 
-// pass is what the two kinds of passes have in common.
+// pass holds the state that a full pass and a pass over the newest blocks both need.
 type pass struct {
 	*Mirror
 	// thorough compares the full metadata of all blocks.
 	thorough bool
 	// full is nil in a pass over the newest blocks.
 	full *fullPass
-	// unsaved collects the new segments, because each write of the state object may have to wait for writeInterval.
+	// unsaved collects the ids of new segments, to store them with one write of the state object. Each write may have to wait for writeInterval.
 	unsaved suspects
 }
 
-// sync makes the target agree with the source within a window, except for p.unsaved. It splits the window if a response is too large.
+// sync makes the target agree with the source within a window, but leaves new segments to flush. It splits the window if a response is too large.
 func (p *pass) sync(ctx context.Context, w window) error {
 	request := &metastorev1.QueryMetadataRequest{TenantId: w.tenants, StartTime: w.from, EndTime: w.to, Query: "{}"}
 	inSource, err := p.source.query(ctx, request)
@@ -81,7 +81,8 @@ func (p *pass) sync(ctx context.Context, w window) error {
 		}
 	}
 	for id, block := range inTarget {
-		// A segment of Skerry's own clients may have reached the source by a rebuild, and been compacted while no mirror ran.
+		// A full pass also checks segments that Skerry's own clients added. A rebuild may have added one to the source, which may have
+		// compacted it while no mirror ran.
 		if inSource[id] == nil && (p.isCopy(block) || p.full != nil && p.toSkerry()) {
 			differing[placeOf(block)] = append(differing[placeOf(block)], id)
 		}
@@ -89,7 +90,7 @@ func (p *pass) sync(ctx context.Context, w window) error {
 	return p.reconcile(ctx, differing, inSource)
 }
 
-// reconcile runs a round, and keeps what the round has left.
+// reconcile runs a round, and collects the segments that the round could not copy yet. A full pass also collects the orphans.
 func (p *pass) reconcile(ctx context.Context, all suspects, listed blocks) error {
 	r := p.newRound(listed, p.thorough)
 	if err := r.reconcile(ctx, all); err != nil {

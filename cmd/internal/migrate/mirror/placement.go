@@ -10,8 +10,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Pyroscope's metastore counts each added block as present load, whatever its age. On the way back it gets the whole history within
-// minutes, and then writes placement rules that spread even small services over all shards.
+// Pyroscope's metastore counts each added block as current load, whatever its age. When the mirror copies to it, it gets the whole
+// history within minutes, and then writes placement rules that spread even small services over all shards.
 
 const (
 	rulesName     = "adaptive_placement/placement_rules.binpb"
@@ -22,7 +22,7 @@ const (
 	inflation = 2
 )
 
-// shardLimits summarises the shard limits of all services. The median shows what happens to small services beside a large one.
+// shardLimits summarises over how many shards the rules spread each service. The median shows small services, which the highest limit would hide.
 type shardLimits struct {
 	Highest uint64 `json:"highest"`
 	Median  uint64 `json:"median"`
@@ -46,7 +46,7 @@ func (m *Mirror) readShardLimits(ctx context.Context) (shardLimits, error) {
 	return shardLimits{limits[len(limits)-1], limits[(len(limits)-1)/2]}, nil
 }
 
-// placementWatch warns when the copy has inflated the placement rules, and again when that gets worse.
+// placementWatch warns when the copied blocks have raised the shard limits in the placement rules, and again when the limits rise further.
 type placementWatch struct {
 	mirror *Mirror
 	warned shardLimits

@@ -10,7 +10,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// progressBytes is how many bytes of the state object ReadProgress reads. That covers all fields before the lists.
+// progressBytes is how much of the state object ReadProgress reads. It is enough for all fields that precede the long lists.
 const progressBytes = 4 << 10
 
 // Progress is what a mirror stores about itself for the status page.

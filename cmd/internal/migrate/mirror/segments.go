@@ -14,7 +14,7 @@ import (
 
 // This file adds segments to Skerry from the bucket, which keeps dead letters from being lost during a switch.
 
-// addLettered adds the segments of all dead letters.
+// addLettered adds to Skerry the segment of each dead letter in the bucket.
 func (m *Mirror) addLettered(ctx context.Context) error {
 	missing, err := m.unindexed(ctx, blockobject.DeadLetterPrefix, blockobject.ParseDeadLetter)
 	if err != nil {
@@ -23,8 +23,8 @@ func (m *Mirror) addLettered(ctx context.Context) error {
 	return m.addSegments(ctx, missing)
 }
 
-// addLastSegments adds the segments whose dead letters the old metastore may have recovered after the verification. It cannot be
-// asked any more, and has deleted those letters. Such segments are recent, and were never compacted.
+// addLastSegments adds the segments that the old metastore may have recovered from dead letters after the verification. That metastore
+// has stopped and has deleted those letters, so the segments are found in the bucket. They are recent, and were never compacted.
 func (m *Mirror) addLastSegments(ctx context.Context) error {
 	// The old metastore has been down for Options.Quiet, so it has not seen the newest segments.
 	since, until := m.state.get().Verified, time.Now().Add(-m.options.Quiet/2)
@@ -48,8 +48,8 @@ func (m *Mirror) addLastSegments(ctx context.Context) error {
 	return m.addSegments(ctx, lacking)
 }
 
-// repeated reports whether Skerry lists all of a segment's profiles in other segments. An upload that has timed out may have been
-// stored all the same, and the distributor has then sent its profiles again.
+// repeated reports whether all of a segment's profiles are also in other segments that Skerry lists. That happens if an upload timed
+// out but was stored anyway, because the distributor then sends the profiles again.
 func (m *Mirror) repeated(ctx context.Context, segment *metastorev1.BlockMeta) (bool, error) {
 	for _, dataset := range m.deleted.visible(segment).GetDatasets() {
 		if !profileids.Has(dataset) {
@@ -86,7 +86,7 @@ func (m *Mirror) repeated(ctx context.Context, segment *metastorev1.BlockMeta) (
 	return slices.ContainsFunc(m.deleted.visible(segment).GetDatasets(), profileids.Has), nil
 }
 
-// unindexed returns the footers of the segments that Skerry lacks, among those that the accepted names below a prefix refer to.
+// unindexed lists the objects below a prefix, maps their names to segments with accept, and returns the footers of those that Skerry lacks.
 func (m *Mirror) unindexed(ctx context.Context, prefix string, accept func(string) (blockobject.Location, bool)) ([]*metastorev1.BlockMeta, error) {
 	wanted := suspects{}
 	for entry, err := range m.options.Bucket.List(ctx, objects.ListOptions{Prefix: prefix}) {

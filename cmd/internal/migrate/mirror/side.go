@@ -26,7 +26,7 @@ type Side struct {
 	timeout  time.Duration
 	// preferred is the index of the replica that the next call tries first.
 	preferred atomic.Int64
-	// interruptions counts the calls that have reached no replica. After such a call, another metastore may have the address.
+	// interruptions counts the calls that have reached no replica. After such a call, a different metastore may be serving the same address.
 	interruptions atomic.Uint64
 
 	index   metastorev1.IndexServiceClient
@@ -127,10 +127,10 @@ func tooLarge(err error) bool {
 
 // stopped reports whether no replica accepts a connection. A metastore without a leader is not stopped, because it may elect one.
 func (s *Side) stopped(ctx context.Context) bool {
-	// A replica answers NodeInfo without asking the other replicas, so a failure is one of the connection.
+	// A replica serves NodeInfo without contacting the other replicas, so a failure means that the connection has failed.
 	responds := func(r *replica) bool {
 		err := r.invoke(ctx, raftnode.RaftNodeService_NodeInfo_FullMethodName, &raftnode.NodeInfoRequest{}, &raftnode.NodeInfoResponse{})
-		// gRPC has no code for a server that has responded to a TLS handshake in a wrong way, only this text.
+		// A failed TLS handshake shows that a server is running. gRPC has no code for that error, so match its text.
 		return !unreachable(err) || strings.Contains(err.Error(), "handshake failed: tls:")
 	}
 	for _, r := range s.replicas {

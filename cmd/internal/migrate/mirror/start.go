@@ -98,7 +98,7 @@ func (m *Mirror) begin(ctx context.Context, cluster string, earlierOwner []byte)
 		err = m.awaitHold(ctx, record.ID)
 	}
 	if err == nil {
-		err = m.checkRewritten(ctx) // again, because the nodes refuse deletions of services only from now on
+		err = m.checkRewritten(ctx) // check again: only now do the nodes refuse new deletions of services
 	}
 	if err == nil || isFatal(err) {
 		return err // undo nothing after a fatal error: the state object and the owner record belong to another mirror
@@ -153,7 +153,7 @@ func (m *Mirror) resume(ctx context.Context, record stateRecord, owner ownerReco
 		running = false
 	}
 	if record.Started.IsZero() {
-		// Release 0.1.0 has verified only ids, and has not recorded whether its copy is complete.
+		// The state is from release 0.1.0, which verified only ids and did not record whether its copy was complete. So verify again.
 		record.Started, record.Verified, owner.Incomplete = owner.Since, time.Time{}, true
 	}
 	// An interrupted "skerry mirror finish" must be able to continue without the old metastore, because the operator was told to
@@ -186,8 +186,8 @@ func (m *Mirror) resume(ctx context.Context, record stateRecord, owner ownerReco
 	return m.awaitHold(ctx, record.ID)
 }
 
-// awaitGap keeps the first write of the state apart from the writes of the previous mirror. If that mirror still runs, it waits for the
-// middle between two of them.
+// awaitGap delays this process's first write of the state object, so that it does not collide with a write of the previous mirror.
+// If that mirror still runs, awaitGap waits until halfway between two of its writes.
 func (m *Mirror) awaitGap(ctx context.Context, running bool) error {
 	if !running {
 		return sleep(ctx, writeInterval)

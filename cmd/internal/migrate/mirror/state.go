@@ -30,7 +30,7 @@ const (
 	// leaseWatch is how long a new mirror watches the state object to see whether another mirror still writes it. This avoids
 	// comparing the clocks of two machines.
 	leaseWatch = 8 * time.Second
-	// witnessesMax bounds the witnesses. They are of different tenants, because retention may remove all blocks of one tenant.
+	// witnessesMax limits the blocks by which the source is recognised. Each is of another tenant, because retention may empty a tenant.
 	witnessesMax = 8
 )
 
@@ -57,7 +57,7 @@ type stateRecord struct {
 	Finished bool `json:"finished,omitempty"`
 	// Progress comes before the long fields, so that ReadProgress need not read them.
 	Progress Progress `json:"progress"`
-	// ShardLimits describes the placement rules at the start of a way back.
+	// ShardLimits describes the placement rules at the start of a mirror that copies to Pyroscope's metastore.
 	ShardLimits shardLimits `json:"shard_limits,omitzero"`
 	Witnesses   []witness   `json:"witnesses,omitempty"`
 	// Segments lists the segments that were seen in the source and may be in the target. The mirror never removes any other
@@ -100,19 +100,19 @@ func writeJSON[T ownerRecord | stateRecord](ctx context.Context, bucket objects.
 type state struct {
 	mirror *Mirror
 	bucket objects.Bucket
-	// writing is held while the state is written, and guards attempted, which is when the last attempt ended.
+	// writing is held during a write of the state object. It also guards attempted, the time at which the last write ended or failed.
 	writing   lock
 	attempted time.Time
 
 	mu     sync.Mutex
 	record stateRecord
 	owner  ownerRecord
-	// segments maps the id of each remembered segment to whether the state object has that id.
+	// segments holds the ids of the segments that were seen in the source. The value is true once the id is stored in the state object.
 	segments map[string]bool
 	saved    time.Time
 }
 
-// newState makes this process the holder of a record. Nothing is written yet.
+// newState returns a state in which this process holds the lease. Nothing is written to the bucket yet.
 func (m *Mirror) newState(record stateRecord, owner ownerRecord, finishing bool) *state {
 	s := &state{mirror: m, bucket: m.options.Bucket, writing: newLock(), record: record, owner: owner, segments: map[string]bool{}}
 	s.record.Holder, s.record.Finishing, s.record.Segments = rand.Text(), finishing, nil
@@ -142,7 +142,7 @@ func (s *state) set(change func(*stateRecord)) {
 	change(&s.record)
 }
 
-// setIncomplete changes the owner record's field Incomplete with the next write of the state.
+// setIncomplete sets the field Incomplete of the owner record. The record is stored with the next write of the state.
 func (s *state) setIncomplete(incomplete bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -183,7 +183,7 @@ func (s *state) takeOver(ctx context.Context) error {
 	return s.claim(ctx)
 }
 
-// checkHeld fails if this process may no longer mirror. Otherwise it brings the owner record up to date. The caller holds s.writing.
+// checkHeld fails if this process has lost the lease or the bucket. Otherwise it updates the owner record. The caller holds s.writing.
 func (s *state) checkHeld(ctx context.Context) error {
 	var found stateRecord
 	if _, err := readJSON(ctx, s.bucket, stateName, &found); err != nil {
@@ -222,8 +222,8 @@ func (s *state) checkHeld(ctx context.Context) error {
 	return nil
 }
 
-// saveIf stores the state if that is still needed once other writes have ended. It first waits for the end of writeInterval.
-// The function needed runs under s.mu.
+// saveIf writes the state object if the function needed returns true, both now and after any concurrent write has ended. That
+// function runs under s.mu. Writes are kept at least writeInterval apart.
 func (s *state) saveIf(ctx context.Context, needed func() bool) error {
 	check := func() bool {
 		s.mu.Lock()
@@ -272,7 +272,7 @@ func (s *state) confirm(ctx context.Context) error {
 	return s.checkHeld(ctx)
 }
 
-// bucketTime converts a time of this machine to the clock of the bucket, by the time of the state's last write.
+// bucketTime converts a local time to the bucket's clock. It takes the offset from the modification time of the state object.
 func (s *state) bucketTime(ctx context.Context, t time.Time) (time.Time, error) {
 	if err := s.writing.acquire(ctx); err != nil {
 		return t, err
@@ -293,8 +293,8 @@ func (s *state) release(ctx context.Context) {
 	}
 }
 
-// remember records that the source has a segment, and reports whether the state object has its id. The segment may be added to the
-// target only then.
+// remember records that the source has a segment, and reports whether the segment's id is already stored in the state object. Only
+// then may the segment be added to the target.
 func (s *state) remember(id string) (saved bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -304,7 +304,7 @@ func (s *state) remember(id string) (saved bool) {
 	return s.segments[id]
 }
 
-// saveSegments makes sure that the state object has the ids of the remembered segments among the given blocks.
+// saveSegments writes the state object if any of the given segments was passed to remember, but is not stored yet.
 func (s *state) saveSegments(ctx context.Context, among suspects) error {
 	return s.saveIf(ctx, func() bool {
 		for _, ids := range among {
@@ -341,7 +341,7 @@ func (s *state) drop(ids ...string) {
 	s.record.Witnesses = slices.DeleteFunc(slices.Clone(s.record.Witnesses), func(w witness) bool { return slices.Contains(ids, w.ID) })
 }
 
-// offerWitness makes a block that both sides have its tenant's witness, if it will probably last longer than the present one.
+// offerWitness takes a block that both sides have, and makes it its tenant's witness if it has a higher level or is newer than the present one.
 func (s *state) offerWitness(block *metastorev1.BlockMeta) {
 	if block.GetCompactionLevel() == 0 {
 		return

@@ -141,7 +141,6 @@ func unpack(from io.Reader, unpacking Unpacking) (_ string, err error) {
 	return file.Name(), nil
 }
 
-// counter counts bytes.
 type counter int64
 
 func (c *counter) Write(p []byte) (int, error) {

@@ -20,8 +20,8 @@ type part struct {
 	in       []*object
 }
 
-// lacksOnlyServices reports whether the given blocks are results with all the suspect's profiles, except for services that they lack.
-// Such a service must be in no other block, which may have been dropped in favour of the suspect.
+// lacksOnlyServices reports whether the given blocks are compaction results that hold all of the suspect's profiles, apart from whole services
+// that none of them has. Such a service must not be in any other block either, because that block may have been dropped in favour of the suspect.
 func (s *suspect) lacksOnlyServices(in []*object) bool {
 	return len(in) > 0 && !slices.ContainsFunc(s.parts, func(p part) bool {
 		held := slices.ContainsFunc(p.in, func(o *object) bool { return slices.Contains(in, o) })

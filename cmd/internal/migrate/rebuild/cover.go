@@ -46,7 +46,7 @@ func newCover(all []*object) cover {
 
 // covers reports whether a block appears to have been compacted. It returns false for a block without datasets.
 func (c cover) covers(o *object) bool {
-	own := profileDatasets(o.block) // A result with a deleted service does not show its tenant's index.
+	own := profileDatasets(o.block) // This skips the tenant's index dataset, which a result with a deleted service does not show.
 	return len(own) > 0 && !slices.ContainsFunc(own, func(dataset *metastorev1.Dataset) bool { return !c.coversDataset(o, dataset) })
 }
 
@@ -57,7 +57,7 @@ func (c cover) coversDataset(o *object, dataset *metastorev1.Dataset) bool {
 	return false
 }
 
-// The method over takes one dataset of a block, and yields the datasets of higher-level blocks that cover it.
+// over takes one dataset of a block, and yields the datasets of higher-level blocks that cover it.
 func (c cover) over(o *object, dataset *metastorev1.Dataset) iter.Seq[span] {
 	return func(yield func(span) bool) {
 		made := o.location.ID.Time()
@@ -75,8 +75,8 @@ func (c cover) over(o *object, dataset *metastorev1.Dataset) iter.Seq[span] {
 	}
 }
 
-// sourcesOf yields the datasets that appear to be of a block's oldest compaction source, each with the block's own dataset. Such a source
-// has the same timestamp in its id as the given block, and is one level lower. Its dataset's time range lies within that of the block's.
+// sourcesOf yields the datasets that seem to belong to the oldest source block of a compaction result, each with the result's matching dataset.
+// That source is one level lower, its id has the same timestamp as the result's, and its datasets' time ranges lie within the result's.
 func (c cover) sourcesOf(o *object) iter.Seq2[span, *metastorev1.Dataset] {
 	return func(yield func(span, *metastorev1.Dataset) bool) {
 		made := o.location.ID.Time()

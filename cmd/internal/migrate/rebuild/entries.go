@@ -42,7 +42,7 @@ func (r *run) listEntries(ctx context.Context) error {
 	return nil
 }
 
-// earliest returns the time from which compaction results are read, because they may hold the data of a selected block.
+// earliest returns the time from which compaction results are read. It precedes Options.Since, because a result's id is as old as its oldest source.
 func (r *run) earliest() time.Time {
 	if r.options.Since.IsZero() {
 		return time.Time{}
@@ -50,8 +50,8 @@ func (r *run) earliest() time.Time {
 	return r.options.Since.Add(-coverMargin)
 }
 
-// unlisted asks the bucket directly for the shard's entries that a listing has not shown. Listings may lag, and they miss tenants whose
-// name contains a slash. It returns the objects that exist, and the selected blocks that are still indexed without an object.
+// unlisted checks, object by object, the shard's indexed blocks that the bucket's listing has not shown. Listings may lag, and they miss
+// tenants whose name contains a slash. It returns the objects that exist, and the selected blocks that are still indexed but have no object.
 func (r *run) unlisted(ctx context.Context, shard uint32, listed []*object) (existing, absent []*object, err error) {
 	shown := map[blockobject.Location]bool{}
 	for _, o := range listed {

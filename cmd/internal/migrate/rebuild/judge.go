@@ -15,7 +15,7 @@ type judged struct {
 	detail  string
 }
 
-// judge gives each selected object a verdict, based on its name, its size and what the succession has found.
+// judge gives each selected object a verdict, based on its name, its size and whether it was compacted (see succession).
 func (r *run) judge(all []*object) []*judged {
 	var found []*judged
 	for _, o := range all {

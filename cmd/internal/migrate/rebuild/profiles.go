@@ -10,12 +10,12 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// profile is the digest by which all parts of this package compare the profiles of one tenant and service. It keeps the invariant
-// duplicates-need-proof: two profiles are the same only if their id, series, time and total value are.
+// profile is the digest of one profile. The package uses it to compare the profiles of one tenant and service. It keeps the
+// invariant duplicates-need-proof: two profiles are the same only if they have the same id, series, time and total value.
 type profile struct {
 	// slot is the hash of series and time. Compaction keeps only one of the profiles with the same slot.
 	slot uint64
-	// rest is the hash of the whole row. Equal rows of one dataset get consecutive numbers, so that one is no copy of several.
+	// rest is the hash of the whole row. Equal rows of one dataset get consecutive values, so that one row cannot count as the copy of several.
 	rest uint64
 }
 
@@ -56,7 +56,8 @@ func (r *run) profiles(ctx context.Context, o *object, dataset *metastorev1.Data
 	return all, nil
 }
 
-// match counts the slots of a dataset by what another dataset has in them: one of the same profiles, only other profiles, or nothing.
+// match compares two datasets by slot (series and time). It counts the first one's slots in which the second has the same profile,
+// only other profiles, or no profile.
 type match struct{ same, other, lacking int }
 
 func (all profiles) match(theirs profiles) (m match) {
@@ -77,5 +78,5 @@ func (all profiles) match(theirs profiles) (m match) {
 	return m
 }
 
-// intact reports whether an object has the size that its metadata records. Only then may it stand in for a copy that is deleted.
+// intact reports whether an object has the size that its metadata records. Only an intact copy justifies deleting another copy.
 func (o *object) intact() bool { return o.block.Size == 0 || o.block.Size == uint64(o.entry.Size) }

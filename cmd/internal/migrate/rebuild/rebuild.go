@@ -71,7 +71,7 @@ type Options struct {
 	// Leftover is called by Check for each object that can be deleted. If it is nil, that expensive search is skipped. It is
 	// never called concurrently.
 	Leftover func(Leftover)
-	// CurrentTombstones fetches the tombstones again, if it is set. Compaction goes on during a scan, so a leftover may have got one.
+	// CurrentTombstones, if set, fetches the tombstones again. Compaction continues during a scan, so a leftover may have a tombstone by now.
 	CurrentTombstones func(context.Context) (Tombstones, error)
 	// Progress is called whenever the counts change. It may be nil, and is never called concurrently.
 	Progress func(Counts)
@@ -149,7 +149,7 @@ type Finding struct {
 	Verdict Verdict `json:"verdict"`
 	Object  string  `json:"object"`
 	Detail  string  `json:"detail,omitempty"`
-	// Unproven is set if the profiles do not prove the verdict. Such an object is never deleted.
+	// Unproven is set if the verdict was not confirmed by comparing profiles. Such an object is never deleted.
 	Unproven bool `json:"unproven,omitempty"`
 }
 
@@ -224,32 +224,32 @@ func (r *run) all(ctx context.Context) error {
 type object struct {
 	location blockobject.Location
 	entry    objects.Entry
-	// block is the metadata from the index or, for an unindexed object, from its footer. It is nil if there is none. It lacks
-	// deleted services, which only footer has.
+	// block is the metadata from the index or, for an unindexed object, from its footer, or nil. It omits the datasets of deleted
+	// services. footer is the footer's metadata, including those datasets.
 	block, footer *metastorev1.BlockMeta
 	indexed       bool
 	// expired is set if retention has removed the block, and absent if the object does not exist.
 	expired, absent bool
-	// The type succession sets these fields. The field holders lists the higher-level blocks that contain profiles of this block.
-	// The field succeeded is true if those blocks together contain all its profiles, and so are its successors. The field unfinished
-	// is true if this block is the result of a failed job, and the field needed if it has the only copy of a profile.
+	// The type succession sets these fields. holders lists the higher-level blocks that contain profiles of this block. succeeded is
+	// true if they together contain all its profiles, which makes them its successors. For a compaction result, unfinished is true if
+	// its job has failed, and needed is true if it has the only copy of a profile.
 	holders                       []*object
 	succeeded, unfinished, needed bool
-	// reduced is set if a holder lacks one of the block's services.
+	// reduced is set if a higher-level block has this block's profiles except for a whole service, which was probably deleted.
 	reduced bool
-	// keeps lists the services of which this block has profiles of a discarded result.
+	// keeps lists the services for which a compaction result was discarded because this block has a copy of its profiles.
 	keeps []datasetKey
-	// pending is set for an unindexed result whose oldest source is indexed, while compaction runs.
+	// pending is set for an unindexed compaction result whose oldest source is still indexed, so that its job may still be running.
 	pending bool
-	// doubt says why the profiles do not prove the block's verdict. It is empty if they do.
+	// doubt is the reason why the verdict could not be confirmed by comparing profiles. It is empty if the verdict is confirmed.
 	doubt string
 	// judged is set once the object has a verdict.
 	judged bool
 }
 
-// counts reports whether a block is the valid copy of its profiles, so that no other copy may be added. An expired block is, because
-// an undo may bring it back.
+// counts reports whether a block is the valid copy of its profiles, so that no other copy may be added. That includes a block that
+// retention has removed, because an undo may bring it back.
 func (o *object) counts() bool { return o.indexed || o.expired }
 
-// leftOut reports whether a block has its verdict, and was not added.
+// leftOut reports whether the run has decided not to add a block.
 func (o *object) leftOut() bool { return o.judged && !o.counts() }

@@ -167,13 +167,12 @@ func names(of []*object) string {
 // suspected reports whether a block may duplicate others, and so must be compared in full.
 //
 // If a block is fully contained in others, each of its datasets has a close neighbour: a dataset in another block that overlaps it
-// by at least half of the shorter of their two time ranges, or that touches its start or end. (None of 722 consecutive blocks of
-// real tenants had such a neighbour.) After a restore, any overlap in time counts as close, because only few blocks are missing and
-// need comparing.
+// by at least half of the shorter of their two time ranges, or that touches its start or end. Consecutive blocks of real tenants had
+// no such neighbours. After a restore, any overlap in time counts as close, because only few blocks are missing and need comparing.
 //
-// Only the block's largest dataset is tested. If that dataset has a close neighbour, its profiles are read, and decide whether
-// the whole block is compared. That service may have been deleted, so for an unindexed result the largest dataset with a close neighbour
-// in a result without that service is tested too.
+// Only the block's largest dataset is tested. If it has a close neighbour, its profiles are read, and decide whether the whole block
+// is compared. That dataset's service may have been deleted from the other blocks. So an unindexed compaction result gets a second
+// test, of its largest dataset that has a close neighbour in a result without that service.
 func (c *comparison) suspected(ctx context.Context, o *object) (bool, error) {
 	datasets := profileDatasets(o.block)
 	if len(datasets) == 0 {

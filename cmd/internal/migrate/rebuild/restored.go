@@ -49,7 +49,7 @@ func (r *run) catchUp(ctx context.Context, shard uint32, all, absent []*object) 
 			r.found(Tombstoned, o, "")
 		}
 	}
-	// A result that was itself replaced without a deleted service does not show that its sources' data must still be found.
+	// Ignore results that were later rewritten without a deleted service. Otherwise their sources would be kept because that service is missing.
 	for key, spans := range before.spans {
 		before.spans[key] = slices.DeleteFunc(spans, func(s span) bool { return s.of.reduced })
 	}

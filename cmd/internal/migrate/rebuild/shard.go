@@ -67,7 +67,7 @@ func (r *run) bringBack(ctx context.Context, shard uint32, all []*object) error 
 	}
 	var lacking []*object
 	for _, j := range found {
-		// A young result is left out only now. It had to take part in the comparison, or an older copy of its data would be added.
+		// Skip a result that is younger than Options.MinAge only now. Without it in the comparison, an older copy of its data would be added.
 		if !j.indexed && r.young(j.object) && (j.verdict == Missing || j.verdict == Overlapping) {
 			j.verdict, j.detail = Young, ""
 		}
@@ -132,7 +132,7 @@ func (r *run) read(ctx context.Context, shard uint32) (all, absent []*object, er
 	}
 	all = slices.DeleteFunc(all, func(o *object) bool { return o.block == nil })
 	for _, o := range all {
-		// A block that has left the index since the start stands in for its compaction results, which the listing may lack.
+		// Treat a block that has left the index during the run as still indexed, because the listing may lack the results that replaced it.
 		_, wasIndexed := r.entries[shard][o.location]
 		o.indexed = o.indexed || wasIndexed && r.options.Restored == nil
 		o.expired = !o.indexed && r.options.Tombstones.cover(o.location) && !r.options.Tombstones.blocks[o.location]
@@ -226,7 +226,7 @@ func (r *run) asked(o *object) bool {
 func (r *run) add(ctx context.Context, some []*object) error {
 	blocks := make([]*metastorev1.BlockMeta, len(some))
 	for i, o := range some {
-		blocks[i] = o.footer // The index must learn of deleted services in the object, so that it has the block rewritten.
+		blocks[i] = o.footer // The footer has the deleted services too, so the index has the block rewritten without them.
 	}
 	refusals, err := r.index.Add(ctx, blocks)
 	for _, o := range some {

@@ -22,15 +22,15 @@ type succession struct {
 	*run
 	// live holds the blocks that are still under consideration, oldest first.
 	live []*object
-	// parts caches which other blocks hold the profiles of a result.
+	// parts caches, for each compaction result, which other blocks hold its profiles.
 	parts map[*object][]part
-	// discarded holds the sources of each result that was marked as unfinished.
+	// discarded maps each compaction result that was marked as unfinished to its source blocks.
 	discarded map[*object][]*object
 	// shared caches the results of the method common, because settle examines a source again for each of its results.
 	shared sync.Map
 	// unproven holds the results that could not be compared with a block that may be their source.
 	unproven sync.Map
-	// everything returns the shard's blocks, also those with a tombstone.
+	// everything returns a cover of all the shard's blocks, including those that have a tombstone.
 	everything func() cover
 	// recent caches the profiles of recently read datasets, because many sources share one result.
 	recentMu    sync.Mutex
@@ -38,10 +38,10 @@ type succession struct {
 	recentBytes int
 }
 
-// recentBytesMax is the size at which the cache of profiles is emptied. Each dataset counts with recentEntryBytes more.
+// The cache of profiles is emptied when it reaches recentBytesMax. recentEntryBytes is the overhead of each cached dataset.
 const recentBytesMax, recentEntryBytes = 256 << 20, 4 << 10
 
-// newSuccession leaves out the objects that a tombstone names, because they are about to be deleted.
+// newSuccession returns a succession of the given objects, without those that a tombstone is about to delete.
 func (r *run) newSuccession(all []*object) *succession {
 	live := filter(all, func(o *object) bool { return o.counts() || !r.options.Tombstones.cover(o.location) })
 	everything := sync.OnceValue(func() cover {
@@ -98,9 +98,9 @@ func (s *succession) settle(ctx context.Context, open []*object) error {
 	}
 }
 
-// reconsider is called with the sources of a job that has turned out to be complete. It takes back the discarded results that share one
-// of them, and returns the sources to examine again. It keeps the invariant discarded-results-keep-a-copy: such a result was given up
-// because its sources could stay, and now they cannot.
+// reconsider takes the source blocks of a job that has turned out to be complete. Other results of these sources were discarded on
+// the assumption that the sources would stay in the index, which is now wrong. So reconsider revives those results (invariant
+// discarded-results-keep-a-copy), and returns the blocks to examine again.
 func (s *succession) reconsider(sources []*object) []*object {
 	again := slices.Clone(sources)
 	for result, its := range s.discarded {
@@ -108,7 +108,7 @@ func (s *succession) reconsider(sources []*object) []*object {
 			delete(s.discarded, result)
 			result.unfinished = false
 			s.live, again = append(s.live, result), append(again, its...)
-			if len(result.holders) > 0 { // They may have been discarded since.
+			if len(result.holders) > 0 { // The result's own holders may have been discarded meanwhile.
 				again = append(again, result)
 			}
 		}
@@ -117,8 +117,8 @@ func (s *succession) reconsider(sources []*object) []*object {
 	return filter(s.live, func(o *object) bool { return slices.Contains(again, o) })
 }
 
-// The method without removes from s.live the blocks that the given function selects. It returns those of the remaining blocks whose
-// holders (the higher-level blocks with their profiles) include a removed block.
+// without removes from s.live the blocks that the given function selects. It returns those of the remaining blocks whose holders
+// (the higher-level blocks with their profiles) include a removed block.
 func (s *succession) without(out func(*object) bool) []*object {
 	s.live = slices.DeleteFunc(s.live, out)
 	return filter(s.live, func(o *object) bool { return slices.ContainsFunc(o.holders, out) })
@@ -133,7 +133,7 @@ func filter(all []*object, are func(*object) bool) []*object {
 // Needed results come first. Such a result proves that its job has completed, so the job's other results must not be discarded.
 func (s *succession) decide(ctx context.Context, c cover) (*object, error) {
 	var holders []*object
-	staying := map[*object]int{} // for each result, 1 if a source stays beside it
+	staying := map[*object]int{} // 1 for each result that has a source which stays in the index
 	for _, o := range s.live {
 		for _, holder := range o.holders {
 			if leftBehind(o, holder) {
@@ -165,7 +165,7 @@ func (s *succession) decide(ctx context.Context, c cover) (*object, error) {
 	if len(spare) == 0 {
 		return nil, nil
 	}
-	// A result whose job has not written those of all tenants goes first, and otherwise the one that was written first.
+	// Prefer to discard a result with a source that stays, because its job has not written the results of all tenants. Then prefer the oldest object.
 	failed := slices.MinFunc(spare, func(a, b *object) int {
 		return cmp.Or(staying[b]-staying[a], a.entry.Modified.Compare(b.entry.Modified), cmp.Compare(b.entry.Size, a.entry.Size),
 			cmp.Compare(a.entry.Name, b.entry.Name))
@@ -179,15 +179,15 @@ func (s *succession) decide(ctx context.Context, c cover) (*object, error) {
 	return failed, nil
 }
 
-// seesAllSources reports whether every source of a result that is still in the bucket was listed and could be read. Only then does a
-// profile without another copy show that a source was deleted.
+// seesAllSources reports whether the run has listed and read every source of a result that is still in the bucket. Only then does a
+// profile that is in no other block prove that a source was deleted, and so that the result's job has completed.
 func (s *succession) seesAllSources(o *object) bool {
 	_, doubted := s.unproven.Load(o)
 	return !doubted && s.asked(o) && s.counted().Verdicts[Damaged] == 0
 }
 
-// hasOnlyCopy reports whether a result has a profile that no other block can keep. A segment cannot if a completed job has compacted it,
-// even for another tenant.
+// hasOnlyCopy reports whether a result has a profile that is in no other block that may stay in the index. A segment may not stay if
+// a completed job has compacted it, even if the known result is of another tenant.
 func (s *succession) hasOnlyCopy(ctx context.Context, c cover, o *object) (bool, error) {
 	if s.parts[o] == nil {
 		parts, err := (&comparison{run: s.run, cover: c}).parts(ctx, o, profileDatasets(o.block))
@@ -257,14 +257,14 @@ func (s *succession) sharers(ctx context.Context, c cover, o *object) (found []*
 // completed reports whether the job that compacted a block's segments is known to have written all its results.
 func completed(o *object) bool { return o.indexed || o.needed || o.block.CompactionLevel > 1 }
 
-// byTimes is the doubt about a verdict that follows from time ranges alone.
+// byTimes is the text of object.doubt for a verdict that follows from time ranges alone.
 const byTimes = "judged by time ranges alone, because the profiles of this or another block cannot be read"
 
-// byDeletedService is the doubt about a block whose successor lacks one of its services.
+// byDeletedService is the text of object.doubt for a block whose compaction result lacks one of its services.
 const byDeletedService = "the block was compacted, but the result lacks one of its services, which is taken for deleted"
 
-// trace finds the higher-level blocks that hold a block's profiles, and determines whether they hold those of all its tenants. If a
-// completed job has compacted a segment, and has left no result for one of its tenants, that tenant is taken for deleted.
+// trace finds the higher-level blocks that hold a block's profiles, and determines whether they do so for all its tenants. If a
+// completed job has compacted a segment but has no result for one of its tenants, that tenant is assumed to be deleted.
 func (s *succession) trace(ctx context.Context, c cover, o *object) (err error) {
 	o.holders, o.succeeded, o.reduced, o.doubt = nil, false, false, ""
 	byTenant := map[string][]*metastorev1.Dataset{}
@@ -285,7 +285,7 @@ func (s *succession) trace(ctx context.Context, c cover, o *object) (err error) 
 		if err != nil {
 			return err
 		}
-		// An index that is only added to keeps the segments instead of a result that lacks a service, unless its job has completed.
+		// A plain rebuild removes no blocks. So it trusts a result that lacks a service only if the result has expired or its job has completed.
 		trusted := func(result *object) bool { return s.options.Restored != nil || result.expired || completed(result) }
 		whole = whole && (len(h.proven)+len(h.guessed) > 0 || slices.ContainsFunc(reduced, trusted))
 		if len(reduced) > 0 {
@@ -315,8 +315,8 @@ func (s *succession) trace(ctx context.Context, c cover, o *object) (err error) 
 	return err
 }
 
-// sentOnce reports whether one of a block's datasets shares no profile with a rival of the same level. Otherwise a client may have sent
-// the profiles twice, and a result that has them may have been made from the rival.
+// sentOnce reports whether at least one of the given datasets shares no profile with another block of the same level that the function
+// rival selects. If not, a client may have sent the profiles twice, and a result that has them may have been made from that other block.
 func (s *succession) sentOnce(ctx context.Context, o *object, datasets []*metastorev1.Dataset, rival func(*object) bool) (bool, error) {
 	for _, dataset := range datasets {
 		own, shared := once.Values(func() (profiles, error) { return s.profiles(ctx, o, dataset) }), false
@@ -338,27 +338,27 @@ func (s *succession) sentOnce(ctx context.Context, o *object, datasets []*metast
 	return false, nil
 }
 
-// holding lists the higher-level blocks that have one tenant's profiles of a block.
+// holding lists the higher-level blocks that contain one tenant's data of a block: proven by their profiles, or guessed from time ranges.
 type holding struct {
 	proven, guessed []*object
-	// displaced is set if a block has mostly other profiles in the same slots. Compaction may have dropped the tenant's profiles for those.
+	// displaced is set if a higher-level block has mostly different profiles for the same series and times. Compaction may have kept those instead.
 	displaced bool
 }
 
-// holders returns the higher-level blocks that can be made from a block's datasets of one tenant. Compaction keeps one profile for each
-// series and time. So such a block has a profile in every slot of every dataset, and in most slots the same one.
+// holders returns the higher-level blocks that may have been compacted from one tenant's datasets of a block. Compaction keeps one profile
+// for each series and time (a slot). So such a block has a profile in every slot of those datasets, and in most slots the same profile.
 //
-// If the profiles cannot be read, holders guesses by time ranges. It then leaves out a higher-level block that was in the backup's index
-// together with the given block.
+// If the profiles cannot be read, holders guesses by time ranges. It then leaves out a higher-level block that was in the backup's
+// index together with the given block.
 func (s *succession) holders(ctx context.Context, c cover, o *object, datasets []*metastorev1.Dataset) (h holding, err error) {
 	var candidates []*object
 	for over := range c.over(o, datasets[0]) {
-		// If the tenant's group has both an indexed result and the tombstone of its successor, it never accepted that successor.
+		// Skip an expired block if o is a compaction result that is still indexed: the tenant's group then never replaced o with that block.
 		if !(over.of.expired && o.indexed && o.block.CompactionLevel > 0) {
 			candidates = append(candidates, over.of)
 		}
 	}
-	lead, unread := map[*object]int{}, map[*object]bool{} // The lead counts the slots with the same profile, less those with another.
+	lead, unread := map[*object]int{}, map[*object]bool{} // lead counts a block's slots with the same profile, minus those with another.
 	for _, dataset := range datasets {
 		own := once.Values(func() (profiles, error) { return s.profiles(ctx, o, dataset) })
 		var left []*object
@@ -394,10 +394,11 @@ func (s *succession) holders(ctx context.Context, c cover, o *object, datasets [
 	return h, nil
 }
 
-// holdersWithoutServices is like holders, for results that lack some of the block's services altogether. Such results are made after a
-// service's deletion, which a restored or new cluster may not know, also long after its catch-up. For a segment or an indexed block, a
-// result does not count if it may have been made from another block instead: one of the same level that shares a profile and lacks those
-// services too, as after a client's retry.
+// holdersWithoutServices is like holders, but finds the results that lack some of the block's services entirely. Compaction makes
+// such results after a service was deleted, and a restored or new cluster may never learn of that deletion.
+//
+// For a segment or an indexed block, a result does not count if it may have been made from another block of the same level. That is
+// one that shares a profile with the given block and lacks the same services, as after a client's retry.
 func (s *succession) holdersWithoutServices(ctx context.Context, c cover, o *object, datasets []*metastorev1.Dataset) (found []*object, err error) {
 	in := func(other *object) []*metastorev1.Dataset { // the datasets whose services the other block has
 		return slices.DeleteFunc(slices.Clone(datasets), func(d *metastorev1.Dataset) bool { return !other.has(datasetOf(o.block, d)) })
@@ -426,7 +427,8 @@ func (s *succession) holdersWithoutServices(ctx context.Context, c cover, o *obj
 			if err != nil {
 				return nil, err
 			}
-			// Results share profiles whenever segments were compacted twice. Leaving one out can be undone, and adding it cannot.
+			// An unindexed result skips that test, because results share profiles whenever segments were compacted twice. Also, leaving it out
+			// can be undone, but adding it cannot.
 			if alone || !o.indexed && o.block.CompactionLevel > 0 {
 				found = append(found, over.of)
 			}
@@ -435,8 +437,8 @@ func (s *succession) holdersWithoutServices(ctx context.Context, c cover, o *obj
 	return found, nil
 }
 
-// besideItsSource reports whether an index that is up to date lists both a result and its oldest source. No job has then replaced
-// blocks with that result, so a service that it lacks is no sign of a deletion.
+// besideItsSource reports whether the index lists both a result and its oldest source, and is not catching up after a restore. The
+// result has then not replaced any blocks, so a service that it lacks is no sign of a deletion.
 func (s *succession) besideItsSource(result *object) bool {
 	for source := range s.everything().sourcesOf(result) {
 		if s.options.Restored == nil && result.indexed && source.of.indexed {
@@ -450,7 +452,7 @@ func unreadable(err error) bool {
 	return errors.Is(err, profileids.ErrUnreadable) || errors.Is(err, objects.ErrNotFound)
 }
 
-// common compares one dataset with another. The parameter "own" loads the profiles of the first. After an error all counts are zero.
+// common compares the profiles of two datasets, and caches the outcome. The function own loads those of the first. After an error all counts are zero.
 func (s *succession) common(ctx context.Context, dataset *metastorev1.Dataset, own func() (profiles, error), other span) (m match, err error) {
 	type outcome struct {
 		match

@@ -107,7 +107,7 @@ type section struct {
 	bucket      Ranger
 	name        string
 	start, size int64
-	// tail caches the end of the section, and ahead the bytes from the offset aheadAt on.
+	// tail caches the end of the section. ahead caches the bytes that were read ahead, which start at the offset aheadAt.
 	tail, ahead []byte
 	aheadAt     int64
 }

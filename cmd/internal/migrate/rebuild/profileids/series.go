@@ -17,10 +17,10 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// fingerprints returns the fingerprint of each series in a dataset's index. Rows refer to a series by its position, which compaction
-// changes. The entry of a series has its length, its content, which starts with the fingerprint, and a checksum.
+// fingerprints returns the fingerprint of each series in a dataset's TSDB index. Rows refer to a series by its position, which compaction
+// changes, whereas the fingerprint stays. Each series is stored as its length, its content, which starts with the fingerprint, and a checksum.
 //
-// Bytes that are no index have no series, so a row that refers to one is unreadable.
+// If the bytes are not an index, the result is empty, and any row that refers to a series is then unreadable.
 func fingerprints(index []byte) (all []uint64, err error) {
 	if len(index) < indexTableBytes || !bytes.HasPrefix(index, []byte(indexMagic)) {
 		return nil, nil
