@@ -16,11 +16,11 @@ import (
 	"github.com/skerrydb/skerry/router"
 )
 
-// These constants keep an import within the limits of every release's routers. A larger block is sent alone.
+// These limits of one import request are low enough for the routers of every release. A larger block is sent alone.
 const importBlocksMax, importBytesMax = 1000, 4 << 20
 
-// Add implements rebuild.Index. It imports the blocks through the admin API, which needs the role operate. Pyroscope's own metastore
-// has no such API, and a caller may have the role write instead, so AddBlock is the fallback.
+// Add implements rebuild.Index. It imports the blocks through the admin API, which needs the role operate. It falls back on
+// AddBlock, because Pyroscope's own metastore has no admin API, and a caller may have only the role write.
 func (i *clusterIndex) Add(ctx context.Context, blocks []*metastorev1.BlockMeta) (rebuild.Refusals, error) {
 	refusals := rebuild.Refusals{}
 	for len(blocks) > 0 && i.importRefused == nil {
@@ -57,7 +57,7 @@ func (i *clusterIndex) importFirst(ctx context.Context, blocks []*metastorev1.Bl
 	}
 	response, err := ask(ctx, i.operator.Client, i.operator.Admin.ImportBlocks, request)
 	if reason, invalid := invalidArgument(err); invalid {
-		// The router has refused the request as a whole, because a block is too costly to decode. Single requests show which one.
+		// The router has rejected the whole request, because one block is too costly to decode. Send the blocks one by one to find it.
 		if len(request.Blocks) > 1 {
 			return i.importFirst(ctx, blocks[:1], refusals)
 		}
@@ -73,7 +73,7 @@ func (i *clusterIndex) importFirst(ctx context.Context, blocks []*metastorev1.Bl
 	return len(request.Blocks), err
 }
 
-// addAsWriter calls AddBlock for all blocks at once. Its header keeps a cluster from taking the calls for those of a live writer.
+// addAsWriter calls AddBlock for all blocks concurrently. It sets a header, so that the cluster does not count the calls as live writer traffic.
 func (i *clusterIndex) addAsWriter(ctx context.Context, blocks []*metastorev1.BlockMeta, refusals rebuild.Refusals) error {
 	calls, ctx := errgroup.WithContext(metadata.AppendToOutgoingContext(ctx, router.RestoreHeader, "1"))
 	reasons := make([]string, len(blocks))

@@ -64,7 +64,7 @@ func (i *clusterIndex) afterRestore(ctx context.Context, bucket objects.Bucket, 
 	return r, i.operator.Hold(ctx, r) // a recovery may have failed to pause some groups
 }
 
-// rebuild runs a rebuild. A catch-up first brings compaction to a standstill, and only then reads the tombstones.
+// rebuild runs a rebuild. After a restore it first cancels the running compaction jobs, and then reads the tombstones again.
 func (i *clusterIndex) rebuild(ctx context.Context, bucket objects.Bucket, options rebuild.Options, report *ScanReport) (err error) {
 	if options.Restored != nil && !options.DryRun {
 		if err := i.cancelJobs(ctx); err != nil {
@@ -75,7 +75,7 @@ func (i *clusterIndex) rebuild(ctx context.Context, bucket objects.Bucket, optio
 		}
 	}
 	if options.Restored == nil {
-		i.since = options.Since // A plain rebuild needs only the entries that may hold the data of its blocks.
+		i.since = options.Since // Without a restore, only indexed blocks from this time on matter.
 	}
 	report.Counts, err = rebuild.Run(ctx, bucket, i, options)
 	return err
@@ -92,8 +92,8 @@ func (i *clusterIndex) checkWhole(ctx context.Context, options *rebuild.Options)
 	return err
 }
 
-// unchanged returns a function that fails once a restore has begun or ended since the given map. What a scan has read of the index is
-// then out of date.
+// unchanged returns a function that fails if a restore has started or ended since the given range map was read. The blocks that a
+// scan has read from the index are then out of date.
 func (i *clusterIndex) unchanged(before *clusterv1.RangeMap) func(context.Context) error {
 	return func(ctx context.Context) error {
 		m, err := i.operator.Map(ctx)
@@ -106,11 +106,11 @@ func (i *clusterIndex) unchanged(before *clusterv1.RangeMap) func(context.Contex
 	}
 }
 
-// cancelJobs handles jobsListed jobs of each group in each of its rounds. That is twice as many as a group can have by default.
+// cancelJobs runs up to cancelRounds rounds, and lists jobsListed jobs per group in each: twice as many as a group can have by default.
 const jobsListed, cancelRounds = 1000, 20
 
-// cancelJobs cancels the jobs that workers still have in the groups that were not lost. A pause lets such a job complete, and its
-// results could then join those of another job over the same sources that the catch-up has chosen.
+// cancelJobs cancels the compaction jobs that workers still run for the groups that were not lost. A pause would let such a job
+// complete. Its results could then duplicate those of another job over the same sources, which the catch-up has added.
 func (i *clusterIndex) cancelJobs(ctx context.Context) error {
 	o := i.operator
 	var refusal error
@@ -134,7 +134,7 @@ func (i *clusterIndex) cancelJobs(ctx context.Context) error {
 			}
 			for _, job := range g.GetStatus().GetJobs() {
 				if m.Lookup(clusterv1.BlockPoint(job.GetTenant(), job.GetShard())).GetGroupId() != g.GetGroupId() {
-					continue // The job is for stray tombstones, or is a move's copy. Neither a report nor a cancellation reaches it.
+					continue // The group does not own the job's range, so no report or cancellation reaches the job.
 				}
 				left++
 				request := &adminv1.ControlCompactionRequest{Action: nodev1.ControlCompactionRequest_ACTION_CANCEL_JOB, Job: job.GetName()}

@@ -53,7 +53,7 @@ func (c *Client) CheckObjects(ctx context.Context, s Scan, o CheckOptions) (*Sca
 			report.Leftovers = &LeftoverReport{}
 			options.Leftover = report.Leftovers.note
 			options.CurrentTombstones = func(ctx context.Context) (rebuild.Tombstones, error) {
-				tombstones, _, err := index.tombstones(ctx) // The first fetch has given the warnings.
+				tombstones, _, err := index.tombstones(ctx) // The first fetch has already reported the warnings.
 				return tombstones, err
 			}
 		}

@@ -36,12 +36,12 @@ type Places interface {
 	Backup(ctx context.Context, name string) (backup.Backup, error)
 }
 
-// Progress receives what an operation does. An error from one of its methods may end the operation.
+// Progress receives an operation's messages and progress. An error from one of its methods may end the operation.
 type Progress interface {
 	// Step receives whole lines for the operator, and Warn one line without its newline.
 	Step(text string) error
 	Warn(line string)
-	// Copying and Scanning run long work, and give it a callback for its counts.
+	// Copying and Scanning run a long task, and pass it a callback through which it reports its counts.
 	Copying(work func(backup.Progress) error) error
 	Scanning(work func(func(rebuild.Counts)) error) error
 	// Survived receives the data that a recovery would keep, and CaughtUp the report of a take-over.

@@ -34,7 +34,7 @@ type clusterIndex struct {
 	operator operator
 	// recoversGroups is true while the index catches up after skerry recover GROUP.
 	recoversGroups bool
-	// importRefused holds the error with which the admin API has turned down an import. Blocks are then added as a writer adds them.
+	// importRefused is the error of an import if the admin API is missing or denied. Once it is set, blocks are added with AddBlock.
 	importRefused error
 }
 
@@ -138,7 +138,7 @@ func (i *clusterIndex) blocksOf(ctx context.Context, tenant string, yield func(*
 	}
 	stretch, from, newest := stretchFirst.Milliseconds(), stats.GetOldestProfileTime(), stats.GetNewestProfileTime()
 	if !i.since.IsZero() {
-		from = max(from, i.since.Add(-stretchFirst).UnixMilli()) // Data is somewhat older than its block.
+		from = max(from, i.since.Add(-stretchFirst).UnixMilli()) // A block's profiles are somewhat older than its id.
 	}
 	for from <= newest {
 		to := newest
@@ -176,9 +176,8 @@ func (i *clusterIndex) blocksOf(ctx context.Context, tenant string, yield func(*
 // tombstonesMax is the largest number of tombstones that a group lists.
 const tombstonesMax = 10_000
 
-// tombstones fetches the cluster's tombstones. Without them a rebuild would add expired blocks, so every group must respond. If the
-// list is not to be had or too long, that causes only a warning: a group refuses a block that a tombstone names, and retention
-// asks to remove an expired block again.
+// tombstones fetches the cluster's tombstones. Every group must respond, because a rebuild would otherwise add expired blocks. If the list is truncated
+// or the admin API is unavailable, it only warns: a group refuses a block that a tombstone names, and retention asks to remove an expired block again.
 func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []string, error) {
 	var all rebuild.Tombstones
 	warnings := []string{}

@@ -26,14 +26,14 @@ const DefaultWaitTimeout = 2 * time.Minute
 type InitOptions struct {
 	// Nodes are the addresses of the waiting nodes.
 	Nodes []string
-	// A number that is 0 comes from the backup, or else has a default that suits the nodes.
+	// If one of these numbers is 0, it is taken from the backup, or else gets a default that suits the number of nodes.
 	Groups, StreamGroups, ReplicationFactor int
 	// DefaultStreamGroups keeps the backup from setting StreamGroups.
 	DefaultStreamGroups bool
 	// NoWait skips the wait until all nodes serve. WaitTimeout limits that wait, and each node's creation of its replicas.
 	NoWait      bool
 	WaitTimeout time.Duration
-	// Unattended accepts an existing cluster, and refuses a bucket that another cluster owns.
+	// Unattended is for automated runs. An existing cluster then counts as success, and a bucket that another cluster owns is an error.
 	Unattended bool
 	// Restore names the backup to load, if any. TakeOver applies only with a backup.
 	Restore  string
@@ -44,7 +44,7 @@ type InitOptions struct {
 type initialization struct {
 	*Client
 	InitOptions
-	// The field backup is nil for an empty cluster. The field reason is the explanation that the cluster records with the restore.
+	// backup is nil for an empty cluster. reason is the explanation that the cluster records with the restore.
 	backup *backup.Backup
 	reason string
 	// supersedes is true if the new cluster replaces the backup's cluster, and false if it is a copy that runs beside it.

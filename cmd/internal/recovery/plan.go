@@ -28,7 +28,7 @@ type founding struct {
 	layout *clusterv1.RangeMap
 	// rest lists the nodes that are not members yet.
 	rest []greeted
-	// The field again is true if the plan resumes an earlier attempt.
+	// again is true if the plan resumes an earlier attempt.
 	again bool
 }
 

@@ -19,7 +19,7 @@ import (
 // RemoveOptions configure RemoveBlocks.
 type RemoveOptions struct {
 	DeleteObjects, DryRun bool
-	// Bucket shows the state of the objects, and whether a rebuild would add the blocks again. It may be nil.
+	// Bucket is read to report the state of each object, and whether a rebuild would add its block again. It may be nil.
 	Bucket objects.Bucket
 }
 
@@ -129,7 +129,7 @@ func (i *clusterIndex) takeOut(ctx context.Context, all []*Removal, deleteObject
 	return nil
 }
 
-// census counts the indexed blocks that a check has selected, by folder: for each kind of object, and for each shard of a kind.
+// census counts the indexed blocks that a check has examined, and those without an object, by folder: segments/, blocks/ and each shard below them.
 type census map[string]struct {
 	all, absent          int
 	newest, newestAbsent string // These are ids, which sort by time.
@@ -150,7 +150,8 @@ func (c census) note(f rebuild.Finding) {
 	}
 }
 
-// check fails if a folder looks unmounted, or the bucket looks like a lagging copy. One absent object proves nothing about a shard.
+// check fails if a folder lacks most of its objects, as if unmounted, or lacks the newest one, as a lagging copy of the bucket
+// would. A shard's folder is not judged by a single absent object.
 func (c census) check() error {
 	for _, folder := range slices.Sorted(maps.Keys(c)) {
 		n, isKind := c[folder], strings.Count(folder, "/") == 1
@@ -165,7 +166,7 @@ func (c census) check() error {
 }
 
 // dropAbsent removes the blocks that a check has found without an object, and updates the report. A wrong or unmounted bucket lacks
-// objects too, so the bucket must pass the census, and after the scan have an owner record that names this cluster.
+// objects too. So the bucket must pass census.check, and its owner record must still name this cluster after the scan.
 func (r *ScanReport) dropAbsent(ctx context.Context, index *clusterIndex, bucket objects.Bucket, absent []*Removal, folders census, dryRun bool) error {
 	const advice = "nothing was removed: check the -storage settings and the mount"
 	if err := folders.check(); err != nil {

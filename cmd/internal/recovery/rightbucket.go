@@ -55,8 +55,8 @@ func (t *TakeOver) owner(ctx context.Context) (ownerRecord, error) {
 	return record, nil
 }
 
-// displaced returns the argument of Cluster.Supersede for a cluster that takes over from a backup. Besides the backup's cluster it names
-// the bucket's present owner, which an earlier restore may have created, and the predecessors of both.
+// displaced returns the clusters that a restored cluster supersedes, as the argument of Cluster.Supersede. These are the backup's
+// cluster, the bucket's present owner (which an earlier restore may have created), and the predecessors of both.
 func (t *TakeOver) displaced(ctx context.Context, b backup.Backup) (*clusterv1.Cluster, error) {
 	old := b.GetMap().GetCluster()
 	if !t.wanted() {
@@ -75,8 +75,8 @@ func (t *TakeOver) displaced(ctx context.Context, b backup.Backup) (*clusterv1.C
 	return all, nil
 }
 
-// takeOver makes a restored cluster the bucket's owner, unless the present owner has superseded that cluster. A late or repeated
-// catch-up must not stop the successor.
+// takeOver makes a restored cluster the bucket's owner. It fails if the present owner has superseded that cluster, because a late or
+// repeated catch-up must not stop the newer cluster.
 func (i *clusterIndex) takeOver(ctx context.Context, bucket objects.Bucket, reason string) error {
 	record, err := (&TakeOver{Bucket: bucket}).owner(ctx)
 	if err != nil {

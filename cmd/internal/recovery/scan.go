@@ -97,7 +97,7 @@ type ScanReport struct {
 
 	limit int
 	kept  map[rebuild.Verdict]int
-	// youngResults is set if a result of compaction was left out because of its age.
+	// youngResults is set if a compaction result was not added because it is younger than MinAge.
 	youngResults bool
 }
 
@@ -105,7 +105,7 @@ func (r *ScanReport) found(finding rebuild.Finding) {
 	r.youngResults = r.youngResults || finding.Verdict == rebuild.Young && strings.HasPrefix(finding.Object, blockobject.BlockPrefix)
 	kind := finding.Verdict
 	if finding.Unproven {
-		kind = "unproven" // These findings have a limit of their own, so that the proven ones cannot hide them.
+		kind = "unproven" // These findings have their own limit, so that proven ones cannot crowd them out.
 	}
 	if kind == rebuild.Indexed || r.kept[kind] >= r.limit {
 		return
@@ -175,8 +175,8 @@ func (c *Client) Rebuild(ctx context.Context, s Scan, o RebuildOptions) (*ScanRe
 			return err
 		}
 		if !o.DryRun && options.Since.IsZero() && options.Tenant == "" && report.Counts.Objects+uint64(report.Resumed) > 0 {
-			// The record ends doctor's warning about unindexed blocks. An error is harmless, because the cluster also compares by itself.
-			// The call fails with Pyroscope's metastore, with older nodes, and without the role operate.
+			// Record the rebuild, which clears skerry doctor's warning about unindexed blocks. The call fails with Pyroscope's metastore, with
+			// older nodes, and without the role operate. That is harmless, because the cluster also compares its index with the bucket by itself.
 			judged := &nodev1.OperateRequest_RecordRebuild{RecordRebuild: options.Now.Add(-options.MinAge).UnixNano()}
 			_, _ = index.operator.Operate(ctx, &nodev1.OperateRequest{Action: judged})
 		}

@@ -26,12 +26,13 @@ const (
 	loadedTimeout = time.Minute
 )
 
-// TakeOver completes a restore after the backup is loaded. Its zero value asks for no take-over, and passes all checks.
+// TakeOver completes a restore after the backup is loaded: it makes the cluster the bucket's owner, and adds the blocks that were
+// written since the backup. The zero value does nothing, and passes all checks.
 type TakeOver struct {
 	Bucket objects.Bucket
 	// DropAbsent removes all blocks whose objects are gone, and accepts a bucket without any of the index's blocks.
 	DropAbsent bool
-	// Supersede is the id of the bucket's owner. It is required with DropAbsent if nothing links the bucket or that owner to the backup.
+	// Supersede is the id of the bucket's present owner. With DropAbsent, it confirms a take-over if neither the bucket nor its owner matches the backup.
 	Supersede string
 	// recognised is set once a check has confirmed that the bucket is the right one.
 	recognised bool

@@ -20,7 +20,7 @@ type UndoOptions struct {
 	DryRun bool
 	// Cancelled, if it is set, receives the groups' responses before the bucket is scanned.
 	Cancelled func(*adminv1.UndoRetentionResponse) error
-	// Scan is called after the deletions are cancelled, so a bucket that cannot be opened does not keep the objects from being saved.
+	// Scan opens the bucket. It is called after the deletions are cancelled, so that the objects are saved even if it fails.
 	Scan func() (Scan, error)
 }
 
@@ -53,7 +53,7 @@ func (c *Client) UndoRetention(ctx context.Context, o UndoOptions) (*ScanReport,
 	}
 	report, err := c.addAgain(ctx, s, oldestUndone(answer))
 	if report != nil && report.youngResults {
-		// Retention may have removed a block that compaction had only just made. Such an object is old enough after this wait.
+		// Retention may have removed a block that compaction had only just made. Wait until its object is older than MinAge, and scan again.
 		c.Progress.Warn(fmt.Sprintf("some objects are younger than -min-age: looking again in %s", s.MinAge))
 		if !retry.Pause(ctx, s.MinAge) {
 			return report, errors.Join(silent, operation.ErrInterrupted)
@@ -67,11 +67,11 @@ func (c *Client) UndoRetention(ctx context.Context, o UndoOptions) (*ScanReport,
 	return report, errors.Join(silent, err)
 }
 
-// addAgain adds the blocks that the index lacks, unless a restore is open.
+// addAgain adds the blocks that the index lacks. It fails during an unfinished restore.
 //
-// It scans the whole bucket, because blocks may be older than the oldest partition that the undo has kept: those that an interrupted
-// undo has left to add, and those whose tombstone has given way to a new block. But if the list of tombstones is incomplete, that would
-// also bring back what was removed earlier.
+// It scans the whole bucket, because blocks to add may be older than the oldest partition of this undo: an interrupted undo may have
+// left some, or a new block may have cancelled their tombstone. If the list of tombstones is incomplete, it scans only from that
+// partition on, because it would otherwise also bring back blocks that were removed earlier.
 func (c *Client) addAgain(ctx context.Context, s Scan, oldest time.Time) (*ScanReport, error) {
 	return c.scan(ctx, s, func(index *clusterIndex, options rebuild.Options, report *ScanReport) (err error) {
 		if err := index.checkWhole(ctx, &options); err != nil {
@@ -86,8 +86,8 @@ func (c *Client) addAgain(ctx context.Context, s Scan, oldest time.Time) (*ScanR
 	})
 }
 
-// oldestUndone returns the start of the oldest partition that was kept. That time may be unknown, for example when an interrupted
-// undo is repeated. The result is then the zero time, so the whole bucket is scanned.
+// oldestUndone returns the start of the oldest partition whose removal was undone. That time may be unknown, for example when an
+// interrupted undo is repeated. The result is then the zero time, so the whole bucket is scanned.
 func oldestUndone(answer *adminv1.UndoRetentionResponse) time.Time {
 	oldest := uint64(0)
 	for _, group := range answer.GetGroups() {

@@ -95,7 +95,7 @@ func (s *server) nodeOptions() (shardgroup.Options, error) {
 	}
 	objectChecks := s.settings.ObjectCheck
 	if !s.settings.ObjectsChosen() {
-		objectChecks = 0 // Writers do not know the default folder, so every object would be absent.
+		objectChecks = 0 // Segment-writers do not use the default folder, so every check would fail.
 	}
 	return shardgroup.Options{
 		DataDir: s.settings.DataDir, RaftAddress: s.settings.RaftAdvertised(), RaftListenAddress: s.settings.RaftAddress,

@@ -128,10 +128,10 @@ func (s *server) describeActivity(a *nodev1.ActivityResponse) {
 	a.Uptime, a.CpuQuota, a.MemoryBytes = int64(time.Since(processStart)), cgroup.CPUs(root), uint64(usage.AnonymousBytes(os.Getpid()))
 	if limit, limited := cgroup.Find(root); limited {
 		a.MemoryBytes, a.MemoryLimitBytes = uint64(limit.Used()), uint64(limit.Bytes)
-	} else if a.MemoryBytes > 0 { // Without /proc the machine's memory is not known either.
+	} else if a.MemoryBytes > 0 { // Without /proc, neither the usage nor the machine's memory is known.
 		a.MemoryLimitBytes = uint64(limit.Bytes)
 	}
-	if s.page.Load() != nil { // The router starts before the page.
+	if s.page.Load() != nil { // The page is stored after the router, so the router exists now.
 		a.CallFailures = s.router.CallFailures()
 	}
 }

@@ -72,7 +72,7 @@ type server struct {
 	objects  objects.Bucket // nil in a router
 	router   *router.Router
 	apis     []*api
-	// page is set after the router.
+	// page is the status page. It is nil until the router has started, so other goroutines also use it to see whether s.router is set.
 	page atomic.Pointer[statuspage.Pages]
 	// health serves the node and admin ports. The router has its own health service.
 	health *health.Server

@@ -45,8 +45,8 @@ func (s *server) awaitStop(told context.Context) (<-chan struct{}, context.Cance
 	}
 }
 
-// listenForStop calls endWait when skerry kubernetes stop connects. A pod needs that command, because the kubelet sends no second signal,
-// and the image has no kill. The returned function removes the socket.
+// listenForStop calls endWait when skerry kubernetes stop connects, so that the node stops without waiting for a quorum. A pod needs
+// that command, because the kubelet sends no second signal and the image has no kill program. The returned function removes the socket.
 func (s *server) listenForStop(endWait func()) (remove func()) {
 	socket := filepath.Join(s.settings.DataDir, signpost.StopSocket)
 	_ = os.Remove(socket) // a killed process leaves its socket behind

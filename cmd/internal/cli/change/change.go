@@ -41,7 +41,7 @@ type Runner struct {
 	actor       string
 	// routerTimeout is how long -wait tolerates a router that does not respond.
 	routerTimeout time.Duration
-	// The field lines is the interval at which the progress of a long change is printed when there is no terminal.
+	// lines is the interval at which the progress of a long change is printed when there is no terminal.
 	lines time.Duration
 }
 

@@ -1,4 +1,4 @@
-// Package recoverycli has the flags and the output that the commands around package recovery share.
+// Package recoverycli has the flags and the output that are shared by the commands that call package recovery.
 package recoverycli
 
 import (
@@ -40,8 +40,8 @@ nodes' -storage settings or -config.file, and the role operate. The bucket and t
 are checked before anything is changed.
 `
 
-// TakeOverFlags declares -take-over, its options and the storage flags. The returned function opens the cluster's bucket if
-// -take-over was given. Call it before opening one of the Places, which overwrites the bucket name in the same storage flags.
+// TakeOverFlags declares -take-over, its options and the storage flags. The returned function opens the cluster's bucket if -take-over was
+// given. Call it before opening a backup location (see backup.Places), because that overwrites the bucket name in the same storage flags.
 func TakeOverFlags(set *flag.FlagSet) (func() (recovery.TakeOver, error), backup.Places) {
 	settings := config.ObjectFlags(set)
 	wanted := set.Bool("take-over", false, "take over the bucket, catch up with it, and resume compaction; do not use while the original cluster is running")

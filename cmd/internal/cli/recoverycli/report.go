@@ -155,7 +155,7 @@ func writeReport(w io.Writer, r *recovery.ScanReport) error {
 	return err
 }
 
-// leftoversText sums up the objects that the index does not list and does not need.
+// leftoversText summarizes the leftovers, which are objects that the index neither lists nor needs.
 func leftoversText(r *recovery.ScanReport) string {
 	skipped := r.Verdicts[rebuild.Compacted] + r.Verdicts[rebuild.Unfinished] + r.Verdicts[rebuild.Repeated]
 	text := "\nthere are no leftovers that can be deleted\n"

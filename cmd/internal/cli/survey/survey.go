@@ -182,7 +182,7 @@ func (d *collector) askMapsAgain() error {
 	return nil
 }
 
-// Readable returns a function that prepares a text for people. Nodes get the names that skerry nodes shows, and gRPC's boilerplate goes.
+// Readable returns a function that makes a message easier to read. It names nodes as skerry nodes does, and removes gRPC's boilerplate.
 func Readable(m *clusterv1.RangeMap) func(string) string {
 	shorten := clusterstate.State{ClusterStateResponse: &nodev1.ClusterStateResponse{Map: m}}.Shortener()
 	var pairs []string

@@ -22,7 +22,7 @@ import (
 const (
 	// groupsAtOnce is the number of groups that are read concurrently.
 	groupsAtOnce = 4
-	// A span that has left its group is looked up in the map again, at most maxLookups times and each time after lookupPause.
+	// If a range has moved during the count, the range map is read again: at most maxLookups times, each after lookupPause.
 	maxLookups, lookupPause = 40, 100 * time.Millisecond
 	// MaxBytes limits the memory of a Count. Each row takes rowBytes plus the length of its names.
 	MaxBytes, rowBytes = 64 << 20, 200
@@ -40,7 +40,7 @@ type Count struct {
 	// Total is the sum of all sizes, and Groups has each group's part of it.
 	Total  nodev1.TenantSize
 	Groups map[uint64]*nodev1.TenantSize
-	// Limits are those of Tenant.
+	// Limits holds the limits of the tenant that the field Tenant names.
 	Limits *nodev1.TenantLimits
 
 	mu    sync.Mutex
@@ -73,10 +73,10 @@ func (c *Count) Read(ctx context.Context, ranges []*clusterv1.Range) []error {
 	return slices.DeleteFunc(failed, func(err error) bool { return err == nil })
 }
 
-// read pages through the parts of the ranges that are within a span.
+// read fetches, page by page, the sizes within a span (an interval of the hash space) from the groups whose ranges overlap the span.
 func (c *Count) read(ctx context.Context, ranges []*clusterv1.Range, span *clusterv1.RangeRef, lookups int) error {
 	for _, r := range ranges {
-		// An upper bound of 0 is the end of the space, so the bounds are compared by the last position before them.
+		// Hi is 0 at the end of the hash space, so compare Hi-1, which wraps around to the last position.
 		rest := &clusterv1.RangeRef{Keyspace: span.Keyspace, Lo: max(span.Lo, r.GetLo()), Hi: min(span.Hi-1, r.GetHi()-1) + 1}
 		for more := r.Overlaps(span); more; {
 			page, err := c.Admin.ListTenantSizes(ctx, &nodev1.TenantSizesRequest{GroupId: r.GetGroupId(), Lo: rest.Lo, Hi: rest.Hi, By: c.By, LimitsOf: c.Tenant})
@@ -98,7 +98,7 @@ func (c *Count) read(ctx context.Context, ranges []*clusterv1.Range, span *clust
 	return nil
 }
 
-// follow reads a span whose range was moved or split after the map was read.
+// follow fetches the range map again, and reads a span of the hash space whose range was moved or split during the count.
 func (c *Count) follow(ctx context.Context, span *clusterv1.RangeRef, lookups int) error {
 	if lookups == 0 {
 		return errors.New("a range is between two groups: try again, and see: skerry operations")
@@ -150,7 +150,7 @@ func (c *Count) Truncated() bool { return c.bytes > MaxBytes }
 // Of returns a tenant's row in a count by tenant, or nil if there is none.
 func (c *Count) Of(tenant string) *nodev1.TenantSize { return c.rows[nodev1.SizeKey{Tenant: tenant}] }
 
-// Sorted returns the rows by day, and otherwise with the greatest value first.
+// Sorted returns the rows in order of their days, and then with the greatest value first.
 func (c *Count) Sorted(value func(*nodev1.TenantSize) uint64) []*nodev1.TenantSize {
 	return slices.SortedFunc(maps.Values(c.rows), func(a, b *nodev1.TenantSize) int {
 		return cmp.Or(cmp.Compare(a.Day, b.Day), cmp.Compare(value(b), value(a)), cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Service, b.Service))

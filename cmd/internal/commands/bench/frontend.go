@@ -11,7 +11,6 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
-// benchFrontend holds the flags of bench frontend.
 type benchFrontend struct {
 	*benchRun
 	queries   int

@@ -64,7 +64,6 @@ func (f *benchLocal) measure(set *flag.FlagSet, parts func() ([]benchPart, error
 	})
 }
 
-// groupCounts parses -groups.
 func (f *benchLocal) groupCounts() ([]int, error) {
 	var counts []int
 	for text := range strings.SplitSeq(f.groups, ",") {

@@ -10,7 +10,6 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
-// benchMove holds the flags of bench move.
 type benchMove struct {
 	benchLocal
 	blocks           uint64

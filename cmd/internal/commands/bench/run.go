@@ -364,7 +364,6 @@ metastore. At the end the command checks the stored data.
 		})
 }
 
-// slotsVar declares -slots.
 func slotsVar(set *flag.FlagSet, slots *int) {
 	set.IntVar(slots, "slots", 8, "`N` jobs that each compaction worker holds at a time")
 }

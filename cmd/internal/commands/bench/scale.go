@@ -16,7 +16,6 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 )
 
-// benchScale holds the flags of bench scale.
 type benchScale struct {
 	benchLocal
 	blocks           string

@@ -21,7 +21,6 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
-// benchSuite holds the flags of bench suite.
 type benchSuite struct {
 	benchLocal
 	size   *flags.Choice

@@ -279,7 +279,6 @@ func (r *addReport) print(line string) {
 	fmt.Fprintln(r.std.Err, line)
 }
 
-// finish writes the summary.
 func (r *addReport) finish(w io.Writer, format string, now time.Time) error {
 	if r.std.Terminal {
 		fmt.Fprint(r.std.Err, output.ClearLine)

@@ -37,7 +37,6 @@ the role operate.
 	}
 }
 
-// importFlags holds the flags of skerry import.
 type importFlags struct {
 	client     *client.Client
 	adminAddr  string

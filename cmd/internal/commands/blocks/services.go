@@ -24,10 +24,10 @@ import (
 // deletionPollInterval is the time between two reads of a deletion's progress. Each read scans the blocks that are left.
 const deletionPollInterval = 10 * time.Second
 
-// stallTime is how long a deletion may make no progress. Replaced objects wait for up to 45 minutes.
+// stallTime is how long a deletion may make no progress. It exceeds the 45 minutes for which a replaced object may wait to be deleted.
 const stallTime = time.Hour
 
-// stallAdvice says how to find out why a deletion makes no progress.
+// stallAdvice tells the user how to find out why a deletion makes no progress.
 const stallAdvice = "see that compaction-workers run, and look for lost or damaged blocks with skerry doctor and skerry check objects; " +
 	"skerry block remove takes such a block out"
 
@@ -127,7 +127,7 @@ func awaitDeletion(ctx context.Context, std cli.Streams, c *client.Client, admin
 		if err := needsOperator(tenant, d); err != nil || d.GetBlocks()+d.GetTombstoned() == 0 {
 			return err
 		}
-		// While blocks are left only they count, because the compaction of other blocks changes the number of objects too.
+		// While blocks are left, measure progress by them alone, because unrelated compaction also changes the number of objects to delete.
 		if now := cmp.Or(d.GetBlocks(), d.GetTombstoned()); now != left {
 			left, advanced = now, time.Now()
 		} else if time.Since(advanced) >= stallTime {

@@ -57,7 +57,7 @@ func setUpTenants(set *flag.FlagSet) cli.Action {
 			if err := askStats(ctx, c, conn, tenants); err != nil {
 				return err
 			}
-			// Sizes need the admin API, which a caller may not reach, and which Pyroscope's metastore lacks. The times are shown anyway.
+			// Show the times even if the sizes are unavailable. Sizes need the admin API, which the caller may not reach and Pyroscope's metastore lacks.
 			sizes := &usage.Count{}
 			if err := readUsage(ctx, c, conn, sizes); errors.Is(err, client.ErrInterrupted) {
 				return err

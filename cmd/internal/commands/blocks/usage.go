@@ -83,7 +83,7 @@ func setUpUsage(set *flag.FlagSet) cli.Action {
 	})
 }
 
-// timedAdmin gives each call of a count the client's timeout, and its errors the client's advice.
+// timedAdmin is the admin client of a usage.Count. It applies the client's timeout to each call, and adds advice to errors.
 type timedAdmin struct {
 	client *client.Client
 	adminv1.AdminServiceClient
@@ -105,7 +105,7 @@ func (a timedAdmin) ListTenantSizes(ctx context.Context, request *nodev1.TenantS
 	return client.Call(ctx, a.client, retried, request)
 }
 
-// readUsage fills a count, and returns an error unless the count is complete.
+// readUsage reads the tenants' sizes into a usage.Count. It returns an error if any are missing.
 func readUsage(ctx context.Context, c *client.Client, conn grpc.ClientConnInterface, count *usage.Count) error {
 	count.Admin = timedAdmin{c, adminv1.NewAdminServiceClient(conn)}
 	response, err := count.Admin.ClusterState(ctx, &adminv1.ClusterStateRequest{})
@@ -118,7 +118,7 @@ func readUsage(ctx context.Context, c *client.Client, conn grpc.ClientConnInterf
 	return err
 }
 
-// explainNoUsage says why there are no rows. It returns an error if the tenant is unknown.
+// explainNoUsage tells the user why there are no rows. It returns an error if the tenant is unknown.
 func explainNoUsage(ctx context.Context, c *client.Client, conn grpc.ClientConnInterface, w io.Writer, tenant string) error {
 	if tenant != "" {
 		known, err := client.Call(ctx, c, metastorev1.NewTenantServiceClient(conn).GetTenants, &metastorev1.GetTenantsRequest{})

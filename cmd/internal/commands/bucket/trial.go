@@ -29,7 +29,7 @@ const (
 	stepSlow    = "slow"
 	stepFailed  = "failed"
 	stepSkipped = "skipped"
-	// stepUnsupported is no failure: without conditional writes, nodes write the owner record with a plain write.
+	// stepUnsupported does not count as a failure: if a store has no conditional writes, nodes write the bucket's owner record unconditionally.
 	stepUnsupported = "unsupported"
 )
 

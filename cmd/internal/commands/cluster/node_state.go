@@ -71,7 +71,7 @@ func stillNeeded(state clusterstate.State, node string) string {
 	return ""
 }
 
-// warnOfZones warns if other settings, or the departure of a node, put most voters of a group in one zone.
+// warnOfZones warns if new settings, or the departure of a node, would put the majority of a group's voters in one zone.
 func warnOfZones(std cli.Streams, state clusterstate.State, settings *clusterv1.Settings, leaving string) {
 	nodes := state.GetMap().GetNodes()
 	if after := doctor.ZoneMajority(nodes, settings, leaving); after != "" && after != doctor.ZoneMajority(nodes, state.GetMap().GetCluster().GetSettings(), "") {

@@ -130,7 +130,7 @@ func setUpRangesSplit(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// parsePoint parses the leading hexadecimal digits of a point. It returns 0 for an empty string.
+// parsePoint parses the leading hexadecimal digits of a point, which is a 64-bit position in the hash space. It returns 0 for an empty string.
 func parsePoint(digits string) (uint64, error) {
 	if digits == "" {
 		return 0, nil
@@ -149,7 +149,7 @@ func parsePoint(digits string) (uint64, error) {
 	return point, nil
 }
 
-// parseTenantPoint finds where the data of TENANT[:SHARD] begins.
+// parseTenantPoint returns the keyspace, and the position in it, at which the data of TENANT[:SHARD] starts.
 func parseTenantPoint(text string) (clusterv1.Keyspace, uint64, error) {
 	if text == "" {
 		return 0, 0, nil

@@ -97,7 +97,7 @@ type planView struct {
 	// Created has the ids that new groups will get. Removed has the groups that will be removed.
 	Created []uint64 `json:"created_group_ids"`
 	Removed []uint64 `json:"removed_group_ids"`
-	// These fields count the groups that host streams, before and after the rebalance.
+	// These fields count the groups that receive segments, before and after the rebalance.
 	StreamGroupsBefore uint32 `json:"stream_groups_before"`
 	StreamGroupsAfter  uint32 `json:"stream_groups_after"`
 }

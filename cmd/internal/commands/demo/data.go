@@ -35,7 +35,7 @@ const (
 	historyScale = 200
 )
 
-// The type data makes the demo's blocks by adapting blocks from the benchmark generator. It is not safe for concurrent use.
+// data makes the demo's blocks by adapting blocks from the benchmark generator. It is not safe for concurrent use.
 type data struct {
 	generator *generate.Generator
 	next      uint64

@@ -31,8 +31,8 @@ const (
 	downtime = 30 * time.Second
 )
 
-// Commands returns the demo, and the commands that change a running demo. They run skerry settings set and skerry rebalance start,
-// which table must hold.
+// Commands returns the demo, and the commands that change a running demo. The given table must have skerry settings set and skerry
+// rebalance start, because the demo runs them.
 func Commands(table []cli.Command) []cli.Command {
 	return []cli.Command{
 		{

@@ -68,7 +68,6 @@ func Command() cli.Command {
 	}
 }
 
-// initialization holds the flags of skerry init.
 type initialization struct {
 	recovery.InitOptions
 	client   client.Client

@@ -19,8 +19,8 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
 )
 
-// Commands returns the subcommands of skerry kubernetes. They run skerry init, skerry doctor and the commands that change a cluster,
-// which table must hold.
+// Commands returns the subcommands of skerry kubernetes. The given table must have skerry init, skerry doctor and the commands that
+// change a cluster, because the subcommands run them.
 func Commands(table []cli.Command) []cli.Command {
 	return []cli.Command{setupCommand(table), shrinkCommand(table), testCommand(table), stopCommand()}
 }

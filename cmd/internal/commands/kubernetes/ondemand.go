@@ -56,7 +56,7 @@ func (r *release) checkPods(ctx context.Context, folder string) error {
 	if err != nil {
 		return err
 	}
-	// The chart cannot name the owner, because the set has no id yet when an install is rendered.
+	// Make the StatefulSet this pod's owner, so that helm uninstall deletes the pod. The chart cannot: the set has no id when it is rendered.
 	owner := fmt.Appendf(nil, `{"metadata":{"ownerReferences":[{"apiVersion":"apps/v1","kind":"StatefulSet","name":%q,"uid":%q}]}}`, r.name, set.Metadata.UID)
 	if _, err := a.call(ctx, http.MethodPatch, "/api/v1/namespaces/"+a.namespace+"/pods/"+r.name+"-test", owner); err != nil {
 		r.say("helm uninstall will leave this pod behind: %v", err)

@@ -61,7 +61,6 @@ be repeated after an interruption.
 	}
 }
 
-// settings are the flags of both commands.
 type settings struct {
 	from, to    string
 	plaintext   *flags.Choice

@@ -16,7 +16,7 @@ type Sizes struct {
 	IndexCache, Answers, Requests int64
 }
 
-// Ample holds the default sizes, which apply if there is enough memory. The caches and the memory for responses grow further.
+// Ample holds the default sizes, which apply if there is enough memory. With still more memory, the caches and the memory for responses get larger.
 var Ample = Sizes{StoreCache: 256 << 20, Memtable: 64 << 20, IndexCache: 64 << 20, Answers: 512 << 20, Requests: 512 << 20}
 
 // least holds the minimum of each automatic size. Its field Answers must fit one response, which may take 100 MiB. Its field
@@ -35,7 +35,7 @@ const (
 	mostAnswers = 16 << 30
 	// mostIndexCache limits the automatic index cache, because each garbage collection scans it.
 	mostIndexCache = 4 << 30
-	// mostStoreCache limits the automatic block cache. It holds a week of a hundred million blocks.
+	// mostStoreCache limits the automatic block cache. That is enough for one week's data of an index with a hundred million blocks.
 	mostStoreCache = 16 << 30
 )
 
@@ -84,15 +84,15 @@ func Unlimited(machine int64, set Sizes) Plan {
 	return Plan{Sizes: set.Or(sizes)}
 }
 
-// storeCache returns the size of the block cache in a machine or container with the given memory, unless memory is short.
+// storeCache returns the automatic size of the block cache in a machine or container with the given memory, before any reduction to fit a limit.
 func storeCache(memory int64) int64 {
 	return max(Ample.StoreCache, min(memory/8, mostStoreCache)>>20<<20)
 }
 
-// indexCache returns the size of an index cache that may take the given share, unless memory is short.
+// indexCache returns the automatic size of the index cache: the given share of memory, kept between the default and mostIndexCache.
 func indexCache(share int64) int64 { return max(Ample.IndexCache, min(share, mostIndexCache)>>20<<20) }
 
-// answers returns the memory for responses under Go's memory limit: a quarter of it, but more in a small container.
+// answers returns the memory for responses: a quarter of Go's memory limit, or up to half in a small container. An explicit size takes precedence.
 func answers(set, limit int64) int64 {
 	return part(set, max(Ample.Answers, min(limit/4, mostAnswers)>>20<<20), least.Answers, limit/2, Ample.Answers)
 }

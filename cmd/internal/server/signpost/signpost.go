@@ -114,5 +114,5 @@ func OnLoopback(address string) bool {
 	return err == nil && (host == "localhost" || ip != nil && ip.IsLoopback())
 }
 
-// StopSocket names a Unix socket in a node's data directory. A connection to it ends the node's wait for a quorum.
+// StopSocket names a Unix socket in a node's data directory. Connecting to it makes a stopping node exit even if groups lose their quorum.
 const StopSocket = "stop.sock"
