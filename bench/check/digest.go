@@ -3,7 +3,7 @@
 // It shares no code with the server, so that the same bug cannot occur on both sides. It has its own implementation of dataset and
 // label selection, for the few kinds of selectors that the benchmark uses.
 //
-// This package is a part of the Skerry benchmark, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry benchmark needs this package. Names that a release has exported stay, so that existing programs still compile.
 package check
 
 import (

@@ -23,7 +23,7 @@ const (
 	SegmentSpan = 500
 )
 
-// youngRounds lists the blocks of a slot that wait for compaction. Their times are milliseconds after the end of the history.
+// youngRounds lists the rounds of levels 2 and 1, whose blocks still wait for compaction. Times are in milliseconds after the end of the history.
 var youngRounds = [...]struct {
 	level    uint32
 	from, to int64
@@ -42,12 +42,12 @@ func deploymentForm(tenants int, days, blocksPerDay float64) form {
 	}
 }
 
-// datasetBytes is the size of a deployment's dataset, by level. The size at level 3 is an assumption, and the others are from a capture.
+// datasetBytes is the size of a deployment's dataset, by level. The size at level 3 is an assumption, and the others are from a real Pyroscope.
 var datasetBytes = [...]uint64{20_567, 32_444, 43_731, 150_000}
 
 func (s Settings) slots() uint64 { return uint64(s.Tenants * s.TenantShards) }
 
-// youngBlocks returns the least number of initial blocks that follow the history of a deployment.
+// youngBlocks returns the minimum number of initial blocks below level 3: those of youngRounds, and the waiting segments.
 func (s Settings) youngBlocks() uint64 {
 	return uint64(len(youngRounds))*s.slots() + waitingSegments*uint64(s.Shards)
 }
@@ -76,7 +76,7 @@ func (s Settings) validateDeployment(f *form) error {
 
 // deployment holds the layout of a deployment's blocks.
 type deployment struct {
-	// The blocks below history are of level 3, and the blocks from segments on are of level 0.
+	// slots counts the pairs of a tenant and one of its shards. Blocks with an index below history have level 3, and those from segments on level 0.
 	slots, history, segments uint64
 	// youngFrom is the end of the history in Unix milliseconds, and period is the length of a history block's time range.
 	youngFrom, period int64
@@ -90,8 +90,8 @@ func newDeployment(s Settings, begin int64) *deployment {
 	return d
 }
 
-// History returns the number of a deployment's blocks that compaction never changes, and the time before which all their profiles lie.
-// No other block has a profile before that time. For other shapes, History returns zeros.
+// History returns the number of a deployment's fully compacted blocks (its history), and the time at which their profiles end. All
+// other blocks have only later profiles. For a shape that is not a deployment, History returns zeros.
 func (g *Generator) History() (blocks uint64, end int64) {
 	if g.deployment == nil {
 		return 0, 0
@@ -99,8 +99,7 @@ func (g *Generator) History() (blocks uint64, end int64) {
 	return g.deployment.history, g.deployment.youngFrom
 }
 
-// Lifetime returns two times for the tenant with the given index in a deployment: the time of its oldest profile, and a time that its
-// newest profile is not before.
+// Lifetime returns the time of the oldest profile of a deployment's tenant, and a lower bound for the time of its newest profile.
 func (g *Generator) Lifetime(tenant int) (oldest, newest int64) {
 	_, end := g.History()
 	return g.At(uint64(tenant * g.settings.TenantShards)), end + segmentsFrom - 1
@@ -118,7 +117,7 @@ func (g *Generator) deploymentAt(i uint64) int64 {
 	}
 }
 
-// excludes reports, without planning block i, that the block has no data of the given tenants.
+// excludes is a quick test that block i has no data of the given tenants. If it returns false, the block may or may not have such data.
 func (g *Generator) excludes(i uint64, tenants []int) bool {
 	d := g.deployment
 	return d != nil && i < d.segments && !slices.Contains(tenants, int(i%d.slots)/g.settings.TenantShards)

@@ -6,7 +6,7 @@
 //
 // The package does no I/O and does not depend on the server.
 //
-// This package is a part of the Skerry benchmark, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry benchmark needs this package. Names that a release has exported stay, so that existing programs still compile.
 package generate
 
 import (

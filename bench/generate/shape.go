@@ -47,7 +47,7 @@ type form struct {
 	tenants, shards, services int
 	tenantSkew, serviceSkew   float64
 	days                      float64
-	// These fields are set only for a deployment: the shards of a tenant, and the blocks of level 3 that each of them gets in a day.
+	// Only a deployment sets these fields: the number of shards of each tenant, and the blocks of level 3 per day, tenant and shard.
 	tenantShards int
 	blocksPerDay float64
 	// serviceFormat is the format string for service names. It takes two arguments: a word from the variable trades, and a number.

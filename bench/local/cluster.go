@@ -150,7 +150,6 @@ func (c *Cluster) layout() []string {
 	return args
 }
 
-// running returns the nodes whose processes run.
 func (c *Cluster) running() []*node {
 	return slices.DeleteFunc(slices.Clone(c.nodes), func(n *node) bool { return !n.running() })
 }
@@ -297,5 +296,4 @@ func (c *Cluster) forget(n *node) {
 // Close kills the running nodes. It does not delete their directories.
 func (c *Cluster) Close() error { return c.Kill() }
 
-// remove deletes the node's data directory.
 func (n *node) remove() error { return os.RemoveAll(n.dir) }

@@ -1,7 +1,7 @@
 // Package local runs a single server or a cluster on this machine, as child processes of the benchmark's own binary. It starts, stops
 // and kills them, and observes them only from outside.
 //
-// This package is a part of the Skerry benchmark, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry benchmark needs this package. Names that a release has exported stay, so that existing programs still compile.
 package local
 
 import (
@@ -93,7 +93,6 @@ func (p *process) stop() error {
 	return nil
 }
 
-// kill sends SIGKILL to the process.
 func (p *process) kill() error {
 	if !p.running() {
 		return nil

@@ -5,7 +5,7 @@
 // delays all calls of that second, including those for which no caller was free. Calls that cannot start in time are counted as
 // unsent, never ignored.
 //
-// This package is a part of the Skerry benchmark, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry benchmark needs this package. Names that a release has exported stay, so that existing programs still compile.
 package pace
 
 import (

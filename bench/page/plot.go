@@ -8,7 +8,6 @@ import (
 	"strings"
 )
 
-// line is a curve of a plot.
 type line struct {
 	name   string
 	points [][2]float64

@@ -1,6 +1,6 @@
 // Package ranges uses the admin API to move a range that receives segments from one group to another.
 //
-// This package is a part of the Skerry benchmark, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry benchmark needs this package. Names that a release has exported stay, so that existing programs still compile.
 package ranges
 
 import (
@@ -37,8 +37,8 @@ type Range struct {
 	other uint64
 }
 
-// Find picks the stream range that holds the most data shards. The last argument is the total number of shards, which are numbered
-// from 1. Find also picks a destination group, preferably one that has no stream range.
+// Find picks the range that receives the segments of the most shards. The shards are numbered from 1 to the given total. Find also
+// picks a destination group, preferably one that receives no segments yet.
 func Find(ctx context.Context, conn grpc.ClientConnInterface, shards int) (*Range, error) {
 	r := &Range{admin: adminv1.NewAdminServiceClient(conn)}
 	state, err := r.state(ctx)

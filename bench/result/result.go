@@ -1,6 +1,6 @@
 // Package result reads, writes and compares the benchmark's result files.
 //
-// This package is a part of the Skerry benchmark, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry benchmark needs this package. Names that a release has exported stay, so that existing programs still compile.
 package result
 
 import (

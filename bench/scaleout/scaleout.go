@@ -5,7 +5,7 @@
 //
 // Each run creates a new cluster. All sizes get the same blocks, so that they do the same work and return the same query results.
 //
-// This package is a part of the Skerry benchmark, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry benchmark needs this package. Names that a release has exported stay, so that existing programs still compile.
 package scaleout
 
 import (
@@ -175,7 +175,6 @@ func (r *run) connect() ([]grpc.ClientConnInterface, error) {
 	return conns, nil
 }
 
-// limit puts each node under its quota.
 func (r *run) limit() error {
 	if r.CPUPerNode == 0 {
 		return nil
@@ -190,7 +189,6 @@ func (r *run) limit() error {
 	return nil
 }
 
-// release removes the CPU quotas.
 func (r *run) release() (err error) {
 	for _, quota := range r.quotas {
 		err = errors.Join(err, quota.Close())

@@ -68,7 +68,7 @@ func (s *Session) Frontend(ctx context.Context, o FrontendOptions) (runs []resul
 	if s.Added() < s.g.Settings().Blocks {
 		return nil, fmt.Errorf("the target has only %d of the workload's %d blocks: load the others first", s.Added(), s.g.Settings().Blocks)
 	}
-	// The expected responses are calculated first, because a server's idle CPU time between two queries would count for the queries.
+	// Calculate the expected responses first. Doing so between queries would add the server's idle CPU time to the cost of the queries.
 	f := &frontend{Session: s, young: newYoungSizes(s.g, s.Added())}
 	visits := make([][]visit, len(o.Kinds))
 	for k, kind := range o.Kinds {
@@ -100,7 +100,6 @@ func (s *Session) Frontend(ctx context.Context, o FrontendOptions) (runs []resul
 	return runs, nil
 }
 
-// frontend is the state of one call of Session.Frontend.
 type frontend struct {
 	*Session
 	young *youngSizes
@@ -121,7 +120,7 @@ func (f *frontend) draw(ctx context.Context, kind string, o *FrontendOptions) ([
 	case kind == FrontendPage:
 		count = max(1, count/queriesPerPage)
 	}
-	// Each kind, repetition and phase has its own queries, so that none finds the caches filled for it by another.
+	// Each kind and repetition has its own queries, with and without adds, so that no measurement finds the caches warmed by an earlier one.
 	stream := uint64(o.Repetition)<<8 | uint64(number)<<1
 	if o.AddRate > 0 {
 		stream++
@@ -158,8 +157,8 @@ func (f *frontend) page(tenant, service int) visit {
 	return visit{{f.getTenant(tenant)}, {f.labelsQuery(tenant, r)}, panels}
 }
 
-// timeRange is the time range of a query, in Unix milliseconds. A range either lies in the history, or includes all later data, because
-// compaction changes which part of that data a narrower range would select.
+// timeRange is the time range of a query, in Unix milliseconds. It lies either within the fully compacted history, or includes all
+// newer data. A range that covered only a part of the newer data would have no fixed response, because compaction merges that data.
 type timeRange struct {
 	from, to int64
 	// recent marks a range that ends at the time of the query.
@@ -172,7 +171,7 @@ func (f *frontend) untilNow(length int64) timeRange {
 	return timeRange{from: min(now-length, historyEnd), to: now, recent: true}
 }
 
-// drawRange returns a range that ends now in one case of four. The others lie in the last seven days, which is as far as a
+// drawRange returns a random time range. One range in four ends now. The others lie in the last seven days, which is as far as a
 // query-frontend looks back by default.
 func (f *frontend) drawRange(random *rand.Rand, length int64) timeRange {
 	if random.IntN(4) == 0 {

@@ -14,13 +14,13 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// frontendCall makes one call. All blocks below the index sure were acknowledged before the call.
+// frontendCall makes one call. The adds of all blocks with an index below sure were acknowledged before the call started.
 type frontendCall func(ctx context.Context, conn grpc.ClientConnInterface, sure uint64) (responseCheck, error)
 
-// responseCheck checks a response, and returns its number of items. No block from the index begun on was sent before the response came.
+// responseCheck checks a response, and returns its number of items. Only blocks with an index below begun had been sent when it arrived.
 type responseCheck func(begun uint64) (items int, err error)
 
-// end returns the end of a query's time range. A recent range includes all blocks below the given index.
+// end returns the end of a query's time range. For a range that ends now, that time is late enough to include the given number of blocks.
 func (f *frontend) end(r timeRange, blocks uint64) int64 {
 	if r.recent {
 		return f.g.At(blocks) + generate.SegmentSpan
@@ -87,7 +87,7 @@ func (f *frontend) blocksQuery(q check.Query, r timeRange, dataset string) front
 	}
 }
 
-// staleHint names the usual cause of a response with more data than expected.
+// staleHint returns a hint about the typical cause if a response has more data than expected.
 func staleHint(tooMuch bool) string {
 	if !tooMuch {
 		return ""
@@ -128,13 +128,13 @@ func (f *frontend) getTenant(tenant int) frontendCall {
 	}
 }
 
-// youngSizes sums the sizes of the datasets that follow a deployment's history, by tenant and dataset name. Compaction preserves these
-// sums. It is safe for concurrent use.
+// youngSizes sums the sizes of the datasets that are newer than the fully compacted history, by tenant and dataset name. Compaction
+// preserves these sums. It is safe for concurrent use.
 type youngSizes struct {
 	g *generate.Generator
 
 	mu sync.Mutex
-	// sums is complete for the blocks below the index known.
+	// known is the number of blocks that sums covers so far.
 	known uint64
 	sums  map[serviceKey][]runningSum
 }

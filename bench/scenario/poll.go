@@ -81,7 +81,7 @@ func (s *Session) Compact(ctx context.Context, c CompactOptions, o pace.Options)
 	return m, w.done, err
 }
 
-// idle reports whether compaction is over. Only a poll can show that: time in which the workers did not get to poll proves nothing.
+// idle reports whether compaction is over. It measures the time without jobs only up to the last poll, because the server may have jobs by now.
 func (w *workers) idle() bool {
 	return w.held.Load() == 0 && (w.tally.drained(w.all) || time.Duration(w.lastPoll.Load()-w.lastJob.Load()) > w.quiet)
 }

@@ -88,7 +88,6 @@ func (b *engineBed) all() error {
 	return nil
 }
 
-// close closes the store, if it is open.
 func (b *engineBed) close() error {
 	if b.machine == nil {
 		return nil
@@ -215,7 +214,6 @@ func (b *engineBed) firstAnswer(m *engine.Machine) (time.Duration, error) {
 	return first, nil
 }
 
-// restart closes the store and opens it again.
 func (b *engineBed) restart() (map[string]uint64, error) {
 	closed, opened, err := b.machine.Reopen()
 	if err != nil {

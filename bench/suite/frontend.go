@@ -38,7 +38,7 @@ func (b *bed) first() (map[string]uint64, error) {
 }
 
 func (b *bed) repeatFrontend(repetitions int, o scenario.FrontendOptions) error {
-	// A short run gets fewer queries, because calculating their responses would take longer than the run.
+	// A short run gets fewer distinct queries, because calculating their expected responses would otherwise take longer than the run.
 	o.Queries, o.Pace, o.CPU = int(min(1000, 1+b.Size.Duration/(5*time.Millisecond))), b.paced(1), b.cpuSeconds
 	for o.Repetition = 0; o.Repetition < repetitions; o.Repetition++ {
 		runs, err := b.session.Frontend(b.ctx, o)

@@ -29,7 +29,7 @@ type ClusterOptions struct {
 	Binary string
 	// Release, if set, is an older binary. It creates the cluster, and each process runs it until its Path is changed.
 	Release string
-	// RecordEntries is about how many Raft entries a node applies between two truncations of its logs. With 0, nodes use their default.
+	// RecordEntries is roughly the number of Raft entries that a node applies between two truncations of its logs. 0 selects the node's default.
 	RecordEntries int
 	// Founders is the number of initial nodes: 1, 3 (the default) or 5. Spares is the number of extra nodes that may join later.
 	Founders, Spares int

@@ -42,15 +42,15 @@ type Damage struct {
 	From, Until time.Time
 }
 
-// Excuse makes CheckStores accept the unreadable replicas that the damage explains.
+// Excuse records deliberate damage, so that CheckStores accepts unreadable replicas on that node during that time.
 func (c *Cluster) Excuse(d Damage) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.damages = append(c.damages, d)
 }
 
-// checkComparisons fails if a comparison has ever found different rows, or an unreadable replica that has no excuse. It reads the logs,
-// because the directory keeps only the last result.
+// checkComparisons fails if a comparison of replicas has ever found different rows, or an unreadable replica that no Damage
+// explains. It reads the logs, because the directory keeps only the last result.
 func (c *Cluster) checkComparisons() error {
 	differing, err1 := c.Logged(logDiffer)
 	unreadable, err2 := c.Logged(LogUnreadable)

@@ -44,7 +44,7 @@ type Node struct {
 	clockOff   time.Duration
 }
 
-// entryWork is what a Raft entry counts towards shardgroup.Options.RecordWork, apart from its bytes.
+// entryWork is the fixed cost of a Raft entry in the unit of shardgroup.Options.RecordWork. The entry's bytes count in addition.
 const entryWork = 4 << 10
 
 func newNode(c *Cluster, name string, ip netip.Addr) (*Node, error) {

@@ -17,7 +17,7 @@ import (
 // directories.
 const FirstRelease = "9f6c8a22c3e85abd78c375e45ff4b189c9a0f486"
 
-// These are the reference commits for data formats 2 to 6, which no release has as its newest format.
+// These commits represent data formats 2 to 6 in compatibility tests, because no release has one of these as its newest format.
 const (
 	SecondFormat = "37a34fdb60adec2b6f87616cf22e354d5dd15c2a"
 	ThirdFormat  = "30279173d834741811903ac40f5c8281c9adf688"

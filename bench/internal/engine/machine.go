@@ -99,7 +99,6 @@ func (m *Machine) Begin() error {
 	return m.Apply(entry)
 }
 
-// add returns the command that adds a block.
 func add(block *metastorev1.BlockMeta, number uint64) (*raftlogv1.Command, error) {
 	payload, err := block.MarshalVT()
 	keyspace, point := clusterv1.BlockPoint(block.TenantName(), block.GetShard())
@@ -109,7 +108,6 @@ func add(block *metastorev1.BlockMeta, number uint64) (*raftlogv1.Command, error
 	}, err
 }
 
-// encode encodes commands as a Raft log entry.
 func encode(commands ...*raftlogv1.Command) ([]byte, error) {
 	return (&raftlogv1.Entry{ProposedAt: uint64(time.Now().UnixMilli()), Commands: commands}).MarshalVT()
 }

@@ -1,6 +1,6 @@
 // Package addresstest provides free listen addresses for tests.
 //
-// This package is a part of the Skerry benchmark, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry benchmark needs this package. Names that a release has exported stay, so that existing programs still compile.
 package addresstest
 
 import (

@@ -1,7 +1,7 @@
 // Package cgroup finds the memory limit of this process, and puts other processes under CPU quotas. It supports control groups of
 // versions 1 and 2.
 //
-// This package is a part of the Skerry benchmark, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry benchmark needs this package. Names that a release has exported stay, so that existing programs still compile.
 package cgroup
 
 import (

@@ -166,7 +166,6 @@ func (l *link) deliver(to *net.TCPConn, data []byte, p *path) bool {
 	return true
 }
 
-// close closes both connections cleanly.
 func (l *link) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -214,8 +214,8 @@ func (n *Nemesis) draw() kind {
 	return k
 }
 
-// kinds returns the kinds of fault that may be injected now. Clock faults and slow faults wait for the end of an upgrade, because an
-// old release has no fault hooks, and reports an unreadable replica as one that differs.
+// kinds returns the kinds of fault that may be injected now. Clock faults and slow faults are left out during an upgrade: an old
+// release has no hook to set its clock, and it reports a damaged replica as one that differs from the others.
 func (n *Nemesis) kinds() []kind {
 	upgrading := n.Upgrading()
 	return slices.DeleteFunc(slices.Clone(n.enabled), func(k kind) bool { return upgrading && (k.long || k.class == clock) })
@@ -335,7 +335,6 @@ func (n *Nemesis) repair(node *clustertest.Node) error {
 	return err
 }
 
-// between returns a random duration in the given range.
 func (n *Nemesis) between(least, most time.Duration) time.Duration {
 	return least + time.Duration(n.random.Int64N(int64(most-least)+1))
 }

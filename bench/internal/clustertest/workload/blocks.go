@@ -39,10 +39,10 @@ func parseDatum(name string) (history.Datum, error) {
 type addition struct {
 	block *metastorev1.BlockMeta
 	data  []history.Datum
-	// point identifies the part of the index that stores the data: a stream, or a tenant's shard. See history.Add.Point.
+	// point identifies the part of the index that stores the data: one shard's segments, or one shard of a tenant. See history.Add.Point.
 	point uint32
 	tries int
-	// era is the value that Workload.era had at the first attempt to add the block.
+	// era is the value of Workload.era, which counts the starts and ends of recoveries, at the first attempt to add the block.
 	era uint32
 }
 
