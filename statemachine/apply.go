@@ -93,17 +93,17 @@ var directoryHandlers = map[raftlogv1.Kind]versionedHandler{
 type update struct {
 	tx       *kv.Tx
 	handlers map[raftlogv1.Kind]versionedHandler
-	// beforeFormat is the callback that was set by Machine.BeforeFormat.
+	// beforeFormat runs before rows of a data format that is new to the group are written; see Machine.BeforeFormat.
 	beforeFormat func(uint32) error
 	*groupState
-	rules // of the current command
+	rules // how to apply the current command
 	index *index.Writer
 	heads *heads.Writer
 	cache *index.GroupCache
 	// The field blocks decodes the blocks in commands. The decoder can reuse its memory for the next block, because the index keeps
 	// nothing of a decoded block except its strings.
 	blocks *metastorev1.BlockDecoder
-	// tables is opened on first use; see openCompaction.
+	// tables holds the writers of the compaction tables. They are opened on first use; see openCompaction.
 	tables *compaction
 	// position is the index of the current command in its Raft entry.
 	position int
@@ -111,8 +111,8 @@ type update struct {
 	tombstonesAdded int
 	// indexed counts the unindexed blocks that the current command has moved into the index.
 	indexed int
-	// The field mark is the request id of the MARK command that AwaitMark waits for. The field marked becomes true when that
-	// command is applied.
+	// The field mark is the request id of the MARK command after which Machine.AwaitMark wants to see the state, in order to compare
+	// replicas. The field marked becomes true when that command is applied.
 	mark   []byte
 	marked bool
 }
@@ -233,7 +233,7 @@ func (u *update) flush() error {
 	return nil
 }
 
-// owns checks a command's span against the group's ranges.
+// owns returns a refusal unless the group owns, and may write to, the part of the hash space that a command names.
 func (u *update) owns(ref *clusterv1.RangeRef) *raftlogv1.Result {
 	if refusal := checkOwnership(&u.header, u.ranges, u.moves, ref, false); refusal != nil {
 		return &raftlogv1.Result{Status: raftlogv1.Result_STATUS_ROUTE, Message: refusal.GetReason().String(), Route: refusal}
@@ -241,7 +241,7 @@ func (u *update) owns(ref *clusterv1.RangeRef) *raftlogv1.Result {
 	return nil
 }
 
-// checkOwnership checks that the group owns a span. Commands and reads both use it.
+// checkOwnership checks that the group owns a part of the hash space. Commands and reads both use it.
 func checkOwnership(h *header, table ranges.Table, under []*raftlogv1.Move, ref *clusterv1.RangeRef, reads bool) *clusterv1.RouteError {
 	if h.groupID == 0 {
 		return &clusterv1.RouteError{Reason: clusterv1.RouteError_REASON_NOT_READY}

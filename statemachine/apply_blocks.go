@@ -17,7 +17,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
-// ErrWrongSpan means that the span in a request does not contain the point of the block that the request is about.
+// ErrWrongSpan means that a request names a part of the hash space that does not contain the request's block.
 var ErrWrongSpan = errors.New("the block's position in the hash space is outside the requested span")
 
 // addBlock indexes a block and queues it for compaction. It ignores a block that is already indexed or was already compacted.
@@ -91,7 +91,7 @@ func (u *update) headOf(key index.ShardKey) (*heads.Open, error) {
 	return u.startedHead(key.Tenant, key.Shard)
 }
 
-// removeBlock removes a block from its head row or from the index, and updates the group's totals.
+// removeBlock removes a block from the index, or from the list of unindexed blocks that holds it, and updates the group's totals.
 func (u *update) removeBlock(key index.ShardKey, id ulid.ULID) (bool, error) {
 	head, err := u.headOf(key)
 	if err != nil {

@@ -60,9 +60,9 @@ func decideCompaction(u *update, command *raftlogv1.Command) (*raftlogv1.Result,
 	return results.OK(), tables.replaced.Expire(u.header.logTime, expiredRowsPerJob*(1+len(decision.GetComplete())))
 }
 
-// expiredRowsPerJob limits the cleanup of the table of replaced blocks. A decision that completes n jobs deletes at most (n+1) *
-// expiredRowsPerJob expired rows. A completed job usually adds only one row, so rows are deleted at least as fast as they are
-// added.
+// expiredRowsPerJob limits the cleanup of the table that remembers which blocks compaction has replaced. A decision that completes n
+// jobs deletes at most (n+1) * expiredRowsPerJob expired rows. A completed job usually adds only one row, so rows are deleted at least
+// as fast as they are added.
 const expiredRowsPerJob = 16
 
 // decided holds the state of one compaction decision while it is checked and applied.
@@ -76,7 +76,7 @@ type decided struct {
 	seen map[string]*raftlogv1.JobState
 }
 
-// check verifies all preconditions before anything changes. A failed precondition is a result and not an error, because a correct
+// check verifies all preconditions before anything changes. A failed precondition gives a refusal and not an error, because a correct
 // decision can be outdated by the time it is applied.
 func (d *decided) check(decision *raftlogv1.CompactionDecision) (*raftlogv1.Result, error) {
 	for _, ref := range refs(decision) {
@@ -286,7 +286,7 @@ func (d *decided) checkCreate(created []*raftlogv1.CompactionJob) (*raftlogv1.Re
 	return nil, nil
 }
 
-// waiting reports whether a new job's sources are still queued, either one by one or as a batch that a failed job returned.
+// waiting reports whether a new job's sources are still queued, either individually or as a batch that a failed job has put back.
 func (d *decided) waiting(key queue.Key, ids []ulid.ULID, job *raftlogv1.CompactionJob) (bool, error) {
 	if job.GetAttempts() > 0 {
 		if len(ids) == 0 {

@@ -57,7 +57,7 @@ func (u *update) delete(span *clusterv1.RangeRef, request *raftlogv1.DeleteTenan
 	if err != nil {
 		return nil, err
 	}
-	// Advance log time, so that jobs created from now on are strictly later than the deletion.
+	// Advance the group's clock (log time), so that jobs created from now on are strictly later than the deletion.
 	u.header.logTime++
 	if u.deleted, err = deletions.Load(u.tx); err != nil {
 		return nil, err
@@ -112,7 +112,7 @@ type deletion struct {
 	// gone holds the blocks to remove from the compaction queue, by data shard.
 	gone    map[uint32]*forgotten
 	indexed indexedDeletions
-	// settled is true for data shards in which deleteFirst has already applied this deletion.
+	// settled is true for the data shards to which this deletion was applied early, before a transfer was accepted; see deleteFirst.
 	settled map[uint32]bool
 }
 
@@ -168,8 +168,8 @@ func (d *deletion) run(span *clusterv1.RangeRef) error {
 // deleting one index shard, and so counts as one index shard.
 const blocksPerShard = 8
 
-// indexOld moves unindexed blocks into the index, so that they can be deleted there. It does so for each head row that lists a
-// block to delete, and stops early when the command has reached its work limit (d.budget).
+// indexOld moves unindexed blocks into the index, so that they can be deleted there. It does so for each tenant and data shard that
+// has an unindexed block to delete, and stops early when the command has reached its work limit (d.budget).
 func (d *deletion) indexOld(span *clusterv1.RangeRef) error {
 	if !d.usesHeads() {
 		return nil
@@ -205,7 +205,7 @@ func (d *deletion) indexOld(span *clusterv1.RangeRef) error {
 	return nil
 }
 
-// unpack removes the deleted tenant's blocks from the packed transfers of the streams in a span.
+// unpack removes the deleted tenant's blocks from the waiting transfers of the streams in a span, if those transfers contain the blocks' metadata.
 func (d *deletion) unpack(span *clusterv1.RangeRef) error {
 	if span.GetKeyspace() != clusterv1.Keyspace_KEYSPACE_STREAM {
 		return nil
@@ -280,7 +280,7 @@ func (d *deletion) shard(key index.ShardKey) (bool, error) {
 	return len(old) > 0, err
 }
 
-// removeOld removes and returns a shard's blocks up to the cutoff time, except the spared ones. It drops the shard if none is left.
+// removeOld removes and returns an index shard's blocks up to the cutoff time, except those in spared. It drops the shard if no block is left.
 func (d *deletion) removeOld(key index.ShardKey, spared map[ulid.ULID]bool) (old []index.Listed, dropped bool, err error) {
 	listed, err := d.index.List(key)
 	if err != nil {

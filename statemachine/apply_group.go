@@ -64,7 +64,7 @@ func claimLeadership(u *update, command *raftlogv1.Command) (*raftlogv1.Result, 
 	return result, nil
 }
 
-// bootstrapDirectory stores the first map of a new cluster, once.
+// bootstrapDirectory stores the first cluster map (nodes, groups and ranges) of a new cluster. The map cannot be bootstrapped twice.
 func bootstrapDirectory(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	bootstrap := &raftlogv1.BootstrapDirectory{}
 	if err := bootstrap.UnmarshalVT(command.GetPayload()); err != nil {
@@ -94,9 +94,9 @@ func bootstrapDirectory(u *update, command *raftlogv1.Command) (*raftlogv1.Resul
 	return results.OK(), u.header.identify(u.tx, clusterID, clusterv1.DirectoryGroup)
 }
 
-// replaceRanges splits or merges ranges of the group. No data moves, because rows are keyed by point. From this entry on,
-// requests that name the old ranges are refused. A repeat returns ALREADY, or CONFLICT with the current ranges if they have
-// changed again.
+// replaceRanges splits or merges ranges of the group. No data moves, because rows are keyed by their position in the hash space and
+// not by range. From this entry on, requests that name the old ranges are refused. A repeat returns ALREADY, or CONFLICT with the
+// current ranges if they have changed again.
 func replaceRanges(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	replace := &raftlogv1.ReplaceRanges{}
 	if err := replace.UnmarshalVT(command.GetPayload()); err != nil {

@@ -54,7 +54,7 @@ func importTombstones(u *update, command *raftlogv1.Command) (*raftlogv1.Result,
 	return succeeded(outcomes)
 }
 
-// checkTombstone checks that a tombstone is in the command's span, and names either blocks or a partition.
+// checkTombstone checks that a tombstone is in the part of the hash space that the command names, and that it names either blocks or a partition.
 func checkTombstone(t *raftlogv1.Tombstone, span *clusterv1.RangeRef) error {
 	if n := len(t.GetName()); n == 0 || n > maxNameBytes {
 		return fmt.Errorf("%w: invalid name length of %d bytes", errTombstone, n)
@@ -94,7 +94,7 @@ func importTombstone(u *update, t *raftlogv1.Tombstone, yield bool) (raftlogv1.I
 }
 
 // coversLiveBlock reports whether a tombstone would delete the object of a block that the group still has. The tombstone of a
-// partition also covers all older partitions.
+// partition makes a worker delete the objects of all older partitions too.
 func coversLiveBlock(u *update, t *raftlogv1.Tombstone) (bool, error) {
 	if len(t.GetBlocks()) == 0 {
 		head, err := u.startedHead(t.GetTenant(), t.GetShard())

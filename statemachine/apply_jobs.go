@@ -52,7 +52,7 @@ func (d *decided) complete(completion *raftlogv1.JobCompletion) error {
 			left = append(left, id)
 		}
 	}
-	if err := d.noteRewrite(state, completion.GetBlocks()); err != nil { // before the index takes the blocks apart
+	if err := d.noteRewrite(state, completion.GetBlocks()); err != nil { // must come first: indexing modifies the blocks
 		return err
 	}
 	if len(left) == len(sources) {
@@ -69,8 +69,8 @@ func (d *decided) complete(completion *raftlogv1.JobCompletion) error {
 	return d.removeJob(state, completion.GetReturn())
 }
 
-// replace stores a job's results and removes its sources. If d.packs is set, it stores the results first. In the opposite order,
-// the index shard would often be empty between the two steps, and an empty index shard restarts its internal numbering.
+// replace stores a job's results and removes its sources. If transfers contain their blocks (d.packs), it stores the results first. In the
+// opposite order, the index shard would often be empty between the two steps, and an empty index shard restarts its internal numbering.
 func (d *decided) replace(completion *raftlogv1.JobCompletion, state *raftlogv1.JobState, sources []ulid.ULID) error {
 	if d.packs {
 		if err := d.addResults(state, completion.GetBlocks()); err != nil {
@@ -105,8 +105,8 @@ func (d *decided) retire(completion *raftlogv1.JobCompletion, job *raftlogv1.Com
 	})
 }
 
-// addResults stores a job's results. Tenant blocks made from segments go to the outbox. All other results are indexed and queued
-// for the next level.
+// addResults stores a job's results. Tenant blocks made from segments go to the outbox, where they wait for their transfer to the
+// tenant's group. All other results are indexed and queued for the next level.
 //
 // A tenant block made from segments is discarded in two cases: the tenant was deleted after the job was created, or all source
 // segments are older than the deletion. The second case is needed because a worker may read the metadata inside the segment
@@ -276,7 +276,7 @@ func (u *update) removeJob(state *raftlogv1.JobState, batches []*raftlogv1.Block
 		}
 	}
 	if job.GetLevel() >= queue.Levels {
-		batches = nil // final blocks have no queue; the leader's next scan finds those that must still be rewritten
+		batches = nil // blocks of the last level have no queue; the leader's next scan finds those that still need a rewrite
 	}
 	for _, batch := range batches {
 		ids, err := parseIDs(batch.GetBlocks())

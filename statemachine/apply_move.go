@@ -20,7 +20,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/tombstones"
 )
 
-// purgedRows limits the rows that one command removes, so that applying the command is quick.
+// purgedRows limits the rows of a moved range that one command removes, so that applying the command is quick.
 const purgedRows = 2000
 
 // moveRange applies one step of moving a range to another group.
@@ -59,7 +59,7 @@ func moveRange(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error)
 	return result, err
 }
 
-// move applies a step that the move rules have allowed.
+// move applies a step of a range move that moves.Rules has accepted.
 func (u *update) move(step *raftlogv1.MoveStep, verdict moves.Verdict, outcome *raftlogv1.MoveOutcome) error {
 	switch step.GetStep() {
 	case raftlogv1.MoveStep_STEP_RECEIVE:
@@ -122,7 +122,7 @@ func (u *update) move(step *raftlogv1.MoveStep, verdict moves.Verdict, outcome *
 	return err
 }
 
-// marks returns the counters and times that the target group needs when it takes over a range.
+// marks returns what the target group must know when it takes over a range: the last job token, the log time, and the state of retention and deletions.
 func (u *update) marks(keyspace clusterv1.Keyspace) (*raftlogv1.MoveMarks, error) {
 	record, err := loadRetention(u.tx)
 	if err != nil {
@@ -137,10 +137,10 @@ func (u *update) marks(keyspace clusterv1.Keyspace) (*raftlogv1.MoveMarks, error
 
 // adoptJobs takes over the segment jobs of a range that has moved to this group.
 //
-// A group treats a job as knowing of a tenant's deletion if the job was created at a later log time than the deletion. But each
-// group applies a deletion at a different log time, so the creation times from the source group cannot be compared here. Therefore
-// a job that knew of all deletions gets the current log time as its creation time. All other jobs are cancelled, and their sources
-// are queued again.
+// A job "knows of" a tenant's deletion, so that its results hold no deleted data, if it was created at a later log time than the
+// deletion. But each group applies a deletion at a different log time, so the creation times from the source group cannot be compared
+// here. Therefore a job that knew of all deletions gets the current log time as its creation time. All other jobs are cancelled, and
+// their sources are queued again.
 func (u *update) adoptJobs(of *clusterv1.Range, marks *raftlogv1.MoveMarks) error {
 	if of.GetKeyspace() != clusterv1.Keyspace_KEYSPACE_STREAM {
 		return nil
@@ -329,9 +329,8 @@ func (u *update) changeRows(step *raftlogv1.MoveStep, change func(*moves.Writer)
 
 var errMoving = errors.New("its range is moving or has moved to another group")
 
-// decides checks that the group may change a data shard. It returns an error if the shard's range is part of a move and is being
-// copied in, is fenced against writes, or is being purged. If a command names no range, its handler must make this check for each
-// data shard that it changes.
+// decides checks that the group may change a data shard. It returns an error if the shard's range is part of a move and is being copied in, is
+// closed to writes, or is being removed. If a command names no range, its handler must make this check for each data shard that it changes.
 func (u *update) decides(tenant string, shard uint32) error {
 	keyspace, point := clusterv1.BlockPoint(tenant, shard)
 	if moves.Settled(u.moves, keyspace, point) {

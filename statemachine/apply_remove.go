@@ -92,7 +92,7 @@ func (u *update) endJobsWith(r *raftlogv1.RemoveBlocks, ids []ulid.ULID) error {
 	return err
 }
 
-// checkRemoval checks that the blocks' point is in the command's span. It returns the ids sorted and without duplicates.
+// checkRemoval checks that the blocks are in the part of the hash space that the command names. It returns the ids sorted and without duplicates.
 func checkRemoval(r *raftlogv1.RemoveBlocks, span *clusterv1.RangeRef) ([]ulid.ULID, error) {
 	if n := len(r.GetBlocks()); n == 0 || n > RemovalMax {
 		return nil, fmt.Errorf("%w: it names %d blocks, but must name 1 to %d", errRemoval, n, RemovalMax)
@@ -171,8 +171,8 @@ func listedBlocks(u *update, key index.ShardKey, ids []ulid.ULID) ([]index.Liste
 	return found, err
 }
 
-// isBusy reports whether an indexed block is the source of a job. Below the last compaction level, every block is either queued or
-// in a job. A final block can only be in the job that rewrites it.
+// isBusy reports whether an indexed block is the source of a job. Below the last compaction level, every block is either queued or in
+// a job. A block of the last level can only be in a job that rewrites it without deleted services.
 func isBusy(u *update, key queue.Key, id ulid.ULID) (bool, error) {
 	if key.Level >= queue.Levels {
 		state, err := u.tables.jobs.Get(metastorev1.JobName([]string{id.String()}, key.Tenant, key.Shard, key.Level))

@@ -245,7 +245,7 @@ func (u *update) reissue(saved *raftlogv1.OutgoingTransfer) error {
 
 func (u *update) endRestore(end *raftlogv1.RestoreEnd) (err error) {
 	u.header.lastToken = max(u.header.lastToken, end.GetMarks().GetLastToken())
-	u.header.logTime = max(u.header.logTime, end.GetMarks().GetLogTime()) + 1 // new jobs must be later than all deletions
+	u.header.logTime = max(u.header.logTime, end.GetMarks().GetLogTime()) + 1 // new jobs must count as created after all restored deletions
 	if err = u.loadDeletions(u.tx); err != nil {
 		return err
 	}

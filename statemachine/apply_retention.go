@@ -98,9 +98,8 @@ func applyRetention(u *update, decision *raftlogv1.RetentionDecision, kept time.
 	return outcome, nil
 }
 
-// indexUpTo checks whether the tombstone of an index shard would also delete the object of an unindexed block. If so, the sweep
-// was planned without seeing that block. indexUpTo then indexes all unindexed blocks of the tenant and data shard, and returns
-// true.
+// indexUpTo checks whether the tombstone of an index shard would also delete the object of an unindexed block. If so, retention has planned the
+// removal without seeing that block. indexUpTo then indexes all unindexed blocks of the tenant and data shard, and returns true.
 func (u *update) indexUpTo(key index.ShardKey) (bool, error) {
 	head, err := u.headOf(key)
 	if head == nil || !head.HasUpTo(endOfPartition(key.Partition)) {
@@ -138,10 +137,9 @@ var (
 // The retention record is stored in the header's bucket because, like the header, it changes with time and not with the data.
 var retentionKey = []byte("retention")
 
-// sweepRetention removes expired index shards, and records the progress of retention. The sweep is refused if the retention record
-// has changed since the sweep was planned, because the sweep may rely on an operator's approval that has ended. A sweep can carry a
-// RetentionMark, which records a complete retention pass and ends all approvals. That mark is stored only if no index shard was
-// skipped.
+// sweepRetention removes expired index shards, and records the progress of retention. The sweep is refused if the retention record has changed
+// since the sweep was planned, because the sweep may rely on an operator's approval that has ended. The command can carry a RetentionMark, which
+// says that retention has now examined all index shards, and ends all approvals. The RetentionMark is stored only if no index shard was skipped.
 func sweepRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	sweep := &raftlogv1.RetentionSweep{}
 	if err := sweep.UnmarshalVT(command.GetPayload()); err != nil {
@@ -177,8 +175,8 @@ func sweepRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, e
 	return succeeded(outcome)
 }
 
-// approveRetention records an operator's approval for retention to remove more data than it otherwise would. The approval ends
-// when a sweep records a complete retention pass (a RetentionMark).
+// approveRetention records an operator's approval of an unusually large removal by retention. The approval ends once retention has
+// examined all index shards (see RetentionMark).
 func approveRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	approval := &raftlogv1.RetentionApproval{}
 	if err := approval.UnmarshalVT(command.GetPayload()); err != nil {
@@ -291,8 +289,8 @@ func Undoable(held tombstones.View, since, logTime int64) ([]*raftlogv1.Tombston
 			outcome.More = true
 			break
 		}
-		// A partition's tombstone also covers all earlier partitions. So withdrawing t saves its objects only if the tombstones of
-		// all later partitions can be withdrawn too.
+		// A partition's tombstone deletes the objects of all earlier partitions too. So withdrawing t saves its objects only if the
+		// tombstones of all later partitions can be withdrawn as well.
 		late := false
 		for other, err := range held.Taking(t.GetTenant(), t.GetShard(), t.GetPartition()) {
 			if err != nil {

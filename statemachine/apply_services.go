@@ -18,16 +18,16 @@ import (
 const (
 	// DeletedServicesMax limits the deleted services of a tenant, because each query of the tenant reads them all.
 	DeletedServicesMax = 1000
-	// FutileRewritesMax is the number of rewrites in a row that may free nothing. After that, a tenant's blocks are left as they are.
+	// FutileRewritesMax is how many consecutive rewrites may fail to remove a deleted service. After that, the tenant's blocks are not rewritten.
 	FutileRewritesMax = 3
-	// cutoffMargin is how much later than its cutoff a deleted profile may be dated, because segments stay open and clocks differ.
+	// cutoffMargin is how far past a deletion's cutoff time data may reach and still count as deleted. Segments stay open for a while, and clocks differ.
 	cutoffMargin = time.Minute
 )
 
 var errRewrite = errors.New("a rewrite names a tenant and one block, and has neither tombstones nor attempts")
 
-// deleteService records the deletion of a service in the keyspace of the command's range. It changes no block: reads hide the
-// service's datasets, so that compaction and rewrites drop them.
+// deleteService records the deletion of a service in the keyspace of the command's range. It changes no block. Instead, reads hide the
+// service's datasets. Workers therefore do not see these datasets, and leave them out when they compact or rewrite the blocks.
 func deleteService(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	request := &raftlogv1.DeletedService{}
 	if err := errors.Join(request.UnmarshalVT(command.GetPayload()), request.Check()); err != nil {
@@ -42,12 +42,12 @@ func deleteService(u *update, command *raftlogv1.Command) (*raftlogv1.Result, er
 	if err := deletions.PutServices(u.tx, command.GetRange().GetKeyspace(), request.GetTenant(), u.header.logTime, request); err != nil {
 		return nil, err
 	}
-	u.header.logTime++ // so that jobs created from now on are later than the deletion
+	u.header.logTime++ // jobs created from now on must count as later than the deletion
 	return results.OK(), u.loadDeletions(u.tx)
 }
 
-// refuseLaterData refuses a new block that was compacted across a service's cutoff, as Pyroscope's metastore does. The block's id has the
-// time of its first source, so reads would hide the service's later data too, and a rewrite would destroy it.
+// refuseLaterData refuses a new block that mixes a service's data from before and after its deletion, as blocks from Pyroscope's metastore can.
+// The block's id has the time of its first source, so reads would hide the service's later data too, and a rewrite would destroy that data.
 func (u *update) refuseLaterData(block *metastorev1.BlockMeta, id ulid.ULID) (*raftlogv1.Result, error) {
 	tenant := block.TenantName()
 	if block.GetCompactionLevel() == 0 || len(u.services[tenant]) == 0 {
@@ -106,8 +106,8 @@ func rewriteBlock(u *update, command *raftlogv1.Command) (*raftlogv1.Result, err
 	return results.OK(), (&decided{update: u, compaction: tables}).create(job)
 }
 
-// noteRewrite counts the rewrites in a row whose results still hold deleted services. Workers that read metadata from the bucket make
-// such results. A job that is older than the tenant's last deletion proves nothing.
+// noteRewrite counts consecutive rewrites whose results still hold deleted services, as happens if workers read metadata from the bucket. It
+// ignores a job that was created before the last deletion of one of the tenant's services, because that job could not know of the deletion.
 func (u *update) noteRewrite(state *raftlogv1.JobState, blocks []*metastorev1.BlockMeta) error {
 	if !state.GetJob().GetRewrite() || len(blocks) == 0 {
 		return nil

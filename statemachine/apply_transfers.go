@@ -82,8 +82,8 @@ func checkTransfer(transfer *raftlogv1.OutgoingTransfer, span *clusterv1.RangeRe
 	return nil
 }
 
-// acceptTransfer stores the blocks of a transfer if it is next in order, and returns the mark of the last accepted transfer. If the
-// tenant was deleted before the transfer, that deletion is applied first. The parameter budget limits how many index shards the
+// acceptTransfer stores the blocks of a transfer if it is next in order, and returns the position of the last accepted transfer. If
+// the tenant was deleted before the transfer, that deletion is applied first. The parameter budget limits how many index shards the
 // deletion may change. If the deletion needs more, the transfer is not accepted yet, and the stream will send it again.
 func acceptTransfer(u *update, transfer *raftlogv1.OutgoingTransfer, budget *int) (accepted.Mark, error) {
 	stream, tenant, incarnation := transfer.GetStream(), transfer.GetTenant(), transfer.GetIncarnation()
@@ -176,12 +176,12 @@ func (u *update) spare(tenant string, shard uint32, id ulid.ULID) error {
 	return u.tables.tombstones.SparePartition(tenant, shard, index.PartitionOf(id))
 }
 
-// When a head row lists too many unindexed blocks, they are moved into the index. indexedPerAccept limits how many blocks one
-// command moves for that reason. During a compaction backlog, thousands of head rows fill up together, and indexing all their
+// When a tenant's data shard has too many unindexed blocks, they are moved into the index. indexedPerAccept limits how many blocks one
+// command moves for that reason. During a compaction backlog, thousands of shards reach that limit together, and indexing all their
 // blocks at once would stall the group for seconds.
 const indexedPerAccept = 2048
 
-// takeBlock stores a tenant's block and queues it for compaction. It indexes the block only if the head row cannot hold it.
+// takeBlock stores a tenant's block and queues it for compaction. It indexes the block only if the block cannot join the list of unindexed blocks.
 func takeBlock(u *update, head *heads.Open, id ulid.ULID, block *metastorev1.BlockMeta) error {
 	if head.Has(id) {
 		return nil

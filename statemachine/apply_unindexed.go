@@ -17,14 +17,14 @@ import (
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
-// Blocks of compaction level 1 that arrive in a transfer stay outside the index (see package heads). The commands that accept
-// transfers and compact blocks work directly on these unindexed blocks. Any other command that changes a pair (a tenant and a data
-// shard) first moves all blocks of that pair into the index.
+// Blocks of compaction level 1 that arrive in a transfer stay outside the index. They are listed in one "head row" per tenant and data
+// shard (see package heads). The commands that accept transfers and compact blocks work directly on these unindexed blocks. Any other
+// command that changes a tenant's data shard first moves all its unindexed blocks into the index.
 
 // IndexPairsMax limits the pairs of tenant and shard in one INDEX_BLOCKS command, so that applying the command is quick.
 const IndexPairsMax = 8
 
-// usesHeads reports whether the group has applied a command of the data format that has head rows.
+// usesHeads reports whether the group has applied a command of data format 9, in which blocks can stay unindexed.
 func (u *update) usesHeads() bool { return clusterv1.FeatureUnindexedBlocks.In(u.header.format) }
 
 // startedHead returns the head row of a tenant and shard, or nil if that tenant and shard cannot have unindexed blocks. It also
@@ -165,7 +165,7 @@ func (u *update) queueHead(key queue.Key) (*heads.Open, error) {
 // compaction queue is never split between the head row and the queue table.
 func (u *update) enqueue(key queue.Key, id ulid.ULID, at int64) error {
 	if key.Level >= queue.Levels {
-		return nil // the block is final, and comes from a rewrite that has ended without a result
+		return nil // a block of the last level has no queue; it gets here if its rewrite has ended without a result
 	}
 	head, err := u.queueHead(key)
 	if err != nil {

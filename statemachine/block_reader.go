@@ -19,12 +19,12 @@ import (
 	"github.com/skerrydb/skerry/statemachine/outbox"
 )
 
-// blockReader reads a group's blocks for one query, and hides where they are stored: in the index, in head rows, or in transfers.
+// blockReader reads a group's blocks for one query, wherever they are stored: in the index, in a list of unindexed blocks, or in a transfer.
 type blockReader struct {
 	*view
 	ctx   context.Context
 	spans []*clusterv1.RangeRef
-	// The method open sets these fields to the tenants' transfer watermarks, and to their head rows that list blocks.
+	// The method open sets these fields to the tenants' issued and accepted transfer numbers, and to their lists of unindexed blocks.
 	marks     *nodev1.Watermarks
 	unindexed []*heads.Head
 }
@@ -33,7 +33,7 @@ func (v *view) blocks(ctx context.Context, spans ...*clusterv1.RangeRef) *blockR
 	return &blockReader{view: v, ctx: ctx, spans: spans}
 }
 
-// open checks that the group owns the spans, and finds where the tenants have blocks outside the index.
+// open checks that the group owns the requested parts of the hash space, and finds where the tenants have blocks outside the index.
 func (r *blockReader) open(tenants []string) error {
 	if err := r.owns(r.spans...); err != nil {
 		return err
@@ -76,8 +76,8 @@ func (r *blockReader) open(tenants []string) error {
 	return nil
 }
 
-// hidden returns the deletions that a read of some spans must apply: those of the given tenants, or without any those of all tenants.
-// A tenant's deletion affects only segments, because it removes all other data from the store.
+// hidden returns the deletions whose data a read must leave out. It covers the given tenants, or all tenants if none is given. The
+// deletion of a whole tenant has to be hidden only in segments, because the tenant's other blocks were removed from the store.
 func (r *blockReader) hidden(spans []*clusterv1.RangeRef, tenants ...string) (f deletions.Filter, err error) {
 	reads := func(keyspace clusterv1.Keyspace) bool {
 		return slices.ContainsFunc(spans, func(span *clusterv1.RangeRef) bool { return span.GetKeyspace() == keyspace })
@@ -92,7 +92,7 @@ func (r *blockReader) hidden(spans []*clusterv1.RangeRef, tenants ...string) (f 
 	return f, err
 }
 
-// eachTransfer calls fn for the packed transfers that wait according to the watermarks.
+// eachTransfer calls fn for each of the tenants' transfers that still waits in an outbox and contains its blocks' metadata.
 func (r *blockReader) eachTransfer(fn func(outbox.Entry) error) error {
 	var looked turn.Counter
 	for _, mark := range r.marks.Issued {
@@ -111,8 +111,8 @@ func (r *blockReader) eachTransfer(fn func(outbox.Entry) error) error {
 	return nil
 }
 
-// byID calls take with the blocks that q names, in its order. Blocks outside the index are returned as received, apart from
-// deleted services.
+// byID calls take with each block that q names, in the order of q.IDs. Blocks outside the index are passed as they were received,
+// except that deleted services are removed from them.
 func (r *blockReader) byID(q GetBlocks, take func([]byte) error) error {
 	if err := r.owns(q.Range); err != nil {
 		return err
@@ -184,7 +184,7 @@ func (r *blockReader) inHead(found map[ulid.ULID][]byte, tenant string, shard ui
 	})
 }
 
-// blockSink is a search that has covered the index, and takes the other blocks.
+// blockSink is a search that has finished with the index, and to which the blocks outside the index are then added.
 type blockSink interface {
 	Add(context.Context, index.Encoded) error
 }
@@ -324,7 +324,7 @@ func (r *blockReader) stats(into []*metastorev1.TenantStats, tenants ...string) 
 	if len(tenants) != 1 {
 		return r.index.EachTenantBounds(r.ctx, r.spans, tenants, add)
 	}
-	indexed, inIndex, err := r.index.TenantBounds(r.ctx, r.spans, tenants[0]) // cheaper, because it keeps nothing for other tenants
+	indexed, inIndex, err := r.index.TenantBounds(r.ctx, r.spans, tenants[0]) // cheaper than EachTenantBounds, which caches shared segments
 	add(indexed, inIndex)
 	return err
 }

@@ -49,7 +49,7 @@ func Check(ctx context.Context, tx *kv.Tx, report func(fault error)) error {
 	return heads.Check(ctx, tx, func(head *heads.Head) error { return checkHead(reader, queue.NewView(tx), head) }, report)
 }
 
-// checkHead checks a head row against the index and the queue table.
+// checkHead checks a list of unindexed blocks (a head row) against the index and the queue table.
 func checkHead(reader index.Reader, queued queue.View, head *heads.Head) error {
 	newest, err := reader.Newest(head.Tenant, head.Shard)
 	if err != nil {

@@ -3,7 +3,7 @@
 //
 //	Raft entry ──► Update ──► one storage transaction ──► results
 //	                │ log time, leader epoch, ownership
-//	                ├── ranges, moves     the points that the group owns, and ranges that are moving
+//	                ├── ranges, moves     the parts of the hash space that the group owns, and those that are moving
 //	                ├── index, heads      block metadata
 //	                ├── queue, jobs       compaction
 //	                ├── tombstones        objects to delete
@@ -20,13 +20,13 @@
 //   - applied-with-changes: the applied index is written in the same transaction as the changes. So a crash leaves the state
 //     after some entry, together with that entry's index.
 //   - log-time-monotone: log time is the highest proposer timestamp in any applied entry.
-//   - ownership-at-apply, ownership-in-read: a command or a read that names a span is checked against the ranges in the same
-//     state that it touches.
+//   - ownership-at-apply, ownership-in-read: a command or a read that names a part of the hash space is checked against the group's
+//     ranges, in the same state that it touches.
 //   - refusals-are-results: a command that cannot be applied changes nothing, and its result gives the reason. An error stops
 //     the node. It means that the store has failed, or that this release does not understand the log.
 //   - idempotent: repeating a command has no further effect.
 //
 // The package does I/O only through the store that it is given. It never logs, and never starts goroutines.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 package statemachine

@@ -26,8 +26,8 @@ type header struct {
 	leaderTerm uint64
 	// groupID is 0 until INIT_GROUP or BOOTSTRAP_DIRECTORY sets it.
 	groupID uint64
-	// The field blocks counts the group's blocks, and objectBytes is the total size of their objects. Blocks that are stored inside
-	// transfers do not count.
+	// The field blocks counts the group's blocks, and objectBytes is the total size of their objects. Blocks whose metadata is stored
+	// inside a waiting transfer do not count.
 	blocks, objectBytes uint64
 	// lastToken is the highest fencing token that was given to a job. It never decreases.
 	lastToken uint64

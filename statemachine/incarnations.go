@@ -7,8 +7,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/outbox"
 )
 
-// incarnations caches the incarnation numbers of streams. Without it, each query would read one row for each stream that ever
-// held data of its tenant. An incarnation does not change while the group owns the stream; see streamCaches.
+// incarnations caches the incarnation numbers of streams, which grow when a stream is restored from a backup. Without the cache, each query would read
+// one row for each stream that ever held data of its tenant. An incarnation does not change while the group owns the stream; see streamCaches.
 //
 // A slot holds a stream's number in its upper half and the incarnation, which is never 0, in its lower half.
 type incarnations [1024]atomic.Uint64

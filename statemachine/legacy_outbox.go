@@ -49,10 +49,10 @@ func (u *update) removeIndexed(stream uint32, tenant string, blocks []string) er
 	return nil
 }
 
-// indexedDeletions holds, by stream, the waiting blocks that a deletion must keep (see outbox.Writer.Younger) and those it removed.
+// indexedDeletions holds, by stream, the waiting blocks that a tenant's deletion must keep (see outbox.Writer.Younger), and those that it has removed.
 type indexedDeletions map[uint32]struct{ younger, gone map[ulid.ULID]bool }
 
-// deleteIndexed is deletion.shard for an outbox shard. Its blocks are not queued, so the compaction queue stays as it is.
+// deleteIndexed applies a tenant's deletion to an index shard of the outbox. Such blocks are not queued, so the compaction queue stays as it is.
 func (d *deletion) deleteIndexed(key index.ShardKey) (changed bool, err error) {
 	stream, known := d.indexed[key.Shard]
 	if !known {
@@ -79,7 +79,7 @@ func (d *deletion) forgetIndexed() (err error) {
 	return err
 }
 
-// numberIndexed sets the transfer numbers of blocks from outbox shards. The blocks are sorted, so each chain is read once.
+// numberIndexed sets the transfer numbers of blocks from outbox shards. The blocks are sorted, so the transfers of each stream and tenant are read once.
 func numberIndexed(table outbox.View, blocks []*nodev1.EncodedBlock) error {
 	for len(blocks) > 0 {
 		stream, tenant, numbers := blocks[0].Shard, blocks[0].Tenant, map[string]uint64{}

@@ -30,7 +30,7 @@ type Query interface{ read(*view) (any, error) }
 // ErrTooLarge is returned if a response exceeds the query's size limit.
 var ErrTooLarge = index.ErrTooLarge
 
-// RouteRefusal is the error of a read if the group does not own one of its spans at the requested epoch.
+// RouteRefusal is the error of a read if the group does not own a requested part of the hash space, or the request has the wrong range epoch.
 type RouteRefusal struct{ Detail *clusterv1.RouteError }
 
 func (e *RouteRefusal) Error() string { return "routing: " + e.Detail.GetReason().String() }
@@ -227,7 +227,7 @@ type Status struct {
 	Blocks, ObjectBytes uint64
 	Ranges              []*clusterv1.Range
 	Moves               []*raftlogv1.Move
-	// Strays is true if the group has no ranges but still holds tombstones; see ReadStrays.
+	// Strays is true if the group has no ranges but still holds tombstones, which it must hand over to other groups; see ReadStrays.
 	Strays bool
 }
 
@@ -286,7 +286,7 @@ type View struct {
 	tx    *kv.Tx
 }
 
-// Owns returns nil if the group owns a point and accepts writes for it, and a routing error otherwise.
+// Owns returns nil if the group owns a position in the hash space and accepts writes for it, and a routing error otherwise.
 func (v View) Owns(keyspace clusterv1.Keyspace, point uint64) *clusterv1.RouteError {
 	ref := &clusterv1.RangeRef{Keyspace: keyspace, Lo: point, Hi: point + 1}
 	refusal := &clusterv1.RouteError{Reason: clusterv1.RouteError_REASON_NOT_OWNER}

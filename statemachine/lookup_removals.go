@@ -12,7 +12,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/heads"
 )
 
-// This file has the reads with which a leader keeps jobs and tombstones from destroying data. None of them sees blocks in an outbox.
+// This file has the reads that a leader uses to check that a job or a tombstone cannot destroy live data. None of them sees blocks in an outbox.
 
 // Deletion returns the record of a tenant's deletion in a keyspace, or nil if there is none.
 func (v View) Deletion(keyspace clusterv1.Keyspace, tenant string) (*raftlogv1.Deletion, error) {
@@ -62,8 +62,8 @@ func (v View) HasUpTo(tenant string, shard uint32, partition uint64) (bool, erro
 	return found && oldest <= partition || head.HasUpTo(endOfPartition(partition)), err
 }
 
-// MayProduce reports whether compacting the group's blocks may give a result with the given level and id. A result's id has the time of
-// its first source, so that takes a block of a lower level from the same millisecond.
+// MayProduce reports whether compacting the group's blocks may give a result with the given level and id. A result's id has the time
+// of its first source, so this is possible only if the group has a lower-level block from the same millisecond.
 func (v View) MayProduce(tenant string, shard, level uint32, id ulid.ULID) (bool, error) {
 	for _, owner := range []string{tenant, ""} {
 		found, err := v.Index.HasBelow(index.KeyOf(id, owner, shard), level, id)

@@ -48,7 +48,7 @@ func (v View) EachServiceDeletion(fn func(tenant string, record *raftlogv1.Delet
 	})
 }
 
-// CutoffsOf returns the sorted cutoff times that apply to the blocks that a tenant still has. The empty tenant stands for segments.
+// CutoffsOf returns the sorted cutoff times of a tenant's deleted services. For the empty tenant, it returns those of all deletions in segments.
 func (v View) CutoffsOf(tenant string) (cutoffs []uint64, err error) {
 	keyspace, tenants := ofTenants, []string{tenant}
 	if tenant == "" {

@@ -18,15 +18,15 @@ import (
 // recentPartitions is the maximum age of a partition that counts as recent, measured from its start.
 const recentPartitions = 24 * time.Hour
 
-// TenantSizes returns the number and size of each tenant's blocks, for the points in [lo, hi). If hi is 0, it means the end of the
-// keyspace. After the given number of index shards, it reads only the remaining shards at the current point. It then returns the
-// point at which the caller can continue, or 0 if nothing is left.
+// TenantSizes returns the number and size of each tenant's blocks at the hash positions [lo, hi). If hi is 0, it means the end of the
+// keyspace. After the given number of index shards, it reads only the remaining shards at the current position. It then returns the
+// position at which the caller can continue, or 0 if nothing is left.
 func (v View) TenantSizes(ctx context.Context, lo, hi uint64, shards int, now time.Time) (sizes []*nodev1.TenantSize, next uint64, err error) {
 	page, err := v.Usage(ctx, &nodev1.TenantSizesRequest{Lo: lo, Hi: hi}, shards, now)
 	return page.GetTenants(), page.GetNext(), err
 }
 
-// Usage is like TenantSizes, and divides each tenant's size as the request says.
+// Usage is like TenantSizes, but breaks each tenant's size down as the request specifies, for example by service.
 func (v View) Usage(ctx context.Context, request *nodev1.TenantSizesRequest, shards int, now time.Time) (*nodev1.TenantSizesResponse, error) {
 	span := &clusterv1.RangeRef{Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, Lo: request.GetLo(), Hi: request.GetHi()}
 	page := &nodev1.TenantSizesResponse{
@@ -89,8 +89,8 @@ func (v View) Usage(ctx context.Context, request *nodev1.TenantSizesRequest, sha
 	return page, nil
 }
 
-// ownsTenantPoint reports whether the group owns a point of the tenant keyspace. The group can also have rows at other points,
-// while a range is being copied in or is being removed after a move.
+// ownsTenantPoint reports whether the group owns a position in the tenants' hash space. The group can also have rows at other
+// positions, while a range is being copied in or is being removed after a move.
 func (v View) ownsTenantPoint(point uint64) bool {
 	for _, r := range v.Ranges {
 		if r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT && r.Contains(point) {

@@ -98,7 +98,7 @@ func (v *view) transfer(ctx context.Context, at TransferPosition) (PendingTransf
 	return one, err
 }
 
-// OutboxTotals returns an []OutboxTotal with an element for each stream that ever created a transfer, sorted by point.
+// OutboxTotals returns an []OutboxTotal with an element for each stream that ever created a transfer, sorted by position in the hash space.
 type OutboxTotals struct{}
 
 // OutboxTotal summarises the transfers in a stream's outbox.

@@ -9,10 +9,10 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/turn"
 )
 
-// headsPerCheck is the number of head rows between two checks of the context.
+// headsPerCheck is the number of lists of unindexed blocks (head rows) that a read handles between two checks of its context.
 const headsPerCheck = 1024
 
-// headsWithBlocks lists the head rows that have unindexed blocks, in point order, starting at the given point.
+// headsWithBlocks yields the non-empty lists of unindexed blocks in hash order, starting at the given position in the hash space.
 func headsWithBlocks(ctx context.Context, table heads.View, from uint64) iter.Seq2[*heads.Head, error] {
 	return func(yield func(*heads.Head, error) bool) {
 		var looked turn.Counter
@@ -39,7 +39,7 @@ type Unindexed struct {
 	Partition uint64
 }
 
-// Unindexed lists the tenants and shards that have unindexed blocks, in point order, starting at the given point.
+// Unindexed lists the tenants and shards that have unindexed blocks in hash order, starting at the given position in the hash space.
 func (v View) Unindexed(ctx context.Context, from uint64) iter.Seq2[Unindexed, error] {
 	return func(yield func(Unindexed, error) bool) {
 		for head, err := range headsWithBlocks(ctx, v.heads, from) {

@@ -20,7 +20,7 @@ type Machine struct {
 	db       *kv.DB
 	handlers map[raftlogv1.Kind]versionedHandler
 	memory   *memory
-	// beforeFormat is the callback that was set by BeforeFormat, or nil.
+	// beforeFormat runs before rows of a data format that is new to the group are written. It may be nil; see BeforeFormat.
 	beforeFormat func(uint32) error
 
 	// applying is locked while entries are applied.

@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// awaited is the MARK command that AwaitMark waits for. All other MARK commands do nothing, so replaying them is cheap.
+// awaited is the MARK command that AwaitMark waits for. A MARK only names a position in the log, so all other MARK commands do nothing.
 type awaited struct {
 	mark    []byte
 	reached func(index uint64, state *kv.Tx)
@@ -32,8 +32,8 @@ func mark(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	return results.OK(), nil
 }
 
-// UnlistedTables is a name under which DigestTables returns an empty checksum if the list of tables cannot be read to its end. A table
-// without a checksum may then have rows.
+// UnlistedTables is an extra table name in the result of DigestTables. It appears, with an empty checksum, if the list of tables
+// cannot be read to its end. A table that is missing from the result may then still have rows.
 const UnlistedTables = "*"
 
 // DigestTables returns an order-independent checksum of each table that has rows. If a table cannot be read from the disk, its

@@ -51,8 +51,8 @@ type streamCaches struct {
 	settled      outbox.Settled
 }
 
-// ofStreams returns the caches for a reader whose state has the given ranges. Readers replace the caches, and updates do not, because
-// a reader of an older state could fill them again after the update.
+// ofStreams returns the stream caches for a reader whose state has the given ranges. When the ranges change, a reader replaces the
+// caches. An update cannot do that, because a reader of an older state could fill the new caches with stale values.
 func (m *memory) ofStreams(table ranges.Table) (*incarnations, *outbox.Settled) {
 	caches := m.streams.Load()
 	if caches == nil {
@@ -82,7 +82,7 @@ type groupState struct {
 	ranges ranges.Table
 	// moves lists the range moves in which the group is the source or the target.
 	moves []*raftlogv1.Move
-	// received is the highest copy number of any range that this group has started to receive; see moves.Group.Received.
+	// received is the highest number of any attempt to copy a range to this group; see moves.Group.Received.
 	received uint64
 	deleted  deletions.Known
 	// services holds the deleted services of both keyspaces.

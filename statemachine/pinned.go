@@ -31,7 +31,7 @@ const (
 	ofStreams = clusterv1.Keyspace_KEYSPACE_STREAM
 )
 
-// Pinned reads one state of a group for a backup. It is not safe for concurrent use.
+// Pinned reads one snapshot of a group for a backup. It is not safe for concurrent use.
 type Pinned struct{ *view }
 
 // Pin returns a reader for the state of tx. The transaction must stay open while the reader or any of its items is in use.
@@ -50,13 +50,13 @@ func (p Pinned) Describe() (*nodev1.PinnedGroup, error) {
 	}, err
 }
 
-// Marks yields the transfer watermarks of the streams and tenants in the spans.
+// Marks yields the issued and accepted transfer numbers of the streams and tenants in the given parts of the hash space.
 func (p Pinned) Marks(spans []*clusterv1.RangeRef) iter.Seq2[*raftlogv1.Saved, error] {
 	return p.save(spans, (*saving).issued, (*saving).accepted)
 }
 
-// Items yields the group's data in the spans, in the order in which it must be restored. It leaves out the transfer watermarks; see
-// Marks.
+// Items yields the group's data in the spans, in the order in which it must be restored. It leaves out the transfer numbers, which
+// Marks yields.
 func (p Pinned) Items(spans []*clusterv1.RangeRef) iter.Seq2[*raftlogv1.Saved, error] {
 	return p.save(spans, (*saving).shards, (*saving).unindexed, (*saving).deletions, (*saving).queue, (*saving).jobs,
 		(*saving).tombstones, (*saving).transfers, (*saving).replaced)
@@ -90,7 +90,7 @@ func (s *saving) give(item *raftlogv1.Saved) bool {
 	return !s.stopped
 }
 
-// offer sets the item's keyspace, tenant and shard, and yields the item if its point is in the spans.
+// offer sets the item's keyspace, tenant and shard, and yields the item if it lies in the parts of the hash space that are being saved.
 func (s *saving) offer(keyspace clusterv1.Keyspace, tenant string, shard uint32, item *raftlogv1.Saved) bool {
 	item.Keyspace, item.Tenant, item.Shard = keyspace, []byte(tenant), shard
 	return !s.in.Has(keyspace, item.Point()) || s.give(item)

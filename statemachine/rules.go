@@ -9,12 +9,12 @@ import (
 type rules struct {
 	packs        bool // blocks made from segments are stored inside their transfers, and not in the index
 	bundles      bool // the outbox stores the transfers of one job together, in at most 16 rows
-	remembers    bool // the command writes to the table of replaced blocks, whose ids outlive their tombstones
-	yields       bool // imported tombstones yield to blocks that arrive later
+	remembers    bool // the command records the ids of compacted blocks, so that they stay known after their tombstones are gone
+	yields       bool // an imported tombstone spares the object of a block that arrives later
 	keepsObjects bool // removed blocks get no tombstones
 }
 
-// variants lists how the kinds that share a handler differ. Old logs must give the same results, so released rules never change.
+// variants lists the rules of the command kinds that share a handler. Old logs must give the same results, so released rules never change.
 var variants = map[raftlogv1.Kind]struct {
 	rules rules
 	next  raftlogv1.Kind // the kind that replaces this one in a later data format, with the same payload
@@ -31,7 +31,7 @@ var variants = map[raftlogv1.Kind]struct {
 	raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS:        {rules: rules{keepsObjects: true, remembers: true}},
 }
 
-// rulesOf returns the rules of a command. Once a group has switched to bundles, commands of older kinds write them too.
+// rulesOf returns the rules of a command. Once a group has reached data format 9, commands of older kinds use that format's outbox layout too.
 func rulesOf(kind raftlogv1.Kind, h *header) rules {
 	r := variants[kind].rules
 	r.bundles = clusterv1.FeatureBundledTransfers.In(h.format)
@@ -39,7 +39,7 @@ func rulesOf(kind raftlogv1.Kind, h *header) rules {
 	return r
 }
 
-// KindIn returns the kind to propose in a data format: the newest replacement of the given kind that the format has, or the kind itself.
+// KindIn returns the kind of command to propose in a data format: the newest variant of the given kind that the format supports.
 func KindIn(format uint32, kind raftlogv1.Kind) raftlogv1.Kind {
 	if next := variants[kind].next; next != raftlogv1.Kind_KIND_UNSPECIFIED && dataHandlers[next].format <= format {
 		return KindIn(format, next)

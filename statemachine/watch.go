@@ -48,7 +48,7 @@ func (w *Watch) End() {
 	w.machine.watches = slices.DeleteFunc(w.machine.watches, func(other *Watch) bool { return other == w })
 }
 
-// follow reports each write of a transaction to the watches.
+// follow reports each write of a transaction to the active Watch values.
 func (m *Machine) follow(tx *kv.Tx) {
 	if len(m.watches) == 0 {
 		return
@@ -79,7 +79,7 @@ type RangeState struct {
 	rows moves.Rows
 	// changed holds the sorted names of the rows that have changed since the previous call of Watch.Next.
 	changed []string
-	// last is the name that was passed to SentUpTo, or nil.
+	// last is the name of the last row that was sent to the target group, or nil; see SentUpTo.
 	last []byte
 }
 
@@ -121,8 +121,8 @@ const digestCost = 64
 
 func costOf(name, value []byte) int { return len(name) + len(value) + rowCost }
 
-// Whole returns the rows that sort after the given row name, up to about the given size in bytes. It also returns a span of row
-// names in which there are no other rows than the returned ones. The span's end is empty if no rows are left.
+// Whole returns the next rows after the given row name, up to about the given size in bytes. It also returns the interval of names
+// that it has read, so that the target can delete any other rows in that interval. The interval's end is empty if no rows are left.
 func (s *RangeState) Whole(after []byte, size int) ([]*raftlogv1.MovedRow, *raftlogv1.MovedSpan, error) {
 	span := &raftlogv1.MovedSpan{After: after}
 	var rows []*raftlogv1.MovedRow
@@ -173,15 +173,15 @@ func (s *RangeState) Changed(size int) ([]*raftlogv1.MovedRow, error) {
 	return rows, nil
 }
 
-// Digest checksums the rows that sort after the given row name, up to about the given size in bytes. It also returns the span of
-// names that the checksum covers. The span's end is empty if no rows are left.
+// Digest checksums the rows that sort after the given row name, up to about the given size in bytes. It also returns the interval of
+// row names that the checksum covers. The interval's end is empty if no rows are left.
 func (s *RangeState) Digest(ctx context.Context, after []byte, size int) (*nodev1.DigestMoveResponse, *raftlogv1.MovedSpan, error) {
 	span := &raftlogv1.MovedSpan{After: after}
 	answer, err := digestRows(ctx, s.rows, span, size)
 	return answer, span, err
 }
 
-// digestRows checksums the rows in a span. It shortens the span if the rows exceed the given size in bytes.
+// digestRows checksums the rows in an interval of row names. It shortens the interval if the rows exceed the given size in bytes.
 func digestRows(ctx context.Context, rows moves.Rows, span *raftlogv1.MovedSpan, size int) (*nodev1.DigestMoveResponse, error) {
 	answer, digest := &nodev1.DigestMoveResponse{}, moves.Digest{}
 	var last []byte
@@ -205,7 +205,7 @@ func digestRows(ctx context.Context, rows moves.Rows, span *raftlogv1.MovedSpan,
 	return answer, nil
 }
 
-// DigestMove checksums the group's rows in a span of a moving range. It returns a *nodev1.DigestMoveResponse.
+// DigestMove checksums the group's rows of a moving range, within an interval of row names. It returns a *nodev1.DigestMoveResponse.
 type DigestMove struct {
 	Context   context.Context
 	Operation uint64

@@ -1,5 +1,6 @@
-// Package accepted stores the last accepted transfer for each tenant and stream. The rows are keyed by the tenant's point in the
-// hash space, so they move with the tenant's blocks. They are never deleted, because a transfer can be repeated at any time.
+// Package accepted stores the last accepted transfer for each tenant and stream. (A transfer carries compacted blocks from the group
+// that compacted the segments to the tenant's group; see package outbox.) The rows are keyed by the tenant's point in the hash space,
+// so they move with the tenant's blocks. They are never deleted, because a transfer can be repeated at any time.
 //
 // A row takes 17 bytes on disk, so 64 streams with 10,000 tenants each take 11 MB. That space could be saved by storing one lower
 // bound on the acknowledged transfer numbers per stream. But such a bound would have to follow every split of a tenant range, and
@@ -9,7 +10,7 @@
 //
 // From data format 9 on, this value (the "mark") is followed by a list of the tenant's unindexed blocks from that stream.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 package accepted
 
 import (
@@ -46,7 +47,7 @@ func (m Mark) Compare(other Mark) int {
 	return cmp.Or(cmp.Compare(m.Incarnation, other.Incarnation), cmp.Compare(m.Number, other.Number))
 }
 
-// Stream is a mark together with its stream and tenant.
+// Stream identifies a stream and a tenant, and holds the last transfer that the tenant's group has accepted from that stream.
 type Stream struct {
 	Stream uint32
 	Tenant string
@@ -88,7 +89,7 @@ func decode(k, stored []byte) (Stream, error) {
 	return s, err
 }
 
-// Get returns the mark of a stream and tenant.
+// Get returns the Mark of the last transfer that was accepted from a stream for a tenant.
 func Get(tx *kv.Tx, stream uint32, tenant string) (Mark, error) {
 	rows := tx.Bucket(rowsName)
 	if rows == nil {
@@ -97,7 +98,7 @@ func Get(tx *kv.Tx, stream uint32, tenant string) (Mark, error) {
 	return decodeMark(rows.Get(key(stream, tenant)))
 }
 
-// Put stores the mark of a stream and tenant.
+// Put records the last transfer that was accepted from a stream for a tenant.
 func Put(tx *kv.Tx, stream uint32, tenant string, mark Mark) error {
 	rows, err := tx.CreateBucketIfNotExists(rowsName)
 	if err != nil {
@@ -113,7 +114,7 @@ func Put(tx *kv.Tx, stream uint32, tenant string, mark Mark) error {
 	return rows.Put(key(stream, tenant), append(b, rest...))
 }
 
-// Of lists the marks of a tenant, one for each stream. It skips marks whose points in the hash space are outside the given spans.
+// Of lists the last accepted transfer from each stream to a tenant. It skips rows whose hash positions are outside the given spans.
 func Of(tx *kv.Tx, spans []*clusterv1.RangeRef, tenant string) iter.Seq2[Stream, error] {
 	return At(tx, points.Of(spans), tenant)
 }
@@ -146,7 +147,7 @@ func At(tx *kv.Tx, in points.Set, tenant string) iter.Seq2[Stream, error] {
 	}
 }
 
-// All lists all rows in point order.
+// All lists all rows, sorted by their position in the hash space.
 func All(tx *kv.Tx) iter.Seq2[Stream, error] {
 	return func(yield func(Stream, error) bool) {
 		rows := tx.Bucket(rowsName)

@@ -1,9 +1,9 @@
-// Package deletions records which tenants and services were deleted, and up to what time. The records hide data that cannot be
-// removed at once, and reject blocks that arrive late. A tenant's services are in its own row, so that a query reads one row.
+// Package deletions records which tenants and services were deleted, and up to what time. The records hide data that cannot be removed at once,
+// and reject blocks that arrive late. A tenant's deleted services are stored in the tenant's row, so that a query reads only one row.
 //
 //	"deletions"  keyspace (1) | tenant → raftlog.v1.Deletion
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 package deletions
 
 import (
@@ -68,7 +68,7 @@ func Get(tx *kv.Tx, keyspace clusterv1.Keyspace, tenant string) (*raftlogv1.Dele
 	return row, nil
 }
 
-// Row is like Get, but also returns a row that has only deleted services.
+// Row is like Get, but also returns the record of a tenant of which only services were deleted.
 func Row(tx *kv.Tx, keyspace clusterv1.Keyspace, tenant string) (found *raftlogv1.Deletion, err error) {
 	err = Each(tx, keyspace, []string{tenant}, func(_ string, row *raftlogv1.Deletion) { found = row })
 	return found, err

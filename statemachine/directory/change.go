@@ -177,8 +177,7 @@ func (c *change) decide() (step, error) {
 	return badChange("the directory change is empty, or unknown to this release")
 }
 
-// This method checks that the data format of a feature is active. If so, it calls the given function. Otherwise it refuses the
-// change.
+// of calls decide if the data format that has the given feature is active. Otherwise it refuses the change.
 func (c *change) of(feature clusterv1.Feature, decide func() (step, error)) (step, error) {
 	if !c.cluster.Supports(feature) {
 		return refuse("the change needs data format %d, but the cluster uses %d: once all nodes run this release, run skerry upgrade finalize",

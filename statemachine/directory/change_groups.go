@@ -166,7 +166,7 @@ func (c *change) setReplicaRole(p *raftlogv1.SetReplicaRole) (step, error) {
 	}}, nil
 }
 
-// removeReplica deletes the record of a replica that has left its group.
+// removeReplica deletes the record of a replica that is no longer a member of its Raft group.
 func (c *change) removeReplica(p *raftlogv1.RemoveReplica) (step, error) {
 	group, err := c.group(p.GetGroupId())
 	if err != nil {

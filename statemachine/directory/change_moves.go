@@ -168,8 +168,8 @@ func decided(op *clusterv1.Operation) string {
 	return fmt.Sprintf("the range stays in group %d; start another move instead", op.GetGroupId())
 }
 
-// inPlace returns the new range that a move has left in place of the original one. It is in the target group if the move succeeded,
-// and in the source group if the move was given up.
+// inPlace returns the range that replaces the original one after a move. It is in the target group if the move succeeded, and in the
+// source group if the move was given up.
 func inPlace(op *clusterv1.Operation) []*clusterv1.Range {
 	if op.GetState() == moved {
 		return op.GetAfter()

@@ -22,7 +22,7 @@ func (c *change) startSplit(p *raftlogv1.StartSplit) (step, error) {
 	if refusal != nil || err != nil {
 		return step{refusal: refusal}, err
 	}
-	// The split point becomes the first point of the second part, so both parts must have at least one point.
+	// The second part starts at the split position, which must leave neither part empty.
 	if at := p.GetAt(); at == row.GetLo() || !row.Contains(at) {
 		return refuse("range %d cannot be split at %016x: the split point must be between %016x and %016x, exclusive", row.GetRangeId(), at, row.GetLo(), row.GetHi())
 	}
@@ -120,7 +120,7 @@ func (c *change) start(kind clusterv1.Operation_Kind, rows []*clusterv1.Range, c
 	}}, nil
 }
 
-// begin creates an operation and marks the ranges with it. The caller must add the new ranges and store the operation.
+// begin creates an operation and sets its id in the given ranges. The caller must add the new ranges and store the operation.
 func (c *change) begin(kind clusterv1.Operation_Kind, rows []*clusterv1.Range) (*clusterv1.Operation, error) {
 	op := &clusterv1.Operation{
 		OperationId: allocate(&c.cluster.NextOperationId), Kind: kind, State: clusterv1.Operation_STATE_RUNNING,

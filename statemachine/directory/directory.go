@@ -4,7 +4,7 @@
 // Layout: the root bucket "directory" has the keys "cluster" and "rebalance", and the buckets "nodes" (by node id), "groups",
 // "ranges" and "operations" (by id, 8 bytes, big endian). Values are cluster.v1 messages.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 package directory
 
 import (

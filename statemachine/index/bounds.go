@@ -34,7 +34,7 @@ func (r Reader) EachTenantBounds(ctx context.Context, spans []*clusterv1.RangeRe
 	return nil
 }
 
-// boundsReader finds the bounds of tenants.
+// boundsReader finds the time ranges of tenants' data.
 type boundsReader struct {
 	Reader
 	in points.Set
@@ -51,8 +51,8 @@ type segmentBounds struct {
 	pending map[string]Bounds
 }
 
-// of returns the exact time bounds of a tenant's data. The timeline's rows give only approximate bounds, so it reads the shards at both
-// ends of each level that could hold the minimum or the maximum. Its cost does not grow with the retention period.
+// of returns the exact time bounds of a tenant's data. The timeline (see timeline.go) gives only approximate bounds, so the method reads those
+// shards at both ends of each timeline level that could hold the minimum or the maximum. Its cost does not grow with the retention period.
 func (r *boundsReader) of(ctx context.Context, tenant string) (bounds Bounds, found bool, err error) {
 	bounds = emptyBounds
 	for _, keyspace := range []clusterv1.Keyspace{clusterv1.Keyspace_KEYSPACE_TENANT, clusterv1.Keyspace_KEYSPACE_STREAM} {

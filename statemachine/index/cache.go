@@ -43,7 +43,7 @@ type cachedShard struct {
 	key        cacheKey
 	dictionary *dictionary
 	bytes      int
-	// record is the shard's record in every snapshot in which the shard's bucket has this stamp.
+	// record is the shard's cached Record. It is valid in every snapshot in which the shard's bucket has the kv.Stamp in the next field.
 	record Record
 	stamp  kv.Stamp
 	// The field writing is the writer's state for this shard, or nil. writerBytes is the size of that state, including the writer's
@@ -104,7 +104,7 @@ func (g *GroupCache) dictionary(shard string, born uint64) *dictionary {
 	return d
 }
 
-// unchanged returns a shard's dictionary and sets its record, if the cache has the record for that stamp. Otherwise it returns nil.
+// unchanged returns a shard's cached dictionary and fills in *record, if the stamp shows that the shard has not changed. Otherwise it returns nil.
 func (g *GroupCache) unchanged(shard []byte, stamp kv.Stamp, record *Record) *dictionary {
 	if stamp == (kv.Stamp{}) {
 		return nil
@@ -122,7 +122,7 @@ func (g *GroupCache) unchanged(shard []byte, stamp kv.Stamp, record *Record) *di
 	return known.dictionary
 }
 
-// opened returns the dictionary for a record that was just read, and caches the record.
+// opened caches a shard's record that was just read from the store, and returns the matching dictionary.
 func (g *GroupCache) opened(shard string, stamp kv.Stamp, record Record) *dictionary {
 	d := g.dictionary(shard, record.Born)
 	c := g.cache

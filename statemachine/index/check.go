@@ -112,8 +112,8 @@ func (c *checker) blocks(s *shardView) {
 	}
 }
 
-// postings checks that a search can find a block. Every complete postings node that covers the block must lead to it, for each of
-// the block's series and for any part of the block's time range.
+// postings checks that a search can find a block. Every complete node of the postings tree (see postings.go) that covers the block
+// must lead to it, for each of the block's series and for any part of the block's time range.
 func (c *checker) postings(s *shardView, h head, number uint32) {
 	series, err := h.list()
 	if err != nil {
@@ -151,7 +151,7 @@ func (c *checker) postings(s *shardView, h head, number uint32) {
 	}
 }
 
-// owners records the timeline rows that the shard must have.
+// owners records the timeline rows that the shard must have, so that the check can later compare them with the stored rows.
 func (c *checker) owners(s *shardView) {
 	live := s.record.Blocks > 0
 	c.places[string(timelineKey(s.key.Tenant, placeOf(s.record.Bounds, live), s.key))] = struct{}{}

@@ -5,9 +5,9 @@ import "github.com/prometheus/prometheus/model/labels"
 // This file hides deleted services from queries.
 //
 // For a query without a service name, Pyroscope asks for each block's tenant-wide index, which is a dataset without a name. It then
-// reads the metadata in the object, and would find the deleted service there. So a block with a deleted service never shows its
-// indexes, and a query for them gets all remaining datasets instead. Pyroscope cannot read a mix of both kinds in one block, so in a
-// segment this holds for all tenants of the query.
+// reads the metadata in the object, and would find the deleted service there. So the tenant-wide indexes of a block with a deleted
+// service are never returned, and a query for them gets the block's remaining datasets instead. Pyroscope cannot read a mix of indexes
+// and ordinary datasets in one block, so in a segment this applies to all tenants of the query.
 
 // asksForIndex reports whether the query has the selector with which Pyroscope asks for tenant-wide indexes.
 func (q *Query) asksForIndex() bool {
@@ -20,7 +20,7 @@ func (q *Query) deleted(strings []string, h *head, d *dataset) bool {
 	return int(max(d.tenant, d.name)) < len(strings) && q.Services.Hides(strings[d.tenant], strings[d.name], h.id.Time())
 }
 
-// affects reports whether an entry has a dataset of a deleted service. The caller finds a corrupt entry when it reads the datasets.
+// affects reports whether a block has a dataset of a deleted service. It ignores corruption, which the caller detects when it reads the datasets.
 func (q *Query) affects(strings []string, h head, b body) bool {
 	for d, more, _ := b.next(h); more; d, more, _ = b.next(h) {
 		if q.deleted(strings, &h, &d) {

@@ -82,7 +82,7 @@ func (s *openShard) disown(tx *kv.Tx, tenant string, entry uint64) (bool, error)
 	return true, moveInTimeline(tx, tenant, s.key, &from, &to)
 }
 
-// seen returns the bounds of a tenant's visible datasets in the shard, or the empty bounds if there are none.
+// seen returns the time bounds of a tenant's datasets in the shard, leaving out hidden ones. It returns emptyBounds if none is left.
 func (s *openShard) seen(tenant string) (Bounds, error) {
 	bounds, until := emptyBounds, s.hidden[tenant]
 	if until >= (s.key.Partition+PartitionSeconds)*1000 {

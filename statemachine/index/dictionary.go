@@ -26,7 +26,7 @@ type dictionary struct {
 	bySeries *seriesNumbers
 	bytes    int
 
-	// frontier caches the starting point of searches in this generation of the shard. It is nil until the first search.
+	// frontier caches the top of the postings tree, at which searches start, for this generation of the shard. It is nil until the first search.
 	frontier atomic.Pointer[frontier]
 	// removed caches how many of this generation's first blocks have been removed. It is nil until a search meets a removed block.
 	removed atomic.Pointer[removedBlocks]
@@ -62,7 +62,7 @@ func (d *dictionary) complete(record Record) bool {
 	return len(d.strings) > int(record.Strings) && d.series.len() >= int(record.Series)
 }
 
-// loader reads the chunks of a dictionary.
+// loader reads the rows in which a dictionary's strings and series are stored.
 type loader struct {
 	rows *rowCursor
 	// read is the total size of the rows read so far.

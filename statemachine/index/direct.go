@@ -44,7 +44,7 @@ type direct struct {
 	// The field set is a buffer for one label set. The field projected is a buffer for those of its labels that go into the
 	// response.
 	set, projected []int32
-	// all selects every label set of the current block.
+	// all selects every label set of the current block, because the query asks for tenant-wide indexes that the block must hide; see deleted.go.
 	all bool
 }
 
@@ -292,7 +292,7 @@ func (s *LabelSearch) Add(ctx context.Context, e Encoded) error {
 	return err
 }
 
-// project collects the projection of a label set of the current block.
+// project reduces a label set of the current block to the requested labels, and adds the result to the response.
 func (s *LabelSearch) project(set []int32) error {
 	for i, name := range s.query.Labels {
 		s.values[i] = ""

@@ -1,6 +1,6 @@
 // Package index stores block metadata, and finds blocks by ID or by tenant, time and labels.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 //
 // Layout, inside a group's namespace:
 //
@@ -21,9 +21,9 @@
 //	"tenant-timeline", "stream-timeline"     which index shards hold an owner's data
 //	  owner | level | start | shard          when (see timeline.go)
 //
-// A series is a label set of a tenant. Each shard stores its strings and series once, numbered in order of first use, and
-// blocks refer to them by number. A query matches its selector against the series, follows the postings to the blocks, and
-// decodes only those blocks. Segments are level-0 blocks that hold datasets of many tenants.
+// A point is a position in the hash space. An owner is a tenant that has data in a shard. A series is a label set of a tenant. Each shard stores its
+// strings and series once, numbered in order of first use, and blocks refer to them by number. A query matches its selector against the series, follows
+// the postings (an inverted index) to the blocks, and decodes only those blocks. Segments are level-0 blocks that hold datasets of many tenants.
 //
 // The package does not check range ownership, read clocks or access other tables. That is left to its caller.
 package index

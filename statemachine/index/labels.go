@@ -138,7 +138,7 @@ type keeper struct {
 	kept     []keptDataset
 	// labels is the backing buffer for the kept labels of the current block.
 	labels []int32
-	// all selects every label set of the current block.
+	// all selects every label set of the current block, because the query asks for tenant-wide indexes that the block must hide; see deleted.go.
 	all bool
 }
 
@@ -213,7 +213,7 @@ func appendProjectionKey(key []byte, values []string) []byte {
 	return key
 }
 
-// distinctProjections collects the response to a label query.
+// distinctProjections collects the response to a label query: the distinct combinations of values of the requested labels.
 type distinctProjections struct {
 	names []string
 	// grown is called with the encoded size of the response each time it grows.
@@ -237,8 +237,7 @@ func (d *distinctProjections) add(key string, values []string) error {
 	return d.grown(d.bytes)
 }
 
-// sorted returns the projections in sorted order. All of them have the same names in the same order, so comparing the values
-// is enough.
+// sorted returns the collected label sets in sorted order. All of them have the same names in the same order, so comparing the values is enough.
 func (d *distinctProjections) sorted() []*typesv1.Labels {
 	all := make([][]string, 0, len(d.values))
 	for _, values := range d.values {

@@ -10,14 +10,13 @@ import (
 // A range moves to another group by copying its rows unchanged. So an index shard keeps its numbering, and its time bounds still
 // include removed blocks. Only Record.Born and Record.Revision are rewritten, because they refer to entries of a group's Raft log.
 
-// ShardsName is the root bucket that holds the buckets of index shards. Their names begin with
-// the shard's point.
+// ShardsName returns the name of the root bucket that holds the index shards' buckets, whose names start with the shard's position in the hash space.
 func ShardsName(keyspace clusterv1.Keyspace) []byte { return rootName(keyspace) }
 
 // TimelineName is the root bucket of the timeline.
 func TimelineName(keyspace clusterv1.Keyspace) []byte { return timelineName(keyspace) }
 
-// TimelinePoint returns the point of the index shard that a timeline row refers to.
+// TimelinePoint returns the position in the hash space of the index shard that a timeline row refers to.
 func TimelinePoint(keyspace clusterv1.Keyspace, key []byte) (uint64, error) {
 	row, err := decodeTimelineKey(keyspace, key)
 	return row.shard.Point, err
@@ -33,7 +32,7 @@ func Portable(record []byte) ([]byte, error) {
 	return r.encode(), err
 }
 
-// Sums holds a group's totals over its index shards.
+// Sums holds the number of blocks in a group's index shards, and the total size of their objects.
 type Sums struct{ Blocks, ObjectBytes uint64 }
 
 // Install writes one row of an index shard and updates sums. It creates the shard's bucket if needed. entry is the index of

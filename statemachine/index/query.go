@@ -17,7 +17,7 @@ import (
 
 // Query selects datasets by tenant, time and labels.
 type Query struct {
-	// Spans are the parts of ranges to read. The caller must have checked that the group owns them.
+	// Spans are the parts of the hash space to read. The caller must have checked that the group owns them.
 	Spans []*clusterv1.RangeRef
 	// Tenants selects the datasets of these tenants, both in their own blocks and in shared segments.
 	Tenants []string
@@ -37,8 +37,8 @@ type Query struct {
 	Hidden map[string]uint64
 	// Services holds the deleted services. The query skips their datasets in blocks of all levels; see deleted.go.
 	Services raftlogv1.ServiceCutoffs
-	// Visit, if not nil, gets the matching blocks instead of the response, in no particular order. It must not keep the bytes. Such a
-	// query skips the partitions that start after VisitUntil, in Unix milliseconds.
+	// Visit, if not nil, is called with each matching block, in no particular order, instead of adding the block to the response.
+	// Visit must not keep the bytes. Such a query skips the partitions that start after VisitUntil, in Unix milliseconds.
 	Visit      func(encoded []byte) error
 	VisitUntil uint64
 	// Transfer returns the number of the transfer that holds a block of an outbox shard. If Transfer is nil, the response has no
@@ -167,13 +167,14 @@ func (r Reader) scan(ctx context.Context, q *Query, cost *nodev1.QueryCost, fn f
 // BlockSearch collects the blocks that have matching datasets. Each block is encoded with only its matching datasets.
 type BlockSearch struct {
 	running
-	// The blocks in unlisted are also in indexed. The field found holds the added blocks of the current tenant and data shard.
+	// indexed holds the blocks found in the index, and unlisted those of them that are in outbox shards. The field added holds the
+	// blocks from Add, and found buffers these for the current tenant and data shard.
 	indexed, unlisted, added []*nodev1.EncodedBlock
 	current                  ShardKey
 	found                    foundBlocks
 }
 
-// SearchBlocks searches the index. The caller then adds the blocks outside it: q.Transfer, q.Loose and q.Outside are not used.
+// SearchBlocks searches only the index, and ignores q.Transfer, q.Loose and q.Outside. The caller passes all other blocks to BlockSearch.Add.
 func (r Reader) SearchBlocks(ctx context.Context, q Query) (*BlockSearch, error) {
 	s, found := &BlockSearch{running: running{query: q, cost: &nodev1.QueryCost{}}}, &foundBlocks{}
 	return s, r.scan(ctx, &s.query, s.cost, func(shard *shardView, tenants *tenantNumbers, selected *seriesSet) error {
@@ -287,13 +288,13 @@ func (r Reader) SearchLabels(ctx context.Context, q Query) (*LabelSearch, error)
 	})
 }
 
-// Response ends the search, and returns the projections, sorted.
+// Response ends the search, and returns the distinct label sets, sorted.
 func (s *LabelSearch) Response() *nodev1.QueryLabelsResponse {
 	s.cost.BytesReturned = s.found.bytes
 	return &nodev1.QueryLabelsResponse{Labels: s.found.sorted(), Cost: s.cost}
 }
 
-// projectSeries sets s.values to a series' projection, and s.key to the key of those values.
+// projectSeries sets s.values to a series' values of the requested labels, and s.key to a map key for those values.
 func (s *LabelSearch) projectSeries(t terms, number int32, names []int32) {
 	set := t.series.set(number)
 	for i, name := range names {
@@ -305,8 +306,8 @@ func (s *LabelSearch) projectSeries(t terms, number int32, names []int32) {
 	s.key = appendProjectionKey(s.key[:0], s.values)
 }
 
-// addShard adds a shard's projections to the collected results. It does not search for series whose projection is already known,
-// and it stops as soon as no series is left to search for. Usually an earlier shard has had all of them, and no block is read.
+// addShard adds a shard's label sets to the collected results. It does not search for series whose values of the requested labels are already in
+// the results, and it stops as soon as no series is left to search for. Usually an earlier shard has had all of them, and no block is read.
 func (s *LabelSearch) addShard(ctx context.Context, shard *shardView, tenants *tenantNumbers, selected *seriesSet) error {
 	q, names := &s.query, make([]int32, len(s.query.Labels))
 	for i, name := range q.Labels {

@@ -37,10 +37,10 @@ type shardView struct {
 	bucket *kv.Bucket
 	tx     *kv.Tx
 	record Record
-	// dictionary is set by Reader.openCached, and terms by Reader.loadTerms.
+	// The field dictionary is set by Reader.openCached. The field terms, the part of the dictionary that this snapshot sees, is set by Reader.loadTerms.
 	dictionary *dictionary
 	terms      terms
-	// front is the cursor with which Reader.openCached has read the record, or nil. The dictionary's rows follow the record.
+	// front is the cursor that has read the record, or nil. It is kept because the dictionary's rows come right after the record.
 	front *rowCursor
 	cache *GroupCache
 }
@@ -168,7 +168,7 @@ func (r Reader) entries(ctx context.Context, ids []ulid.ULID, hidden map[string]
 	return nil
 }
 
-// exportView is a shard whose blocks are exported.
+// exportView is an index shard whose blocks are read by id and encoded as metastore.v1.BlockMeta.
 type exportView struct {
 	*shardView
 	*exporter

@@ -1,8 +1,8 @@
 package index
 
-// Compaction removes a shard's oldest blocks, but postings nodes and the frontier keep referring to them. Looking for such a block is
-// slow, because the store steps over every deleted row between it and the first remaining block. So readers remember how many of the
-// shard's first blocks are gone, and later searches skip those blocks and their nodes.
+// Compaction removes a shard's oldest blocks, but the postings tree and its cached top (see frontier) keep referring to them. Looking
+// for such a block is slow, because the store steps over every deleted row between it and the first remaining block. So readers
+// remember how many of the shard's first blocks are gone, and later searches skip those blocks and their nodes.
 
 // removedBlocks says that all blocks with numbers below removedBlocks.below have been removed. That holds from the given revision of
 // the shard on, until the shard is renumbered.
@@ -27,7 +27,7 @@ func (s *shardView) findRemoved() {
 	known, from := kept.Load(), uint32(0)
 	if known != nil {
 		if known.revision >= s.record.Revision {
-			return // this snapshot has nothing to add
+			return // this snapshot shows no further removed blocks
 		}
 		from = known.below
 	}
@@ -38,6 +38,6 @@ func (s *shardView) findRemoved() {
 		below = s.record.Next
 	}
 	if below > from {
-		kept.CompareAndSwap(known, &removedBlocks{below, s.record.Revision}) // a concurrent query may have been faster
+		kept.CompareAndSwap(known, &removedBlocks{below, s.record.Revision}) // fails harmlessly if a concurrent query has stored its result first
 	}
 }

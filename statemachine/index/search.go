@@ -29,7 +29,7 @@ type search struct {
 	nodes   *rowCursor
 	level   [postingsLevels]node
 	entries entryCursor
-	// The shard has no blocks with numbers below s.first. s.missed is true if the search has looked for a later block in vain.
+	// The shard has no blocks with numbers below s.first. s.missed is true if the search has looked for a later block, and found it removed.
 	first  uint32
 	missed bool
 }
@@ -72,7 +72,7 @@ func (s *search) run(ctx context.Context, found func(head) error) error {
 	return nil
 }
 
-// release returns the search's cursors. They are made on first use, because the frontier rules out most shards of a short query.
+// release frees the search's cursors. They are opened on first use, because a short query needs only the cached frontier of most shards.
 func (s *search) release() {
 	if s.nodes != nil {
 		s.nodes.cursor.Release()

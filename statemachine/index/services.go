@@ -16,13 +16,13 @@ type ServiceFunc func(key ShardKey, service string, blocks, bytes uint64)
 type serviceCounter struct {
 	rows  turn.Counter
 	sizes []serviceSize
-	// names holds the strings of the current shard. Its memory is reused for the next shard.
+	// names holds the string table of the current shard, in which service names are looked up. Its memory is reused for the next shard.
 	names dictionary
-	// left is the part of the current block's object that no dataset has claimed yet.
+	// left is the number of bytes of the current block's object that have not been counted for a service yet.
 	left uint64
 }
 
-// serviceSize is the size of one name. The field last is the sequence number of the last block that was counted for the name.
+// serviceSize is the size of one service. The field last is the sequence number of the last block that was counted for it.
 type serviceSize struct{ blocks, bytes, last uint64 }
 
 func (c *serviceCounter) reset(strings int) {
@@ -30,7 +30,7 @@ func (c *serviceCounter) reset(strings int) {
 	clear(c.sizes)
 }
 
-// block starts a block, given its protobuf fields. All its bytes belong to the empty name until datasets claim them.
+// block starts counting a block, given its protobuf fields. All its bytes count for the empty name until its datasets assign them to services.
 func (c *serviceCounter) block(fields []byte) {
 	c.left = varintField(fields, blockSize)
 	c.sizes[0].blocks++

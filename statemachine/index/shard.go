@@ -27,7 +27,7 @@ type openShard struct {
 	live  bool
 	moved []*shardTenant
 
-	// hidden is the map that was passed to Writer.Hide.
+	// hidden maps each deleted tenant to the time, in Unix milliseconds, up to which its datasets in segments are hidden.
 	hidden map[string]uint64
 	// numbers caches block numbers by ID, because a lookup is often followed by the block's removal.
 	numbers map[ulid.ULID][]byte
@@ -118,7 +118,7 @@ func (s *openShard) loadRecord(rows *rowCursor) error {
 	return nil
 }
 
-// begun records the state of an existing shard at the start of the transaction.
+// begun remembers an existing shard's record and timeline position as they were at the start of the transaction.
 func (s *openShard) begun(record Record) {
 	s.record, s.live = record, record.Blocks > 0
 	at := placeOf(record.Bounds, s.live)

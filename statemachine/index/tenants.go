@@ -15,7 +15,7 @@ import (
 // that the rows cover. Readers compute the bounds of the newer, unsettled blocks from those blocks' entries. The rows are also
 // written before an unsettled block is removed, and before a tenant's data is hidden.
 
-// tenantBounds are the bounds of the datasets of a tenant.
+// tenantBounds is the time range of one tenant's datasets.
 type tenantBounds struct {
 	tenant string
 	Bounds
@@ -52,7 +52,7 @@ func (s *openShard) boundsIn(block *metastorev1.BlockMeta, createdAt uint64) (fo
 
 // shardTenant is what a segment shard's writer keeps in memory about one tenant.
 type shardTenant struct {
-	// The bounds cover all blocks, including the unsettled ones.
+	// The bounds cover all blocks, including the newest ones, which the stored bounds do not cover yet.
 	tenantBounds
 	// unsettled is true while the tenant's bounds row is out of date.
 	unsettled bool
@@ -74,7 +74,7 @@ func (s *openShard) movedTenant(name string) *shardTenant {
 	return nil
 }
 
-// formerPlace returns the position of a moved tenant's timeline row before this transaction, or nil if there was no row.
+// formerPlace returns where the tenant's timeline row was before this transaction changed its bounds, or nil if there was no row.
 func (t *shardTenant) formerPlace() *place {
 	if !t.listed {
 		return nil

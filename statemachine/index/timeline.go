@@ -207,9 +207,9 @@ func owned(tx *kv.Tx, keyspace clusterv1.Keyspace, owner string, query Bounds, f
 	return nil
 }
 
-// passedLevels is the number of levels that a shard passes through while it grows to the length of a partition. Each step leaves a
-// deleted row behind. A cursor in these levels ends with the query's time range, or the store would step over the deleted rows of all
-// later times and higher levels. Above them, one cursor finds the next level that is in use.
+// passedLevels is the number of timeline levels that a shard's row passes through while the shard grows to the length of a partition. Each step
+// leaves a deleted row behind. So a cursor in these levels is bounded by the query's time range; otherwise the store would step over the deleted
+// rows of all later times and higher levels. For the levels above these, a single cursor finds the next level that is in use.
 const passedLevels = 4
 
 // earliestStart returns the earliest time at which an interval of the given level can start and still extend to the given time.
@@ -328,8 +328,8 @@ func owners(tx *kv.Tx, span *clusterv1.RangeRef, fn func(owner string) error) er
 // beyondOwner, appended to an owner's key, sorts after all rows of that owner.
 var beyondOwner = bytes.Repeat([]byte{0xff}, placeSize+shardKeyFixed+2)
 
-// withinTenant reports whether the given point and the last point of the span lie in the same tenant's part of the hash space. If
-// so, other shards of that tenant may still be inside the span.
+// withinTenant reports whether the given position and the span's last position lie in the same tenant's part of the hash space. If so,
+// other shards of that tenant may still be inside the span.
 func withinTenant(point uint64, span *clusterv1.RangeRef) bool {
 	return span.GetHi() != 0 && point>>16 == (span.GetHi()-1)>>16
 }

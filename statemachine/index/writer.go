@@ -18,7 +18,7 @@ type Writer struct {
 	shards map[ShardKey]*openShard
 	// order lists the open shards in order of first use, so that Flush is deterministic.
 	order []*openShard
-	// hidden is the map that was passed to Hide.
+	// hidden maps each deleted tenant to the time, in Unix milliseconds, up to which its datasets in segments are hidden; see Hide.
 	hidden map[string]uint64
 }
 
@@ -209,8 +209,8 @@ func wrap(key ShardKey, err error) error {
 	return fmt.Errorf("index shard %s %q/%d in partition %d: %w", keyspace, key.Tenant, key.Shard, key.Partition, err)
 }
 
-// Hide tells the writer which datasets belong to deleted tenants, in the form of Query.Hidden. From then on, adding a segment or
-// renumbering a segment shard does not make a deleted tenant reappear.
+// Hide gives the writer the deleted tenants, each with the cutoff time of its deletion in Unix milliseconds. From then on, adding a
+// segment or renumbering a segment shard does not make a deleted tenant reappear.
 func (w *Writer) Hide(until map[string]uint64) {
 	w.hidden = until
 	for _, shard := range w.order {

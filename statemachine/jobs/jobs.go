@@ -4,13 +4,13 @@
 //	"job-order"  level (1) | in progress (1) | failures (4) | time (8) | name
 //	"job-totals" totals → for each kind of jobs: level (1) | in progress (1) | failures (4) | number of jobs (8)
 //
-// The time in "job-order" is the lease's expiry, or the creation time of an unassigned job. So rows are added at the end and
-// deleted at the front, and a head cursor (see package kv) does not have to step over the deleted rows. If the rows were sorted by
-// name, live and deleted rows would be mixed.
+// The time in "job-order" is the lease's expiry, or the creation time of an unassigned job. So rows are added at the end and deleted
+// at the front, and a kv.HeadCursor does not have to step over the deleted rows. If the rows were sorted by name, live and deleted
+// rows would be mixed.
 //
 // A group has at most a few tens of thousands of jobs, so the jobs of a range are found by a full scan.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 package jobs
 
 import (
@@ -39,7 +39,7 @@ var (
 // HotRows returns the rows that the store should cache. A job is read about six times in its short life.
 func HotRows() []kv.Rows { return []kv.Rows{{Bucket: jobsName}, {Bucket: totalsName}} }
 
-// Rank returns the level under which a job is ordered and counted. Rewrites of any level come after the last level that is compacted.
+// Rank returns the level under which a job is ordered and counted. Jobs that rewrite a block rank after all compaction jobs, whatever the block's level.
 func Rank(job *raftlogv1.CompactionJob) uint32 {
 	if job.GetRewrite() {
 		return queue.Levels

@@ -1,7 +1,7 @@
 // Package ordered encodes variable-length strings inside keys, so that keys sort in the order of the strings, whatever bytes they
 // contain.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 package ordered
 
 import (

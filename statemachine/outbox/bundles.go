@@ -42,7 +42,7 @@ func partOf(tenant string) uint8 {
 	return uint8(lo >> 60)
 }
 
-// jobList lists the jobs of a stream that have waiting transfers. It is the layout of a stream that uses bundles.
+// jobList lists the jobs of a stream that have waiting transfers. It implements the interface layout for a stream that uses bundles.
 type jobList struct {
 	packedBlocks
 	cache *bundles
@@ -224,7 +224,7 @@ func (s *bundles) load(id bundleID) (*bundle, error) {
 	if s.writes {
 		row = s.rows.Get(id.key())
 	} else {
-		s.rows.Peek(id.key(), func(stored []byte) { row = bytes.Clone(stored) }) // copy, because the relay keeps using the blocks
+		s.rows.Peek(id.key(), func(stored []byte) { row = bytes.Clone(stored) }) // copy, because the sender of the transfers keeps using the blocks
 	}
 	b, err := decodeBundle(id, row)
 	if err != nil {
@@ -365,8 +365,8 @@ func shareTransfer(encoded []byte) (*raftlogv1.Transfer, error) {
 	return transfer, checkPacked(transfer)
 }
 
-// BundledPair reports whether a row whose key starts with PairTag has the layout of data format 9, and returns the point of the
-// row's stream. Such a row cannot be derived from other rows, so a move must copy it.
+// BundledPair reports whether the row of a stream and tenant (its key starts with PairTag) has the layout of data format 9, and
+// returns the stream's position in the hash space. Such a row cannot be derived from other rows, so a move must copy it.
 func BundledPair(key, value []byte) (point uint64, bundled bool) {
 	if len(value) != bundledPairBytes || len(key) < streamSize {
 		return 0, false

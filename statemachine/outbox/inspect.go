@@ -92,7 +92,7 @@ func (c *checker) transfer(shard uint32, tenant string, x uint64, transfer *raft
 	return nil
 }
 
-// packed checks a packed transfer's ids, size and time range against its blocks.
+// packed checks the ids, size and time range that a transfer records against the blocks that it contains.
 func (c *checker) packed(shard uint32, tenant string, x uint64, transfer *raftlogv1.Transfer) error {
 	blocks, err := Unpack(transfer)
 	if err != nil {

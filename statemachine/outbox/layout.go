@@ -134,7 +134,7 @@ func (w *Writer) lastIssued(next Position, key []byte) (uint64, error) {
 	return previous, err
 }
 
-// progressOf decodes the row of a stream and tenant, with or without bundles.
+// progressOf returns the last issued and last finished transfer numbers from the row of a stream and tenant, in any layout.
 func (v View) progressOf(shard uint32, tenant string, row []byte) (p Progress, err error) {
 	if len(row) != bundledPairBytes {
 		return decodeProgress(row)
@@ -144,8 +144,8 @@ func (v View) progressOf(shard uint32, tenant string, row []byte) (p Progress, e
 	return p, err
 }
 
-// WatermarksOfStreams is AllWatermarks for the streams at the given points. It skips other streams, whose rows may be incomplete
-// during a move.
+// WatermarksOfStreams lists the issued and finished transfer numbers of each stream and tenant, for the streams at the given hash
+// positions. It skips other streams, whose rows may be incomplete during a move.
 func (v View) WatermarksOfStreams(in points.Set) iter.Seq2[Watermark, error] {
 	return func(yield func(Watermark, error) bool) {
 		incarnations := map[uint32]uint64{}
@@ -184,8 +184,8 @@ func (v View) WatermarksOfStreams(in points.Set) iter.Seq2[Watermark, error] {
 	}
 }
 
-// PointTags returns the sorted tags of the rows that are keyed by a stream's point. A tag is the first byte of a key, and here the
-// point follows it. All other rows can be derived from these rows, except those for which BundledPair returns true.
+// PointTags returns the sorted tags of the rows that are keyed by a stream's position in the hash space. A tag is the first byte of a key, and
+// here the position follows it. All other rows can be derived from these rows, except those for which BundledPair returns true.
 func PointTags() []byte { return []byte{tagBundle, tagJobs, tagEntry, tagOrder, tagStream, tagTenant} }
 
 // Install stores a row that was copied from another group's outbox, or deletes the row if value is nil. Writers and caches that

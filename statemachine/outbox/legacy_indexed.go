@@ -11,8 +11,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/index"
 )
 
-// indexedLayout extends rowLayout to the transfers of data formats 1 and 2. Such a transfer holds only block ids, and the blocks
-// are stored in the index (see index.OutboxKey). After an upgrade, one chain can have both these and packed transfers.
+// indexedLayout extends rowLayout to the transfers of data formats 1 and 2. Such a transfer holds only block ids, and the blocks are stored in
+// the index (see index.OutboxKey). After an upgrade, a tenant can have both these transfers and packed ones, which contain their blocks.
 type indexedLayout struct{ *rowLayout }
 
 func (l indexedLayout) blocks(ctx context.Context, from index.Reader, e Entry) (blocks [][]byte, err error) {

@@ -1,5 +1,6 @@
-// Package outbox stores transfers. A transfer carries a tenant's blocks from the stream whose job made them to the tenant's
-// group. Queries see the blocks as soon as the job has completed. Every stream has these rows, and those of its layout (layout.go):
+// Package outbox stores transfers. A transfer carries a tenant's blocks from the stream whose job made them to the tenant's group.
+// Queries see the blocks as soon as the job has completed. Every stream has the rows below, plus the rows that hold its transfers (see
+// layout.go). A point is a position in the hash space.
 //
 //	"outbox"
 //	  's' point (8) shard (4)                          the stream: incarnation, last number issued, totals
@@ -8,7 +9,7 @@
 // The transfers of a stream and tenant form a chain. Each names its predecessor, so that they are accepted once and in order. A
 // transfer is finished, and deleted, when its acceptance is acknowledged. The rows of streams and tenants are never deleted.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 package outbox
 
 import (

@@ -15,8 +15,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/points"
 )
 
-// packedBlocks is part of the layouts whose transfers are packed: they contain their blocks' metadata. The blocks wait for only about
-// a second, and creating an index shard for them would cost more than all the other work of completing the job.
+// packedBlocks is embedded in the layouts whose transfers are packed, which means that they contain their blocks' metadata. The blocks
+// wait for only about a second, and creating an index shard for them would cost more than all the other work of completing the job.
 type packedBlocks struct{}
 
 func (packedBlocks) blocks(_ context.Context, _ index.Reader, e Entry) ([][]byte, error) {
@@ -59,7 +59,7 @@ func Unpack(transfer *raftlogv1.Transfer) ([]*metastorev1.BlockMeta, error) {
 	return blocks, nil
 }
 
-// Packed lists the packed transfers that wait for a tenant in a stream, in order.
+// Packed lists, in order, those of a tenant's waiting transfers in a stream that contain their blocks' metadata.
 func (v View) Packed(shard uint32, tenant string) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		for entry, err := range v.Chain(shard, tenant) {

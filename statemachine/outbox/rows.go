@@ -221,8 +221,8 @@ func (r *rowLayout) finish(_ *Writer, stream *Stream, last Position) (blocks []s
 }
 
 // Reincarnate sets the incarnation of a stream that was restored from a backup. It also creates the stream's rows for the tenant,
-// although no transfer was issued yet. Without those rows, queries would conclude that the tenant's group has accepted more
-// transfers than the stream has issued.
+// although no transfer was issued yet. Without those rows, a query would conclude that the tenant's group has accepted more transfers
+// than the stream has issued.
 func (w *Writer) Reincarnate(shard uint32, tenant string, incarnation uint64) error {
 	stream, err := w.stream(shard)
 	if err != nil {

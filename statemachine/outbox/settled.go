@@ -2,10 +2,10 @@ package outbox
 
 import "sync/atomic"
 
-// Settled caches, for the readers of one replica, the number up to which each stream's transfers are finished. Without it, a
-// query would read the job list of every stream that ever had data of its tenant. A finished transfer stays finished, so an entry
-// is valid for the state that it was read from and for later states, until the stream leaves the group. The zero value is an
-// empty cache. It is safe for concurrent use.
+// Settled caches, for the readers of one replica, the number up to which each stream's transfers are finished. Without it, a query
+// would read the job list of every stream that ever had data of its tenant. A finished transfer stays finished, so a cached number is
+// valid for the state that it was read from and for later states, until the stream leaves the group. The zero value is an empty cache.
+// It is safe for concurrent use.
 type Settled struct {
 	slots [1024]atomic.Pointer[settledStream]
 }

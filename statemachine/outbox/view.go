@@ -73,7 +73,7 @@ type Listed struct {
 	Stream
 }
 
-// Streams lists the streams that ever created a transfer, in point order.
+// Streams lists the streams that ever created a transfer, sorted by position in the hash space.
 func (v View) Streams() iter.Seq2[Listed, error] {
 	return func(yield func(Listed, error) bool) {
 		if v.rows == nil {
@@ -182,7 +182,7 @@ func (v View) Find(at Position) (*raftlogv1.Transfer, error) {
 	return l.find(at)
 }
 
-// Blocks returns the encoded blocks of a transfer, without validating them. The index must be of the same state as the view.
+// Blocks returns the encoded blocks of a transfer, without validating them. The index reader must use the same transaction as the view.
 func (v View) Blocks(ctx context.Context, from index.Reader, e Entry) ([][]byte, error) {
 	l, err := v.layoutOf(e.Stream)
 	if err != nil {
@@ -208,8 +208,8 @@ func (v View) Chain(shard uint32, tenant string) iter.Seq2[Entry, error] {
 	return l.entries(shard, tenant)
 }
 
-// Watermarks lists a tenant's watermarks in point order. There is one for each stream that lies in the given spans and has ever
-// created a transfer to the tenant.
+// Watermarks lists a tenant's issued and finished transfer numbers, sorted by the streams' positions in the hash space. There is one
+// element for each stream that lies in the given spans and has ever created a transfer to the tenant.
 func (v View) Watermarks(spans []*clusterv1.RangeRef, tenant string) iter.Seq2[Watermark, error] {
 	return v.WatermarksAt(points.Of(spans), tenant)
 }
@@ -254,7 +254,7 @@ func (v View) ProgressAt(in points.Set, tenant string) iter.Seq2[Watermark, erro
 	}
 }
 
-// AllWatermarks lists the watermarks of all streams and tenants, in no particular order.
+// AllWatermarks lists the issued and finished transfer numbers of all streams and tenants, in no particular order.
 func (v View) AllWatermarks() iter.Seq2[Watermark, error] {
 	return v.WatermarksOfStreams(points.Of([]*clusterv1.RangeRef{{Keyspace: clusterv1.Keyspace_KEYSPACE_STREAM}}))
 }

@@ -1,8 +1,8 @@
 // Package queue is the table of blocks that wait for compaction.
 //
-// There is one queue for each key: a tenant (empty for segments), a data shard and a level. Blocks are queued in order of
-// arrival. The blocks that a failed job returns are kept as a batch, so that they are retried together. In the layout below, K
-// stands for
+// There is one queue for each key: a tenant (empty for segments), a data shard and a level. Blocks are queued in order of arrival. The
+// blocks that a failed job returns are kept as a batch, so that they are retried together. In the layout below, a point is a position
+// in the hash space, and K stands for
 //
 //	keyspace (1) | point (8) | level (1) | shard (4) | length, tenant
 //
@@ -20,7 +20,7 @@
 //
 // A range's rows are contiguous in "queue". The other tables are derived from it.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 package queue
 
 import (

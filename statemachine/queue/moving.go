@@ -9,7 +9,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// Name returns the name of the main bucket, whose keys start with keyspace and point. The other buckets are derived from it.
+// Name returns the name of the main bucket, whose keys start with a keyspace and a hash position. The other buckets are derived from it.
 func Name() []byte { return blocksName }
 
 // Install stores a row that was copied from another group's queue, or deletes the row if value is nil.

@@ -104,7 +104,7 @@ func (w *Writer) Len(key Key) (int, error) {
 	if k != nil {
 		return int(k.now.blocks), nil
 	}
-	// The table usually holds no block of level 1, because head rows queue those. The totals show that without a read.
+	// The table usually holds no block of level 1, because package heads queues those. The cached totals show that without a read.
 	if key.Level < Levels {
 		totals, err := w.totalsOf(key.Level)
 		if err != nil || totals.Blocks == 0 {
@@ -251,7 +251,7 @@ func (w *Writer) count(level uint32, blocks, returned int) error {
 	return nil
 }
 
-// Flush writes the queue summaries, order rows and totals. It must be called once, before the transaction commits.
+// Flush writes the queue summaries, the rows of "queue-oldest" and "queue-full", and the totals. Call it once, before the transaction commits.
 func (w *Writer) Flush() error {
 	for _, k := range w.changed {
 		k.changed = false
@@ -356,7 +356,7 @@ func (w *Writer) change(k *known, by int, oldest int64) error {
 	return w.count(k.key.Level, by, 0)
 }
 
-// flush writes a key's summary and its rows in the order tables.
+// flush writes a queue's summary, and its rows in "queue-oldest" and "queue-full".
 func (w *Writer) flush(k *known) error {
 	if k.now == k.stored {
 		return nil

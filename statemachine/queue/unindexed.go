@@ -7,8 +7,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/heads"
 )
 
-// Unindexed blocks are queued in their head rows (see package heads). Each queue is either entirely in its head row or entirely in
-// this table, and View merges both sources.
+// Unindexed blocks are not in this table. They are queued in one "head row" per tenant and data shard (see package heads). Each queue
+// is either entirely in its head row or entirely in this table, and View merges both sources.
 
 // withHeads merges two lists of queues: those that are stored in the queue table, and those that are stored in head rows.
 func (v View) withHeads(level uint32, order heads.Order, from int64, table iter.Seq2[Waiting, error]) iter.Seq2[Waiting, error] {

@@ -155,5 +155,5 @@ func (v View) Totals(level uint32) (Totals, error) {
 	return totals, err
 }
 
-// Indexed returns the number of blocks in a queue. It does not count unindexed blocks, which are queued in head rows.
+// Indexed returns the number of blocks in a queue. It does not count unindexed blocks, which package heads queues.
 func (v View) Indexed(key Key) (int, error) { return lenOf(v.tx.Bucket(blocksName), key) }

@@ -3,7 +3,7 @@
 //
 // Layout: in the root bucket "ranges", a range id (8 bytes, big endian) maps to a cluster.v1.Range without operation_id.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 package ranges
 
 import (
@@ -25,7 +25,7 @@ var (
 
 // Table is the group's ranges as of one transaction.
 type Table struct {
-	// rows is sorted by keyspace, then by point. The ranges do not overlap.
+	// rows is sorted by keyspace, then by position in the hash space. The ranges do not overlap.
 	rows []*clusterv1.Range
 	// streams is the index of the first range of the STREAM keyspace in rows.
 	streams int
@@ -80,7 +80,7 @@ func Delete(tx *kv.Tx, id uint64) error {
 
 func key(id uint64) []byte { return binary.BigEndian.AppendUint64(nil, id) }
 
-// Rows returns the ranges, sorted by keyspace and then by point. The caller must not change them.
+// Rows returns the ranges, sorted by keyspace and then by position in the hash space. The caller must not change them.
 func (t Table) Rows() []*clusterv1.Range { return t.rows }
 
 // Row returns the range with the given id, or nil if the group does not own it.
@@ -92,8 +92,7 @@ func (t Table) Row(id uint64) *clusterv1.Range {
 	return t.rows[i]
 }
 
-// Overlapping returns the ranges that share a point with the span, in order of
-// their points. The caller must not change them.
+// Overlapping returns the ranges that overlap a part of the hash space, in ascending order. The caller must not change them.
 func (t Table) Overlapping(span *clusterv1.RangeRef) []*clusterv1.Range {
 	rows := t.rows[:t.streams]
 	if span.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM {

@@ -8,7 +8,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// Replacement is a split or a merge. The new ranges cover the same points in the same group, at the next epoch.
+// Replacement is a split or a merge. The new ranges cover the same part of the hash space in the same group, at the next epoch.
 type Replacement struct{ before, after []*clusterv1.Range }
 
 // NewReplacement validates a replacement, as far as that is possible without the group's state.
@@ -59,13 +59,13 @@ func span(rows []*clusterv1.Range) *clusterv1.RangeRef {
 // Group returns the group that owns the ranges.
 func (r *Replacement) Group() uint64 { return r.before[0].GetGroupId() }
 
-// Span returns the points whose ranges are replaced.
+// Span returns the part of the hash space whose ranges are replaced.
 func (r *Replacement) Span() *clusterv1.RangeRef { return span(r.before) }
 
-// Before returns the old ranges, in point order.
+// Before returns the old ranges, in ascending order.
 func (r *Replacement) Before() []*clusterv1.Range { return r.before }
 
-// After returns the new ranges, in point order.
+// After returns the new ranges, in ascending order.
 func (r *Replacement) After() []*clusterv1.Range { return r.after }
 
 // Done reports whether the table holds the new ranges.

@@ -98,7 +98,7 @@ func lastOf(rows *kv.Bucket, of []byte, length int) []byte {
 	return bytes.Clone(found[len(of):])
 }
 
-// Compacted reports whether a tombstone names the block.
+// Compacted reports whether a tombstone lists the block by its id. It ignores tombstones of whole partitions; see Buried.
 func (w *Writer) Compacted(tenant string, shard uint32, id ulid.ULID) bool {
 	if w.younger(tenant, shard, id) {
 		return false
@@ -116,7 +116,7 @@ func (w *Writer) Buried(tenant string, shard uint32, partition uint64) bool {
 		return false
 	}
 	of := ownerKey(tenant, shard)
-	k, _ := rows.Cursor().Seek(buriedKey(tenant, shard, partition)) // a later partition's tombstone covers this one too
+	k, _ := rows.Cursor().Seek(buriedKey(tenant, shard, partition)) // a later partition's tombstone also deletes older objects
 	return len(k) == len(of)+8 && string(k[:len(of)]) == string(of)
 }
 
@@ -156,7 +156,7 @@ func (w *Writer) SparePartition(tenant string, shard uint32, partition uint64) e
 	of := string(ownerKey(tenant, shard))
 	var yielding []*raftlogv1.Tombstone
 	cursor := rows.Cursor()
-	// Tombstones of later partitions cover this partition too.
+	// A partition's tombstone deletes all objects from before the partition's end, so the tombstones of later partitions must be checked too.
 	for k, name := cursor.Seek(buriedKey(tenant, shard, partition)); len(k) == len(of)+8 && string(k[:len(of)]) == of; k, name = cursor.Next() {
 		t, err := w.Get(string(name))
 		if err != nil || !t.GetYields() {

@@ -7,8 +7,8 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// A range move copies three tables: the tombstones themselves, a table that maps each block to its latest tombstone, and a table
-// that does the same for partitions. The keys of the last two tables start with keyspace and point.
+// A range move copies three tables: the tombstones themselves, a table that maps each block to its latest tombstone, and a table that
+// does the same for partitions. The keys of the last two tables start with a keyspace and a hash position.
 
 // Name returns the name of the bucket that holds the tombstones.
 func Name() []byte { return rowsName }
@@ -56,10 +56,10 @@ func (w *Writer) Install(name string, t *raftlogv1.Tombstone) error {
 // names for which MadeAnywhere is true.
 const MovedSuffix = " (moved %d)"
 
-// MadeAnywhere reports, from a tombstone's name, whether the tombstone may be in a group that does not own its point. Such
-// tombstones are created by the jobs of streams, and by tenant deletions in the streams' outboxes. The result is false once the
-// name has MovedSuffix. Only the last character is checked for that suffix. An original name always ends with a digit, whereas the
-// tenant name inside it can be any text, including the text of the suffix.
+// MadeAnywhere reports, from a tombstone's name, whether the tombstone may be in a group that does not own its position in the hash
+// space. Such tombstones are created by the jobs of streams, and by tenant deletions in the streams' outboxes. The result is false
+// once the name has MovedSuffix. Only the last character is checked for that suffix. An original name always ends with a digit,
+// whereas the tenant name inside it can be any text, including the text of the suffix.
 func MadeAnywhere(name string) bool {
 	return (strings.HasPrefix(name, Late) || strings.HasPrefix(name, Deleted)) && !strings.HasSuffix(name, ")")
 }
@@ -71,7 +71,7 @@ const (
 	Deleted = "deleted by "
 )
 
-// Of returns the keyspace and point of a tombstone, which decide the range that it moves with.
+// Of returns a tombstone's keyspace and position in the hash space, which decide the range that it moves with.
 func Of(t *raftlogv1.Tombstone) (clusterv1.Keyspace, uint64) {
 	return clusterv1.BlockPoint(t.GetTenant(), t.GetShard())
 }

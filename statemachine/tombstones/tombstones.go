@@ -6,7 +6,7 @@
 //	"compacted"        keyspace (1) | point (8) | shard (4) | length, tenant | ULID (16) → name
 //	"buried"           keyspace (1) | point (8) | shard (4) | length, tenant | partition (8) → name
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 package tombstones
 
 import (
@@ -31,7 +31,7 @@ var (
 	errRow = errors.New("tombstones: malformed row")
 )
 
-// HotRows returns the rows that the store should cache. Every poll reads the oldest tombstone, and every completion the totals.
+// HotRows returns the rows that the store should cache. Every poll reads the oldest tombstone, and every job's completion reads the totals.
 func HotRows() []kv.Rows { return []kv.Rows{{Bucket: rowsName}, {Bucket: totalsName}} }
 
 func orderKey(t *raftlogv1.Tombstone) []byte {
@@ -184,7 +184,7 @@ func (w *Writer) Carry(t *raftlogv1.Tombstone, job string) error {
 	if err := w.count(0, -1); err != nil {
 		return err
 	}
-	t.Job, t.Yields = job, false // the tombstone can no longer yield to new blocks, because the worker may delete its objects
+	t.Job, t.Yields = job, false // a new block can no longer cancel the tombstone, because the worker may delete its objects
 	return w.put(t)
 }
 

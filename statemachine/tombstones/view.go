@@ -75,8 +75,8 @@ func (v View) WaitingSince(since int64) iter.Seq2[*raftlogv1.Tombstone, error] {
 	}
 }
 
-// Taking lists the tombstones that would delete all objects in one partition of a tenant's shard. These are the tombstone of that
-// partition, and the tombstones of later partitions.
+// Taking lists the tombstones that would delete all objects in one partition of a tenant's shard. These are the tombstones of that
+// partition and of later ones, because each deletes everything that is older than its partition's end.
 func (v View) Taking(tenant string, shard uint32, partition uint64) iter.Seq2[*raftlogv1.Tombstone, error] {
 	return func(yield func(*raftlogv1.Tombstone, error) bool) {
 		if v.buried == nil {

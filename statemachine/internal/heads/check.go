@@ -14,8 +14,8 @@ import (
 )
 
 // Check compares the head rows with the rows of their blocks and with the rows in "unindexed-order", and calls report for each
-// difference. It passes each head of data format 9 to the first callback, so that the caller can check the head against other
-// tables. Check returns an error only if the context ends.
+// difference. It passes each head row that can list blocks (data format 9) to the first callback, so that the caller can check the
+// head against other tables. Check returns an error only if the context ends.
 func Check(ctx context.Context, tx *kv.Tx, also func(*Head) error, report func(error)) error {
 	v := NewView(tx)
 	blocks, queued, ordered := 0, 0, map[string]bool{}

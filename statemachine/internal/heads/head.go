@@ -1,5 +1,6 @@
-// Package heads keeps the blocks that a tenant's group has accepted and not indexed. Most blocks of level 1 are
-// compacted within minutes, so each is stored as one row, and listed in the head row of its tenant and shard.
+// Package heads keeps the blocks that a tenant's group has accepted and not indexed. Most blocks of level 1 are compacted within
+// minutes, so indexing them would be wasted work. Each is stored as one row instead. One further row for each tenant and data shard,
+// called the head row or head, lists these blocks. A point is a position in the hash space.
 //
 //	"accepted"         point (8) shard (4) tenant                   the head row
 //	"unindexed"        point (8) shard (4) length, tenant ULID (16) an encoded metastore.v1.BlockMeta
@@ -50,13 +51,13 @@ var (
 // BlocksName returns the name of the bucket that holds the blocks. Its keys start with the tenant's point.
 func BlocksName() []byte { return blocksName }
 
-// Pair is a tenant and a data shard.
+// Pair is a tenant and a data shard. Each pair has at most one head row.
 type Pair struct {
 	Tenant string
 	Shard  uint32
 }
 
-// Point returns the pair's point in the keyspace of tenants.
+// Point returns the pair's position in the hash space of tenants.
 func (p Pair) Point() uint64 { return clusterv1.TenantPoint(p.Tenant, p.Shard) }
 
 func (p Pair) key() []byte {
@@ -109,7 +110,7 @@ func compareBlocks(a, b Block) int {
 type Head struct {
 	Pair
 	Mark accepted.Mark
-	// Started is false for a row from before data format 9, which has only the mark. The fields below are empty then.
+	// Started is false for a row from before data format 9, which holds only the last accepted transfer. The fields below are empty then.
 	Started bool
 	// Indexing is true if the queue table may hold level-1 blocks of the pair. New blocks are then indexed too, so that the
 	// pair's queue is never split between the head and the table.

@@ -26,7 +26,7 @@ type View struct{ tx *kv.Tx }
 // NewView returns a view. The transaction must outlive it.
 func NewView(tx *kv.Tx) View { return View{tx} }
 
-// Get returns the head of a pair. Its mark is zero if the pair has no row.
+// Get returns the head row of a tenant and data shard. If there is no such row, it returns a head with a zero Mark.
 func (v View) Get(pair Pair) (*Head, error) {
 	h := &Head{Pair: pair}
 	return h, h.read(v.tx.Bucket(accepted.Name()))

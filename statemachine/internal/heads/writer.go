@@ -27,7 +27,7 @@ type Writer struct {
 type Open struct {
 	Head
 	writer *Writer
-	// listed is the summary of the head's queue at the time when its order rows were last written.
+	// listed is the summary of the head's queue as it was last written to AllQueued and FullQueues.
 	listed  Queue
 	changed bool
 }
@@ -35,7 +35,7 @@ type Open struct {
 // NewWriter returns a writer for a writable transaction. Call Flush before the transaction commits.
 func NewWriter(tx *kv.Tx) *Writer { return &Writer{tx: tx} }
 
-// Open returns the head of a pair. Its mark is zero if the pair has no row.
+// Open returns the head row of a tenant and data shard for changing. If there is no such row, it returns a head with a zero Mark.
 func (w *Writer) Open(pair Pair) (*Open, error) {
 	h := w.open[pair]
 	if h != nil {
@@ -60,7 +60,7 @@ func (h *Head) read(rows *kv.Bucket) (err error) {
 	return err
 }
 
-// Changed marks the head, so that the next Flush writes it.
+// Changed records that the head was modified, so that the next Flush writes it.
 func (h *Open) Changed() {
 	if !h.changed {
 		h.changed = true
@@ -144,7 +144,7 @@ func (h *Open) Remove(id ulid.ULID) (Block, error) {
 	return entry, rows.Delete(h.blockKey(id))
 }
 
-// Flush writes the changed heads and their order rows. Open heads stay valid.
+// Flush writes the changed heads, and their rows in AllQueued and FullQueues. Open heads stay valid.
 func (w *Writer) Flush() error {
 	for _, h := range w.changed {
 		rows, err := w.tx.CreateBucketIfNotExists(accepted.Name())

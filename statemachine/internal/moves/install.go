@@ -18,7 +18,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Writer installs or purges the rows of a range that its group does not own. It also updates the rows that are derived from them.
+// Writer writes the rows of a range that is moving in, or deletes those of a range that has left. It also updates the rows that are derived from them.
 type Writer struct {
 	Tx *kv.Tx
 	Of *clusterv1.Range
@@ -47,9 +47,9 @@ type Writer struct {
 
 func (w *Writer) rows() Rows { return Held(w.Tx, w.Of, w.Operation) }
 
-// Take installs rows from the source group, which must be sorted by name. If the caller also passes a span, the rows are the
-// complete contents of that span, so Take first deletes all other stored rows in the span. If the number of deletions reaches the
-// given limit, Take stops and returns true, and the caller must send the same rows again.
+// Take installs rows from the source group, which must be sorted by name. If the caller also passes an interval of row names, the rows
+// are the complete contents of that interval, so Take first deletes all other stored rows in it. If the number of deletions reaches
+// the given limit, Take stops and returns true, and the caller must send the same rows again.
 func (w *Writer) Take(rows []*raftlogv1.MovedRow, whole *raftlogv1.MovedSpan, limit int) (more bool, err error) {
 	if whole != nil {
 		gone, err := w.unlisted(rows, whole, limit)
@@ -226,7 +226,7 @@ func (w *Writer) put(name, value []byte) error {
 
 func (w *Writer) needs(feature clusterv1.Feature) { w.Format = max(w.Format, feature.Format()) }
 
-// installHead stores or deletes a head row. Unindexed blocks count towards the group's totals as soon as their head lists them.
+// installHead stores or deletes a list of unindexed blocks (see package heads). The blocks count towards the group's totals as soon as they are listed.
 func (w *Writer) installHead(key, value []byte) error {
 	effect, err := w.Heads.Install(key, value)
 	w.Sums.Blocks += effect.Blocks
@@ -268,7 +268,7 @@ func (w *Writer) remove(name []byte) error {
 	return rows.Delete(key)
 }
 
-// removeNamed removes a job or a tombstone if it belongs to the range. These rows are keyed by name and not by point.
+// removeNamed removes a job or a tombstone if it belongs to the range. These rows are keyed by name, so their keys do not show their range.
 func (w *Writer) removeNamed(t table, name []byte, key string) error {
 	if value, err := w.rows().Get(name); value == nil || err != nil {
 		return err

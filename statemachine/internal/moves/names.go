@@ -8,8 +8,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/tombstones"
 )
 
-// A stream's jobs create tombstones for tenants' objects. These tombstones are stored in the stream's group, whichever group owns
-// the tenant. So a group can have tombstones for points that it does not own.
+// A stream's jobs create tombstones for tenants' objects. These tombstones are stored in the stream's group, whichever group owns the
+// tenant. So a group can have tombstones for parts of the hash space that it does not own.
 //
 // When a range moves, such tombstones stay in the source group. They are also copied to the target group, because the source may
 // have created some of them as the tenant's owner. The target may already have such tombstones of its own. Therefore the copies are
@@ -42,7 +42,7 @@ func (r Rows) name(tag byte, key []byte) []byte {
 	return append([]byte{tag}, key...)
 }
 
-// readShared reads the tombstones that are renamed in the target.
+// readShared reads the tombstones that stay in the source group, and of which the target gets a renamed copy.
 func readShared(r Rows, _, value []byte) ([]byte, error) {
 	t, err := r.tombstone(value)
 	if t == nil || err != nil {

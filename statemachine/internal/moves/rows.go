@@ -31,12 +31,12 @@ type Rows struct {
 	sent bool
 }
 
-// Sent returns the rows that the source of a move sends. The transaction must outlive the result.
+// Sent returns a reader of the rows that the source of a move sends. The transaction must outlive the reader.
 func Sent(tx *kv.Tx, of *clusterv1.Range, operation uint64) Rows {
 	return Rows{tx, of, operation, true}
 }
 
-// Held returns the rows that the target of a move has received, or that a group has to purge.
+// Held returns a reader of the rows that the target of a move has received, or that a group must delete because the range has left.
 func Held(tx *kv.Tx, of *clusterv1.Range, operation uint64) Rows {
 	return Rows{tx, of, operation, false}
 }

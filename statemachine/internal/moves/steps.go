@@ -42,30 +42,30 @@ type Rule int
 // The rules for the source group of a move come first, then the rules for the target group.
 const (
 	noRule Rule = iota
-	// OnlyNewerCopies refuses an OPEN step that belongs to an earlier attempt to copy the range. A late OPEN would otherwise allow
-	// writes again after the range was fenced.
+	// OnlyNewerCopies refuses an OPEN step, which starts a copy at the source, if it belongs to an earlier attempt to copy the range.
+	// A late OPEN would otherwise allow writes again after the range was closed to them.
 	OnlyNewerCopies
 	// SealedStays keeps a range sealed (closed to reads and writes) until the directory has decided the move's outcome, because the
 	// target may become the owner at any moment.
 	SealedStays
-	// OnlyPresentCopy accepts FENCE and SEAL steps only from the current attempt to copy the range, because the target may lack the
-	// rows of any other attempt.
+	// OnlyPresentCopy accepts the steps that stop writes (FENCE) and reads (SEAL) only from the current attempt to copy the range,
+	// because the target may lack the rows of any other attempt.
 	OnlyPresentCopy
-	// FencedFirst requires FENCE before SEAL, because the target group has only the writes that were made before the FENCE step.
+	// FencedFirst requires that writes stop (FENCE) before reads do (SEAL), because the target gets only the writes from before the FENCE step.
 	FencedFirst
-	// OnlySealedLeave lets the source drop only a sealed range. A late LEAVE would otherwise drop a range that the source keeps.
+	// OnlySealedLeave lets the source give up a range (LEAVE) only after SEAL. A late LEAVE would otherwise drop a range that the source keeps.
 	OnlySealedLeave
-	// OnlyLeavingGo allows PURGE only after LEAVE. A late PURGE would otherwise delete data that is in use.
+	// OnlyLeavingGo lets a group delete a range's rows (PURGE) only after LEAVE. A late PURGE would otherwise delete data that is in use.
 	OnlyLeavingGo
 
-	// OnlyNewerReceived refuses a RECEIVE step that belongs to an earlier attempt to copy a range. A late RECEIVE would otherwise
-	// discard a complete copy, or bring back a range that has since moved to another group.
+	// OnlyNewerReceived refuses a RECEIVE step, which starts a copy at the target, if it belongs to an earlier attempt to copy a
+	// range. A late RECEIVE would otherwise discard a complete copy, or bring back a range that has since moved to another group.
 	OnlyNewerReceived
-	// InTurn accepts ROWS commands only in order. An older command would otherwise overwrite newer rows.
+	// InTurn accepts the ROWS commands, which carry the copied rows, only in order. An older command would otherwise overwrite newer rows.
 	InTurn
-	// AllReceived allows COMPLETE only if the target has received all ROWS commands.
+	// AllReceived lets the target declare its copy complete (COMPLETE) only if it has received all ROWS commands.
 	AllReceived
-	// OnlyCompleteOwned allows OWN only for a complete copy.
+	// OnlyCompleteOwned lets the target become the range's owner (OWN) only if its copy is complete. It would otherwise serve a range with missing rows.
 	OnlyCompleteOwned
 )
 
@@ -76,7 +76,7 @@ type Rules struct {
 	Without Rule
 }
 
-// breaks reports whether a rule is turned on and its condition is false.
+// breaks reports whether a step violates a rule: the rule's condition does not hold, and no test has turned the rule off.
 func (r Rules) breaks(rule Rule, holds bool) bool { return !holds && r.Without != rule }
 
 // Decide returns the effect of a step on a group. It changes nothing.

@@ -14,10 +14,10 @@ import (
 //
 //	"moves"  operation id (8) → raftlog.v1.Move
 //
-// No operation has id 0, so that key stores the highest copy number that the group has received.
+// No operation has id 0, so that key stores the highest number of any attempt to copy a range to this group (Group.Received).
 var movesName = []byte("moves")
 
-// Load returns all moves, sorted by operation id, and the highest copy number that the group has received.
+// Load returns all moves, sorted by operation id, and the highest number of any attempt to copy a range to this group.
 func Load(tx *kv.Tx) (all []*raftlogv1.Move, received uint64, err error) {
 	rows := tx.Bucket(movesName)
 	if rows == nil {
@@ -38,7 +38,7 @@ func Load(tx *kv.Tx) (all []*raftlogv1.Move, received uint64, err error) {
 	return all, received, err
 }
 
-// Receive stores the highest copy number that the group has received.
+// Receive stores the highest number of any attempt to copy a range to this group.
 func Receive(tx *kv.Tx, copied uint64) error {
 	return Store(tx, 0, &raftlogv1.Move{Copy: copied})
 }
@@ -60,8 +60,8 @@ func Store(tx *kv.Tx, operation uint64, m *raftlogv1.Move) error {
 	return rows.Put(key, encoded)
 }
 
-// Route takes the result of an ownership check, and adjusts it for the moves in which the group takes part. A nil result means
-// that the group serves the span. The source of a move refuses writes once the range is fenced, and reads too once it is sealed.
+// Route takes the result of an ownership check, and adjusts it for the moves in which the group takes part. A nil result means that
+// the group serves the span. The source of a move refuses writes after the FENCE step, and reads too after the SEAL step.
 func Route(group uint64, moves []*raftlogv1.Move, ref *clusterv1.RangeRef, refusal *clusterv1.RouteError, reads bool) *clusterv1.RouteError {
 	for _, m := range moves {
 		if !m.GetBefore().Overlaps(ref) {
@@ -87,8 +87,8 @@ func Route(group uint64, moves []*raftlogv1.Move, ref *clusterv1.RangeRef, refus
 	return refusal
 }
 
-// Settled reports whether a group may change its rows at a point: no move covers the point, or the move still allows writes. The
-// group need not own the point, because streams create tombstones for tenants of other groups.
+// Settled reports whether a group may change its rows at a position in the hash space: no move covers the position, or the move still
+// allows writes. The group need not own the position, because streams create tombstones for tenants of other groups.
 func Settled(moves []*raftlogv1.Move, keyspace clusterv1.Keyspace, point uint64) bool {
 	for _, m := range moves {
 		if m.GetState() != raftlogv1.Move_STATE_OPEN && m.GetBefore().GetKeyspace() == keyspace && m.GetBefore().Contains(point) {

@@ -46,7 +46,7 @@ type table struct {
 	read func(r Rows, key, value []byte) ([]byte, error)
 }
 
-// part is a span of keys that excludes its end. A nil end means no upper limit.
+// part is an interval of keys that excludes its end. A nil end means no upper limit.
 type part struct{ from, to []byte }
 
 func (p part) holds(key []byte) bool { return p.to == nil || bytes.Compare(key, p.to) < 0 }
@@ -80,7 +80,7 @@ func of(name func() []byte) func(clusterv1.Keyspace) []byte {
 	return func(clusterv1.Keyspace) []byte { return name() }
 }
 
-// points returns the span of keys that start with the prefix and continue with a point of the range.
+// points returns the interval of the keys that start with the prefix, followed by a hash position inside the range.
 func points(prefix []byte, r *clusterv1.Range) part {
 	p := part{from: binary.BigEndian.AppendUint64(bytes.Clone(prefix), r.GetLo())}
 	switch {
@@ -137,8 +137,8 @@ func readPair(r Rows, key, value []byte) ([]byte, error) {
 	return present(value), nil
 }
 
-// timeline returns the key span of a range's timeline rows. A tenant's rows are keyed by the tenant's first point. A range can
-// start or end inside a tenant's points, so the span is widened to whole tenants.
+// timeline returns the key interval of a range's timeline rows. These rows are keyed by the start of their tenant's part of the hash
+// space. A range can start or end inside such a part, so the interval is widened to whole tenants.
 func timeline(r *clusterv1.Range) []part {
 	if r.GetKeyspace() != clusterv1.Keyspace_KEYSPACE_TENANT {
 		return []part{{}}
@@ -158,7 +158,7 @@ func readTimeline(r Rows, key, value []byte) ([]byte, error) {
 	return present(value), nil
 }
 
-// readDeletion reads the record of a tenant's deletion. It returns nil if the tenant has no point in the range.
+// readDeletion reads the record of a tenant's deletion. It returns nil if the tenant can have no data in the range.
 func readDeletion(r Rows, key, value []byte) ([]byte, error) {
 	if r.of.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT {
 		lo, hi := clusterv1.TenantSpan(string(key[1:]))

@@ -1,5 +1,5 @@
-// Package points tests whether points of the hash space are in the spans of a request. A request can involve thousands of points
-// and thousands of spans, because a query of many tenants has a span for each tenant.
+// Package points tests whether positions in the hash space (points) lie in the intervals (spans) that a request names. A request can
+// involve thousands of both, because a query of many tenants has a span for each tenant.
 package points
 
 import (

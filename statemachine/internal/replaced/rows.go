@@ -5,8 +5,8 @@
 //	                  owner                → time of a client's last add (8)
 //	"replaced-order"  time (8) | key in "replaced"
 //
-// An owner is keyspace (1) | point (8) | shard (4) | length, tenant. Times are log time. The rows of an owner hold
-// disjoint spans of ids, so one seek finds the only row that can have an id.
+// An owner is a tenant's data shard or a stream, encoded as keyspace (1) | hash position (8) | shard (4) | length, tenant. Times are
+// log time. The rows of an owner hold disjoint intervals of ids, so one seek finds the only row that can have an id.
 package replaced
 
 import (
@@ -30,7 +30,7 @@ var (
 	errRow = errors.New("replaced: malformed row")
 )
 
-// Name returns the name of the bucket whose rows move with a range. Its keys start with keyspace and point.
+// Name returns the name of the bucket whose rows move with a range. Its keys start with the keyspace and a position in the hash space.
 func Name() []byte { return rowsName }
 
 const (

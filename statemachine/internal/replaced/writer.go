@@ -66,7 +66,7 @@ func (w Writer) owner(of Owner) *knownOwner {
 	return known
 }
 
-// Newest returns the greatest remembered id of an owner, or zero if there is none.
+// Newest returns the greatest id of a shard's or stream's replaced blocks, or zero if there is none.
 func (w Writer) Newest(of Owner) (id ulid.ULID) {
 	rows := w.tx.Bucket(rowsName)
 	if rows == nil {

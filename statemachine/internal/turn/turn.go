@@ -1,4 +1,4 @@
-// Package turn marks the places at which a read may wait, so that other reads and writes get the CPU. It schedules nothing itself.
+// Package turn lets a long read pause, so that other reads and writes get the CPU. The read's context decides on the pauses.
 package turn
 
 import "context"
