@@ -1,6 +1,6 @@
 // Package compactions decides when a Pebble store may compact.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 package compactions
 
 import (
@@ -31,7 +31,7 @@ type Scheduler struct {
 	gathered int  // number of flushes during the current Gather delay
 	// resting is the time until which optional compactions are paused.
 	resting  time.Time
-	running  int  // number of running compactions, plus any slot that Scheduler.offer is offering to Pebble
+	running  int  // number of running compactions, plus 1 while Scheduler.offer asks Pebble to start another
 	deferred bool // an optional compaction is waiting for the pause to end
 	granting bool
 	again    bool // the state changed while Scheduler.grant was running, so grant must loop again
@@ -104,7 +104,7 @@ func (s *Scheduler) Register(_ int, db pebble.DBForCompaction) {
 	}
 }
 
-// release stops holding compactions back.
+// release ends the startup delay, so that compactions may start.
 func (s *Scheduler) release() {
 	s.mu.Lock()
 	s.held, s.gathered = false, 0

@@ -23,8 +23,8 @@ type Bucket struct {
 	// The field fresh is set if this transaction created the bucket, and all writes to the bucket went through this handle. The
 	// bucket then cannot contain a name that sorts after b.top, so such a name needs no lookup.
 	fresh   bool
-	removed uint64 // value of tx.removed (which grows when buckets are deleted or moved) when this bucket was created
-	top     []byte // the last in sort order of the names written through this handle
+	removed uint64 // value of tx.removed when this bucket was created; tx.removed grows when a bucket is deleted or moved
+	top     []byte // the greatest name written through this handle
 	used    bool   // the handle was used since the last eviction pass over tx.handles
 }
 
@@ -33,7 +33,7 @@ func (b *Bucket) isNew(name []byte) bool {
 	return b.fresh && bytes.Compare(name, b.top) > 0
 }
 
-// wrote records that name was written, for isNew.
+// wrote records that a name was written, so that isNew stays correct.
 func (b *Bucket) wrote(name []byte) {
 	if b.isNew(name) {
 		b.top = append(b.top[:0], name...)

@@ -60,7 +60,7 @@ func (b *Bucket) create(name []byte) (*Bucket, error) {
 	b.wrote(name)
 	known := b.tx.handles.find(key)
 	if known != nil {
-		known.reload() // this handle belonged to a deleted bucket of the same name
+		known.reload() // the cached handle is from a deleted bucket of the same name
 	} else {
 		known = b.tx.newBucket(key, bucketRow{})
 	}

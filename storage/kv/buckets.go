@@ -25,8 +25,8 @@ func (tx *Tx) BucketAt(path ...[]byte) *Bucket {
 	return tx.openBucket(key)
 }
 
-// PresumedBucket is like BucketAt for a nested bucket that the caller knows to exist. In a read transaction it saves the lookup: if the
-// bucket is missing after all, it reads as empty. Use the handle only for Get, Peek and cursors. bbolt has no such method.
+// PresumedBucket is like BucketAt for a nested bucket that the caller knows to exist. In a read transaction it skips the lookup, so a
+// bucket that is missing after all reads as empty. Use the handle only for Get, Peek and cursors. bbolt has no such method.
 func (tx *Tx) PresumedBucket(top, nested []byte) *Bucket {
 	if tx.db == nil || tx.writable {
 		return tx.BucketAt(top, nested)
@@ -114,7 +114,7 @@ func (h *handles) add(b *Bucket) {
 		h.known[h.next].used = false
 		h.next = (h.next + 1) % maxHandles
 	}
-	h.known[h.next].fresh = false // the evicted handle may now miss writes, because its bucket can get a second handle
+	h.known[h.next].fresh = false // the bucket can now get a second handle, whose writes the evicted one would not notice
 	h.known[h.next] = b
 	h.next = (h.next + 1) % maxHandles
 }

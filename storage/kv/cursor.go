@@ -20,14 +20,14 @@ type Cursor struct {
 	slot  int    // index of this cursor in tx.iters.lent or tx.iters.lending
 	onRow bool   // the iterator is positioned on a row of the current element
 	seen  uint64 // value of tx.writes when the iterator was last refreshed
-	own   uint64 // value of tx.writes at the iterator's last refresh, or after this cursor's own deletions since then
+	own   uint64 // like seen, but also advanced by this cursor's own deletions
 	dir   int    // direction of the last move: forward, backward, or 0 after First, Last or Seek
 
 	lending bool
 	nameBuf []byte // backing buffer of c.name in a LendingCursor
 
 	lower, upper []byte // row key bounds of a prefix cursor; nil means the whole bucket
-	head         bool   // see HeadCursor
+	head         bool   // the cursor was made by HeadCursor, and reads a queue
 }
 
 type placement byte
@@ -316,7 +316,7 @@ type iterators struct {
 	idle    []rowstore.Iterator
 	lent    []*Cursor // ordinary (copying) cursors that hold an iterator
 	lending []*Cursor // cursors from LendingCursor that hold an iterator; takeOne never takes theirs away
-	victim  int       // index in the first list above (lent) of the last cursor whose iterator was taken away
+	victim  int       // index in lent of the cursor that last lost its iterator
 }
 
 const (
@@ -363,7 +363,7 @@ func (tx *Tx) lend(c *Cursor) {
 	*holders = append(*holders, c)
 }
 
-// holders returns the list that a cursor is in while it holds an iterator.
+// holders returns the list, lent or lending, that a cursor is in while it holds an iterator.
 func (its *iterators) holders(c *Cursor) *[]*Cursor {
 	if c.lending {
 		return &its.lending

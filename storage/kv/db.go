@@ -28,8 +28,8 @@ type DB struct {
 	// databases, and in engines with WALSync.
 	NoSync bool
 
-	// NoMemory disables the caches shared between transactions (rows and queue heads). Transactions see the same data, but
-	// are slower. It must not be changed while a transaction is open.
+	// NoMemory disables the caches shared between transactions (of rows, and of the first row of each queue). Transactions see the
+	// same data, but are slower. It must not be changed while a transaction is open.
 	NoMemory bool
 
 	// MaxBatchSize is the maximum number of Batch calls that share a transaction. Zero or less disables batching.
@@ -51,7 +51,7 @@ type DB struct {
 	path    string
 	engine  *Engine
 	ns      *namespace
-	alone   bool // the handle owns the engine, and Close closes both
+	alone   bool // the engine serves only this handle, so Close closes both
 	logger  Logger
 	gate    gate // counts open transactions, and rejects new ones after Close
 	batches batcher

@@ -350,7 +350,7 @@ func (s *syncer) sync() error {
 type durable struct {
 	sync    func() error  // makes all applied commits durable
 	written atomic.Uint64 // number of commits applied
-	safe    uint64        // number of commits that the last successful sync covered; used only by the running flush
+	safe    uint64        // number of commits that the last successful sync made durable; only the running flush uses it
 }
 
 // flush returns nil when everything applied before the call is durable.

@@ -47,7 +47,6 @@ const maxHeads = 256
 // if the commits since its snapshot are still remembered. maxHeadSets is a variable so that a test can lower it.
 var maxHeadSets = 64
 
-// all returns the cached heads.
 func (h *heads) all() []*head {
 	if list := h.list.Load(); list != nil {
 		return *list
@@ -68,8 +67,8 @@ func holding(list []*head, row []byte) int {
 	return -1
 }
 
-// floor returns a key to which a scan may skip, or nil if no such key is known. The first argument is the lower bound of the scanned
-// queue. The second is the number of a commit that the scan's snapshot includes.
+// floor returns a key at which a scan of a queue may start without missing a row, or nil if none is known. The first argument is the
+// queue's lower bound. The second is the number of a commit that the scan's snapshot includes.
 func (h *heads) floor(lower []byte, at uint64) []byte {
 	list := h.all()
 	i := place(list, lower)
@@ -155,7 +154,7 @@ func (one *head) set(commit uint64, row []byte) {
 	}
 }
 
-// forget clears all heads and runs fn, which replaces all rows.
+// forget clears the cache and runs fn, which replaces all rows of the namespace.
 func (h *heads) forget(fn func() error) error {
 	h.mu.Lock()
 	h.begun++

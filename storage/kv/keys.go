@@ -66,7 +66,7 @@ func namespaceSpan(id uint64) (lower, upper []byte) {
 	return lower, appendNamespace(nil, id+1)
 }
 
-// metaKey returns the key of a namespace's meta row.
+// metaKey returns the key of a namespace's meta row, which holds its layout version and the ID of its last commit.
 func metaKey(id uint64) []byte { return append(appendNamespace(nil, id), areaMeta) }
 
 // rootPrefix returns the prefix of a namespace's root bucket.

@@ -202,7 +202,7 @@ func (v *pebbleView) Close() error {
 type getter struct {
 	it     *pebble.Iterator
 	last   []byte // key of the previous read
-	rising int    // score of recent reads in ascending order; see risingMin
+	rising int    // how consistently the recent reads were in ascending order; see risingMin
 }
 
 // risingMin is the threshold for getter.rising, a score of how ordered the recent reads were. Above the threshold, a getter uses its

@@ -25,7 +25,7 @@ const (
 	// than maxRowCacheBytes, because it is in the Go heap, and a large block cache leaves less memory for that heap.
 	rowCacheShare    = 8
 	maxRowCacheBytes = 32 << 20
-	// maxCachedRowBytes limits the key and value of a cached row, together.
+	// maxCachedRowBytes limits the combined size of a cached row's key and value.
 	maxCachedRowBytes = 32 << 10
 	// maxPendingBytes limits the copies of rows that a write transaction keeps for the cache. A transaction that writes more
 	// invalidates all cached rows of its namespace instead.
@@ -118,7 +118,7 @@ type namespaceCache struct {
 	prefixes atomic.Pointer[[][]byte]
 	// begun and applied both count commits. The first is incremented before a commit becomes visible, and the second afterwards.
 	begun, applied atomic.Uint64
-	// floor invalidates all rows that were cached before the commit with this number.
+	// floor is a commit number. Rows that were cached before that commit are invalid.
 	floor  atomic.Uint64
 	stamps stamps
 }
@@ -174,7 +174,7 @@ func (c *namespaceCache) forget(fn func() error) error {
 	return c.commit(&pendingRows{untracked: true}, fn)
 }
 
-// pendingRows holds what a transaction has written to cached rows.
+// pendingRows holds a transaction's writes to cacheable rows, until its commit puts them into the cache.
 type pendingRows struct {
 	rows  map[uint64]cachedRow
 	bytes int
@@ -185,9 +185,9 @@ type pendingRows struct {
 // Rows names the rows of a top-level bucket whose keys start with a prefix. An empty prefix names all rows of the bucket.
 type Rows struct{ Bucket, Prefix []byte }
 
-// CacheRows keeps the given rows in memory while they are in use, in place of the rows named in an earlier call. That pays off
-// for small rows that are read by key several times, and wastes time on other rows. The call waits for the current write
-// transaction. bbolt has no such method.
+// CacheRows selects the rows that are kept in memory while they are in use, and replaces any earlier selection. Caching pays off for
+// small rows that are read by key several times, and wastes time on other rows. The call waits for the current write transaction.
+// bbolt has no such method.
 func (db *DB) CacheRows(rows ...Rows) {
 	prefixes := make([][]byte, len(rows))
 	for i, r := range rows {

@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 )
 
-// Stamp stands for the contents of a bucket that is nested in a top-level bucket. If two transactions get equal stamps for a bucket,
-// they see the same contents, so a caller can cache what it has read or derived from them. A stamp may also change without a reason.
-// The zero value means that nothing is known.
+// Stamp is a version number for the contents of a bucket that is nested in a top-level bucket. If two transactions get equal stamps
+// for a bucket, they see the same contents, so a caller can cache what it has read or derived from them. A stamp may also change
+// although the contents have not. The zero value means that nothing is known.
 type Stamp struct {
 	of     *namespaceCache
 	commit uint64
@@ -33,8 +33,8 @@ func (tx *Tx) Stamp(top, nested []byte) Stamp {
 	}
 	tx.keyBuf = appendElement(appendElement(append(tx.keyBuf[:0], tx.root.prefix...), top, endBucket), nested, endBucket)
 	cache := &tx.db.ns.rows
-	// A writer updates the slot before its commit, so the slot covers every commit in the snapshot. If the slot has a later commit
-	// than the snapshot surely has, the transaction may see the bucket before or after that change.
+	// A writer updates the slot before it commits, so the slot reflects every commit in this snapshot. If the slot names a commit that
+	// the snapshot is not known to include, the transaction may see the bucket before or after that change, and so gets no stamp.
 	if changed := max(cache.stamps.of(tx.keyBuf).Load(), cache.floor.Load()); changed <= tx.cacheCommit {
 		return Stamp{cache, changed}
 	}
@@ -54,5 +54,5 @@ func (tx *Tx) stamp(key []byte) {
 		}
 		end += i + len(bucketEnd)
 	}
-	tx.db.ns.rows.stamps.of(key[:end]).Store(tx.cacheCommit + 1) // The only writer knows the number of its commit.
+	tx.db.ns.rows.stamps.of(key[:end]).Store(tx.cacheCommit + 1) // there is only one writer, so its commit gets the next number
 }

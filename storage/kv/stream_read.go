@@ -173,7 +173,6 @@ func (s *streamReader) readEnd() error {
 	return io.EOF
 }
 
-// read fills p.
 func (s *streamReader) read(p []byte) error {
 	if _, err := io.ReadFull(s.in, p); err != nil {
 		return s.cutShort(err)

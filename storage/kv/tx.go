@@ -25,8 +25,8 @@ type Tx struct {
 	// These two fields serve the row cache. tx.cacheCommit is the number of a commit that the transaction's snapshot includes.
 	cacheCommit uint64
 	pending     pendingRows
-	// These two fields serve the cache of queue heads (see the type heads). tx.commits is a lower bound on the number of commits
-	// that the transaction sees. tx.heads tracks the transaction's writes to the queues.
+	// These two fields serve the cache of each queue's first row (see the type heads). tx.commits is a lower bound on the number of
+	// commits that the transaction sees. tx.heads tracks the transaction's writes to the queues.
 	commits uint64
 	heads   headWrites
 
@@ -215,7 +215,6 @@ func (tx *Tx) checkWritable() error {
 	return nil
 }
 
-// set writes a row.
 func (tx *Tx) set(key, value []byte) error {
 	if tx.writer.Bytes()+len(key)+len(value)+rowOverhead > tx.db.engine.txBytesMax {
 		return ErrTxTooLarge
@@ -315,7 +314,6 @@ func (tx *Tx) get(key []byte) (value []byte, found bool) {
 	return value, found
 }
 
-// has reports whether a row exists.
 func (tx *Tx) has(key []byte) bool {
 	_, held, found := tx.lookup(key)
 	closeHeld(held)

@@ -51,7 +51,6 @@ func (w *walker) step(key []byte) (ended int, err error) {
 	return ended, err
 }
 
-// leave goes back to the parent bucket.
 func (w *walker) leave() {
 	w.depths = w.depths[:len(w.depths)-1]
 	w.prefix = w.prefix[:w.depths[len(w.depths)-1]]

@@ -8,5 +8,5 @@
 // Setting MALLOC_ARENA_MAX in the environment overrides the number of arenas. The package does nothing without cgo, or with
 // other C libraries.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 package malloc

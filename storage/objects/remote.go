@@ -93,8 +93,8 @@ func (r *remote) PutIfAbsent(ctx context.Context, name string, content []byte) e
 	return err
 }
 
-// conditionRefused marks the lasting refusal of a conditional put with status 400 as ErrUnsupported. Some stores reject the condition
-// that way, each with an error code of its own. If the refusal has another cause, the caller's plain put fails with that cause.
+// conditionRefused converts a permanent failure of a conditional put with status 400 to ErrUnsupported. Stores without conditional puts respond
+// that way, with various error codes. If the failure has another cause, the caller's fallback to a plain put reports that cause.
 func conditionRefused(err error, status int) error {
 	if status == http.StatusBadRequest && errors.Is(err, ErrRefused) {
 		return fmt.Errorf("%w: %w", ErrUnsupported, err)

@@ -36,7 +36,7 @@ func (s *S3) listPage(ctx context.Context, options ListOptions, token string) ([
 	return page, wanted.next, nil
 }
 
-// wantedPage is the state of one call of listPage.
+// wantedPage passes the wanted page token from listPage to the transport singlePage, and holds the state of that one call.
 type wantedPage struct {
 	token, next string
 	requested   bool

@@ -31,7 +31,7 @@ type Description struct {
 	// Where names the bucket, without secrets.
 	Where       string
 	Permissions Permissions
-	// Suffixes is true if Read supports negative offsets.
+	// Suffixes is true if Read supports negative offsets, which count from the end of the object.
 	Suffixes bool
 	// Reserved lists the characters that the service does not preserve in names.
 	Reserved string

@@ -2,7 +2,7 @@
 // compactions, which Pebble would otherwise retry immediately and forever. It also makes opening a store safe against power
 // loss, and records corrupt files.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 package paced
 
 import (

@@ -2,5 +2,5 @@
 // compare Pebble with bbolt under the same state machine, and to run the tests of package kv against a second store. It is not
 // used in production.
 //
-// This package is a part of the Skerry benchmark, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry benchmark needs this package. Names that a release has exported stay, so that existing programs still compile.
 package boltrows

@@ -1,6 +1,6 @@
 // Package kvtest opens temporary kv databases for tests.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 package kvtest
 
 import (

@@ -2,7 +2,7 @@
 // namespace, and snapshot reads. Production uses Pebble. The interface exists so that the same code can be benchmarked on
 // another store.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 package rowstore
 
 import "io"

@@ -19,7 +19,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects/internal/rest"
 )
 
-// once disables the Azure library's own retries.
+// once makes the Azure library try each request only once, because package objects does the retrying.
 var once = policy.RetryOptions{MaxRetries: -1}
 
 // Connect implements objects.Connector. It does not pass on the library's errors about settings, because they may quote

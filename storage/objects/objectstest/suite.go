@@ -1,7 +1,7 @@
 // Package objectstest provides a conformance suite for implementations of objects.Bucket, a real S3 server to run it against,
 // and a fault-injecting proxy.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 package objectstest
 
 import (
