@@ -107,7 +107,7 @@ const (
 const (
 	// Expired means that all data of the index shard ends before the retention cutoff. At is the cutoff, and For is the retention period.
 	Expired Code = iota + 80
-	// NothingLive means that all segments of the index shard were compacted, and that its partition closed at time At.
+	// NothingLive means that all segments of the index shard were compacted, and that its partition has expected no new blocks since time At.
 	NothingLive
 	// KeptForEver means that a tenant has no retention period. Name is the tenant.
 	KeptForEver

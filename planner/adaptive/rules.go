@@ -146,7 +146,7 @@ const maxMultiplier = 16
 type allocation struct {
 	// shards is the shard count that the method observe last returned.
 	shards uint64
-	// multiplier amplifies growth during a burst.
+	// multiplier is the factor by which each increase in shards is enlarged while increases follow each other closely.
 	multiplier uint64
 	burst      planner.Time // time of the last increase
 	// previousMin is the highest shard count that the dataset needed in the previous decay window, and currentMin is the same for

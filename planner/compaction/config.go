@@ -1,7 +1,7 @@
 // Package compaction decides which jobs to create now: which queued blocks to compact together, and which objects the workers may
 // delete as part of those jobs.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 //
 // Make reads the block queue, the batches returned by failed jobs, the state of the outboxes and the tombstones through View, and
 // returns a Plan. It changes nothing. Workers and leases are handled by package schedule.
@@ -43,8 +43,8 @@ type Config struct {
 	// TombstoneDelay is how old a tombstone must be before a worker gets it. The delay must be longer than any query runs, and
 	// longer than writers keep retrying an AddBlock call.
 	TombstoneDelay time.Duration
-	// TombstoneRide is how long a due tombstone waits to be attached to a compaction job. After that time, the tombstone gets a job
-	// of its own, which has no blocks. That is a last resort, because workers log an error for each job without blocks.
+	// TombstoneRide is how long a tombstone that is old enough for deletion waits to be attached to a compaction job. After that time, the
+	// tombstone gets a job of its own, which has no blocks. That is a last resort, because workers log an error for each job without blocks.
 	TombstoneRide time.Duration
 	// TombstonesMax is the maximum number of tombstones attached to one job. With 0, no objects are deleted.
 	TombstonesMax int

@@ -17,7 +17,7 @@ type ServiceCutoffView interface {
 	ServiceCutoffs(tenant string) ([]uint64, error)
 }
 
-// cutoffsOf returns the times that the sources of a tenant's job must not span. The empty tenant stands for segments.
+// cutoffsOf returns the cutoff times of deletions, which must not fall between the sources of a job. The empty tenant stands for segments.
 func cutoffsOf(view View, tenant string) ([]uint64, error) {
 	if deletions, ok := view.(CutoffView); ok && tenant == "" {
 		return deletions.Cutoffs()
@@ -30,9 +30,9 @@ func cutoffsOf(view View, tenant string) ([]uint64, error) {
 
 // Separate divides a job's sources so that no part has blocks from both sides of a deletion. The oldest part is first.
 //
-// The result of a mixed job could be neither kept nor dropped. A worker that reads metadata from the bucket copies the deleted data into
-// it, beside the new data. The result's id would also be older than the deletion, so that the block could never be added again, and
-// its newer data of a deleted service would be hidden.
+// The result of a mixed job could be neither kept nor dropped, because a worker that reads metadata from the bucket would put both
+// deleted and new data into it. The result's id would also be older than the deletion. So the block could never be added again, and
+// any data that a deleted service sent after its deletion would be hidden.
 func Separate(view View, job Job) ([][]string, error) {
 	if len(job.Sources) < 2 {
 		return [][]string{job.Sources}, nil

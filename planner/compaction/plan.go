@@ -71,7 +71,7 @@ type maker struct {
 	rules Level
 	// returned holds the batches of failed jobs that are due for a retry, oldest first.
 	returned []Batch
-	// open holds the queues from which this plan has already taken a job, and whose remaining blocks are still due.
+	// open holds the queues from which this plan has already taken a job, and that still have blocks ready for another job.
 	open openKeys
 	// skipped counts the rows skipped because of a full outbox. outboxFull caches View.OutboxFull by shard.
 	skipped    int
@@ -119,7 +119,7 @@ func (m *maker) readReturned(level uint32) error {
 	return nil
 }
 
-// blocked reports whether a full outbox prevents new jobs for the shard. Only level 0 (segments) uses an outbox.
+// blocked reports whether new jobs must wait because the shard's outbox has no room for their results. Only level 0 (segments) uses an outbox.
 func (m *maker) blocked(level, shard uint32) (bool, error) {
 	if level != 0 {
 		return false, nil
@@ -197,7 +197,7 @@ func (m *maker) retry(batch Batch) {
 	})
 }
 
-// take plans one job from the remaining blocks of a queue, or several if deletions of tenants separate the blocks.
+// take plans one job from the remaining blocks of a queue, or several jobs if a deletion's cutoff time falls between the blocks.
 func (m *maker) take(key openKey) error {
 	batch, next, closed, err := m.batch(key)
 	if err != nil || len(batch) == 0 {

@@ -40,7 +40,7 @@ func (d *review) examineCompaction() {
 			Command:     "check that enough compaction-workers are running and can reach the metastore: skerry compaction status; skerry compaction jobs",
 		})
 	}
-	if len(paused) == 0 || d.State.GetMap().GetCluster().GetRestoration().Open() || d.mirrored() { // a restore or a mirror has its own finding
+	if len(paused) == 0 || d.State.GetMap().GetCluster().GetRestoration().Open() || d.mirrored() { // restores and mirrors have their own findings
 		return
 	}
 	d.find(&nodev1.Finding{
@@ -111,7 +111,7 @@ func (d *review) examineLetters() {
 	}
 }
 
-// examineObjects reports nodes that have no object store configured, and so look for dead letters in the wrong place.
+// examineObjects reports nodes that have no object store configured, and so look for dead letters (failed adds) in the wrong place.
 func (d *review) examineObjects(nodes []*adminv1.NodeDLQ) {
 	var unset []*adminv1.NodeDLQ
 	for _, node := range nodes {

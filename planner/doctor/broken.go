@@ -8,7 +8,7 @@ import (
 
 // brokenBlocks reports the blocks whose objects are lost or damaged.
 func (d *diagnosis) brokenBlocks() {
-	seen := map[string]bool{} // A group's former leaders report a block too.
+	seen := map[string]bool{} // a block can be reported by several nodes that have led its group
 	for _, n := range d.Nodes {
 		for _, b := range n.Report.GetBrokenBlocks() {
 			object := b.GetObject()
@@ -17,7 +17,7 @@ func (d *diagnosis) brokenBlocks() {
 			}
 			seen[object] = true
 			remove := "skerry block remove -dry-run '" + strings.ReplaceAll(object, "'", `'\''`) + "'"
-			if b.GetProblem() == nodev1.BrokenBlock_PROBLEM_RESIZED { // Healthy blocks fail in compaction too, if the workers are at fault.
+			if b.GetProblem() == nodev1.BrokenBlock_PROBLEM_RESIZED { // only a wrong size proves damage: faulty workers fail on healthy blocks too
 				remove += " -delete-object" // A damaged object that stays makes scans fail, or returns with a rebuild.
 			}
 			remedy := "put a copy of the object back, or remove the block: " + remove + "; to find all such blocks: skerry check objects"

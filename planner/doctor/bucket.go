@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// bucket reports nodes that have suspended deletions because of the bucket's owner record.
+// bucket reports nodes that have suspended deletions because the bucket's owner record (skerry-owner.json) does not allow this cluster to delete.
 func (d *diagnosis) bucket() {
 	var superseded, copying, mirrored, owned, missing, unreadable alike
 	for _, n := range d.Nodes {
@@ -61,7 +61,7 @@ func (d *diagnosis) bucket() {
 	}
 }
 
-// claims reports an owner record that cannot be written, and a takeover of blocks that the index lacks.
+// claims reports two problems: the bucket's owner record cannot be written, or the cluster has taken over a bucket with blocks that its index lacks.
 func (d *diagnosis) claims() {
 	var failing alike
 	for _, n := range d.Nodes {

@@ -17,7 +17,7 @@ const (
 	critical = nodev1.Finding_SEVERITY_CRITICAL
 )
 
-// A temporary node state is reported after forgottenAfter, and an unfinished operation after stuckAfter.
+// A node that stays in a temporary state is reported after forgottenAfter, and an unfinished operation after stuckAfter.
 const (
 	forgottenAfter = time.Hour
 	stuckAfter     = 10 * time.Minute
@@ -62,7 +62,7 @@ type diagnosis struct {
 	order    []string
 }
 
-// common is one finding about several groups.
+// common is a finding that several groups share, so that it is reported only once.
 type common struct {
 	finding *nodev1.Finding
 	groups  []uint64

@@ -1,6 +1,6 @@
 // Package doctor turns facts about a cluster into findings for operators: what is wrong, what the impact is, and what to do.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 //
 // Its callers only collect the facts. Each caller has its own entry point and input:
 //

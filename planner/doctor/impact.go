@@ -8,8 +8,8 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// impact says whose calls fail while some groups do not serve, or returns "" if these groups own no range. Every query reads all
-// streams, and writers add only to streams. So a group with streams affects every tenant, and another group only its own tenants.
+// impact describes which calls fail while the given groups are unavailable, or returns "" if these groups own no range. Every query reads all
+// streams, and writers add only to streams. So a group with streams affects every tenant, and any other group affects only its own tenants.
 func impact(m *clusterv1.RangeMap, lost ...uint64) string {
 	share := map[clusterv1.Keyspace]float64{}
 	for _, r := range m.GetRanges() {
@@ -28,7 +28,7 @@ func impact(m *clusterv1.RangeMap, lost ...uint64) string {
 	return ""
 }
 
-// tenantsOf names tenants of the given groups. Those groups cannot be asked, so the names come from failed calls and waiting transfers.
+// tenantsOf names some tenants of the given unavailable groups. The names come from failed calls and waiting transfers, as the groups cannot be asked.
 func (s Survey) tenantsOf(groups []uint64) (names []string) {
 	for _, failures := range s.callFailures() {
 		names = append(names, failures.GetTenants()...)

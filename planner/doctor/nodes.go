@@ -77,7 +77,7 @@ func (d *diagnosis) silence(n placement.NodeHealth) {
 
 // cutOff reports a node that runs and sends reports, but whose replicas do not respond to their leaders.
 func (d *diagnosis) cutOff(n placement.NodeHealth) {
-	if !n.CutOff || n.Report.GetDisk().GetHealth() == nodev1.DiskReport_HEALTH_STALLED { // disk-stalled reports that cause
+	if !n.CutOff || n.Report.GetDisk().GetHealth() == nodev1.DiskReport_HEALTH_STALLED { // the disk-stalled finding covers it
 		return
 	}
 	var groups []uint64

@@ -66,7 +66,7 @@ func (d *diagnosis) retention() {
 	}
 }
 
-// unanswered reports the removals that are waiting for an operator's approval.
+// unanswered reports the removals by retention that are waiting for an operator's approval.
 func (d *diagnosis) unanswered(questions []*nodev1.RetentionQuestion) {
 	for _, q := range questions {
 		d.findTogether(q.GetGroupId(), warning, "retention-asks",
@@ -76,7 +76,7 @@ func (d *diagnosis) unanswered(questions []*nodev1.RetentionQuestion) {
 	}
 }
 
-// undeleted reports deleted tenants' objects that a worker claims to have deleted, if they still exist or cannot be checked.
+// undeleted reports the objects of deleted tenants that still exist, or cannot be checked, although a worker has reported them as deleted.
 func (d *diagnosis) undeleted(groups []*nodev1.UndeletedObjects) {
 	const consequence = "data of a deleted tenant may remain in the bucket; the tenant's tombstones are kept, and are handed to the workers again"
 	for _, u := range groups {

@@ -179,7 +179,7 @@ func (d *review) examineNodes() {
 // callsFailing is how long calls must keep failing to be reported. It is longer than an election takes.
 const callsFailing = 10 * time.Second
 
-// examineCalls keeps the invariant never-green-by-mistake for causes that no other check knows.
+// examineCalls reports calls that keep failing, so that a cause which no other check detects is not shown as healthy (invariant never-green-by-mistake).
 func (d *review) examineCalls() {
 	for _, failures := range d.callFailures() {
 		if lasting := time.Duration(failures.GetLasting()); lasting >= callsFailing {

@@ -15,7 +15,7 @@ import (
 // Level is how good or bad a verdict is.
 type Level string
 
-// These are the levels. Good needs evidence: without it the level is Unknown.
+// These are the levels. Good requires evidence that the cluster works. Without such evidence the level is Unknown.
 const (
 	Good     Level = "good"
 	Unknown  Level = "unknown"
@@ -27,16 +27,16 @@ const (
 type Verdict struct {
 	Level                 Level
 	Cause, Effect, Remedy string
-	// Nodes describes the nodes that the cause is about. Tenants names some of the affected tenants, if not all are affected.
+	// Nodes describes the nodes that cause the problem. Tenants names some of the affected tenants, unless all tenants are affected.
 	Nodes, Tenants []string
-	// Code is set if the texts come from the finding with this code. They may then contain tenant names.
+	// Code is the code of the finding from which the texts were taken, if any. Only such texts may contain tenant names.
 	Code string
 }
 
-// symptoms are the findings that another finding of the same severity usually explains.
+// symptoms lists the codes of findings that are usually caused by another finding of the same severity.
 var symptoms = []string{"calls-failing", "directory-unavailable", "no-leader", "no-quorum", "under-replicated", "replica-lagging", "map-behind"}
 
-// Verdict sums up the survey and its findings.
+// Verdict summarizes the survey and its findings in one headline.
 func (s Survey) Verdict() Verdict {
 	findings := s.Findings()
 	slices.SortStableFunc(findings, func(a, b *nodev1.Finding) int {
@@ -48,14 +48,14 @@ func (s Survey) Verdict() Verdict {
 	}
 	lost := s.leaderless()
 	effect := impact(s.Status.GetMap(), lost...)
-	// Nodes that are down or full are the cause, unless a critical finding has another one.
+	// Nodes that are down or have a full disk are reported as the cause, unless a critical finding names an unrelated cause.
 	if nodes := s.nodesVerdict(); nodes.Cause != "" && (v.Level != Critical || v.Code == "disk-full" || slices.Contains(symptoms, v.Code)) {
 		nodes.Level, nodes.Effect = Warning, "queries and adds still work, with less redundancy"
 		if v.Level == Critical {
 			nodes.Level = Critical
 		}
 		switch {
-		case v.Code == "no-quorum" || v.Code == "no-leader": // A leader takes a moment to notice that it has lost its quorum.
+		case v.Code == "no-quorum" || v.Code == "no-leader": // trust the finding: a leader takes a moment to notice a lost quorum
 			nodes.Effect = v.Effect
 		case slices.Contains(lost, clusterv1.DirectoryGroup):
 			nodes.Effect = "queries and adds still work, but nothing is repaired or changed"
@@ -70,13 +70,13 @@ func (s Survey) Verdict() Verdict {
 		if !strings.HasPrefix(effect, "all queries") {
 			v.Effect, v.Tenants = effect+"; other tenants and all adds are not affected", s.tenantsOf(lost)
 		}
-	case effect != "", v.Level == Good && CompactionVerdict(s.Compaction).Level == Unknown: // such as during an election
+	case effect != "", v.Level == Good && CompactionVerdict(s.Compaction).Level == Unknown: // for example during an election
 		v = Verdict{Level: Unknown, Cause: "not all groups respond", Effect: "their calls may fail", Remedy: "look again in a few seconds: skerry doctor"}
 	}
 	return v
 }
 
-// A headline has only the first clause of a cause that is longer than headlineMax. The finding has the rest.
+// If a cause is longer than headlineMax, the headline shows only its first clause. The finding still has the whole text.
 const headlineMax = 120
 
 var clauseEnd = regexp.MustCompile(`[:;] | \(`)
@@ -111,7 +111,7 @@ func (s Survey) leaderless() (lost []uint64) {
 	return lost
 }
 
-// nodesVerdict returns the cause and the remedy if nodes are down, or else if their disks are full.
+// nodesVerdict returns the cause and the remedy for nodes that are down. If none is down, it does so for nodes with a full disk.
 func (s Survey) nodesVerdict() Verdict {
 	var down, full []string
 	all, state := 0, "down"
@@ -161,7 +161,7 @@ func CompactionVerdict(response *adminv1.CompactionStatusResponse) Verdict {
 	return Verdict{Level: Good, Cause: "compaction keeps up", Effect: "no work has waited for a worker for " + count(int(compactionLate.Minutes()), "minute")}
 }
 
-// Sentence turns a text of a verdict into a sentence.
+// Sentence formats one of a verdict's texts as a sentence.
 func Sentence(text string) string {
 	if text == "" {
 		return ""

@@ -6,8 +6,8 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// ZoneMajority explains why some groups must have most of their voters in one zone, however they are placed on the nodes that stay.
-// It returns "" if they need not, or if all nodes are in one zone. The node with the id leaving counts as gone.
+// ZoneMajority explains why some groups must have most of their voters in one zone, whatever the placement. It returns "" if that can be
+// avoided, or if all nodes are in one zone. It ignores nodes that are leaving the cluster, and the node whose id is in the parameter leaving.
 func ZoneMajority(nodes []*clusterv1.Node, settings *clusterv1.Settings, leaving string) string {
 	zones, fullest, staying := map[string]int{}, "", 0
 	for _, n := range nodes {

@@ -4,7 +4,7 @@
 // to as few groups as possible. The group with the most urgent work gets as many slots as it has due jobs, and only the rest go
 // to the next group.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 package offers
 
 import (
@@ -99,7 +99,7 @@ func Choose(groups []Group, poll Poll, now time.Time) []Offer {
 	return offers
 }
 
-// candidate is due work for which no other poll is offering slots already. Its Oldest time is shifted by a few seconds, so
+// candidate is a group's waiting work that other polls in flight do not cover yet. Its Oldest time is shifted by a few seconds, so
 // that polls spread over equally urgent groups.
 type candidate struct {
 	Work
@@ -113,7 +113,7 @@ func byUrgency(groups []Group, poll Poll) []candidate {
 		shift := -ageTolerance
 		if group.ID != poll.ReportsTo {
 			shift = time.Duration(rand.NewPCG(poll.Seed, group.ID).Uint64() % uint64(ageTolerance))
-			if group.Offered > 0 { // workers that start together would otherwise reach the groups in uneven numbers, and stay there
+			if group.Offered > 0 { // prefer groups that no other poll is serving, or workers that start together would crowd on a few groups
 				shift += ageTolerance
 			}
 		}

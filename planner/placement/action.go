@@ -63,8 +63,8 @@ type Action struct {
 	Group, Replica uint64
 	// Node is the id of the replica's node.
 	Node string
-	// ConfigID identifies the membership that a Raft change is based on. If the membership has changed since, the action must be
-	// rejected.
+	// ConfigID identifies the version of the group's membership that a Raft change is based on. If the membership has changed since,
+	// the action must be rejected.
 	ConfigID uint64
 	// Role is the new role, for SetRole.
 	Role clusterv1.ReplicaRole

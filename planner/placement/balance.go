@@ -81,8 +81,8 @@ func (w balancer) bestMove() (best move) {
 		for _, r := range g.rows {
 			mostLoad, mostStreams = max(mostLoad, r.node.load), max(mostStreams, r.node.streams)
 		}
-		// This function checks whether an upper bound on a move's gain beats the best move so far. In a balanced cluster, that
-		// check lets the search skip nearly all groups and nodes.
+		// promises reports whether an upper bound on a move's gain beats the best move so far. In a balanced cluster, that check lets
+		// the search skip nearly all groups and nodes.
 		promises := func(inZone, streams, load int) bool {
 			bound := gain{max(0, fullest-inZone-1), yes(g.streams) * (mostStreams - streams - 1), w.weightGain(g, g.replicaWeight(), mostLoad, load)}
 			return bound.exceeds(best.gain)
@@ -179,8 +179,8 @@ func (g *group) displaced(n *node) *replica {
 	return nil
 }
 
-// weight returns the load that the group's leader puts on its node. Leaders of stream groups count double, because they take part
-// in every query and every add.
+// weight returns the load that the group's leader puts on its node. Leaders of stream groups count double, because they take part in
+// every query, and handle all AddBlock calls.
 func (g *group) weight() int { return 1 + yes(g.streams) + g.extra.Leader }
 
 // replicaWeight returns the load that one replica of the group puts on its node.

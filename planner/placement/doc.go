@@ -1,6 +1,6 @@
 // Package placement decides where replicas and leaders go. Given a snapshot of the cluster (Picture), it returns the next steps.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 //
 // The directory's map holds the desired state: node states, replica roles and settings. The nodes' reports give the actual state.
 // Plan compares the two and returns the next steps. The controller executes them, collects new reports, and calls Plan again.

@@ -46,7 +46,7 @@ type need struct {
 	why   string
 }
 
-// These are the priority classes of a need, most urgent first.
+// These are the priorities with which groups get another replica, most urgent first.
 const (
 	repair = iota
 	retire

@@ -24,7 +24,7 @@ type group struct {
 	leader uint64
 	// initialised is set once any replica reports that the group has been initialised.
 	initialised bool
-	// streams is set if the group has stream ranges, or if the current rebalance will give it some.
+	// streams is set if the group owns streams (the segments of data shards), or if the current rebalance will give it some.
 	streams bool
 	// small is set if the group has so few blocks that copying it is quick.
 	small bool

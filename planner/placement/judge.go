@@ -13,7 +13,7 @@ type Judgement struct {
 	// Nodes and Groups are sorted by id.
 	Nodes  []NodeHealth
 	Groups []GroupHealth
-	// Settled is set once all nodes have had time to report to this controller.
+	// Settled is set once all nodes have had time to report to the current controller, which runs on the directory's leader.
 	Settled bool
 	// UsualSync is the median disk sync time of the live nodes, or 0 if it is unknown.
 	UsualSync time.Duration
@@ -36,7 +36,7 @@ type NodeHealth struct {
 	MayLead bool
 	// SlowDisk is set if the node's disk is much slower than most others.
 	SlowDisk bool
-	// Replicas counts the replicas that stay on the node. Leaders is the total weight of the groups that it leads.
+	// Replicas counts the node's replicas that are not leaving. Leaders is the total weight of the groups that the node leads.
 	Replicas, Leaders int
 	// Report is the node's last report, or nil.
 	Report *nodev1.NodeReport

@@ -244,7 +244,7 @@ func (w stepper) dismiss(g *group) bool {
 	r := w.surplus(g)
 	switch {
 	case r == nil:
-	case !r.voter && r.alive() && w.Unsteady: // keep the learner: an earlier controller may have added it based on weights not measured here yet
+	case !r.voter && r.alive() && w.Unsteady: // keep the learner: an earlier controller may have added it for a load that this one has not measured yet
 	case !r.voter:
 		w.setRole(g, r, leavingRole, "the replica is not needed any more")
 		g.decideMove(r)
@@ -260,8 +260,8 @@ func (w stepper) dismiss(g *group) bool {
 }
 
 // dismissFailed starts to remove a replica that has stopped permanently or is damaged, so that the group gets a new replica, on the
-// same node if necessary. It does that only for the group's first failure in a node's process. After a repeated failure it leaves
-// the replica alone, because a bad disk or a faulty release would break the next replica too.
+// same node if necessary. It does that only the first time that a replica of the group fails since the node has started. After a
+// repeated failure it leaves the replica alone, because a bad disk or a faulty release would break the next replica too.
 func (w stepper) dismissFailed(g *group) bool {
 	for _, r := range g.rows {
 		failure := r.report.GetFailure()

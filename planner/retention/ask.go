@@ -8,7 +8,7 @@ import (
 	"github.com/skerrydb/skerry/planner"
 )
 
-// Record holds the progress of retention, and the operator's approvals.
+// Record holds the progress of retention, and the operator's approvals. A pass consists of the sweeps that together examine all index shards.
 //
 // Normally a sweep finds only data that has expired since the last pass over all index shards. If it finds more, a clock may have
 // jumped, sweeps may have stopped for a long time, or a period may have been shortened. The removal may then be unintended, so
@@ -23,7 +23,7 @@ type Record struct {
 	Undone planner.Time
 	// Jump is how far the wall clock has jumped ahead of the monotonic clock since the last pass.
 	Jump time.Duration
-	// Standing lists the earlier approvals of very short retention periods. These approvals stay valid across passes; see Plan.Standing.
+	// Standing lists the earlier approvals of very short retention periods. These stay valid from one pass to the next; see Plan.Standing.
 	Standing []Approval
 }
 
@@ -34,7 +34,7 @@ const (
 	// approval. That is meant for clusters that upgrade from data format 1. They have no record of an earlier pass, but some of
 	// their data will have expired since their last sweep.
 	firstPassSlack = time.Hour
-	// standingMax bounds Plan.Standing.
+	// standingMax is the maximum number of approvals in Plan.Standing.
 	standingMax = 100
 )
 

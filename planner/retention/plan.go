@@ -150,7 +150,7 @@ type sweep struct {
 	claims []claim
 }
 
-// chain identifies the partitions of one tenant and data shard. They must be removed oldest first.
+// chain identifies the partitions of one tenant and data shard. They must be removed oldest first, because a tombstone also deletes older objects.
 type chain struct {
 	tenant string
 	shard  uint32

@@ -1,7 +1,7 @@
 // Package retention decides which parts of the index one sweep removes. It removes whole index shards (partition, tenant, data
 // shard) whose data is past the tenant's retention period.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 //
 // A tenant's cutoff is the current time minus its retention period. An index shard is removed if both its data and the grace
 // period after its partition end before the cutoff:

@@ -22,10 +22,10 @@ func (p *poll) assign() error {
 	return nil
 }
 
-// rewriteLevel is the level of the jobs that rewrite blocks without deleted services. It is stored, so it does not depend on the settings.
+// rewriteLevel is the level of the jobs that rewrite a block to drop deleted services. It is stored with the jobs, so it must not depend on the settings.
 const rewriteLevel = 3
 
-// ranks returns the number of levels that jobs can have.
+// ranks returns the number of levels that jobs can have, including rewriteLevel.
 func (p *poll) ranks() int { return max(len(p.config.Compaction.Levels), rewriteLevel) + 1 }
 
 func (p *poll) assigned() bool { return len(p.Assign)+p.regrouped >= p.room() }
@@ -110,7 +110,7 @@ func (p *poll) skips(job Job) (bool, error) {
 	return len(plan.Tombstones) > 0, err
 }
 
-// grant spends a slot on a job: it assigns the job, or regroups its sources.
+// grant uses one of the poll's slots for a job. It assigns the job, or removes it if its sources need new jobs because data was deleted.
 func (p *poll) grant(job Job, failures uint32, reason planner.Reason) error {
 	if p.granted != nil {
 		p.granted(job)

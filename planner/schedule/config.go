@@ -2,7 +2,7 @@
 // jobs are given up, and which jobs are created (see package compaction). The outcome is one Decision, which becomes one Raft
 // entry. A poll that changes nothing has an empty Decision and needs no entry.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 //
 // A job goes through these states:
 //   - It is created from queued blocks, and is unassigned at first.

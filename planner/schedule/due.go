@@ -23,7 +23,7 @@ func CountDue(view View, config Config, now planner.Time, limit int) ([]compacti
 	var levels []compaction.Due
 	for level := uint32(0); int(level) < p.ranks() && limit > 0; level++ {
 		if int(level) > len(config.Compaction.Levels) {
-			room = 0 // The previous level has counted the new jobs that only delete objects.
+			room = 0 // new jobs that only delete objects were already counted at the previous level
 		}
 		due, err := compaction.CountDue(view, config.Compaction, now, level, min(limit, room))
 		if err != nil {

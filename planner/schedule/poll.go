@@ -54,8 +54,8 @@ func Poll(view View, config Config, now planner.Time, request Request) (Decision
 	return d, err
 }
 
-// PollTogether decides several polls in one decision. It also returns each poll's share of that decision, of which only Renew,
-// Assign and Slots are set. The assigned jobs are dealt out in turn, so that a scarcity hits all workers alike.
+// PollTogether decides several polls in one decision. It also returns each poll's part of that decision, in which only Renew, Assign
+// and Slots are set. Jobs are assigned round-robin, so that all workers get a fair share if there are too few jobs.
 //
 // No two of the polls may report on the same job, because only the first report would count.
 func PollTogether(view View, config Config, now planner.Time, requests []Request) (Decision, []Decision, error) {
@@ -118,9 +118,9 @@ type poll struct {
 	offered int
 	// touched holds the names of the jobs that the decision already changes.
 	touched map[string]bool
-	// granted, if not nil, is called for each job that is assigned or regrouped.
+	// granted, if not nil, is called for each job that is assigned, or that is removed instead because data was deleted (see regroupWaiting).
 	granted func(Job)
-	// regrouped counts the jobs that were removed instead of being assigned.
+	// regrouped counts the jobs that were removed instead of being assigned, because data was deleted.
 	regrouped int
 }
 
@@ -203,7 +203,7 @@ type View interface {
 // Job is the state of a job.
 type Job struct {
 	Name string
-	// Level is the compaction level of the job's source blocks. For a rewrite it is 3, so that the job ranks last.
+	// Level is the compaction level of the job's source blocks. For a job that rewrites a block it is 3, so that the job is assigned last.
 	Level  uint32
 	Status Status
 	// Token is that of the last assignment, or 0 if the job was never assigned.

@@ -8,17 +8,17 @@ import (
 
 // RemovalView is a View that also knows which data was removed.
 type RemovalView interface {
-	// Outdated reports whether a removal since a job's creation makes it unsafe to replace the given sources with the given results.
-	// Without results it reports whether one of the sources is gone.
+	// Outdated reports whether data was removed since a job's creation, so that replacing the given sources with the given results is
+	// unsafe. If no results are given, it reports whether one of the sources is gone.
 	Outdated(job string, sources []string, results []*metastorev1.BlockMeta) (bool, error)
 	// Tombstoned reports whether one of a job's results has a tombstone that cannot be withdrawn.
 	Tombstoned(ofSegments bool, results []*metastorev1.BlockMeta) (bool, error)
 }
 
-// regroupWaiting removes a job that must not run as it was planned, and reports whether it did.
+// regroupWaiting removes a job whose sources were removed or lie on both sides of a deletion, and reports whether it did.
 //
-// The check precedes each assignment, because planning alone cannot prevent such jobs. A deletion may be applied between the planning of
-// a job and its creation, and a returned batch can become a job only as a whole.
+// The check precedes each assignment, because planning alone cannot prevent such jobs. A deletion may be applied between the planning
+// of a job and its creation, and the blocks of a failed job can be retried only all together.
 func (p *poll) regroupWaiting(job Job) (bool, error) {
 	removals, ok := p.view.(RemovalView)
 	if !ok {
@@ -28,7 +28,7 @@ func (p *poll) regroupWaiting(job Job) (bool, error) {
 	if err != nil || len(plan.Sources) == 0 {
 		return false, err
 	}
-	outdated, err := removals.Outdated(job.Name, plan.Sources[:1], nil) // Removals start with the oldest block.
+	outdated, err := removals.Outdated(job.Name, plan.Sources[:1], nil) // removals take the oldest block first, so one check is enough
 	if err != nil {
 		return false, err
 	}
@@ -41,7 +41,7 @@ func (p *poll) regroupWaiting(job Job) (bool, error) {
 	return true, nil
 }
 
-// regroupFinished removes a job whose results must be neither listed nor deleted, and reports whether it did.
+// regroupFinished removes a finished job whose results can be neither indexed nor deleted safely, and reports whether it did.
 func (p *poll) regroupFinished(job Job, plan compaction.Job, result *metastorev1.CompactedBlocks) (bool, error) {
 	removals, ok := p.view.(RemovalView)
 	if !ok || len(result.GetNewBlocks()) == 0 {
@@ -59,10 +59,10 @@ func (p *poll) regroupFinished(job Job, plan compaction.Job, result *metastorev1
 	if err != nil || !tombstoned {
 		return false, err
 	}
-	return true, p.removeAndRetry(job, planner.Regrouped) // The results of the halves have other ids.
+	return true, p.removeAndRetry(job, planner.Regrouped) // the retry splits the sources, so its results get new ids
 }
 
-// regroup removes a job. Each part of its sources gets a new job without a back-off.
+// regroup removes a job, and releases its sources in the given parts. Each part gets a new job without a back-off.
 func (p *poll) regroup(job Job, plan compaction.Job, parts ...[]string) {
 	removal := GiveUp{Was: job.ref(), Tombstones: plan.Tombstones, Reason: planner.Reason{Code: planner.Regrouped}}
 	for _, part := range parts {

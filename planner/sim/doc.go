@@ -1,7 +1,7 @@
 // Package sim runs the planner against a simple model of its tables, and a fleet of workers that crash, stall, repeat requests
 // and fail.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 //
 //	fleet ──poll──► schedule.Poll ──decision──► Tables.Apply ──► invariants
 //	  ▲                  ▲                           │

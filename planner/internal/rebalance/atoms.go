@@ -17,7 +17,7 @@ const (
 	measures
 )
 
-// vector has a number for each measure.
+// vector holds a load, a size and a fraction of the hash space, indexed by the constants above.
 type vector [measures]float64
 
 func (v vector) plus(o vector) vector  { return vector{v[0] + o[0], v[1] + o[1], v[2] + o[2]} }

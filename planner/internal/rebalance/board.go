@@ -11,7 +11,7 @@ import (
 
 // Gains and costs are measured in shares. One share is the load or data size that each group would have in a balanced cluster.
 const (
-	// loadWeight is how many times more a group's excess load counts than its excess data.
+	// loadWeight says how much more load counts than data size, when a group has more than its share of them.
 	loadWeight = 2
 	// copyCost is the cost of copying one share of data. cutCost is the cost of splitting a range, and tenantCutCost is the cost of
 	// splitting a range inside a tenant.
@@ -29,7 +29,7 @@ const (
 // A measure is ignored unless its total over all groups exceeds a minimum: 0.01 cores for load, and 64 KiB for size.
 var countsFrom = vector{byLoad: 0.01, bySize: 64 << 10}
 
-// board assigns the atoms of one keyspace to groups.
+// board assigns the atoms (the smallest movable parts) of one keyspace to groups.
 //
 // Invariant ExcessFalls: a group's excess is what it has beyond its fair share. Each reassignment lowers the total excess of all
 // groups by at least gainLeast, and the fair share does not depend on the assignment. So the algorithm terminates, and a second run
@@ -115,7 +115,7 @@ type reassignment struct {
 	gain       float64
 }
 
-// even reassigns atoms, starting with the fullest groups, until no reassignment gains enough.
+// even reassigns atoms, starting with the fullest groups, until no reassignment improves the balance enough.
 func (b *board) even() {
 	for dealt := true; dealt; {
 		dealt = false
@@ -183,7 +183,7 @@ func (b *board) takers(from *groupShare) (takers []*groupShare) {
 	return takers
 }
 
-// best returns the reassignment with the highest gain. Its target is nil if none gains enough.
+// best returns the reassignment that improves the balance most. Its target is nil if none improves it enough.
 func (b *board) best(from *groupShare) reassignment {
 	best, takers := reassignment{gain: b.gainLeast}, b.takers(from)
 	for _, cuts := range b.stretches(from) {

@@ -1,7 +1,7 @@
 // Package rebalance decides which parts of the hash spaces go to which groups, and when.
 //
-// Planning has three stages. It decides which groups to create or remove. It chooses how many groups hold streams, and balances
-// the streams among them. Then it balances the tenants. The unit of balancing is the atom, a span of hash space whose load is
+// Planning has three stages. It decides which groups to create or remove. It chooses how many groups hold streams, and balances the
+// streams among them. Then it balances the tenants. The unit of balancing is the atom, a small part of the hash space whose load is
 // known from the nodes' samples.
 //
 // If an imbalance persists, the Pilot stores a Plan in the directory. It then carries the plan out step by step: it creates
@@ -32,7 +32,7 @@ type Cluster struct {
 	Now       planner.Time
 	// Groups holds all data groups by id.
 	Groups map[uint64]Group
-	// Room is how many bytes of range data each node can take. Nodes that have not reported their disk space are missing.
+	// Room is how many more bytes of range data each node has disk space for. Nodes that have not reported their disk space are missing.
 	Room map[string]uint64
 	// Busy is set while replicas catch up or groups are being removed. Such work takes priority over a rebalance.
 	Busy bool

@@ -65,7 +65,7 @@ func (c Cluster) since(known planner.Time, is bool) planner.Time {
 	return cmp.Or(known, c.Now)
 }
 
-// Due reports whether it is time to take a survey and call Look.
+// Due reports whether it is time to collect new load measurements from the nodes (a Survey) and to call Look.
 func (p *Pilot) Due(c Cluster) bool {
 	return c.unplanned() || !c.off() && (c.Now.Sub(p.looked) >= c.settings().RebalanceAfterOrDefault()/looks || !c.Rebalance.Open() && p.weightTracker.stale(c))
 }
@@ -116,7 +116,7 @@ func (p *Pilot) holdsBack(c Cluster) string {
 		return "the cluster was restored from a backup; first run: skerry rebuild"
 	case c.Busy:
 		return "waiting for replicas to catch up, or for a group to be removed"
-	case p.plan.spreads: // urgent: the stream groups are near their limit of AddBlock calls per second
+	case p.plan.spreads: // urgent: the groups that own streams are near their limit of AddBlock calls per second
 		return ""
 	case p.plan.GetResizes() && c.mixedReleases():
 		// If a node of an earlier release became the directory's leader, it would create no groups, and would move the streams
@@ -178,8 +178,8 @@ func (p *Pilot) Next(c Cluster) *Step {
 	return progress.step
 }
 
-// adoptPlan returns the step that stores the latest plan's moves in a running rebalance that has no moves yet. If the plan has no
-// moves either, the rebalance only creates and removes groups, and then ends.
+// adoptPlan returns the step that copies the latest plan's moves into a running rebalance that has none yet. If the plan has no moves
+// either, the rebalance only creates and removes groups, and then ends.
 func (p *Pilot) adoptPlan(c Cluster) *Step {
 	if len(p.plan.GetMoves()) > 0 {
 		p.waiting = 0

@@ -95,7 +95,7 @@ func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 	}
 	m.list(streams, ofStreams)
 	m.list(tenants, ofTenants)
-	slices.SortStableFunc(m.plan.Moves, func(a, b *clusterv1.PlannedMove) int { // streams first, then from the fullest group
+	slices.SortStableFunc(m.plan.Moves, func(a, b *clusterv1.PlannedMove) int { // move streams first, and then start with the fullest group
 		return cmp.Or(cmp.Compare(b.Keyspace, a.Keyspace), cmp.Compare(has[b.FromGroup].over(m.mean).most(), has[a.FromGroup].over(m.mean).most()))
 	})
 	m.listGroupChanges(created, slices.Concat(ofStreams, ofTenants))

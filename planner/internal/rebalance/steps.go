@@ -140,7 +140,7 @@ func (c Cluster) progress() (p progress) {
 		}
 	}
 	room := count[nodev1.RebalanceStatus_STAGE_MOVING] < int(cmp.Or(c.Rebalance.GetMovesAtOnce(), c.settings().RebalanceMovesOrDefault()))
-	for _, op := range c.Operations { // while a range is split for a move, start no other move: it would take the first move's slot
+	for _, op := range c.Operations { // a split prepares a move, so start no other move that would take its turn
 		if c.own(op) && op.GetKind() == clusterv1.Operation_KIND_SPLIT && !op.Ended() && c.Groups[op.GetGroupId()].Unfit == "" {
 			room, p.waits = false, cmp.Or(p.waits, "a range is being split")
 		}
@@ -209,8 +209,8 @@ func (c Cluster) finish(done int) *Step {
 	return c.steer(clusterv1.Rebalance_STATE_DONE, outcome)
 }
 
-// abandon cancels a move whose rebalance has ended. It also stops a rebalance if one of its operations was cancelled, so that the
-// move is not started again. It returns nil if neither applies.
+// abandon returns the step that cancels a move whose rebalance has ended. It also stops a rebalance if one of its operations was
+// cancelled, so that the move is not started again. It returns nil if neither applies.
 func (c Cluster) abandon() *Step {
 	for _, op := range c.Operations {
 		switch {

@@ -44,7 +44,7 @@ func (c Cluster) shardAtoms(survey Survey, groups int) []*atom {
 	return atoms
 }
 
-// evenStreams chooses the groups that have streams, and balances the streams among them.
+// evenStreams chooses the groups that should own streams, and balances the streams among them.
 func (m *planning) evenStreams(atoms []*atom, count streamCount, ofTenants map[uint64]vector) {
 	m.plan.StreamGroupsBefore, m.plan.StreamGroupsAfter = uint32(count.have), uint32(count.have)
 	if zones := m.Capacity.SmallZones; len(zones) > 0 {

@@ -1,6 +1,6 @@
 // Package drawing parses a compact text description of a cluster into a placement.Picture, for tests.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 //
 // For example:
 //

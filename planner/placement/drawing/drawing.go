@@ -173,7 +173,7 @@ func (d *Drawing) node(id string, words []string) error {
 			if value == "unreadable" {
 				view.Report.Bucket = &nodev1.BucketReport{Error: "access denied"}
 			}
-		case "vanished": // the owner record
+		case "vanished": // the bucket's owner record has disappeared
 			view.Report.Bucket = cmp.Or(view.Report.Bucket, &nodev1.BucketReport{})
 			view.Report.Bucket.Missing = true
 		case "claim":
@@ -230,7 +230,7 @@ func (d *Drawing) node(id string, words []string) error {
 	return err
 }
 
-// retention parses PERIOD/TENANTS/DIGEST/UNCHANGED/FAULTS/DOUBTS. An empty value describes a node whose overrides file is
+// retention parses the value of keeps=, which the package comment explains. An empty value describes a node whose overrides file is
 // unusable.
 func retention(value string) *nodev1.RetentionReport {
 	if value == "" {
