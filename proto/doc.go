@@ -5,7 +5,7 @@
 //	                                  numbers and types must never change
 //	raftlog/v1                        the Raft log format; entries outlive releases, so numbers are
 //	                                  never reused and command kinds never change their meaning
-//	cluster/v1                        the directory's stored records, points and ranges, and RouteError
+//	cluster/v1                        the directory's stored records, the hash space and its ranges, and RouteError
 //	node/v1                           the API that routers and other nodes call on a node
 //	admin/v1                          the API that operators call on a router
 //	blockobject                       the names and footers of block objects

@@ -12,31 +12,31 @@ import (
 const (
 	// freeShare is the memory that each call may use without counting against the limit, so that small responses never wait for large ones.
 	freeShare = 128 << 10
-	// ordinaryShare is the most memory that a response may take from the part for ordinary responses.
+	// ordinaryShare is the size up to which a response can use the memory that is set aside for small responses (the account ordinary).
 	ordinaryShare = 4 << 20
-	// reservedShare is the memory that a call gets after it has waited. The largest response, of 100 MiB, takes this much.
+	// reservedShare is the memory that is reserved for a call after it has waited in the queue. It suffices for the largest response, of 100 MiB.
 	reservedShare = 175 << 20
 )
 
-// account names a counter of used memory.
+// account identifies one of the counters of used memory.
 type account int
 
 const (
-	// ordinary counts the responses that have a part of the memory to themselves, so that they need not queue behind large ones.
+	// ordinary counts the responses up to ordinaryShare. A part of the memory is set aside for them, so that they need not wait for large ones.
 	ordinary account = iota
 	// forClients and forRouters count the large responses to clients, and to routers in other processes.
 	forClients
 	forRouters
-	// compressed counts the copies that gRPC has compressed; see Memory.Pool.
+	// compressed counts the compressed copies of responses that gRPC has not sent yet; see Memory.Pool.
 	compressed
 	accounts
 )
 
 // Memory limits the memory that the responses of a process take. A response counts from when it is built until it is sent, however
 // slowly the client reads. Responses may hold half of the memory, because Go lets its heap double before it collects garbage. A
-// quarter of that half is for ordinary responses, and the rest is for large ones.
+// quarter of that half is for responses of up to about 4 MiB, and the rest is for large ones.
 //
-// The size of a response is not known in advance, so it takes memory as it grows. If it finds none, its call waits in a queue for
+// The size of a response is not known in advance, so it takes memory as it grows. If no memory is free, its call waits in a queue for
 // enough memory to finish; see Share.Build and Memory.serve.
 type Memory struct {
 	gc                      func()
@@ -44,13 +44,13 @@ type Memory struct {
 
 	mu   sync.Mutex
 	used [accounts]int64
-	// beyond holds the call that may exceed the limit, for the accounts forClients and forRouters.
+	// beyond holds the one call of a client, and the one call of a router, that may exceed the limit to prevent a deadlock; see Memory.serve.
 	beyond    [accounts]*Share
 	unlimited int64     // number of calls for which MayReceive has returned true without a reservation
 	waiting   []*waiter // in the order in which they are served
-	round     uint64    // round of the waiter that was served last
-	moved     time.Time // when a waiter was last served, a call left beyond, or a collection was started for the waiters
-	doublings int       // see stalledAfter
+	round     uint64    // round of the waiter that was served last; see the type waiter
+	moved     time.Time // when the queue last made progress, or collectIfStalled last started a collection
+	doublings int       // how often the wait before a garbage collection has doubled; see stalledAfter
 	refused   uint64
 }
 
@@ -76,13 +76,13 @@ type Share struct {
 	pieces mem.BufferSlice
 
 	// The Memory's lock guards the other fields.
-	taken     int64   // what the response has asked for
-	held      int64   // what it is charged
-	account   account // where it is charged
+	taken     int64   // bytes that the response has asked for
+	held      int64   // bytes that count against the limit
+	account   account // the counter that includes held
 	reserved  int64
-	unlimited bool // see Memory.unlimited
-	restarts  bool // the call starts again if it lacks memory, so Take must not wait
-	lacked    bool // the call has lacked memory since it last started
+	unlimited bool // the call is counted in Memory.unlimited
+	restarts  bool // the call runs inside Build, which retries it, so Take must not wait
+	lacked    bool // the current attempt has run out of memory
 	closed    bool
 	onRefusal func()
 }
@@ -105,7 +105,7 @@ func (s *Share) TryTake(bytes int64) bool {
 		s.charge(ordinary, size)
 	case m.beyond[s.caller] == s,
 		s.account != ordinary && m.large()-s.held+size <= m.largeRoom,
-		len(m.waiting) == 0 && m.large()+size <= m.largeRoom: // a response does not become large ahead of the queue
+		len(m.waiting) == 0 && m.large()+size <= m.largeRoom: // a response may become large only if no call is waiting
 		s.charge(s.caller, size)
 	default:
 		s.lacked = true
@@ -115,7 +115,7 @@ func (s *Share) TryTake(bytes int64) bool {
 	return true
 }
 
-// charge replaces what the call holds. The caller holds the lock.
+// charge sets how many bytes the call holds, and in which account. The caller must hold the lock.
 func (s *Share) charge(to account, bytes int64) {
 	s.memory.used[s.account] -= s.held
 	s.account, s.held = to, bytes
@@ -145,9 +145,8 @@ func (s *Share) restartsNow() bool {
 // TakeComplete is the same as Take.
 func (s *Share) TakeComplete(ctx context.Context, bytes int64) error { return s.Take(ctx, bytes) }
 
-// MayReceive reports whether the call may ask another process for a response of any size. Such a response takes memory before it can
-// be counted, so only a few calls may do so without a reservation. A call that may not must ask for a limited size, and call
-// Lack if that is not enough.
+// MayReceive reports whether the call may ask another process for a response of any size. Such a response takes memory before it can be counted, so only a few
+// calls may do so without a reservation. If the result is false, the caller must ask for a limited size, and call Lack if that size is not enough.
 func (s *Share) MayReceive() bool {
 	if s == nil {
 		return true
@@ -166,7 +165,7 @@ func (s *Share) MayReceive() bool {
 	return true
 }
 
-// Lack records that the call needs more of this process's memory than it may have now. It returns the error to pass to Build.
+// Lack records that the call needs more memory than this process allows it now. It returns the error that the function passed to Build must return.
 func (s *Share) Lack() error {
 	if s != nil {
 		s.memory.mu.Lock()
@@ -176,7 +175,7 @@ func (s *Share) Lack() error {
 	return ErrNoMemory
 }
 
-// OnRefusal sets a function that is called if the call waits for memory in vain.
+// OnRefusal sets a function that is called if the call gets no memory, because the queue is full or its wait times out.
 func (s *Share) OnRefusal(count func()) {
 	if s != nil {
 		s.memory.mu.Lock()
@@ -202,7 +201,7 @@ func (s *Share) keep(bytes int64) {
 	s.memory.serve()
 }
 
-// release ends the call's reservation and rights, and leaves it at most the given bytes. The caller holds the lock.
+// release ends the call's reservation and its permissions to exceed the limit. The call keeps at most the given bytes. The caller must hold the lock.
 func (s *Share) release(kept int64) {
 	m := s.memory
 	s.charge(s.account, min(s.held, kept))

@@ -13,15 +13,15 @@ import (
 )
 
 const (
-	// maxWaiting bounds the queue, and maxWaitingOfTenant one tenant's part of it. Waiting calls hold places in their router, so the
-	// bound leaves most of those places to small queries.
+	// maxWaiting limits the calls in the queue, and maxWaitingOfTenant those of one tenant. A waiting call counts towards its router's
+	// limit on concurrent requests, so the queue is short enough to leave most of that limit to small queries.
 	maxWaiting, maxWaitingOfTenant = 256, 192
 	// A call stops waiting when 1/finishPart of its time is left, because it needs time to build and send its response.
 	finishPart = 10
 	// longestWait stands in for the deadline of a call that has none.
 	longestWait = 20 * time.Second
-	// stalledAfter is how long the queue may stand still before a garbage collection is started. It doubles after each collection that
-	// does not move the queue, at most maxDoublings times. See Memory.collectIfStalled.
+	// stalledAfter is how long the queue may make no progress before a garbage collection is started. The time doubles after each
+	// collection that does not help, at most maxDoublings times. See Memory.collectIfStalled.
 	stalledAfter, maxDoublings = time.Second, 3
 	// waitHeader tells a node what to do if it lacks memory: queue the read, or refuse it so that the router can try another replica.
 	waitHeader, mustWait, mustNotWait = "skerry-wait", "1", "0"
@@ -66,8 +66,8 @@ func IsNoMemory(err error) bool {
 //	build ─► this process lacked memory ─► wait in the queue ─► build with a reservation
 //	   └───► another process did ─────────────────────────────► build, and have nodes wait in their queues
 //
-// If nodes are to wait, the function's second argument is true. Its context has the header that tells the nodes. Build returns
-// ErrNoMemory shortly before the given deadline or that of the context, and at once if the queue is full.
+// The function's second argument is true if the nodes should wait for memory. Its context has a header that passes this on to the
+// nodes. Build returns ErrNoMemory shortly before the given deadline or that of the context, and at once if the queue is full.
 func (s *Share) Build(ctx context.Context, tenant string, deadline time.Time, build func(ctx context.Context, nodesWait bool) error) error {
 	if s == nil {
 		return build(ctx, false)
@@ -81,7 +81,7 @@ func (s *Share) Build(ctx context.Context, tenant string, deadline time.Time, bu
 	})
 }
 
-// run is Build without the header for nodes.
+// run is like Build, but does not add waitHeader to the calls to nodes.
 func (s *Share) run(ctx context.Context, tenant string, deadline time.Time, build func(nodesWait bool) error) error {
 	s.restart()
 	for nodesWait := false; ; {
@@ -103,7 +103,7 @@ func (s *Share) run(ctx context.Context, tenant string, deadline time.Time, buil
 	}
 }
 
-// restart forgets the memory that the call has taken, except for a reservation. It reports whether the call has lacked memory.
+// restart prepares a new attempt: it frees the call's memory, except for a reservation. It reports whether the last attempt ran out of memory.
 func (s *Share) restart() (lacked bool) {
 	m := s.memory
 	m.mu.Lock()
@@ -122,12 +122,12 @@ type waiter struct {
 	share  *Share
 	tenant string
 	round  uint64
-	// huge is set if a reservation is too small for the call, so that it needs the right to exceed the limit.
+	// huge is set if the call has outgrown its reservation, so that it needs the permission to exceed the limit.
 	huge  bool
 	ready chan struct{} // closed when the call is served
 }
 
-// wait queues the call until it has a reservation, or the right to exceed the limit. If drop is true, the call first releases all it holds.
+// wait queues the call until it gets a reservation, or the permission to exceed the limit. If drop is true, the call first releases its memory.
 func (s *Share) wait(ctx context.Context, tenant string, deadline time.Time, drop bool) error {
 	if own, limited := ctx.Deadline(); limited && own.Before(deadline) {
 		deadline = own
@@ -172,11 +172,11 @@ func (s *Share) wait(ctx context.Context, tenant string, deadline time.Time, dro
 }
 
 // collectIfStalled starts a garbage collection if unsent responses have stopped the queue. gRPC does not release the responses of a
-// broken connection. Only a collection does, by their cleanup functions, and a process whose calls all wait makes no garbage that
-// would start one. The caller holds the lock, and has a call of the given account in the queue.
+// broken connection, so only their cleanup functions do, after a collection. But a process in which all calls wait allocates nothing,
+// so Go would start no collection. The caller holds the lock, and has a call of the given account in the queue.
 //
 // Only the call in Memory.beyond grows past the limit. So if there is no such call, and serve still has no room, then a response that
-// is already built holds the memory. If there is one, the queue only waits for it to finish.
+// is already built holds the memory. If there is such a call, the queue is merely waiting for it to finish.
 func (m *Memory) collectIfStalled(caller account) {
 	if m.beyond[caller] == nil && time.Since(m.moved) >= stalledAfter<<m.doublings {
 		m.moved, m.doublings = time.Now(), min(m.doublings+1, maxDoublings)
@@ -208,15 +208,15 @@ func (m *Memory) enqueue(w *waiter) bool {
 	return true
 }
 
-// serve lets waiters go on, in order. The caller holds the lock.
+// serve gives memory to the waiting calls, in order. The caller holds the lock.
 //
-// Invariant "no deadlock": one call of a client, and one call of a router, may each exceed the limit, and never lack memory. A
-// router's call gets this right whatever the calls of clients hold, and then waits for no other process. So the queue of each node
-// moves, even if its memory is full of queries that wait for other nodes. Only responses that nobody receives can stop a queue.
+// Invariant "no deadlock": one call of a client, and one call of a router, may each exceed the limit, and never lack memory. A router's call
+// gets this permission however much memory the calls of clients hold, and then waits for no other process. So the queue of each node moves, even
+// if its memory is full of queries that wait for other nodes. Only responses that nobody receives can stop a queue.
 func (m *Memory) serve() {
 	m.waiting = slices.DeleteFunc(m.waiting, func(w *waiter) bool {
 		switch s := w.share; {
-		case s.closed || m.beyond[s.caller] == s || s.reserved > 0 && !w.huge: // the call has ended, or another part of it was served
+		case s.closed || m.beyond[s.caller] == s || s.reserved > 0 && !w.huge: // the call has ended, or already got memory in another wait
 		case m.beyond[s.caller] == nil && m.used[s.caller]+m.used[compressed] <= m.largeRoom:
 			m.beyond[s.caller] = s
 		case !w.huge && m.large()+reservedShare <= m.largeRoom:

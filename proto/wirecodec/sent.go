@@ -55,8 +55,7 @@ func (m *Memory) Unary(ctx context.Context, request any, info *grpc.UnaryServerI
 	return &sending{answer, s}, nil
 }
 
-// serveRouter runs the handler of a router's call. If the call lacks memory, which only reads do, it waits as long as the router
-// allows; see waitHeader.
+// serveRouter runs the handler of a call from a router. Only reads can run out of memory. Such a read waits for as long as the router allows; see waitHeader.
 func (s *Share) serveRouter(ctx context.Context, request any, handler grpc.UnaryHandler) (answer any, err error) {
 	s.caller, s.restarts = forRouters, true
 	wait := longestWait
@@ -82,11 +81,11 @@ func (s *Share) serveRouter(ctx context.Context, request any, handler grpc.Unary
 	return answer, err
 }
 
-// Send makes the call send the pieces, without copying them, instead of the message that its handler returns. The pieces must not be
-// empty, must not come from a pool, and must not change. Send requires that Counted is true.
+// Send makes the call send the given pieces of an encoded response, without copying them, instead of the message that its handler
+// returns. The pieces must not be empty, must not come from a pool, and must not change. Call Send only if Counted returns true.
 func (s *Share) Send(pieces mem.BufferSlice) { s.pieces = pieces }
 
-// Counted reports whether the call has used more than freeShare, the memory that is not counted.
+// Counted reports whether the call counts against the memory limit, which it does once it has used more than freeShare.
 func (s *Share) Counted() bool {
 	if s == nil {
 		return false
@@ -112,7 +111,7 @@ func (s *sending) marshal() (mem.BufferSlice, error) {
 	runtime.AddCleanup(pool, (*Share).Close, s.share)
 	if data := s.share.pieces; len(data) > 0 {
 		s.share.pieces = nil
-		// gRPC frees the pieces in order, so a pooled copy of the last one shows when all are sent.
+		// gRPC frees the pieces in order. So copy the last piece into a pooled buffer: when gRPC returns that buffer, all pieces have been sent.
 		last := data[len(data)-1].ReadOnlyData()
 		buffer := append(make([]byte, 0, max(len(last), copiedBytes)), last...)
 		data[len(data)-1] = mem.NewBuffer(&buffer, pool)

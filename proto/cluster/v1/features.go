@@ -19,7 +19,7 @@ const (
 	FeatureRetentionApprovals Feature = SecondFormat
 	// FeatureRemoveBlocks: an operator can remove blocks, with their objects.
 	FeatureRemoveBlocks Feature = SecondFormat
-	// FeatureYieldingTombstones: when a tombstone is imported, it has no effect on blocks that are being transferred between groups.
+	// FeatureYieldingTombstones: an imported tombstone does not delete the object of a block that arrives later, such as one that is being transferred.
 	FeatureYieldingTombstones Feature = SecondFormat
 
 	// FeaturePackedTransfers: a compacted block that waits for its transfer to a tenant's group is stored inside the transfer record,
@@ -31,7 +31,7 @@ const (
 
 	// FeatureRebalancing: the directory stores a plan for balancing the groups.
 	FeatureRebalancing Feature = FifthFormat
-	// FeatureFollowingCopies: a range move sends new changes to the destination while the initial copy is still running, instead of
+	// FeatureFollowingCopies: a range move sends new changes to the target group while the initial copy is still running, instead of
 	// only afterwards.
 	FeatureFollowingCopies Feature = FifthFormat
 
@@ -44,7 +44,7 @@ const (
 	// FeatureStrayHandover: if a group holds a tombstone that lies outside its own ranges, it forwards the tombstone to the owning group.
 	FeatureStrayHandover Feature = SixthFormat
 
-	// FeatureJournal: the Raft log has a journal.
+	// FeatureJournal: the Raft log writes new entries to append-only journal files first.
 	FeatureJournal Feature = SeventhFormat
 
 	// FeatureSuccession: a cluster records the ids of the clusters that it supersedes.
@@ -65,7 +65,7 @@ const (
 	// FeatureJobSize: the size of the compaction jobs that merge segments is a cluster setting.
 	FeatureJobSize Feature = NinthFormat
 
-	// FeaturePauseDuringRestore: while a restore is open, an operator can change whether compaction stays paused after it.
+	// FeaturePauseDuringRestore: until a restore has finished, an operator can change whether compaction stays paused after it.
 	FeaturePauseDuringRestore Feature = TenthFormat
 	// FeatureServiceDeletion: one service of a tenant can be deleted, and jobs rewrite the blocks that hold it.
 	FeatureServiceDeletion Feature = TenthFormat

@@ -28,7 +28,7 @@ const EighthFormat = 8
 // NinthFormat does not index short-lived blocks, and stores all transfers that result from one compaction job together.
 const NinthFormat = 9
 
-// TenthFormat records a pause of compaction during a restore. New clusters start with it.
+// TenthFormat adds the deletion of single services, and records a pause of compaction during a restore. New clusters start with it.
 const TenthFormat = 10
 
 // MinFormat and MaxFormat are the oldest and newest data format (Cluster.active_version) that this build supports. A release that

@@ -6,7 +6,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// The hash functions must never change, because all data would have to be migrated. H is XXH64 with seed 0.
+// A point is a 64-bit position in a hash space, and a span is an interval of points. The hash functions must never change, because all
+// data would have to be migrated. H is XXH64 with seed 0.
 //
 //	TENANT  point = H(tenant), with its low 16 bits replaced by the high 16 bits of H(shard). So each tenant has a span of
 //	        65,536 points, and a huge tenant can still be split by shard.
@@ -26,7 +27,7 @@ func TenantSpan(tenant string) (lo, hi uint64) {
 	return lo, lo + tenantSpanSize
 }
 
-// TenantStart returns the start of the tenant's span of hash positions (see TenantSpan) that contains the given point.
+// TenantStart returns the first point of the tenant's span (see TenantSpan) that contains the given point.
 func TenantStart(point uint64) uint64 { return point &^ (tenantSpanSize - 1) }
 
 // StreamPoint is the position of a data shard's segments in the STREAM keyspace.

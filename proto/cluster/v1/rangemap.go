@@ -17,7 +17,7 @@ type Map struct {
 	nodes   map[string]*Node
 }
 
-// Piece is the part of a span that one range covers.
+// Piece is the part of an interval of the hash space that one range covers.
 type Piece struct {
 	GroupID uint64
 	Ref     *RangeRef
@@ -105,7 +105,7 @@ func (m *Map) Group(id uint64) *Group { return m.groups[id] }
 // Node returns a node's record, or nil.
 func (m *Map) Node(id string) *Node { return m.nodes[id] }
 
-// Ranges returns the keyspace's ranges in order of their points.
+// Ranges returns the keyspace's ranges, sorted by position in the hash space.
 func (m *Map) Ranges(keyspace Keyspace) []*Range {
 	if keyspace == Keyspace_KEYSPACE_STREAM {
 		return m.streams
@@ -113,7 +113,7 @@ func (m *Map) Ranges(keyspace Keyspace) []*Range {
 	return m.tenants
 }
 
-// Lookup returns the range that owns a point.
+// Lookup returns the range that contains a position in the hash space.
 func (m *Map) Lookup(keyspace Keyspace, point uint64) *Range {
 	ranges := m.Ranges(keyspace)
 	i := sort.Search(len(ranges), func(i int) bool { return ranges[i].GetLo() > point })

@@ -27,7 +27,7 @@ type BlockDecoder struct {
 	sources  map[*BlockMeta]source
 }
 
-// source is the encoding that a block was decoded from.
+// source holds the encoded bytes that a block was decoded from.
 type source struct {
 	data   []byte
 	sealed bool
@@ -110,7 +110,7 @@ type blockMemory struct {
 	table    []string
 	labels   []int32
 	contents []uint64
-	// rest holds the fields of a sealed block that stay encoded.
+	// rest holds the fields that stay encoded if the block is only partly decoded; see BlockDecoder.Seal.
 	rest []byte
 }
 

@@ -1,6 +1,6 @@
 package nodev1
 
-// State describes in a few words how far the deletion has come.
+// State describes the progress of the deletion in a few words.
 func (d *ServiceDeletion) State() string {
 	switch {
 	case d.GetIncomplete():

@@ -1,6 +1,6 @@
 package nodev1
 
-// MaxStreamsQueries is the most queries that one QueryStreams call may carry.
+// MaxStreamsQueries is the maximum number of queries in one QueryStreams call.
 const MaxStreamsQueries = 64
 
 // Cost returns the cost of the query, whichever kind it is.

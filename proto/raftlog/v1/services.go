@@ -25,8 +25,8 @@ func (s *DeletedService) Check() error {
 	return nil
 }
 
-// ServiceCutoffs maps tenants and their deleted services to a time in Unix milliseconds. A service's datasets are hidden in the blocks
-// whose ids are not newer than that time. The nil map hides nothing.
+// ServiceCutoffs maps a tenant, and then a deleted service, to the deletion's cutoff time in Unix milliseconds. A service's datasets
+// are hidden in the blocks whose ids are not newer than that time. The nil map hides nothing.
 type ServiceCutoffs map[string]map[string]uint64
 
 // Add records a cutoff time, unless it is 0 or a later one is known.
@@ -74,8 +74,8 @@ func (c ServiceCutoffs) Covers(tenant string, created uint64) bool {
 	return false
 }
 
-// Visible returns the block itself if it has no hidden dataset, and otherwise a copy without them. The copy also lacks the datasets
-// without a name: they are the tenants' indexes, which list the series of all services.
+// Visible returns the block itself if it has no dataset of a deleted service, and otherwise a copy without those datasets. The copy
+// also lacks the datasets without a name, because these are tenant-wide indexes, which list the series of all services.
 func (c ServiceCutoffs) Visible(block *metastorev1.BlockMeta) *metastorev1.BlockMeta {
 	id, err := metastorev1.ParseID(block.GetId())
 	hidden := func(d *metastorev1.Dataset) bool {
