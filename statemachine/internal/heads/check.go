@@ -124,7 +124,7 @@ func describeHead(key, row []byte) (keyText, valueText string, ok bool) {
 	}
 	h, err := decodeRow(key, row)
 	if err == nil && h.Started {
-		valueText += fmt.Sprintf("; upper bound for indexed blocks %s, indexing %t, %d blocks queued, unindexed blocks %v",
+		valueText += fmt.Sprintf("; no indexed block has an id above %s; new blocks go straight to the index: %t; %d blocks wait for a job; unindexed blocks: %v",
 			h.Floor, h.Indexing, h.Queue().Blocks, h.IDs())
 	}
 	return keyText, valueText, err == nil
