@@ -24,8 +24,8 @@ const (
 	ExplainTrailer = "skerry-explain-bin"
 )
 
-// StrictHeader, set to "1", requests one consistent snapshot of all queried streams and tenants. The router then reads everything at
-// least twice. See "Consistency" in DESIGN.md.
+// StrictHeader, set to "1", requests one consistent snapshot of all queried streams and tenants. The router then reads everything at least twice, unless a
+// single group holds it all. See "Consistency" in DESIGN.md.
 const StrictHeader = "skerry-strict"
 
 // loggedSelectorBytes is the length at which a selector is truncated in the log.

@@ -74,8 +74,8 @@ func (r *Router) addBlock(ctx context.Context, block *metastorev1.BlockMeta, enc
 	return added, err
 }
 
-// GetBlockMetadata returns the blocks in the order of the ids, and omits unknown ids. It also finds a tenant's blocks that are still
-// in the outbox of their stream.
+// GetBlockMetadata returns the blocks in the order of the ids, and omits unknown ids. It also finds a tenant's compacted blocks that are still in their
+// stream's outbox, where they wait to be transferred to the tenant's group.
 func (s *indexService) GetBlockMetadata(ctx context.Context, request *metastorev1.GetBlockMetadataRequest) (*metastorev1.GetBlockMetadataResponse, error) {
 	list, response := request.GetBlocks(), &metastorev1.GetBlockMetadataResponse{}
 	if err := s.validate(list); err != nil {
@@ -94,7 +94,7 @@ func (s *indexService) GetBlockMetadata(ctx context.Context, request *metastorev
 	return response, nil
 }
 
-// findBlocks looks up the blocks of a list, and attaches them to the response.
+// findBlocks looks up the blocks of a list, and attaches them to the response. The context named whole lasts for the client's entire request.
 func (s *indexService) findBlocks(
 	whole context.Context, call fanout.Call, timeout time.Duration, list *metastorev1.BlockList, response *metastorev1.GetBlockMetadataResponse,
 ) error {

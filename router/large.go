@@ -8,8 +8,8 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// build runs a read whose response may be large. If the read lacks memory, it waits and runs again; see wirecodec.Share.Build. It
-// waits between its runs, so the wait starts no hedge and makes no replica look slow. The timeout covers all runs and waits.
+// build runs a read whose response may be large. If the read lacks memory, it waits and runs again; see wirecodec.Share.Build. The wait happens outside any
+// call to a node, so it neither triggers a hedge nor makes a replica look slow. The timeout covers all runs and waits.
 func (r *Router) build(
 	ctx context.Context, call fanout.Call, tenant string, timeout time.Duration, read func(context.Context, fanout.Call, time.Duration) error,
 ) error {

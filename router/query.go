@@ -131,7 +131,7 @@ func (s *selection) ask(p fanout.Part, maxBytes uint64) *nodev1.QueryRequest {
 	return request
 }
 
-// The method of returns the query for some of its tenants, without a group.
+// of builds the node request for the given subset of the query's tenants. The caller fills in the group and its ranges.
 func (s *selection) of(tenants []string) *nodev1.QueryRequest {
 	return &nodev1.QueryRequest{
 		Tenants: tenants, StartTime: s.request.GetStartTime(), EndTime: s.request.GetEndTime(), Selector: s.request.GetQuery(), Labels: s.request.GetLabels(),
@@ -158,6 +158,6 @@ func (s *selection) tenantsOf(p fanout.Part) []string {
 	return tenants
 }
 
-// All shards of one tenant lie in one span of the hash space. Given any point in that span, tenantBase returns the span's first point. A
-// RangeRef for a tenant never extends beyond that span.
+// tenantBase maps any hash value of a tenant's shard to the first hash value of that tenant's span, which covers all its shards. A RangeRef for a tenant never
+// extends beyond that span.
 func tenantBase(point uint64) uint64 { return point &^ (1<<16 - 1) }

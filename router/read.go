@@ -20,7 +20,7 @@ import (
 func (r *Router) query(ctx context.Context, s *selection, forLabels bool) (*rounds.Result, error) {
 	q := r.newReading(s, forLabels)
 	read := func(seat *rounds.Seat) (*rounds.Result, error) { return q.run(ctx, seat) }
-	// A query that is explained or traced must show calls of its own.
+	// A query that is explained or traced does not share calls with other queries, because it must report its own calls and cost.
 	watched := receive.HeaderSet(ctx, ExplainHeader) || trace.SpanFromContext(ctx).IsRecording()
 	if watched || len(s.tenants) > 1 || s.tenants[0] == "" || receive.HeaderSet(ctx, StrictHeader) {
 		return read(nil)
@@ -53,8 +53,8 @@ func (r *Router) newReading(s *selection, forLabels bool) *reading {
 	return q
 }
 
-// run reads the groups that own the selected spans until their responses are consistent with each other, and reports the query's
-// cost. With a seat, the streams' first responses come from a shared round.
+// run reads the groups that own the selected spans until their responses are consistent with each other, and reports the query's cost. If seat is not nil, the
+// first responses of the groups with streams come from calls shared with other queries; see package rounds.
 func (q *reading) run(whole context.Context, seat *rounds.Seat) (*rounds.Result, error) {
 	call, into := fanout.QueryCall, merge.Collected(q.blocks)
 	if q.labels != nil {
@@ -89,7 +89,7 @@ func (q *reading) run(whole context.Context, seat *rounds.Seat) (*rounds.Result,
 	return &rounds.Result{Blocks: blocks, Bytes: q.size.Used()}, nil
 }
 
-// ask sends the query alone to one node.
+// ask sends the query to one node, in a call that is not shared with other queries.
 func (q *reading) ask(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (response *nodev1.StreamsResponse, err error) {
 	limit := q.size.Limit(ctx, node)
 	response = &nodev1.StreamsResponse{}

@@ -47,9 +47,8 @@ func (r *Router) NodeRegistrar(server grpc.ServiceRegistrar) grpc.ServiceRegistr
 	})
 }
 
-// SetAnonymous sets the function that recognises callers without a token. Their requests share a sixteenth of
-// Options.RequestsMemoryBytes, apart from all other requests, and their GetTenant requests share another.
-// SetAnonymous must be called before any service is registered.
+// SetAnonymous sets the function that recognises callers without a token. Their requests are limited to a separate sixteenth of Options.RequestsMemoryBytes,
+// and their GetTenant requests to another sixteenth. SetAnonymous must be called before any service is registered.
 func (r *Router) SetAnonymous(anonymous func(context.Context) bool) { r.anonymous = anonymous }
 
 // maxBytesOf returns the maximum size of a valid request for an RPC. Larger requests are refused without being read.

@@ -37,7 +37,7 @@ type Router struct {
 	reader  *merge.Reader
 	rounds  *rounds.Rounds
 	health  *healthService
-	// Compaction workers and operators have services of their own.
+	// These services handle the calls of compaction workers and of operators.
 	compaction *polls.Service
 	admin      *admin.Service
 	background *tasks.Group

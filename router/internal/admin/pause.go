@@ -16,15 +16,15 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// pauseRounds is how long a pause or resume starts again because the cluster's groups are changing.
+// pauseRounds limits how long controlCluster keeps repeating a pause or resume because groups are being added to the cluster.
 const pauseRounds = 4 * time.Second
 
 var errRestoring = status.Error(codes.FailedPrecondition,
 	"cannot resume compaction yet: the cluster was restored from a backup and would compact the same data twice; "+
 		"to make the index consistent and resume compaction, run: skerry rebuild (see skerry doctor)")
 
-// controlCluster pauses or resumes compaction in all data groups, also in those without ranges. It succeeds only if the directory has
-// no other group afterwards, not even one that is being created. Later groups copy the pause from these.
+// controlCluster pauses or resumes compaction in all data groups, even in those without ranges. It succeeds only if the directory afterwards lists no group
+// that it has missed, not even one that is being created. Groups that are created later inherit the pause from the existing ones.
 func (s *Service) controlCluster(
 	ctx context.Context, pause bool, control groupCall[*nodev1.ControlCompactionResponse],
 ) (*adminv1.ControlCompactionResponse, error) {
@@ -72,17 +72,17 @@ func formedGroups(m *clusterv1.RangeMap) (ids []uint64) {
 	return ids
 }
 
-// latestMap returns a map with all changes from before the call. With an error it returns the router's copy, which must exist.
+// latestMap returns a map that includes every change made before the call. On an error it returns the router's cached map, which must exist.
 func (s *Service) latestMap(ctx context.Context) (*clusterv1.RangeMap, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	_ = s.fanout.Source.Refresh(ctx) // This may join a read that started earlier, so only the second one counts.
+	_ = s.fanout.Source.Refresh(ctx) // This may join a read that started before this call, so a second refresh follows.
 	err := s.fanout.Source.Refresh(ctx)
 	return s.fanout.Source.Map().Proto(), err
 }
 
-// pauseAfterRestore records a pause or resume with an open restore, whose end overwrites the pause of every group. A resume then
-// still fails, because compaction does not run yet.
+// pauseAfterRestore records, while a restore is in progress, whether compaction is to stay paused afterwards. That is needed because the end of a restore
+// overwrites every group's pause setting. A resume is recorded but still returns an error, because compaction cannot run yet.
 func (s *Service) pauseAfterRestore(ctx context.Context, cluster *clusterv1.Cluster, pause bool) (err error) {
 	r := cluster.GetRestoration()
 	if r.Open() && r.GetPaused() != pause {

@@ -87,7 +87,7 @@ func askNode[A any](
 	return answer, err
 }
 
-// presentNodes returns the nodes of the map that are not gone from the cluster.
+// presentNodes returns the nodes of the map, except those that were removed or declared lost.
 func presentNodes(m *clusterv1.Map) []*clusterv1.Node {
 	var nodes []*clusterv1.Node
 	for _, node := range m.Proto().GetNodes() {
@@ -166,7 +166,6 @@ func everyNode[A any](
 	return answers
 }
 
-// groupCall makes one call about a group to a node.
 type groupCall[A any] func(ctx context.Context, node nodev1.NodeServiceClient, group uint64) (A, error)
 
 // groupAnswer holds the response or the error of one group.

@@ -16,7 +16,7 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// placesOf returns where a tenant has data, in the order in which the data moves. A read in this order misses nothing.
+// placesOf returns the spans that may hold a tenant's data. Data only moves from streams to tenants, so reading in this order misses nothing.
 func placesOf(tenant string) []fanout.Span {
 	return []fanout.Span{fanout.AllStreams(), fanout.TenantSpan(tenant)}
 }
@@ -80,7 +80,7 @@ func (s *Service) ListServiceDeletions(
 	}
 	response := &nodev1.ListServiceDeletionsResponse{}
 	if m, err := s.currentMap(ctx, fanout.ServiceDeletionsCall.Name); err != nil || !m.Proto().GetCluster().Supports(clusterv1.FeatureServiceDeletion) {
-		return response, err // the nodes may not know the call, and no service was deleted
+		return response, err // older nodes may lack the call, and in this data format no service can have been deleted
 	}
 	found, err := s.serviceDeletions(ctx, request.GetTenant(), "")
 	for _, service := range slices.Sorted(maps.Keys(found)) {

@@ -10,8 +10,7 @@ import (
 // Pace holds the first delay and the maximum delay of a backoff. Each delay is twice the previous one, up to that maximum.
 type Pace struct{ First, Last time.Duration }
 
-// RetryPace returns the backoff delays to use after a failed call. The delays of RetryPace and overloadPace are part of the contract
-// between routers and groups, which specifies how a router reacts to each error.
+// RetryPace returns the backoff delays after a failed call. Groups rely on routers to keep to these delays and to those of overloadPace.
 func RetryPace() Pace    { return Pace{2 * time.Millisecond, 500 * time.Millisecond} }
 func overloadPace() Pace { return Pace{50 * time.Millisecond, 2 * time.Second} }
 
@@ -24,7 +23,7 @@ func (b *Backoff) Retry(ctx context.Context) error {
 	return Wait(ctx, RetryPace().Nth(b.retries))
 }
 
-// RetryUnless is like Retry, but returns early when the channel is closed.
+// RetryUnless is like Retry, but stops waiting as soon as the channel news is closed.
 func (b *Backoff) RetryUnless(ctx context.Context, news <-chan struct{}) error {
 	b.retries++
 	timer := time.NewTimer(RetryPace().Nth(b.retries))

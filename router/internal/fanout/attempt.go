@@ -17,7 +17,7 @@ const (
 	// These are the minimum timeouts of one attempt. They are long enough for a node under load to respond.
 	shortestWrite = 300 * time.Millisecond
 	shortestRead  = time.Second
-	// If a request has less time left than tooLate, another attempt is pointless.
+	// tooLate is the least time that a request must have left for another attempt to be worthwhile.
 	tooLate = 5 * time.Millisecond
 )
 
@@ -105,7 +105,6 @@ func (j *job) enter(ctx context.Context) error {
 
 func (j *job) leave() { <-j.slots }
 
-// result is the outcome of one call to a node.
 type result struct {
 	node string
 	take Take
@@ -221,8 +220,8 @@ func growStack(at int) byte {
 	return frame[at]
 }
 
-// The method second chooses another replica to which a slow call is sent again (a hedge), and takes a semaphore slot for that call. It
-// returns "" if no hedge may be sent.
+// second chooses the replica for a hedge, which is a duplicate of a slow call, and takes a semaphore slot for it. It returns "" if there is no other healthy
+// replica, no free slot, or the rate limit for hedges is reached.
 func (j *job) second(m *clusterv1.Map, p Part, first string, a attempt) string {
 	node := j.replicas.another(m.Group(p.Group), first, a.tried)
 	if node == "" {

@@ -5,10 +5,9 @@ type Call struct {
 	// Name labels metrics, traces and log lines.
 	Name   string
 	target target
-	// If the field once is true, the router never abandons a slow attempt to try another replica, because the result of the
-	// abandoned attempt would be lost.
+	// once forbids abandoning a slow attempt to try another replica, because the result of the abandoned attempt would be lost.
 	once bool
-	// If the field persists is true, a read that a replica refuses for load is retried until its timeout, as a write is.
+	// persists makes the router retry a read that overloaded replicas refuse until the timeout, as it does for writes.
 	persists bool
 }
 
@@ -39,7 +38,7 @@ var (
 
 // Calls for the polls of compaction-workers.
 var (
-	// A report that is sent again goes to the end of its group's queue, so a slow attempt is not abandoned.
+	// A slow attempt is not abandoned, because a resent job report would have to wait again at the end of the group's queue.
 	ReportCall = Call{Name: "PollCompaction/reports", target: onlyLeader, once: true}
 	OfferCall  = Call{Name: "PollCompaction/offer", target: onlyLeader, once: true}
 	ProbeCall  = Call{Name: "PollCompaction/probe", target: onlyLeader, once: true}
@@ -70,8 +69,8 @@ var (
 	ServiceDeletionsCall = Call{Name: "ListServiceDeletions"}.Queued()
 )
 
-// Queued returns the call for a read that may wait in a node's queue. Its duration says nothing about the replica, so it is neither
-// hedged nor abandoned.
+// Queued returns a copy of the call for a read that may wait in a node's queue. Such a read can be slow on a healthy replica, so the router neither sends it
+// to a second replica nor abandons it.
 func (c Call) Queued() Call {
 	c.once = true
 	return c

@@ -32,7 +32,6 @@ type Cost struct {
 	groups   map[uint64]*groupCost
 }
 
-// groupCost is the cost of a request in one group.
 type groupCost struct {
 	node     string
 	calls    uint32
@@ -129,7 +128,6 @@ func (c *Cost) Explain() *adminv1.QueryExplanation {
 // tracerName names this package in spans.
 const tracerName = "github.com/skerrydb/skerry/router"
 
-// tracing creates trace spans. Its zero value creates none and has no overhead.
 type tracing struct{ tracer trace.Tracer }
 
 func newTracing(provider trace.TracerProvider) tracing {

@@ -88,7 +88,7 @@ func judge(err error) verdict {
 	}
 }
 
-// RouteError returns why a group refused a call, or nil.
+// RouteError returns the error detail in which a group explains why it refused a call, or nil if the status has none.
 func RouteError(s *status.Status) *clusterv1.RouteError {
 	for _, detail := range s.Details() {
 		if found, ok := detail.(*clusterv1.RouteError); ok {
@@ -140,9 +140,9 @@ func Spent(cause error) error { return &spentError{cause} }
 func (e *spentError) Error() string { return e.cause.Error() }
 func (e *spentError) Unwrap() error { return e.cause }
 
-// edge converts an error into the one that the client gets. Pyroscope's clients retry every code except INVALID_ARGUMENT up to 50
-// times, follow leader hints in error details, and do not handle ABORTED. This function therefore drops all details, and returns
-// only INVALID_ARGUMENT, UNAVAILABLE, INTERNAL, CANCELLED or DEADLINE_EXCEEDED.
+// edge converts an internal error into the one that the client gets. Pyroscope's clients retry every code except INVALID_ARGUMENT up to 50 times, follow
+// leader hints in error details, and do not handle ABORTED. This function therefore drops all details, and returns only INVALID_ARGUMENT, UNAVAILABLE,
+// INTERNAL, CANCELLED or DEADLINE_EXCEEDED.
 func (f *Fanout) edge(caller, inner context.Context, name string, err error) error {
 	var spent *spentError
 	s := nodeclient.AsStatus(err)
@@ -150,7 +150,7 @@ func (f *Fanout) edge(caller, inner context.Context, name string, err error) err
 		return f.Ended(caller, inner, name, err)
 	}
 	if IsOverload(err) {
-		if !wirecodec.IsNoMemory(err) { // a read that lacks memory waits and runs again
+		if !wirecodec.IsNoMemory(err) { // a lack of memory is not counted as overload, because the read waits and runs again
 			f.CountOverload(name)
 		}
 		return &overloadError{err}

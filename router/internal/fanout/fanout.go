@@ -34,7 +34,7 @@ const immediateReroutes = 3
 // overloadRetryTimeout is how long a read keeps trying other replicas after one refused it because of overload.
 const overloadRetryTimeout = 500 * time.Millisecond
 
-// Span is a part of the hash space that a request touches.
+// Span is an interval of hash values that a request touches. Each tenant's shard and each stream hashes to one value, called a point.
 type Span struct {
 	Keyspace clusterv1.Keyspace
 	// Hi is exclusive; 0 stands for the end of the space.
@@ -53,7 +53,7 @@ func TenantSpan(tenant string) Span {
 	return Span{clusterv1.Keyspace_KEYSPACE_TENANT, lo, hi}
 }
 
-// PointSpan returns the span of a single point: a tenant's shard, or a stream if the tenant is empty.
+// PointSpan returns the span that holds only the hash value of a tenant's shard, or of a stream if the tenant is empty.
 func PointSpan(tenant string, shard uint32) Span {
 	keyspace, point := clusterv1.BlockPoint(tenant, shard)
 	return Span{keyspace, point, point + 1}
@@ -72,8 +72,8 @@ type Part struct {
 // duplicate responses do no harm.
 type Ask func(ctx context.Context, node nodev1.NodeServiceClient, p Part) (Take, error)
 
-// Take stores the response for one Part. Only one Take runs for any given point of the hash space, but the Takes of different Parts
-// run concurrently.
+// Take stores the response for one Part. If two replicas respond for the same Part, only one of their Take functions runs. The Take functions of different
+// Parts run concurrently.
 type Take func() error
 
 // panicText is the log message for a panic during a call to a node.
@@ -129,8 +129,8 @@ func (f *Fanout) Rounds(ctx context.Context, call Call, budget time.Duration, sp
 	return nil
 }
 
-// RunEach is like Run, for requests whose parts are independent. A failed part does not cancel the others. Instead, RunEach passes the
-// spans and the error of that part to the callback in its last parameter. The callback may be called concurrently.
+// RunEach is like Run, for requests whose parts are independent. A failed part does not cancel the others. Instead, RunEach passes its spans and its error to
+// the callback lost, which may be called concurrently.
 func (f *Fanout) RunEach(ctx context.Context, call Call, spans []Span, ask Ask, lost func([]Span, error)) {
 	if len(spans) == 0 {
 		return

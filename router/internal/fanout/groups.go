@@ -17,8 +17,8 @@ import (
 	"github.com/skerrydb/skerry/router/internal/nodeclient"
 )
 
-// Group sends a call to the group with the given id, regardless of the ranges that the group owns. It tries each replica at most once.
-// The optional callback named again restricts retries: after an error, the next replica is tried only if the callback returns true.
+// Group sends a call to the group with the given id, regardless of the ranges that the group owns. It tries each replica at most once. If the callback again
+// is not nil, the next replica is tried only after errors for which again returns true.
 func (f *Fanout) Group(ctx context.Context, call Call, id uint64, slots chan struct{}, again func(error) bool, ask Ask) (err error) {
 	defer f.background.Recover(panicText, call.Name, &err)
 	j := &job{Fanout: f, call: call, ask: ask, slots: slots}

@@ -94,9 +94,8 @@ type groupCall struct {
 	call  string
 }
 
-// The method after returns the timeout for one attempt of a write: twice the group's 95th percentile latency, or the given minimum if
-// that is longer. It returns 0 (no timeout) if too many writes have been abandoned recently. Each call also counts as one write for
-// giveUpShare.
+// after returns the timeout for one attempt of a write: twice the group's 95th percentile latency, but not below least. It returns 0 (no timeout) if too many
+// writes have been abandoned recently. Each call earns back the fraction giveUpShare of one abandoned write.
 func (g *giveUps) after(write groupCall, least time.Duration) time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()

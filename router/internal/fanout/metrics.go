@@ -2,7 +2,6 @@ package fanout
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// fanoutMetrics count calls to nodes.
 type fanoutMetrics struct {
 	attempts, spent, overloaded, hedges, received *prometheus.CounterVec
 }

@@ -51,8 +51,7 @@ type replicas struct {
 	// rests holds the time until which each failed replica is avoided.
 	rests map[replicaKey]time.Time
 	turns int64
-	// Two maps track replication lag. fronts holds the highest log index that any replica of each group has applied. The field behind
-	// records whether each replica was lagging at its last GroupStatus call.
+	// These maps track replication lag: fronts holds each group's highest applied log index, and behind marks the replicas that lagged when last asked.
 	fronts map[uint64]front
 	behind map[replicaKey]bool
 }
@@ -67,7 +66,6 @@ type host struct {
 	askedAt time.Time
 }
 
-// replicaKey identifies one replica by its group and node.
 type replicaKey struct {
 	group uint64
 	node  string
@@ -185,7 +183,7 @@ func (r *replicas) failed(m *clusterv1.Map, call Call, group uint64, node string
 	}
 }
 
-// overtaken records that a replica was much slower than a second replica that got the same call as a hedge.
+// overtaken makes the router avoid a replica that was much slower than a second replica that got the same call.
 func (r *replicas) overtaken(m *clusterv1.Map, group uint64, node string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -26,8 +26,7 @@ const (
 type front struct {
 	// due is a log index that every replica should have applied by now, because some replica applied it long enough ago.
 	due uint64
-	// These two fields hold a sample of the highest known index, and the time of that sample. Once the sample is behindAfter old, it is
-	// moved to the field due.
+	// next is the value that newest had at the time at. Once that sample is behindAfter old, it becomes the new value of due.
 	next   uint64
 	at     time.Time
 	newest uint64

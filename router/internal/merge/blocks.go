@@ -21,8 +21,8 @@ import (
 	"github.com/skerrydb/skerry/proto/wirecodec"
 )
 
-// Blocks collects the blocks of a query, as one sorted list for each group's response. If a point of the hash space is read more
-// than once, only the blocks from the latest read are kept.
+// Blocks collects the blocks of a query, as one sorted list for each group's response. If a stream or a tenant's shard is read more than once, only the blocks
+// from the latest read are kept.
 type Blocks struct {
 	size *Size
 
@@ -64,8 +64,8 @@ func (f *Blocks) drop(which func(*nodev1.EncodedBlock) bool) {
 	}
 }
 
-// placeOf returns the point of the hash space where a block was found: the point of its stream if the block is waiting in an outbox,
-// and otherwise the point of its own tenant and shard.
+// placeOf returns the hash value under which a block was found: that of its stream if the block is waiting in the stream's outbox, and otherwise that of its
+// own tenant and shard.
 func placeOf(block *nodev1.EncodedBlock) (clusterv1.Keyspace, uint64) {
 	if block.GetTransfer() != 0 {
 		return clusterv1.BlockPoint("", block.GetShard())
@@ -73,9 +73,8 @@ func placeOf(block *nodev1.EncodedBlock) (clusterv1.Keyspace, uint64) {
 	return clusterv1.BlockPoint(block.GetTenant(), block.GetShard())
 }
 
-// visible merges the lists of blocks. It omits a block in a stream's outbox if the tenant's group had already accepted that block's
-// transfer, because the response of the tenant's group then holds the same data. Before calling visible, the caller must reread all
-// points that Blocks.stale returns.
+// visible merges the lists of blocks. It omits a block in a stream's outbox if the tenant's group had already accepted that block's transfer, because the
+// response of the tenant's group then holds the same data. The caller must first reread everything that Blocks.stale returns.
 func (f *Blocks) visible() ([]*nodev1.EncodedBlock, error) {
 	waiting := func(block *nodev1.EncodedBlock) bool { return block.GetTransfer() != 0 }
 	if slices.ContainsFunc(f.lists, func(list []*nodev1.EncodedBlock) bool { return slices.ContainsFunc(list, waiting) }) {
@@ -197,8 +196,8 @@ func appendHead(to, block []byte) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(to, blocksField, protowire.BytesType), uint64(len(block)))
 }
 
-// Attach makes a call's empty response encode as the given blocks; see blocksField. The blocks of a large response are not copied:
-// gRPC sends them from where they are, so they must not change.
+// Attach adds encoded blocks to an empty response without decoding them; see blocksField. The blocks of a large response are passed to gRPC without a copy, so
+// the caller must not modify them afterwards.
 func Attach(ctx context.Context, response proto.Message, blocks [][]byte) {
 	size, content := 0, 0
 	for _, block := range blocks {
@@ -224,5 +223,5 @@ func Attach(ctx context.Context, response proto.Message, blocks [][]byte) {
 	share.Send(pieces)
 }
 
-// sharedBytes is the size of a response from which its blocks are sent without a copy.
+// sharedBytes is the response size at which Attach stops copying the blocks.
 const sharedBytes = 128 << 10

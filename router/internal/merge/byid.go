@@ -35,7 +35,7 @@ func NewByID(list *metastorev1.BlockList, size *Size) *ByID {
 	return f
 }
 
-// First returns the span to read in the first round: the hash space point of the blocks' tenant and shard.
+// First returns the span to read in the first round, which covers only the blocks' tenant and shard.
 func (f *ByID) First() []fanout.Span { return f.places[:1] }
 
 // Missing returns the ids that have not been found yet. It takes the lock because the slower of two hedged calls may still be

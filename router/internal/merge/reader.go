@@ -38,7 +38,7 @@ const (
 
 // Collected accumulates the responses of a query. Its methods are called only between read rounds.
 type Collected interface {
-	// stale returns the points that were read too early to be consistent with the other responses.
+	// stale returns the streams and tenant shards that were read too early to be consistent with the other responses.
 	stale() stale
 	// forget drops the results for the spans, which are about to be read again.
 	forget(spans spanSet)
@@ -109,7 +109,7 @@ func (a *agreement) next() ([]fanout.Span, error) {
 	return a.all, nil
 }
 
-// reread drops the results of the stale points and returns their spans. Other points are not read again.
+// reread drops the results of the stale streams and tenant shards, and returns their spans so that only they are read again.
 func (a *agreement) reread(behind stale) ([]fanout.Span, error) {
 	if a.rereads == maxRereads {
 		a.log.Warn("the groups that own streams and the groups that own tenants disagree about which blocks were transferred", zap.String("call", a.call),
@@ -149,8 +149,8 @@ type Plan struct {
 	Spans []fanout.Span
 	// Strict asks for one snapshot of all spans.
 	Strict bool
-	// Rest is optional, and not for strict queries. It is called after the spans have been read. It adds the responses that the query
-	// has from elsewhere, and returns further spans to read.
+	// Rest, if set, is called once after Spans have been read. It adds responses that were fetched in another way, such as by a call shared with other
+	// queries, and returns the spans that are still unread. Strict queries must not set it.
 	Rest func() ([]fanout.Span, error)
 }
 
@@ -167,7 +167,7 @@ func (r *Reader) Read(ctx context.Context, call fanout.Call, budget time.Duratio
 		})
 	r.metrics.rereads.WithLabelValues(call.Name).Observe(float64(a.rounds))
 	if wirecodec.IsNoMemory(err) {
-		into.reset() // the query waits for memory, and must hold none meanwhile
+		into.reset() // the query will wait for memory, so it must release what it holds
 	}
 	return err
 }
@@ -232,13 +232,13 @@ func (a *Size) Used() int { return int(a.used.Load()) }
 // release subtracts bytes that Add has counted.
 func (a *Size) release(bytes int) { a.used.Add(-int64(bytes)) }
 
-// unreservedBytes limits each response from another process to a call that has no memory set aside for it.
+// unreservedBytes limits the size of a remote node's response if the query has not reserved memory for a larger one.
 const unreservedBytes = 4 << 20
 
 // Limit is the size limit of one call to a node.
 type Limit struct {
 	Bytes uint64
-	// loweredFor is the call's memory if that has lowered the limit. It is nil if the limit is that of the response.
+	// loweredFor is the query's memory reservation if Bytes was lowered to unreservedBytes for lack of reserved memory. Otherwise it is nil.
 	loweredFor *wirecodec.Share
 }
 
@@ -251,8 +251,8 @@ func (a *Size) Limit(ctx context.Context, node nodev1.NodeServiceClient) Limit {
 	return Limit{Bytes: unreservedBytes, loweredFor: wirecodec.ShareOf(ctx)}
 }
 
-// Explain turns a node's refusal of a lowered limit into a lack of memory, so that the query waits and runs again. If the request was
-// invalid for another reason, that run fails with the node's error. A timeout of the query is not worth a second run.
+// Explain converts INVALID_ARGUMENT into an out-of-memory error if the limit was lowered, so that the query waits for memory and runs again. If the request
+// was invalid for another reason, the second run fails with the node's error. Timeouts are returned unchanged.
 func (l Limit) Explain(err error) error {
 	if l.loweredFor != nil && status.Code(err) == codes.InvalidArgument && !isTimeout(status.Convert(err)) {
 		return fanout.Overloaded(l.loweredFor.Lack())
@@ -260,8 +260,8 @@ func (l Limit) Explain(err error) error {
 	return err
 }
 
-// isTimeout reports whether a node's INVALID_ARGUMENT means that the query took too long. Such an error has a detail. Older nodes send
-// none, so only their text tells.
+// isTimeout reports whether a node's INVALID_ARGUMENT means that the query took too long. Current nodes attach an error detail in that case. For older nodes,
+// which attach none, it checks the message.
 func isTimeout(s *status.Status) bool {
 	return len(s.Details()) > 0 || strings.Contains(s.Message(), "the query takes longer")
 }

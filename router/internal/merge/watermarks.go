@@ -17,12 +17,12 @@ type transferPair struct {
 	tenant string
 }
 
-// The methods source and destination return the points of the hash space that the pair's transfers leave from and arrive at.
+// source and destination return the spans of the stream that sends the pair's transfers, and of the tenant's shard that receives them.
 func (p transferPair) source() fanout.Span      { return fanout.PointSpan("", p.stream) }
 func (p transferPair) destination() fanout.Span { return fanout.PointSpan(p.tenant, p.stream) }
 
-// watermark is the sequence number of a transfer. When a stream is reset to an older state, its incarnation increases and the numbering
-// restarts. The zero watermark is less than all others.
+// watermark is the sequence number of a transfer, which moves compacted blocks from a stream to a tenant's group. When a stream is reset to an older state,
+// its incarnation increases and the numbering restarts. The zero watermark is less than all others.
 type watermark struct{ incarnation, number uint64 }
 
 func (w watermark) less(other watermark) bool {
@@ -46,7 +46,7 @@ func acceptedOf(row *nodev1.AcceptedWatermark) watermark {
 	return watermark{row.GetIncarnation(), row.GetAccepted()}
 }
 
-// watermarks holds the transfer watermarks from all responses of a query.
+// watermarks holds, from all responses of a query, the numbers of the last transfers that streams have issued and tenants have accepted.
 type watermarks struct {
 	issued   []*nodev1.IssuedWatermark
 	accepted []*nodev1.AcceptedWatermark
@@ -85,13 +85,13 @@ func (w *watermarks) issuedByPair() map[transferPair]*nodev1.IssuedWatermark {
 	return found
 }
 
-// stale lists the points of the hash space that a query must read again. A point is stale if it was read before a transfer, while the
-// group at the other end of that transfer was read after it. The lists are sorted and have no duplicates.
+// stale lists the streams and tenant shards that a query must read again. Each was read before a transfer, while the other end of that transfer was read after
+// it. The lists are sorted and have no duplicates.
 type stale struct{ streams, tenants []fanout.Span }
 
 func (s stale) spans() []fanout.Span { return slices.Concat(s.streams, s.tenants) }
 
-// stale finds the points to read again. For each pair of stream and tenant, it checks this invariant on the numbers of the last
+// stale finds the streams and tenant shards to read again. For each pair of stream and tenant, it checks this invariant on the numbers of the last
 // finished, accepted and issued transfer (see "Consistency" in router/DESIGN.md):
 //
 //	finished ≤ accepted ≤ issued

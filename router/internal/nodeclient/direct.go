@@ -24,7 +24,7 @@ func Direct(server nodev1.NodeServiceServer) nodev1.NodeServiceClient {
 	return direct{nodev1.NewNodeServiceClient(directConn{server}), server}
 }
 
-// direct has methods of its own for the calls that are frequent or large, which copy nothing. All other calls go through directConn.
+// direct implements the frequent or large calls itself, without copying messages. All other calls go through directConn.
 type direct struct {
 	nodev1.NodeServiceClient
 	server nodev1.NodeServiceServer
@@ -35,7 +35,7 @@ type directConn struct{ server nodev1.NodeServiceServer }
 
 func (c directConn) Invoke(ctx context.Context, method string, in, out any, _ ...grpc.CallOption) error {
 	methods, name := nodev1.NodeService_ServiceDesc.Methods, path.Base(method)
-	// The method exists, because the only caller is the client that was generated with this list.
+	// The lookup cannot fail, because the only caller is the generated client of the same service.
 	handler := methods[slices.IndexFunc(methods, func(m grpc.MethodDesc) bool { return m.MethodName == name })].Handler
 	response, err := handler(c.server, ctx, func(request any) error {
 		proto.Merge(request.(proto.Message), in.(proto.Message))

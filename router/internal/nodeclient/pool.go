@@ -102,18 +102,17 @@ type Pool struct {
 	closed      bool
 }
 
-// connection is the pool's connection to one address.
 type connection struct {
 	channel *grpc.ClientConn
 	client  nodev1.NodeServiceClient
 	calls   atomic.Int64 // calls in flight
 	used    time.Time    // guarded by the pool's mu
-	// These fields cache the last NamedClient and its arguments. They are guarded by the pool's mu.
+	// named caches the last result of NamedClient, and meant and demanded are its arguments. The pool's mu guards all three.
 	meant    nodev1.Names
 	demanded bool
 	named    nodev1.NodeServiceClient
 
-	// The fields below are used by Pool.renew. The field place is the resolver that gives gRPC the address to dial.
+	// Pool.renew uses the fields below to force a reconnect. place is the resolver that tells gRPC which address to dial.
 	place  *manual.Resolver
 	dialed string
 	called atomic.Bool // a call was made since the last renewal
@@ -210,8 +209,7 @@ func (p *Pool) connection(address string) (*connection, error) {
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", address, err)
 	}
-	// This client's calls do not name the id of the intended node. Their headers still tell the node that the caller runs a release that
-	// is able to send that id.
+	// This client's calls do not name the intended node. Their headers still show the node that the caller's release supports such names.
 	c.channel, c.client = channel, nodev1.NamedClient(channel, nodev1.Names{}, false)
 	p.connections[address] = c
 	return c, nil
@@ -312,7 +310,6 @@ func (n pooledNodes) NodeClient(node *clusterv1.Node) (nodev1.NodeServiceClient,
 	return n.pool.Client(node.GetApiAddress())
 }
 
-// nodeIn implements namedNodes.
 func (n pooledNodes) nodeIn(cluster *clusterv1.Cluster, node *clusterv1.Node) (nodev1.NodeServiceClient, error) {
 	if n.own != nil && node.GetNodeId() == n.ownID {
 		return n.own, nil

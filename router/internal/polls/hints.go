@@ -24,9 +24,8 @@ const (
 	hintLifeMin, hintLifeMax = time.Second, 5 * time.Second
 	// A group whose call failed is probed again after this time.
 	failureRest = 2 * time.Second
-	// If a group assigns no job in this many consecutive offers of worker slots, the router ignores the group's claim to have due work,
-	// until it next probes the group or sends it job reports. Otherwise every poll would offer its slots to a group that claims to have
-	// due work but never assigns it.
+	// emptyOffersMax is how many offers of worker slots in a row a group may leave unused. After that, the router assumes that the group has no due work,
+	// until it next probes the group or sends it job reports. Otherwise a group that reports due work but never assigns it would get every poll's slots.
 	emptyOffersMax = 2
 )
 
@@ -46,7 +45,7 @@ type hint struct {
 	probing bool
 	// emptyOffers counts consecutive offers that returned no job.
 	emptyOffers int
-	// The field failed is when a call last failed.
+	// failed is when a call to the group last failed.
 	failed time.Time
 }
 
@@ -119,8 +118,7 @@ func (h *hints) startOffers(slots int, reportsTo uint64) []offers.Offer {
 	return chosen
 }
 
-// change applies the given callback to the hint of the offer's group, and stops counting the offer's slots as offered to that group. It
-// does nothing if the group has left the map.
+// change stops counting an offer's slots as offered, and calls update on the group's hint. It does nothing if the group has left the map.
 func (h *hints) change(offer offers.Offer, update func(*hint)) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -158,7 +156,7 @@ func (h *hints) fail(offer offers.Offer) {
 	h.change(offer, func(g *hint) { g.Due, g.updated, g.failed, g.probing = nil, time.Time{}, time.Now(), false })
 }
 
-// responds reports whether a group has responded since its last failure. Otherwise the router would have to probe it before an offer.
+// responds reports whether a group has responded since its last failure, so that it can get an offer without being probed first.
 func (h *hints) responds(group uint64) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()

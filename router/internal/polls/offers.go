@@ -188,8 +188,7 @@ func (p *poll) probe(ctx context.Context, m *clusterv1.Map) {
 	all.Wait()
 }
 
-// call sends a request to the leader of the request's group. After an error it may try another replica. The optional callback named
-// again restricts such retries to the errors for which it returns true.
+// call sends a request to the leader of the request's group. After an error it tries another replica, if again is nil or returns true for the error.
 func (p *poll) call(
 	ctx context.Context, call fanout.Call, calls chan struct{}, again func(error) bool, request *nodev1.PollCompactionRequest,
 ) (response *nodev1.PollCompactionResponse, err error) {

@@ -22,7 +22,7 @@ const (
 	reportBytesEach = 16 << 20
 )
 
-// place is a point of the hash space.
+// place is a hash value in the keyspace of streams or of tenants. It determines which group owns a job.
 type place struct {
 	keyspace clusterv1.Keyspace
 	point    uint64
@@ -30,7 +30,7 @@ type place struct {
 
 // reports is a batch of job status updates. Each group gets its share of the batch in a single call.
 type reports struct {
-	// byPoint maps the hash space point of each job to the indexes of the job's updates. The field spans lists the same points.
+	// byPoint maps the hash value of a job's tenant and shard to the indexes of the updates for it. spans lists the same hash values, for routing.
 	byPoint map[place][]int
 	spans   []fanout.Span
 }
@@ -46,7 +46,7 @@ func (r *reports) add(at fanout.Span, update int) {
 	r.byPoint[key] = append(r.byPoint[key], update)
 }
 
-// This method returns the indexes of the updates whose jobs lie in the given Part, in ascending order.
+// of returns the indexes of the updates whose jobs lie in the given Part, in ascending order.
 func (r *reports) of(part fanout.Part) []int {
 	var mine []int
 	for _, ref := range part.Refs {

@@ -25,8 +25,8 @@ import (
 const (
 	// pollSlotsMax caps the slots that one poll fills, whatever the worker requests. No real worker has this many threads.
 	pollSlotsMax = 1024
-	// If a group does not respond, the router itself returns assignments for that group's running jobs. keptLease is the lease duration
-	// in those assignments. The router does not know the real expiry time, but workers ignore the value anyway.
+	// keptLease is the lease duration in the assignments that the router makes up for running jobs whose group does not respond. The router does not know the
+	// real expiry time, but workers ignore the value anyway.
 	keptLease = 15 * time.Second
 )
 
@@ -84,7 +84,7 @@ func (s *Service) PollCompactionJobs(ctx context.Context, request *metastorev1.P
 	budget := deadline.Sub(start)
 
 	slots := int(min(request.GetJobCapacity(), pollSlotsMax))
-	// An undelivered result fails the poll, so results may take all the time. Other reports leave some for the offers.
+	// A job result that is not delivered fails the poll, so results may use nearly all of the timeout. Progress reports leave time for the offers.
 	forReports := budget * 5 / 8
 	if slices.ContainsFunc(p.updates, isResult) {
 		forReports = budget * 15 / 16
@@ -117,7 +117,7 @@ func (s *Service) PollCompactionJobs(ctx context.Context, request *metastorev1.P
 type poll struct {
 	*Service
 	updates []*metastorev1.CompactionJobStatusUpdate
-	points  []fanout.Span // the hash space point of each update's job; zero for ignored updates
+	points  []fanout.Span // for each update, the span that routes it to its job's group; zero for ignored updates
 	reports reports
 	probed  bool
 	// unsent holds the slot offers that were chosen before the job reports were sent. The poll sends these offers only after the groups
@@ -136,7 +136,7 @@ type poll struct {
 	jobs     []*metastorev1.CompactionJob
 }
 
-// newPoll maps each update to the point of its job, and sets malformed updates aside.
+// newPoll finds the span that routes each update to its job's group, and sets malformed updates aside.
 func newPoll(s *Service, updates []*metastorev1.CompactionJobStatusUpdate) *poll {
 	p := &poll{Service: s, updates: updates, points: make([]fanout.Span, len(updates)), answered: make([]bool, len(updates))}
 	strange := map[string]bool{}
@@ -286,7 +286,6 @@ func levelLabel(level uint32) string {
 	return fmt.Sprint(level)
 }
 
-// pollMetrics count polls of compaction workers.
 type pollMetrics struct {
 	polls, updates, offers, jobs, unreachable *prometheus.CounterVec
 	probes                                    prometheus.Counter

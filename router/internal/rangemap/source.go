@@ -31,7 +31,7 @@ var ErrNoMap = errors.New("no range map")
 // NoClusterError means that nodes respond, but none of them belongs to a cluster yet.
 type NoClusterError struct {
 	told string
-	// The field certain is true if every seed responded. Waiting longer then cannot help, because an operator must first create a cluster.
+	// certain is true if every seed responded. Waiting longer then cannot help, because an operator must first create a cluster.
 	certain bool
 }
 
@@ -191,7 +191,6 @@ func (s *Source) Learn(hints []*clusterv1.Range) {
 	}
 }
 
-// read reads the map once.
 func (s *Source) read(ctx context.Context) error {
 	err := s.ask(ctx)
 	result := "ok"

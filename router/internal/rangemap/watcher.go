@@ -31,7 +31,7 @@ const (
 	watchStable = 10 * time.Second
 	// While a watch is open, the router still polls the map, but watchedPollTurns times less often.
 	watchedPollTurns = 10
-	// After a watch on a node has failed, that node is the last choice for a new watch for the duration watchAvoidFor.
+	// watchAvoidFor is how long a node remains the last choice for a new watch after a watch on it has failed.
 	watchAvoidFor = time.Minute
 	// If the router gets a new map version from another source, watchLag is how long the watch may take to deliver that version too.
 	watchLag = 2 * time.Second
@@ -54,14 +54,13 @@ type Watcher struct {
 	interval time.Duration
 
 	mu sync.Mutex
-	// The function end cancels the open stream. It is nil if no stream is open.
+	// end cancels the open stream. It is nil if no stream is open.
 	end context.CancelCauseFunc
 	// version is the last map version received on the stream.
 	version uint64
 	// fresh is when a node last sent the map or confirmed that it is current.
 	fresh time.Time
-	// The field successor is the id of a cluster that has superseded the router's cluster. The field foreign is the id of any other
-	// cluster that responds in place of the router's cluster.
+	// successor is the id of a cluster that has superseded the router's cluster. foreign is the id of any other cluster that responds in its place.
 	successor, foreign string
 
 	identifying atomic.Bool

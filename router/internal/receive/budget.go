@@ -20,7 +20,7 @@ const (
 	// A public call counts as tiny if it needs at most tinyBytes of memory. Tiny calls, except for queries, are still admitted when the
 	// Budget is too full for other public calls.
 	tinyBytes = 512 << 10
-	// Each separate share is 1/sharePart of the Budget's size.
+	// Each of the four separate memory allowances (see Budget) is 1/sharePart of the Budget's size.
 	sharePart = 16
 )
 
@@ -46,10 +46,10 @@ const (
 //
 // Queries never count as tiny. Thousands of them may be queued, and they must not use up the memory that AddBlock calls need.
 //
-// Four kinds of calls have a small share of their own instead, beside this memory. Calls without a token must not be able to stop other
-// calls. GetTenant must not be stopped by other calls, because a query-frontend then reads the wrong storage and shows no error. So it
-// has one share for callers with a token, and one for callers without. It holds that memory while it calls TenantStats on nodes, so
-// TenantStats needs another share: otherwise two processes that are both router and node could block each other.
+// Four kinds of calls each have a small separate share instead. Calls without a token have one, so that they cannot starve other calls.
+// GetTenant has two, for callers with and without a token: if GetTenant fails, a query-frontend silently reads the wrong storage.
+// TenantStats has the fourth, because GetTenant holds its memory while it calls TenantStats on nodes. If both used the same share, two
+// processes that are both router and node could block each other.
 type Budget struct {
 	bytes int64
 	used  atomic.Int64
@@ -97,7 +97,7 @@ func isGetTenant(route string) bool {
 	return route == metastorev1.TenantService_GetTenant_FullMethodName
 }
 
-// account returns the counter of the memory that a call takes from.
+// account returns the counter that a call's memory is charged to: the main budget, or one of the four separate shares.
 func (m *method) account(ctx context.Context) *atomic.Int64 {
 	switch anonymous := m.port.Anonymous != nil && m.port.Anonymous(ctx); {
 	case anonymous && isGetTenant(m.route):
@@ -132,7 +132,7 @@ func (c *call) mark(bytes int64) int64 {
 	return c.budget.bytes / 16 * sixteenths
 }
 
-// take reserves bytes. It reserves nothing and returns false if the total in use would exceed the parameter mark.
+// take reserves bytes. It reserves nothing and returns false if the total in use would exceed the limit given in mark.
 func (c *call) take(bytes, mark int64) bool {
 	for {
 		used := c.used.Load()

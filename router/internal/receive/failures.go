@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	// A run of failures ends after runGap without one. The gap exceeds a query's timeout, so that a single client keeps a run going.
+	// A run is a series of failures, and ends after runGap without one. runGap exceeds a query's timeout, so one failing client keeps a run going.
 	runGap = 20 * time.Second
-	// A run names at most runTenants tenants.
+	// runTenants limits how many affected tenants are recorded for a run of failures.
 	runTenants = 20
 	// A client that cancels a call within cancelMargin of the call's deadline has timed out.
 	cancelMargin = 100 * time.Millisecond

@@ -66,7 +66,7 @@ func NewPublicGuard(bounds Bounds, log *zap.Logger) *guard {
 		limits: &limits{
 			writes: newLimiter(bounds.Writes, bounds.QueuedWrites, refused.WithLabelValues("write")),
 			reads:  newLimiter(bounds.Reads, bounds.QueuedReads, refused.WithLabelValues("read")),
-			// GetTenant is never refused here. Its share of the memory for requests bounds its queue.
+			// This limiter's queue is practically unbounded, so it never refuses GetTenant. The memory reserved for GetTenant limits the queue instead.
 			getTenant: newLimiter(bounds.Reads, math.MaxInt32/4, refused.WithLabelValues("read")),
 		},
 	}

@@ -60,7 +60,7 @@ type call struct {
 	// held is how many bytes the call has reserved, and used is the counter of the budget that includes them.
 	held int64
 	used *atomic.Int64
-	// request is the request's message. refused is the same if the message could not be received.
+	// request is the message that the request is decoded into. refused points to the same message if receiving it failed, and is nil otherwise.
 	request, refused any
 	// prefix precedes each message: whether it is compressed, and its length.
 	prefix [5]byte

@@ -25,7 +25,7 @@ type Port struct {
 	MaxBytesOf func(route string) int
 	// Timeout is how long a client may take to send the next piece of its request.
 	Timeout time.Duration
-	// Anonymous reports whether a call belongs to the share of calls without a token. It may be nil.
+	// Anonymous reports whether a call has no token. Such calls get a separate, small share of the memory. The field may be nil.
 	Anonymous func(context.Context) bool
 }
 

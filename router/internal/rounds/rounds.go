@@ -26,14 +26,14 @@ import (
 )
 
 const (
-	// timeout limits a round, and so what a query can lose by waiting for one.
+	// timeout limits the duration of a round, and with it the delay that waiting for a round can add to a query.
 	timeout = time.Second
 	// maxQueryBytes is the size of the largest query that may join a round.
 	maxQueryBytes = 4 << 10
-	// The more groups a round calls, the more queries should share it. So a round that had several queries is followed by a gap as long
-	// as the round, but at most gapPerGroup for each group beyond two, and at most longestGap.
+	// After a round with several queries, the next round is delayed so that more queries can join it. The delay is the duration of the round, but at most
+	// gapPerGroup for each group beyond two, and at most longestGap: sharing saves more if there are many groups.
 	gapPerGroup, longestGap = 5 * time.Millisecond, 20 * time.Millisecond
-	// Rounds pause for shortPause after one that served less than half of its queries, and for longPause after a node did not know the call.
+	// Sharing is off for shortPause after a round that served under half of its queries, and for longPause if a node lacks the QueryStreams RPC.
 	shortPause, longPause = time.Second, time.Minute
 )
 
@@ -66,19 +66,18 @@ type round struct {
 	started, ended chan struct{}
 }
 
-// Seat is the place of one distinct query in a round.
+// Seat is the entry of one query in a round. Identical queries share a Seat.
 type Seat struct {
 	round *round
-	// parts is complete when the round has ended. It is empty if the round has failed.
+	// parts holds each group's response to this query. It is complete once the round has ended, and empty if the round has failed.
 	parts []Part
-	// result and err are set before done is closed. Both are nil if the query's caller has left, or the query was refused for load.
+	// result and err are set before done is closed. Both stay nil if the first caller gave up or was refused because of overload.
 	result *Result
 	err    error
 	done   chan struct{}
 }
 
-// Part is what one group returned for one query. A nil Response, or one with neither blocks nor labels, means that the query must
-// read the group's spans alone.
+// Part is what one group returned for one query. If Response is nil, or has neither blocks nor labels, the query must call that group itself.
 type Part struct {
 	fanout.Part
 	Response *nodev1.StreamsResponse
@@ -105,8 +104,8 @@ func (r *Rounds) Collectors() []prometheus.Collector {
 	return []prometheus.Collector{r.queries, r.sizes}
 }
 
-// Do returns the result of a query. It calls read, unless an identical query delivers the result. If read gets a seat, it must take
-// the streams' responses from there. With a nil seat it reads everything itself.
+// Do returns the result of a query. It calls read, unless it can reuse the result of an identical query. If read gets a Seat, it must get the responses of the
+// groups with streams from Seat.Collect. If the Seat is nil, read calls all groups itself.
 func (r *Rounds) Do(ctx context.Context, query *nodev1.StreamsQuery, read func(*Seat) (*Result, error)) (*Result, error) {
 	seat, first := r.join(query)
 	defer r.leave()
@@ -121,13 +120,13 @@ func (r *Rounds) Do(ctx context.Context, query *nodev1.StreamsQuery, read func(*
 			return nil, seat.err
 		}
 		if seat.result == nil || !wirecodec.ShareOf(ctx).TryTake(int64(seat.result.Bytes)) {
-			return read(nil) // Independent: this caller may wait longer than the first one
+			return read(nil) // Invariant Independent: this caller may have a later deadline than the first one
 		}
 		r.queries.WithLabelValues("identical").Inc()
 		return seat.result, nil
 	}
 	defer close(seat.done)
-	// Fresh: identical queries may join until the round starts, so nothing may be read for them before.
+	// Invariant Fresh: identical queries may join until the round starts. Reading before that could miss writes that preceded those queries.
 	if err := await(ctx, seat.round.started); err != nil {
 		return nil, err
 	}
@@ -167,8 +166,8 @@ func await(ctx context.Context, closed <-chan struct{}) error {
 	}
 }
 
-// join gives a query a seat in the next round, and reports whether it is the first in that seat. A query gets no seat if it is the only
-// one in progress, because it would share its round with nobody.
+// join adds a query to the next round, and reports whether no identical query has joined before it. The Seat is nil if the query is too large, if sharing is
+// paused, or if no other query is in progress to share the round with.
 func (r *Rounds) join(query *nodev1.StreamsQuery) (seat *Seat, first bool) {
 	key, err := query.MarshalVT()
 	r.mu.Lock()
@@ -209,7 +208,7 @@ func (r *Rounds) runFrom(ctx context.Context, current *round) {
 	for pause := time.Duration(0); current != nil; {
 		close(current.started)
 		began := time.Now()
-		if pause > 0 { // these queries have waited for one bad round already
+		if pause > 0 { // skip this round, because its queries have already waited for one that went badly
 			pause = 0
 			r.queries.WithLabelValues("alone").Add(float64(len(current.seats)))
 		} else {
@@ -232,7 +231,7 @@ func (r *Rounds) runFrom(ctx context.Context, current *round) {
 	}
 }
 
-// run calls the groups and deals out their responses. It returns how long rounds should pause.
+// run calls the groups and passes each query its responses. It returns how long sharing should pause.
 func (r *Rounds) run(ctx context.Context, current *round) (pause time.Duration) {
 	var mu sync.Mutex
 	ask := func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
@@ -258,7 +257,8 @@ func (r *Rounds) run(ctx context.Context, current *round) (pause time.Duration) 
 			return nil
 		}, nil
 	}
-	// The round ends before the fanout's own timeout, because it is no failed request: its queries go on alone.
+	// The round uses a shorter timeout than the fanout's, so that a slow round does not count as a failed request. Its queries then call the groups
+	// themselves.
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	err := r.fanout.Guard(fanout.QueryStreamsCall.Name, func() error {
