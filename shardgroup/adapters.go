@@ -13,7 +13,6 @@ import (
 // reasons: the host and the member are created before most of the components that they call, and the callbacks must not become
 // exported methods of Node.
 
-// forHost implements the callbacks of the Raft host.
 type forHost struct{ node *Node }
 
 func (h forHost) FirstMap() *clusterv1.RangeMap { return h.node.cluster.FirstMap() }
@@ -66,7 +65,6 @@ func (h forHost) Quarantine(block *metastorev1.BlockMeta, reason error) {
 
 func (h forHost) Fail(err error) { h.node.fail(err) }
 
-// forMember implements the callbacks of membership.Member.
 type forMember struct{ node *Node }
 
 func (m forMember) Report(ctx context.Context) *nodev1.NodeReport { return m.node.report(ctx) }

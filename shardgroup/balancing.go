@@ -31,7 +31,7 @@ func (s service) PlanRebalance(ctx context.Context, request *nodev1.PlanRebalanc
 	return answer, fault.ToStatus(err, clusterv1.DirectoryGroup)
 }
 
-// counted returns the node's replica of a group for load.Census, or nil if there is none.
+// counted returns the node's replica of a group, whose ranges load.Census measures, or nil if there is none.
 func (n *Node) counted(group uint64) load.Replica {
 	if g := n.host.Replica(group); g != nil {
 		return g

@@ -42,8 +42,7 @@ type diskGuard struct {
 	member   *membership.Member
 	log      *zap.Logger
 	fail     func(error)
-	// These fields belong to the goroutine that hands over leadership. It uses the node's context (life) and wait group (background).
-	// The field shedding is true while the goroutine runs.
+	// life and background are the node's context and wait group, for the goroutine that hands over leadership. shedding is true while it runs.
 	life       context.Context
 	background *sync.WaitGroup
 	shedding   atomic.Bool

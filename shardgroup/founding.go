@@ -47,7 +47,7 @@ func NewFounding(layout FoundingLayout) (*clusterv1.RangeMap, error) {
 	return m, cluster.CheckFounding(m, layout.Nodes[0].GetNodeId())
 }
 
-// founding returns the identity that a new data directory gets.
+// founding returns the identity of a new data directory, which depends on whether the node bootstraps a cluster or waits for one.
 func (o Options) founding() cluster.Identity {
 	switch {
 	case o.Founding != nil:

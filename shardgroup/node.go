@@ -168,7 +168,7 @@ func (n *Node) openParts(id cluster.Identity, recordWork int64) error {
 	return nil
 }
 
-// start wires the features, and starts the replicas and the background tasks.
+// start creates the feature packages, and starts the replicas and the background tasks.
 func (n *Node) start() error {
 	n.wireFeatures()
 	for _, collector := range []prometheus.Collector{n.engine.Metrics(), clockState{n.clock}} {

@@ -60,7 +60,7 @@ type Options struct {
 	Certificates func() []*nodev1.CertificateReport
 	// Workers lists the compaction-workers that poll the router in the same process, for the status page. It may be nil.
 	Workers func() []*nodev1.Worker
-	// DescribeProcess adds to the node's activity what only the surrounding process knows, such as its limits. It may be nil.
+	// DescribeProcess adds facts about the surrounding process, such as its resource limits, to an Activity response. It may be nil.
 	DescribeProcess func(*nodev1.ActivityResponse)
 	// OpenPorts lists the ports that other machines can use without authentication, each by the name of its setting. It is used for
 	// diagnostics, and may be nil.
@@ -70,8 +70,8 @@ type Options struct {
 	// ObjectsUnset is true if no object store is configured. The bucket passed to RecoverDeadLetters is then a local folder that no
 	// segment-writer uses. This field is used for diagnostics.
 	ObjectsUnset bool
-	// AwaitsBucket is true if RecoverDeadLetters will be called. The node then holds back from its start, as if it could not read the
-	// bucket's owner record. It has no effect with ObjectsUnset.
+	// AwaitsBucket is true if RecoverDeadLetters will be called. Until then the node acts as if it could not read the bucket's owner record: it hands out no
+	// deletions, recovers no dead letters and writes no placement rules. The field has no effect with ObjectsUnset.
 	AwaitsBucket bool
 	// Disk has the thresholds at which the disk counts as slow, stalled, almost full and full.
 	Disk disk.Options
@@ -119,8 +119,8 @@ type Options struct {
 	// RetentionInterval is the time between two sweeps of a group for expired data, and also the delay before the first sweep.
 	// Default 15 minutes. If it is negative, nothing expires.
 	RetentionInterval time.Duration
-	// ObjectCheckInterval is the time between two of the requests with which the node checks that indexed objects exist and have their
-	// size. By default it makes none.
+	// ObjectCheckInterval is the time between two requests to the bucket that check that an indexed object exists and has the right size. The default, 0,
+	// turns these checks off.
 	ObjectCheckInterval time.Duration
 	// OverridesPath names Pyroscope's runtime overrides file, which has the retention periods of tenants. Nothing expires until the
 	// file has been loaded successfully once. It may be empty.

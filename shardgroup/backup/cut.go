@@ -38,8 +38,7 @@ type Cut struct {
 	// Unread explains, by node id, why a voter of a lost group returned no state.
 	Unread map[string]string
 
-	// owned holds, for each group, the ranges for which the group's state is authoritative. The field `saved` holds the subset of
-	// these ranges that goes into the backup.
+	// owned holds, for each group, the ranges for which its state is authoritative. saved holds those of them that go into the backup.
 	owned, saved map[uint64][]*clusterv1.RangeRef
 
 	// unreadable holds the replicas that the cut must skip. unpinned holds the voters of lost groups whose state could not be pinned.
@@ -174,8 +173,8 @@ func (e *unreadError) Error() string {
 
 func (e *unreadError) Unwrap() error { return errRetryable }
 
-// pinLost pins, for each lost group, the replica that has applied the most Raft entries. That is safe without a quorum, because
-// every applied entry was committed. A replica that is known to differ from the majority is used only as a last resort.
+// pinLost pins, for each group that has lost its majority, the replica that has applied the most Raft entries. That is safe without a quorum, because every
+// applied entry was committed. A replica that is known to differ from the majority is used only as a last resort.
 func (c *Cut) pinLost(ctx context.Context, away map[string]error) error {
 	states, faults := c.pinAll(ctx, func(string) *nodev1.PinRequest { return &nodev1.PinRequest{Hold: true, Stale: true, GroupIds: c.Lost} })
 	if len(c.nodes) == 0 {

@@ -39,9 +39,8 @@ func (s Store) cleanUpIfFull(ctx context.Context, cluster string, failure error)
 	return failure
 }
 
-// trim prunes old backups after a new backup has failed. An operator can thus free space in a full destination by lowering the
-// setting backup-keep. trim removes nothing unless the newest scheduled backup is intact. It deletes manifests before it takes the
-// lock, because writing the lock object may need the space that they occupy.
+// trim prunes old backups after a new backup has failed, so that an operator can free space by lowering the setting backup-keep. It removes nothing unless the
+// newest scheduled backup is intact. It deletes manifests before it takes the lock, because writing the lock object may need their space.
 func (s Store) trim(ctx context.Context, cluster string, keep int, progress Progress) error {
 	all, err := s.entries(ctx, cluster)
 	if err != nil || len(all) <= keep {

@@ -163,9 +163,8 @@ func (s Store) withoutPredecessors(ctx context.Context, entries []Entry) []Entry
 	return current
 }
 
-// succeeds reports whether b's cluster has replaced the cluster of the argument, which must be that other cluster's newest backup.
-// A restored cluster counts as replacing its original only if the original has made no backup since the restore. If the original
-// has made one, both clusters may be in use.
+// succeeds reports whether b's cluster has replaced the cluster of old, which must be that cluster's newest backup. A restored cluster counts as replacing its
+// original only if the original has made no backup since the restore, because otherwise both may be in use.
 func (b Backup) succeeds(old Backup) bool {
 	cluster := b.GetMap().GetCluster()
 	if cluster.Supersedes(old.Cluster()) {

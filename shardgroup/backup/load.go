@@ -20,15 +20,15 @@ const (
 	stepBytes, stepsBytes, itemBytes = 1 << 20, 64 << 20, 256
 	// stepTimeout limits a step on one replica. stepRetryTimeout limits all attempts at the step, across the group's replicas.
 	stepTimeout, stepRetryTimeout = 10 * time.Second, time.Minute
-	// tokenLeap is added to the backup's last compaction job token, so that no token is issued twice. It exceeds the number of
-	// tokens that the old cluster can have issued after the backup.
+	// tokenLeap is added to the backup's last compaction job token, so that no token is issued twice. It exceeds the number of tokens that the old cluster can
+	// have issued after the backup.
 	tokenLeap = 1 << 40
 	// idMargin is the longest assumed delay between the time in a block's id and the writing of the block's object.
 	idMargin = 48 * time.Hour
 )
 
-// WrittenAt returns the wall-clock time at which a replica's last Raft entry was written: its log time, plus the lag of log time
-// behind the wall clock. If that lag is unknown, the entry may have been written later than the result says.
+// WrittenAt returns the wall-clock time at which a replica's last Raft entry was written: the entry's timestamp (log time), plus the lag of log time behind
+// the wall clock. If that lag is unknown, the result may be too early.
 func WrittenAt(g *nodev1.PinnedGroup) int64 { return g.GetMarks().GetLogTime() + g.GetLag() }
 
 // Restoration returns the record that the directory keeps while the given groups are restored from this backup.
@@ -100,7 +100,7 @@ type feed struct {
 	// items and bytes describe the step that is being filled.
 	items []*raftlogv1.Saved
 	bytes int
-	// position counts the items in earlier steps. The field `blocks` counts all blocks so far, including those in the current step.
+	// position counts the items in earlier steps. blocks counts all blocks so far, including those in the current step.
 	position, blocks uint64
 }
 

@@ -17,7 +17,7 @@ const (
 	ofStreams = clusterv1.Keyspace_KEYSPACE_STREAM
 )
 
-// pair identifies a stream and a tenant. Transfers are numbered for each pair.
+// pair identifies a stream and a tenant. Transfers, which move compacted blocks from the stream to the tenant's group, are numbered for each pair.
 type pair struct {
 	stream uint32
 	tenant string
@@ -38,7 +38,7 @@ type sides struct {
 	deletedUntil               uint64
 }
 
-// marks holds all transfer marks of a backup. It takes about 150 bytes of memory for each pair of stream and tenant.
+// marks holds the transfer progress of every pair of stream and tenant in a backup. It takes about 150 bytes of memory for each pair.
 type marks map[pair]sides
 
 func (b Backup) marks(ctx context.Context) (marks, error) {
@@ -84,11 +84,10 @@ func (m marks) delivered(t *raftlogv1.OutgoingTransfer) bool {
 	return !m[pair{t.GetStream(), t.GetTenant()}].accepted.less(mark{t.GetIncarnation(), t.GetNumber()})
 }
 
-// renewed returns the marks that streams and tenants get after a restore, in a deterministic order.
+// renewed returns the transfer sequence numbers (marks) that streams and tenants get after a restore, in a deterministic order.
 //
-// A restored stream starts a new incarnation, in which its transfer numbers restart. The tenant's mark moves to that incarnation,
-// so that no transfer of an older incarnation is accepted. If the stream is not restored, the tenant's mark is raised to the last
-// transfer that the stream has finished.
+// A restored stream starts a new incarnation, which means that its transfer numbers restart. The tenant's mark moves to that incarnation, so that no transfer
+// of an older incarnation is accepted. If the stream is not restored, the tenant's mark is raised to the last transfer that the stream has finished.
 func (m marks) renewed(restored func(*raftlogv1.Saved) bool) (items []*raftlogv1.Saved) {
 	next := map[uint32]uint64{}
 	for of, s := range m {

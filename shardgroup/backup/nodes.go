@@ -25,7 +25,6 @@ type Reach func(nodeID string) (Node, error)
 // Through returns a Reach that sends the calls for all nodes through one router.
 func Through(router Node) Reach { return func(string) (Node, error) { return router, nil } }
 
-// nodeError is the error of a failed call to a node.
 type nodeError struct {
 	node   string
 	status *status.Status

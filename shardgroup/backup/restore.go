@@ -72,8 +72,7 @@ func recording(record *clusterv1.BackupRecord) *nodev1.OperateRequest {
 
 func requestID() []byte { return []byte(rand.Text()[:16]) }
 
-// Fill runs Load on a new cluster that was bootstrapped with the cluster map from Prepare. The parameter `founders` holds a client
-// for each of the cluster's initial nodes, by node id.
+// Fill runs Load on a new cluster that was bootstrapped with the map from Prepare. founders holds a client for each initial node, by node id.
 func (b Backup) Fill(ctx context.Context, founders map[string]nodev1.NodeServiceClient, first *clusterv1.RangeMap, progress Progress) error {
 	if err := b.Load(ctx, func(id string) (Node, error) { return founders[id], nil }, first, progress); err != nil {
 		return err

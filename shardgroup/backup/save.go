@@ -67,7 +67,6 @@ func (s Store) Take(ctx context.Context, o Options) (b Backup, err error) {
 	return b, err
 }
 
-// writer holds the state of a backup in progress.
 type writer struct {
 	Options
 
@@ -125,8 +124,8 @@ func (w *writer) attempt(ctx context.Context, s Store) (Backup, error) {
 	return b, markFull(b.publish(ctx))
 }
 
-// copy saves one kind of table for all groups: the tables of transfer marks if the parameter marks is true, and all other tables
-// otherwise. Each node reads one group at a time.
+// copy saves one kind of table for all groups: the tables of transfer sequence numbers if marks is true, and all other tables otherwise. Each node reads one
+// group at a time.
 func (w *writer) copy(ctx context.Context, cut *Cut, b Backup, marks bool) error {
 	byNode := map[string][]*nodev1.BackupPart{}
 	for _, part := range b.GetParts() {

@@ -41,15 +41,14 @@ type Schedule struct {
 	version string
 	log     *zap.Logger
 
-	// The fields node and reach are set by Run.
+	// Run sets node and reach.
 	node  Host
 	reach Reach
 
 	// watched and folderError are the time and the error of the last folder check.
 	watched     time.Time
 	folderError atomic.Pointer[string]
-	// These fields track a folder check that has timed out but is still running: the channel that will receive its result, and the
-	// folder that it checks.
+	// If a folder check has timed out but is still running, overdue will receive its result, and overduePlace is the folder that it checks.
 	overdue      chan error
 	overduePlace string
 

@@ -1,7 +1,7 @@
 // Package backup copies the index of a running cluster into a folder or a bucket, and fills new groups from that copy. It uses only
 // the node API, so commands and scheduled backups share the same code. See DESIGN.md.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 package backup
 
 import (
@@ -61,7 +61,7 @@ func (b Backup) Cluster() string { return b.GetMap().GetCluster().GetClusterId()
 // Name returns PLACE/ID, by which users refer to the backup.
 func (b Backup) Name() string { return strings.TrimSuffix(b.Store.Place, "/") + "/" + b.GetId() }
 
-// Tables returns all tables of the backup, including the mark tables.
+// Tables returns all tables of the backup, including those with the sequence numbers of transfers.
 func (b Backup) Tables() (all []*nodev1.Table) {
 	for _, part := range b.GetParts() {
 		all = append(append(all, part.GetMarks()...), part.GetTables()...)

@@ -12,7 +12,6 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// replicaName names the replica of a group on a node.
 type replicaName struct {
 	group uint64
 	node  string

@@ -12,5 +12,5 @@
 //
 // The package has no goroutines, clocks or locks. A Loop belongs to one goroutine.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 package delivery

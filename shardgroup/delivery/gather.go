@@ -2,11 +2,11 @@ package delivery
 
 import "time"
 
-// gathering is the batching state of a range that recently received a batch.
+// gathering tracks the transfers that accumulate for a range that recently received a batch.
 //
-// Every batch costs the receiving group a Raft entry. If transfers were sent at once, a cluster with many ranges would send many
-// small batches. So after sending a batch to a range, the loop delays the next batch to that range until enough transfers have
-// accumulated. The maximum delay grows with the number of ranges. There is no delay for a range that has had no recent batch.
+// Every batch costs the receiving group a Raft entry. If transfers were sent at once, a cluster with many ranges would send many small batches. So after
+// sending a batch to a range, the loop delays the next batch to that range until enough transfers have accumulated. The maximum delay grows with the number of
+// ranges. There is no delay for a range that has had no recent batch.
 type gathering struct {
 	// since is when the last batch was planned.
 	since time.Time

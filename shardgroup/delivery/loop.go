@@ -18,7 +18,7 @@ type Pair struct {
 	Tenant string
 }
 
-// Mark is a position in a chain. Transfer numbers restart whenever the stream starts a new incarnation, for example after a restore.
+// Mark is the sequence number of a transfer in its chain. Numbers restart whenever the stream starts a new incarnation, as after a restore.
 type Mark struct{ Incarnation, Number uint64 }
 
 // Compare orders marks.
@@ -117,7 +117,7 @@ type Loop struct {
 	acking   bool
 	// queue lists the pairs that still had transfers when they were last examined. The pairs are served in this order.
 	queue []*chain
-	// left is a buffer that each plan reuses for the pairs that stay in the queue.
+	// left holds the pairs that stay in the queue, by the resource that they lack. Each plan reuses these buffers.
 	left [lacks][]*chain
 	// found records, by stream, how far the outbox has been scanned for new transfers.
 	found map[uint32]found
@@ -142,11 +142,11 @@ func keyOf(group uint64, ref *clusterv1.RangeRef) rangeKey {
 // chain is the loop's state for one pair.
 type chain struct {
 	pair Pair
-	// point is the position in the hash space at which the destination group stores the data of this pair.
+	// point is the hash value of the pair's tenant and shard, which determines where the destination group stores the data.
 	point uint64
-	// accepted is the highest mark that the destination has reported.
+	// accepted is the latest transfer that the destination has reported as accepted.
 	accepted Mark
-	// acked is the mark of the last applied ack. The transfers up to that mark have been removed from the outbox.
+	// acked is the latest transfer whose ack was applied. It and all earlier transfers have been removed from the outbox.
 	acked Mark
 	// last is the latest transfer found in the outbox. It is reset to zero when an ack removes that transfer.
 	last Mark
@@ -155,8 +155,7 @@ type chain struct {
 	unsent []uint64
 	// inFlight is set while a batch with one of the pair's transfers is in flight.
 	inFlight bool
-	// alone is set after the destination has refused as invalid a batch with transfers of this pair. The pair's transfers are then
-	// sent in batches of their own.
+	// alone is set after the destination has rejected as invalid a batch that held transfers of this pair. They are then sent in batches of their own.
 	alone bool
 	backoff
 	queued bool

@@ -9,7 +9,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// planner makes one plan.
+// planner holds the temporary state of one call of Loop.Plan.
 type planner struct {
 	*Loop
 	now    time.Time
@@ -242,7 +242,7 @@ func (p *planner) accepted(c *chain, row Row) bool {
 	return true
 }
 
-// ack plans the removal of a pair's transfers up to a mark, if the plan has room for another ack.
+// ack plans the removal of a pair's transfers up to and including upTo, if the plan has room for another ack.
 func (p *planner) ack(pair Pair, upTo Mark) {
 	acks := p.plan.Acks
 	switch last := len(acks) - 1; {
@@ -254,9 +254,8 @@ func (p *planner) ack(pair Pair, upTo Mark) {
 	}
 }
 
-// send adds a transfer (a row of the outbox) to a batch. The last argument is the batch that holds the pair's previous transfer, or
-// nil. If the transfer must wait, send returns a nil batch and the resource that is missing. If it only waits for a backoff or a
-// delay to end, no resource is missing, and the second result is the constant `nothing`.
+// send adds a transfer (a row of the outbox) to a batch. The parameter batch holds the pair's previous transfer, or is nil. If the transfer must wait, send
+// returns a nil batch and the missing resource, or the constant nothing if it only waits for a backoff or a delay to end.
 func (p *planner) send(c *chain, row Row, batch *Batch) (*Batch, lack, error) {
 	group, ref, known := p.route(row.pair())
 	if !known {
@@ -317,9 +316,8 @@ func (p *planner) waitsUntil(end time.Time) bool {
 	return true
 }
 
-// roomFor reports whether a batch may be sent to a range now. If not, the second result names the missing resource. That result is
-// the constant `nothing` if the batch waits for another reason: more transfers must accumulate first, or the range's group is in
-// backoff or already has a retry in flight.
+// roomFor reports whether a batch may be sent to a range now. If not, the second result names the missing resource. It is the constant nothing if more
+// transfers must accumulate first, or if the range's group is in backoff or already has a retry in flight.
 func (p *planner) roomFor(key rangeKey) (bool, lack) {
 	full := p.inFlight >= p.config.Concurrency || p.busy[key]
 	d := p.groups[key.group]

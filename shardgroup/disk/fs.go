@@ -26,7 +26,6 @@ type FS interface {
 	Clean(directory string) error
 }
 
-// systemFS is the operating system's file system.
 type systemFS struct{}
 
 // Probe reopens the file each time, because writes to an open file would not reveal that its directory or mount is gone. It

@@ -6,7 +6,6 @@ import (
 	"github.com/skerrydb/skerry/internal/collectors"
 )
 
-// metrics belong to one watchdog.
 type metrics struct {
 	*collectors.Set
 	probes                    *prometheus.HistogramVec
@@ -36,7 +35,7 @@ func newMetrics() *metrics {
 	}
 }
 
-// show publishes a status.
+// show sets the gauges of a directory from its status.
 func (m *metrics) show(directory string, status Status) {
 	m.state.WithLabelValues(directory).Set(float64(status.State))
 	m.level.WithLabelValues(directory).Set(float64(status.Level))

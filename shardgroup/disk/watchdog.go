@@ -21,8 +21,7 @@ type Watchdog struct {
 	registerer prometheus.Registerer
 	metrics    *metrics
 	cancel     context.CancelFunc
-	// These two wait groups track goroutines. The first tracks the watchers, which always end. The second tracks the watchers' file
-	// system calls, which may hang.
+	// watchers tracks the watcher goroutines, which always end. asked tracks the goroutines of their file system calls, which may hang.
 	watchers sync.WaitGroup
 	asked    sync.WaitGroup
 	close    sync.Once

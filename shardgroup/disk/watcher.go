@@ -10,22 +10,21 @@ import (
 	"go.uber.org/zap"
 )
 
-// watcher determines the status of one directory's disk. Its fields are used only by the goroutine that executes the method run,
-// and that goroutine never touches the disk.
+// watcher determines the status of one directory's disk. Only the goroutine of watcher.run uses its fields, and it never touches the disk.
 type watcher struct {
 	*Watchdog
 	directory string
 	status    Status
 	// noSpace is true if the last probe failed for lack of space, regardless of the free space that the file system reports.
 	noSpace bool
-	// The field counted is the space level (Normal, Low or Full) judged only by the free space that the file system reports.
+	// counted is the space level (Normal, Low or Full) according to the file system's free space alone, ignoring noSpace.
 	counted        Level
 	spaceFailed    bool
 	scarceLoggedAt time.Time
-	// The channel judged is closed once both the first probe and the first free space check have completed.
+	// judged is closed once both the first probe and the first free space check have completed.
 	wasProbed, wasMeasured bool
 	judged                 chan struct{}
-	// The field syncs collects the sync times since the last tick. The field lasting derives the sustained sync time from them.
+	// syncs collects the sync times since the last tick. lasting derives the sustained sync time from them.
 	syncs   *syncs
 	lasting lasting
 	// late is true while the running probe has taken longer than SlowAfter.

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// backoffs tracks the failed entries of a group, so that sweeps can skip them for a while. It holds at most backoffsMax entries.
-// Further failed entries are retried in every sweep.
+// backoffs tracks a group's dead letters that failed to be recovered, so that sweeps skip them for a while. It holds at most backoffsMax entries. Further
+// failed entries are retried in every sweep.
 type backoffs struct {
 	shortest, longest time.Duration
 	now               func() time.Time
@@ -65,7 +65,7 @@ func (t *backoffs) failed(name string, err error) {
 	row.notBefore = t.now().Add(time.Duration((0.5 + rand.Float64()/2.1) * float64(pause)))
 }
 
-// ended forgets an entry.
+// ended forgets a dead letter that needs no further retry.
 func (t *backoffs) ended(name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

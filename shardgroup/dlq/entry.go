@@ -15,8 +15,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// outcome is the result of an attempt to recover an entry. It is also the value of the status label in the metric that counts the
-// attempts. Outcomes that Pyroscope has too use Pyroscope's label values.
+// outcome is the result of an attempt to recover a dead letter, and the status label of the metric that counts attempts. Where Pyroscope has the same outcome,
+// the label value is the same.
 type outcome string
 
 const (
@@ -39,7 +39,6 @@ const (
 	quarantined outcome = "quarantined"
 )
 
-// outcomes lists every outcome.
 var outcomes = []outcome{
 	success, stray, notFound, empty, readError, unmarshalError, invalid, metastoreError, canceled, leadership, objectMissing, tooLarge, quarantined,
 }
@@ -191,10 +190,9 @@ func check(block *metastorev1.BlockMeta) error {
 	return metastorev1.CheckLimits(block)
 }
 
-// phantom reports whether the block is so old that it may already have been indexed, compacted and deleted. Such a block can still
-// have a dead letter, if AddBlock succeeded but the writer got no response. The index may then no longer recognize the block as a
-// duplicate. It remembers a compacted block for only one day after the block's tombstone is gone. Before data format 8, it forgets
-// the block as soon as the tombstone is gone.
+// phantom reports whether the block is so old that it may already have been indexed, compacted and deleted. Such a block can still have a dead letter, if
+// AddBlock succeeded but the writer got no response. The index may then fail to recognize the duplicate: it remembers a compacted block for only one day after
+// the block's tombstone is gone, and before data format 8 not at all after that.
 func (s *sweep) phantom(e objects.Entry, block *metastorev1.BlockMeta) bool {
 	past := s.recovery.options.Now().Add(-s.recovery.options.TombstoneDelay)
 	id, err := metastorev1.ParseID(block.GetId())
@@ -237,7 +235,6 @@ func (s *sweep) finishing() (context.Context, context.CancelFunc) {
 	return ctx, func() { unwatch(); cancel() }
 }
 
-// remove deletes an entry.
 func (s *sweep) remove(name string) error {
 	s.access <- struct{}{}
 	defer func() { <-s.access }()

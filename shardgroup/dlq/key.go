@@ -40,9 +40,9 @@ func parseEither(name string) (blockobject.Location, bool) {
 func rejected(name string) string { return RejectedPrefix + strings.TrimPrefix(name, Prefix) }
 func restored(name string) string { return Prefix + strings.TrimPrefix(name, RejectedPrefix) }
 
-// home returns the hash space position of a folder of entries. The group that owns this position sweeps the folder. Nearly all
-// entries under "anonymous" are segments, so that folder gets the position of the shard's stream. A tenant that is really named
-// "anonymous" still works, because an entry's content, and not its folder, decides which group gets the block.
+// home returns the hash value of a folder of dead letters. The group that owns this value sweeps the folder. Nearly all entries under "anonymous" are
+// segments, so that folder gets the value of the shard's stream. A tenant that is really named "anonymous" still works, because an entry's content, and not
+// its folder, decides which group gets the block.
 func home(shard uint32, directory string) (clusterv1.Keyspace, uint64) {
 	if directory == blockobject.AnonymousDirectory {
 		directory = ""

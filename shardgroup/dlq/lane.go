@@ -8,7 +8,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// lane recovers the entries of one group while this process leads the group. Lanes run independently of each other.
+// lane is the worker that recovers one group's dead letters while this process leads the group. Lanes run independently of each other.
 type lane struct {
 	recovery *Recovery
 	group    uint64
@@ -68,8 +68,8 @@ func (l *lane) interval() {
 	l.due = l.due || !l.busy
 }
 
-// start sweeps folders in a new goroutine. The parameter `full` is true if the lane has more folders than one sweep may take. The
-// parameter `whole` is true if all folders could be listed. Only the planning goroutine calls start, and only for idle lanes.
+// start sweeps folders in a new goroutine. full is true if the lane has more folders than one sweep may take, and whole is true if all folders could be
+// listed. Only the planning goroutine calls start, and only for idle lanes.
 func (l *lane) start(folders []string, full, whole bool, workers int, bytes int64) {
 	whole = whole && !full && l.cursor == ""
 	l.cursor = ""
@@ -133,7 +133,7 @@ func (r *Result) keep(before Result) {
 	r.Pending = max(r.Pending, known)
 }
 
-// settle stores a result. The parameter `whole` is true if the sweep saw all entries of the group. The caller holds l.mu.
+// settle stores the result of a sweep. whole is true if the sweep saw all entries of the group. The caller holds l.mu.
 func (l *lane) settle(result Result, whole bool) {
 	l.backoffs.swept(whole)
 	switch {
@@ -160,7 +160,7 @@ func (l *lane) owns(keyspace clusterv1.Keyspace, point uint64) bool {
 	return known && group == l.group
 }
 
-// see records an entry's write time during a sweep.
+// see lowers l.oldest to the write time of a listed entry, if that is earlier.
 func (l *lane) see(written time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

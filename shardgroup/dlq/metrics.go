@@ -65,7 +65,7 @@ func (r *Recovery) Pending() uint64 {
 	return n
 }
 
-// oldestAge is the age of the oldest entry.
+// oldestAge returns the age of the oldest dead letter in any group that this process leads.
 func (r *Recovery) oldestAge() time.Duration {
 	var age time.Duration
 	for _, l := range r.all() {

@@ -25,8 +25,8 @@ const (
 // Folders lets operators inspect and change the queue. It does not need a Recovery, so any process can use it.
 type Folders struct{ Bucket objects.Bucket }
 
-// List returns the queued entries whose keys sort after the given key. If the parameter `aside` is true, it returns rejected
-// entries instead. If there are more entries than the given limit, it also returns the key to pass to the next call.
+// List returns the queued entries, or the rejected ones if aside is true, whose keys sort after the given key. If there are more entries than the limit, it
+// also returns the key to pass to the next call.
 func (f Folders) List(ctx context.Context, aside bool, after string, limit int) (entries []objects.Entry, next string, err error) {
 	prefix, parse := Prefix, blockobject.ParseDeadLetter
 	if aside {
@@ -108,8 +108,8 @@ type Done struct {
 	Faults []Fault
 }
 
-// Retry moves the rejected entries with the given keys back into the queue. If no keys are given, it moves up to PageMax rejected
-// entries, starting behind the key in the parameter `after`. Entries that are already queued are left unchanged.
+// Retry moves the rejected entries with the given keys back into the queue. If no keys are given, it moves up to PageMax rejected entries whose keys sort
+// after the parameter after. Entries that are already queued are left unchanged.
 //
 // Retry ends a block's quarantine only if the block's key is given explicitly. That works even if the entry was purged.
 func (f Folders) Retry(ctx context.Context, keys []string, after string, dryRun bool) (Done, error) {

@@ -15,7 +15,7 @@ import (
 // planning is how many shards are listed at a time.
 const planning = 8
 
-// plan assigns folders to lanes. It needs one listing of the shards, and one listing of the tenants of each shard. An empty queue
+// plan assigns the folders of dead letters to the lanes of their groups. It lists the shards once, and the tenants of each shard once. An empty queue
 // therefore costs a single listing.
 type plan struct {
 	recovery *Recovery

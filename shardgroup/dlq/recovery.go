@@ -119,7 +119,7 @@ type Recovery struct {
 	listErr  error
 }
 
-// New returns a recovery that does nothing before Run.
+// New returns a Recovery, which does nothing until Run is called.
 func New(bucket objects.Bucket, cluster Cluster, options Options, log *zap.Logger, registerer prometheus.Registerer) (*Recovery, error) {
 	if options.Interval <= 0 {
 		return nil, fmt.Errorf("the interval of dead letter recovery is %s, must be positive", options.Interval)
@@ -197,7 +197,7 @@ func (r *Recovery) leftAlone() bool {
 	return shares && !c.TakenOver()
 }
 
-// sweep lists the queue once, and starts the lanes that are due.
+// sweep lists the folders of dead letters once, and starts the per-group workers (lanes) that are due.
 func (r *Recovery) sweep(ctx context.Context) {
 	if r.leftAlone() {
 		r.metrics.sweeps.WithLabelValues("left_alone").Inc()
@@ -238,7 +238,6 @@ func (r *Recovery) listed(err error) {
 	}
 }
 
-// all returns the lanes.
 func (r *Recovery) all() []*lane {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -19,7 +19,7 @@ import (
 // rejectionsLogged limits the number of rejected entries that one sweep logs individually.
 const rejectionsLogged = 10
 
-// sweep is one pass over the folders of a lane.
+// sweep is one pass over the dead-letter folders of one group.
 type sweep struct {
 	*lane
 	ctx    context.Context

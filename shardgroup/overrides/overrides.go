@@ -11,7 +11,7 @@
 // Deletions cannot be undone, so errors suspend retention: for all tenants while the file is missing or unreadable, and for a single
 // tenant while that tenant's entry has an error. The other limits keep their last valid values.
 //
-// This package is a part of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 package overrides
 
 import (
@@ -50,8 +50,7 @@ type File struct {
 	successful, successAt, inDoubt prometheus.Gauge
 
 	mu sync.Mutex
-	// The field seen holds the content that was last read, or nil if the read failed. The field failed says why the file is
-	// unusable, and is nil if it is usable.
+	// seen holds the content that was last read, or nil if the read failed. failed says why the file is unusable, or is nil.
 	seen   [][]byte
 	failed error
 	// parsed is the last usable content of the file, or nil if the file has never been usable.

@@ -30,14 +30,14 @@ type Overrides struct {
 	// Faults has the first errors in the file, with line numbers. FaultCount is the total number of errors.
 	Faults     []string
 	FaultCount int
-	// Warnings names the first unknown limits that are ignored (see MayBeNewLimit). They are not errors.
+	// Warnings names the first few unknown limits that were ignored (see MayBeNewLimit). They are not errors.
 	Warnings []string
 	// V1Retention is the set of tenants that have the retention key of Pyroscope v1, which has no effect.
 	V1Retention map[string]bool
 	// Digest is a checksum of Periods. It is 0 if Periods is empty.
 	Digest uint64
 
-	// The field mistaken is the set of tenants that have an error in some limit other than the retention period.
+	// mistaken is the set of tenants that have an error in some limit other than the retention period.
 	mistaken map[string]bool
 }
 
@@ -133,7 +133,6 @@ func empty(node *yaml.Node) bool {
 	return node.Kind == yaml.ScalarNode && node.ShortTag() == "!!null"
 }
 
-// document reads the whole file.
 func (r *reader) document(document *yaml.Node) error {
 	if document != nil && !empty(document) && document.Kind != yaml.MappingNode {
 		return fmt.Errorf("line %d: the file must begin with the key `overrides`, with the tenants indented below it", document.Line)
@@ -169,8 +168,7 @@ func (r *reader) document(document *yaml.Node) error {
 
 // tenants reads the `overrides` section.
 func (r *reader) tenants(entries []entry) error {
-	// These two variables hold the previous tenant's name, and whether that tenant has no limits. A tenant without limits may be a
-	// sign that its limits were not indented.
+	// above is the previous tenant's name, and bare is true if that tenant has no limits, which may mean that they were not indented.
 	above, bare := "", false
 	for i, e := range entries {
 		switch {

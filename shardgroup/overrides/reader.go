@@ -18,7 +18,7 @@ const entriesMax = 4 << 20
 type reader struct {
 	parsed *Overrides
 	left   int // number of keys that may still be visited
-	// The field hints caches the spelling hints of the first unknown limits. Many tenants usually share such a limit.
+	// hints caches the spelling suggestions for the first few unknown limits, because many tenants usually share such a limit.
 	hints map[string]string
 }
 
@@ -27,7 +27,7 @@ type entry struct {
 	name  string
 	line  int
 	value *yaml.Node
-	// The field again is the line number of the key's second occurrence, or 0 if the key is unique.
+	// again is the line number of the key's second occurrence, or 0 if the key is unique.
 	again int
 }
 

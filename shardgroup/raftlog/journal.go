@@ -16,8 +16,7 @@ import (
 // journalSizes holds the size of the first segment, the maximum size of a segment, and the maximum size of the journal.
 type journalSizes struct{ first, segment, all int }
 
-// The node makes snapshot records for its groups in rounds, and normally keeps a Raft entry for five such rounds. The default
-// maximum size of the journal is a little more than the size of the entries that are written during five rounds.
+// defaultSizes makes the journal slightly larger than the entries that the log normally keeps: those of five rounds of snapshot records.
 var defaultSizes = journalSizes{first: 2 << 20, segment: 16 << 20, all: 384 << 20}
 
 // journal is the sequence of segment files to which saves are appended.

@@ -110,10 +110,10 @@ type Log struct {
 	record   []byte // buffer of the last record, kept for reuse
 	failed   error
 
-	// The mutex named using is read-locked by calls that use Pebble without holding l.writing or l.mu. It comes last in the lock order.
+	// using is read-locked by calls that use Pebble without holding l.writing or l.mu. It comes last in the lock order.
 	using  sync.RWMutex
 	closed bool
-	// Only the first Close does anything.
+	// closing is set by the first Close, so that later calls do nothing.
 	closing  atomic.Bool
 	readOnly bool
 }
@@ -155,7 +155,7 @@ func open(fs vfs.FS, dir string, compactAfter time.Duration, log *zap.Logger, re
 	return l, nil
 }
 
-// openJournal loads the replicas that have entries in the journal, and replays the records after the last seal.
+// openJournal loads the replicas that have entries in the journal, and replays the records after the last checkpoint (see Log.seal).
 func (l *Log) openJournal() error {
 	j := &l.journal
 	position, err := l.row([]byte{kindPosition})

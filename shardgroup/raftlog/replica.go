@@ -10,18 +10,17 @@ import (
 // replica is the in-memory state of one replica's log.
 type replica struct {
 	id
-	// The field saved holds the durable term, vote and commit index. The field state holds their current values.
+	// saved holds the durable term, vote and commit index, and state holds their current values.
 	saved, state raftpb.State
-	// The indexes of the last entry (0 if there is none) and of the last snapshot record.
+	// last is the index of the last entry, or 0 if there is none. snapshot is the index of the last snapshot record.
 	last, snapshot uint64
-	// The field change is an upper bound on the Raft index of the last membership change; see mustStore.
+	// change is an upper bound on the Raft index of the last membership change; see mustStore.
 	change uint64
 	// places locates the entries that are in the journal. All other entries are rows in Pebble.
 	places places
 
-	// These fields track changes that are not in Pebble's rows yet. The field replaced is the lowest index from which entries
-	// were replaced, or 0 if none were. newState is true if the Raft state has changed, and newPlaces if the entries' journal
-	// locations have changed.
+	// These fields track changes that are not in Pebble's rows yet. replaced is the lowest index from which entries were replaced, or 0. newState is true if
+	// the Raft state has changed, and newPlaces if the entries' journal locations have changed.
 	replaced            uint64
 	newState, newPlaces bool
 }
@@ -102,7 +101,7 @@ func (r *replica) mustStore() bool {
 		r.state.Commit != r.saved.Commit && r.saved.Commit < r.change
 }
 
-// keepState notes that a replica's state is about to be durable.
+// keepState marks the current term, vote and commit index as saved. The caller is about to write them durably.
 func (r *replica) keepState() {
 	r.newState = r.newState || r.state != r.saved
 	r.saved = r.state

@@ -98,11 +98,10 @@ func (s *segment) recordIn(data []byte) bool {
 	return false
 }
 
-// replay visits the bodies of the records from an offset on, and returns the offset of their end. The records are durable when
-// it returns.
+// replay visits the bodies of the records from an offset on, and returns the offset of their end. The records are durable when it returns.
 //
-// A record is written only after the previous record or seal is durable, so only the last record can be incomplete after a crash.
-// If a valid record follows the offset at which the replay stopped, then an earlier record is damaged, or a seal was lost.
+// A record is written only after the previous record or checkpoint is durable, so only the last record can be incomplete after a crash. If a valid record
+// follows the offset at which the replay stopped, then an earlier record is damaged, or a checkpoint (see Log.seal) was lost.
 func (s *segment) replay(from int, visit func(offset int, body []byte) error) (end int, err error) {
 	rest := make([]byte, s.size-from)
 	if err := s.read(rest, from); err != nil {

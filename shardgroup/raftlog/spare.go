@@ -146,8 +146,8 @@ func (l *Log) leftIn(oldest *segment) (*replica, places) {
 	return nil, nil
 }
 
-// move copies journal entries to Pebble rows. It skips entries that were replaced or removed while the caller was reading them.
-// Until the next seal, a restart still finds the entries in the journal.
+// move copies journal entries to Pebble rows. It skips entries that were replaced or removed while the caller was reading them. Until the next checkpoint, a
+// restart still finds the entries in the journal.
 func (l *Log) move(r *replica, some places, encoded [][]byte) error {
 	defer l.lockForWriting()()
 	if l.failed != nil {

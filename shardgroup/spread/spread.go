@@ -1,5 +1,5 @@
-// Package spread holds aliases for the types that implement adaptive placement; see Node.SpreadDatasets. This package is a part
-// of the Skerry server, and is not meant for other programs. Its released API stays compatible.
+// Package spread holds aliases for the types that implement adaptive placement; see Node.SpreadDatasets.
+// Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.
 package spread
 
 import (

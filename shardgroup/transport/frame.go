@@ -168,7 +168,7 @@ type frameWriter struct {
 	buffer []byte
 }
 
-// marshaler is a message of dragonboat.
+// marshaler is a dragonboat message that can encode itself into a buffer.
 type marshaler interface {
 	MarshalTo([]byte) (int, error)
 }

@@ -6,7 +6,6 @@ import (
 	"github.com/skerrydb/skerry/internal/collectors"
 )
 
-// metrics belong to one transport.
 type metrics struct {
 	*collectors.Set
 	sentBytes, receivedBytes   *prometheus.CounterVec

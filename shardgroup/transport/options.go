@@ -20,9 +20,7 @@ type Options struct {
 	// else its Raft address.
 	ListenAddress string
 
-	// LocalIP is the address of this host that outgoing connections come from, so
-	// that peers, firewalls and proxies can tell who calls. Default: the system
-	// chooses.
+	// LocalIP is the source address of outgoing connections, so that peers, firewalls and proxies can identify this node. Default: the system chooses.
 	LocalIP netip.Addr
 
 	// ServerTLS and ClientTLS encrypt connections. Set both or neither. They also decide which peers may connect (ClientAuth,
@@ -43,7 +41,7 @@ type Options struct {
 	Fault Fault
 }
 
-// Traffic is what a connection is about to do.
+// Traffic is the kind of outgoing operation that a Fault intercepts.
 type Traffic int
 
 // The kinds of traffic that a Fault can affect.

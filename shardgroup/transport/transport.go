@@ -39,7 +39,7 @@ type Transport struct {
 
 	mu       sync.Mutex
 	listener net.Listener // nil before Start
-	// The open connections, keyed by direction (incoming or outgoing). Each connection has a goroutine.
+	// open holds the open connections, keyed by direction (incoming or outgoing). Each connection has a goroutine.
 	open   map[string]map[net.Conn]struct{}
 	closed bool
 }

@@ -24,7 +24,7 @@ const (
 	// maxNameBytes limits the combined size of the tenant, dataset and owner names of one counter. maxNamesBytes limits the total size
 	// of these names in all counters. The names that Pyroscope generates are shorter than 1 KiB.
 	maxNameBytes, maxNamesBytes = 2 << 10, 32 << 20
-	// A counter is dropped once it has been idle for forgetAfter. If there is no room for a new counter, the shorter giveWayAfter applies.
+	// A counter is dropped once it has been idle for forgetAfter, or for the shorter giveWayAfter if there is no room for a new counter.
 	forgetAfter, giveWayAfter = 15 * time.Minute, time.Minute
 	// sweepPause is the minimum time between two searches for idle counters while the table is full.
 	sweepPause = 10 * time.Second

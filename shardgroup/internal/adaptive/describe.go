@@ -26,7 +26,7 @@ type published struct {
 	rows []row
 }
 
-// row is one dataset that has a placement rule. The field stats is the dataset's index in the statistics, or -1 if it is not listed there.
+// row is one dataset that has a placement rule. stats is the dataset's index in the statistics, or -1 if it is not listed there.
 type row struct {
 	tenant, name string
 	rule         *adaptiveplacement.DatasetPlacement

@@ -24,7 +24,7 @@ const (
 type gathered struct {
 	cluster Cluster
 	clock   func() planner.Time
-	// The field first is the time of the first query to the nodes, or 0 if there has been none yet.
+	// first is when the nodes were first queried, or 0 if they have not been yet.
 	first     planner.Time
 	processes map[string]*counted
 }
@@ -113,9 +113,8 @@ func (g *gathered) askOne(ctx context.Context, node string) (answer, error) {
 	return answer{}, fmt.Errorf("the response has more than %d pages", maxPages)
 }
 
-// take passes the growth of each of a node's counters to the callback add. A process that is seen for the first time has no earlier
-// values to compare with. If it started after the manager's first query, its whole values count as growth. If it started earlier, they
-// are only a baseline.
+// take calls add with the growth of each of a node's counters. A process that is seen for the first time has no earlier values to compare with. If it started
+// after the manager's first query, its values count as growth from zero. If it started earlier, they are only a baseline.
 func (g *gathered) take(a answer, add addSample) {
 	before := g.processes[a.process]
 	if before == nil {

@@ -40,7 +40,7 @@ type Manager struct {
 	node    string
 	log     *zap.Logger
 	metrics *Metrics
-	// The field clock reads a monotonic clock. The field since is the time at which the manager started.
+	// clock reads a monotonic clock, and since is its reading when the manager started.
 	clock func() planner.Time
 	since planner.Time
 
@@ -49,7 +49,7 @@ type Manager struct {
 	stats      *adaptive.Statistics
 	ruler      *adaptive.Ruler // nil until the bucket has been read
 	created    planner.Time    // created_at of the objects; never decreases, even if the nodes' clocks differ
-	dropped    [2]uint64       // how many dropped rates and how many dropped rules the metric already includes
+	dropped    [2]uint64       // the numbers of dropped rates and of dropped rules that have already been added to the metric
 	lastLogged string          // text of the last logged error
 	sampled    planner.Time    // when a counter last grew; 0 for never
 
@@ -129,7 +129,7 @@ func (m *Manager) conclude(ctx context.Context, result outcome, err error) {
 	}
 }
 
-// update computes the rules once, and writes them.
+// update computes the rules once, and writes them to the bucket if the manager may do so.
 func (m *Manager) update(ctx context.Context) (outcome, error) {
 	missed := m.gather(ctx)
 	if m.ruler == nil {

@@ -32,8 +32,8 @@ type Replica interface {
 	CheckRead(error) error
 }
 
-// Digest returns the progress of the digest (checksum) of the replica's state as of a mark entry in the Raft log. The first call for a
-// mark makes the replica wait for that entry.
+// Digest returns the progress of the digest (checksum) of the replica's state. All replicas compute it at the same Raft entry, which carries the id given in
+// mark. The first call with an id makes the replica wait for that entry.
 func (s *Scans) Digest(replica Replica, mark []byte) (*nodev1.DigestReplicaResponse, error) {
 	s.mu.Lock()
 	if d := s.digest; d != nil && bytes.Equal(d.mark, mark) {

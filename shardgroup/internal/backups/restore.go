@@ -30,7 +30,7 @@ func (b *Backups) restoreGroup(ctx context.Context, request *nodev1.RestoreGroup
 		return fmt.Errorf("%w: group %d is not being restored from backup %.64q", fault.ErrUnwanted, g.GroupID, request.GetStep().GetBackupId())
 	}
 	result, err := b.options.Groups.Propose(ctx, g, groups.Command{Kind: raftlogv1.Kind_KIND_RESTORE, Payload: request.GetStep(), Outcome: progress})
-	if err == nil || result == nil || result.GetStatus() == raftlogv1.Result_STATUS_ROUTE { // STATUS_ROUTE means that the group has no identity yet
+	if err == nil || result == nil || result.GetStatus() == raftlogv1.Result_STATUS_ROUTE { // STATUS_ROUTE means that the group is not initialized yet
 		return err
 	}
 	return fmt.Errorf("%w: %s", fault.ErrUnwanted, result.GetMessage())

@@ -31,8 +31,7 @@ type Scans struct {
 	closed   bool
 }
 
-// NewScans returns the Scans of a node. The function rest returns how long a scan must pause, as a multiple of the time that the scan
-// has just worked.
+// NewScans returns the Scans of a node. rest returns how long a scan must pause, as a multiple of the time that it has just worked.
 func NewScans(rest func() float64) *Scans {
 	return &Scans{metrics: newMetrics(), rest: rest, sessions: map[string]*session{}}
 }
@@ -70,7 +69,6 @@ func (s *Scans) worked(ctx context.Context, kind string, bytes int, took time.Du
 // These are the values of the metrics' "kind" label.
 const forBackup, forDigest = "backup", "digest"
 
-// metrics measures the cost of scans.
 type metrics struct{ bytes, seconds *prometheus.CounterVec }
 
 func newMetrics() *metrics {

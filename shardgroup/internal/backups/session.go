@@ -20,7 +20,7 @@ const (
 var errOver = fmt.Errorf("%w: the node has released the state that it had pinned for the backup: "+
 	"the node restarted, or the session was idle for %s", fault.ErrUnwanted, idleTimeout)
 
-// session holds the states that one backup has pinned on this node.
+// session holds the read-only snapshots of groups ("pinned states") that one backup keeps open on this node.
 type session struct {
 	expiry *time.Timer
 	// heldUntil is guarded by Scans.mu.
@@ -33,8 +33,7 @@ type session struct {
 	reading *tables
 }
 
-// Keep starts or renews a backup session. If the parameter hold is true, the node pauses the delivery of block transfers between
-// groups, for at most holdMax.
+// Keep starts or renews a backup session. If hold is true, the node pauses block transfers between groups, for at most holdMax.
 func (s *Scans) Keep(id string, hold bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -32,18 +32,18 @@ func compress(table []byte) []byte {
 	return encoder.EncodeAll(table, nil)
 }
 
-// tables splits the items of a pinned state into tables.
+// tables splits the items of a group's snapshot into tables, which are the files of a backup.
 type tables struct {
 	group uint64
 	marks bool
 	next  func() (*raftlogv1.Saved, error, bool)
 	stop  func()
-	// The field ahead is an item that has already been read, and will be the first item of the next table.
+	// ahead is an item that has already been read, and will be the first item of the next table.
 	ahead *raftlogv1.Saved
 	// err is the error that ended the scan. It is kept so that a failed scan does not look complete.
 	err error
 
-	// The field made counts the tables produced so far. The field table is the latest one, or nil after the end of the scan.
+	// made counts the tables produced so far. table is the latest one, or nil after the end of the scan.
 	made    uint64
 	table   *nodev1.Table
 	encoded []byte
@@ -93,9 +93,8 @@ func (t *tables) advance() (err error) {
 	return nil
 }
 
-// period returns the time period of an item; all items of one table have the same period. The period of an index row is its partition.
-// The period of a row about a replaced block is the hour in which the row last changed. The tables of past periods do not change, so
-// backups share them.
+// period returns the time period of an item; all items of one table have the same period. For an index row that is its partition. For the record of a replaced
+// block, it is the hour in which the record last changed. Tables of past periods do not change, so backups share them.
 func period(item *raftlogv1.Saved) uint64 {
 	if row := item.GetReplaced(); row != nil {
 		return uint64(row.GetChangedAt() / int64(time.Hour))

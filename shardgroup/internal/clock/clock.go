@@ -34,23 +34,22 @@ const (
 
 // Clock is the time of one node.
 type Clock struct {
-	// The function now returns the current time. Differences between its results are accurate even if the wall clock jumps.
+	// now returns the current time. Differences between its results are accurate even if the wall clock jumps.
 	now func() time.Time
-	// The function off returns an offset that is added to the wall clock, for tests.
+	// off returns an offset that tests add to the wall clock.
 	off func() time.Duration
-	// The function alone reports whether the cluster has no other node.
+	// alone reports whether the cluster has no other node.
 	alone   func() bool
 	started time.Time
 
 	mu sync.Mutex
-	// reference is the id of the directory leader's Reference. The field elapsed is the time since that Reference was created.
+	// reference is the id of the directory leader's Reference, and elapsed is the time since that Reference was created.
 	reference uint64
 	elapsed   reading
-	// outcome is the result of the last comparison.
-	outcome outcome
+	outcome   outcome
 	// compared is the majority's time in the last comparison, if a majority agreed.
 	compared reading
-	// steady is the steady time, or zero if there is none yet.
+	// steady is a clock that follows the majority's wall clock slowly, without jumps ("steady time"). It is zero until it is first set.
 	steady  reading
 	running running
 	// steps lists the jumps of the wall clock, oldest first. It is never empty.
@@ -75,8 +74,8 @@ const (
 	nobody           // the directory's leader compares no clocks, as in the first release
 )
 
-// New returns a clock that has not been compared with other nodes yet. The function now must measure elapsed time accurately. The
-// function off, which may be nil, returns an offset that is added to the wall clock.
+// New returns a clock that has not been compared with other nodes yet. now must measure elapsed time accurately. off, which may be nil, returns an offset that
+// is added to the wall clock.
 func New(now func() time.Time, off func() time.Duration, alone func() bool) *Clock {
 	if off == nil {
 		off = func() time.Duration { return 0 }

@@ -2,10 +2,9 @@ package clock
 
 import "time"
 
-// Group provides a group's log time, which is stamped on entries and used for planning. The log time of a data group follows running
-// time. The log time of the directory follows steady time, because people read the timestamps in its records. (The package comment
-// explains both.) If the group's last entry has a later timestamp than the time being followed, log time continues from that
-// timestamp.
+// Group provides a group's log time, which is stamped on its Raft entries and used for planning. In the directory, whose timestamps people read, log time
+// follows steady time: the majority's wall clock without its jumps. In a data group it follows running time, which also pauses during downtime. If the group's
+// last entry has a later timestamp than the time being followed, log time continues from that timestamp.
 type Group struct {
 	clock     *Clock
 	directory bool
@@ -16,11 +15,11 @@ type Group struct {
 	led bool
 	// founding is true for the initial groups of a new cluster. Only they may start running time from the wall clock.
 	founding bool
-	// wasLed is true if the replica has ever lost a leader. The field lag is the value of Clock.Lag when that last happened.
+	// wasLed is true if the replica has ever lost a leader, and lag is the value of Clock.Lag when that last happened.
 	wasLed bool
 	lag    time.Duration
-	// The field nanos is the log time that was last computed. The field passed is how much time had elapsed since the Clock started,
-	// as of that computation. For a data group, it counts only the time during which some data replica of the node knew a leader.
+	// nanos is the log time that was last computed, and passed is the time between the Clock's start and that computation. For a data group, passed counts
+	// only the time during which some data replica of the node knew a leader.
 	nanos  int64
 	passed time.Duration
 }

@@ -10,7 +10,7 @@ const stepsMax = 64
 
 // step is a jump of the wall clock relative to the monotonic clock.
 type step struct {
-	// The field landed is the wall clock time at which the jump was noticed, in Unix nanoseconds.
+	// landed is the wall clock time at which the jump was noticed, in Unix nanoseconds.
 	landed int64
 	// offset is the value of Clock.offset after the step.
 	offset time.Duration

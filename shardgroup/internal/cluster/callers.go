@@ -42,7 +42,7 @@ const misdirectedLogInterval = 30 * time.Second
 // Callers checks that incoming calls are addressed to this node.
 type Callers struct {
 	cluster *Cluster
-	// Calls that were refused, by reason.
+	// misdirected counts the refused calls, by reason.
 	misdirected *prometheus.CounterVec
 	log         *zap.Logger
 	Nameless    namelessCallers

@@ -64,7 +64,7 @@ func (c *Cluster) ClusterID() string {
 	return c.identity.ClusterID
 }
 
-// Restoring reports whether the node's map has a restore or recovery whose index has not caught up with the bucket yet.
+// Restoring reports whether, according to the node's map, a restore or recovery is still rebuilding the index or catching up with the bucket.
 func (c *Cluster) Restoring() bool {
 	m := c.Map()
 	return m != nil && m.Proto().GetCluster().GetRestoration().Open()
@@ -73,8 +73,7 @@ func (c *Cluster) Restoring() bool {
 // Map returns the map as the node knows it, or nil.
 func (c *Cluster) Map() *clusterv1.Map { return c.Maps.known() }
 
-// Watch returns the description of the cluster in the node's map, nil without a map, and a channel that is closed when
-// the map changes.
+// Watch returns the Cluster record of the node's map (nil if there is no map yet), and a channel that is closed when the map changes.
 func (c *Cluster) Watch() (*clusterv1.Cluster, <-chan struct{}) {
 	c.Maps.mu.Lock()
 	defer c.Maps.mu.Unlock()
@@ -91,9 +90,8 @@ func (c *Cluster) FirstMap() *clusterv1.RangeMap {
 	return c.founding
 }
 
-// Begin loads or creates the cluster's first map if this node bootstraps the cluster, and completes a bootstrap that a crash
-// interrupted. The first argument is the map in the node's replica of the directory. The second is a function that builds the map of a
-// new cluster, or nil if the node does not bootstrap one.
+// Begin loads or creates the cluster's first map if this node bootstraps the cluster, and completes a bootstrap that a crash interrupted. own is the map in
+// the node's replica of the directory. first builds the map of a new cluster, and is nil if the node does not bootstrap one.
 func (c *Cluster) Begin(own *clusterv1.RangeMap, first func() (*clusterv1.RangeMap, error)) error {
 	stored, err := loadFounding(c.options.DataDir)
 	if err != nil {
@@ -122,7 +120,7 @@ func (c *Cluster) Begin(own *clusterv1.RangeMap, first func() (*clusterv1.RangeM
 	return c.saveMap(foundingFile, m)
 }
 
-// Remember loads the node's last known map. It uses the node's files, or the given map from the node's replica of the directory.
+// Remember loads the node's last known map: the newer of the map file and own, which comes from the node's replica of the directory.
 func (c *Cluster) Remember(own *clusterv1.RangeMap) error {
 	m, err := c.newestMap(own)
 	if err != nil {
@@ -233,7 +231,7 @@ func (c *Cluster) EnterFormat(data uint32) error {
 	return c.raiseFormat(data)
 }
 
-// Entered reports whether the data directory is marked with the given data format. That mark makes older releases refuse the directory.
+// Entered reports whether the identity file already records the given data format, which makes older releases refuse the data directory.
 func (c *Cluster) Entered(data uint32) bool {
 	c.mu.RLock()
 	defer c.mu.RUnlock()

@@ -34,7 +34,6 @@ func (f *mapFeed) get() (*clusterv1.Map, <-chan struct{}) {
 	return f.current, f.changed
 }
 
-// known returns the map, or nil.
 func (f *mapFeed) known() *clusterv1.Map {
 	m, _ := f.get()
 	return m

@@ -46,7 +46,7 @@ func backlog(v statemachine.View, now planner.Time, config compaction.Config) ([
 		waiting = append(waiting, level)
 	}
 	deletions, err := dueDeletions(v, now, config)
-	// The last entry has the jobs that only remove data: rewrites, and deletions of objects.
+	// The extra last level counts the jobs that only remove data: rewrites of blocks, and deletions of objects.
 	last := &levels[queue.Levels]
 	last.Level, last.JobsWaiting = queue.Levels, last.GetJobsWaiting()+deletions
 	if last.GetJobsWaiting()+last.GetJobsInProgress() > 0 {

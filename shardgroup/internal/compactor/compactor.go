@@ -31,7 +31,7 @@ type Relays interface {
 	Wake(groupID uint64)
 }
 
-// Deletions is what compaction needs of package deletions.
+// Deletions is the part of package deletions that compaction uses.
 type Deletions interface {
 	// Remove takes blocks out of a group's index.
 	Remove(context.Context, *nodev1.RemoveBlocksRequest) (*raftlogv1.RemovalOutcome, error)
@@ -105,7 +105,7 @@ func (c *Compactor) poll(ctx context.Context, request *nodev1.PollCompactionRequ
 	return found.(*polls).poll(ctx, request)
 }
 
-// WaitingPolls returns how many polls of a group wait for their turn.
+// WaitingPolls returns how many polls of a group are queued for a decision.
 func (c *Compactor) WaitingPolls(groupID uint64) int {
 	found, runs := c.polls.Load(groupID)
 	if !runs {

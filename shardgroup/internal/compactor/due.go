@@ -17,8 +17,8 @@ import (
 // this many, the router offers that group all of the worker's free slots.
 const maxDueJobs = 16
 
-// recountAfter limits how long a group reuses its count of a backlog. It is far below the difference in age at which routers
-// prefer one group to another.
+// recountAfter limits how long a group reuses its count of due jobs. Routers only prefer one group's jobs to another's if their ages differ by far more than
+// this, so the delay does not change their choice.
 const recountAfter = 100 * time.Millisecond
 
 // dueCount is a count of a group's due jobs, with the time at which it was made.
@@ -27,9 +27,9 @@ type dueCount struct {
 	at  time.Time
 }
 
-// describes reports whether the count can stand in for a new one after the given decision. That is the case during a backlog at one
-// level: the count reached its limit at that level, the decision filled all its slots, and it assigned and created only jobs of that
-// level. If the backlog has just ended, a router makes one offer in vain, and the response to that offer has a new count.
+// describes reports whether the cached count is still good after the given decision, so that the jobs need not be counted again. That is the case during a
+// backlog at one level: the count reached its limit at that level, the decision filled all its slots, and it assigned and created only jobs of that level. If
+// the backlog has just ended, one offer of slots gets no job, and its response carries a new count.
 func (c dueCount) describes(d schedule.Decision, now time.Time) bool {
 	levels := c.due.GetLevels()
 	if !c.due.GetMore() || len(levels) != 1 || now.Sub(c.at) > recountAfter || len(d.Assign) < max(1, d.Slots) {
@@ -40,8 +40,8 @@ func (c dueCount) describes(d schedule.Decision, now time.Time) bool {
 		!slices.ContainsFunc(d.Create, func(job compaction.Job) bool { return job.Level != level })
 }
 
-// addRemainingWork adds the group's remaining work to the responses of a decision. The caller must have the turn. The remaining work is
-// only a hint, so an error is not returned: the workers must get their jobs even without the hint.
+// addRemainingWork adds the group's remaining work to the responses of a decision. The caller must hold pollQueue.turn. Errors are not returned, because the
+// remaining work is only a hint and the workers must get their jobs even without it.
 func (p *polls) addRemainingWork(d decision) {
 	now := time.Now()
 	current := p.counted.describes(d.Decision, now)

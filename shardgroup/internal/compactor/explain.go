@@ -26,7 +26,7 @@ func (c *Compactor) explain(v statemachine.View, groupID uint64, limit int) (*no
 	return describer.out, describer.describe()
 }
 
-// describer fills the status of a group's compaction.
+// describer builds the response of CompactionStatus for one group.
 type describer struct {
 	view   planview.View
 	config schedule.Config
@@ -86,8 +86,7 @@ func (d *describer) keys(level uint32) error {
 	return nil
 }
 
-// batches lists the blocks that were returned to the queue after their jobs failed. Its rows have the same format as the rows of
-// describer.keys. How long these blocks have waited is unknown.
+// batches lists the blocks that failed jobs returned to the queue, in the same format as describer.keys. How long they have waited is unknown.
 func (d *describer) batches(level uint32) error {
 	for batch, err := range d.view.Returned(level) {
 		if err != nil || !d.room(len(d.out.GetKeys())) {

@@ -38,8 +38,8 @@ func (f *failures) note(d schedule.Decision) {
 	}
 }
 
-// noteLeftOut counts the jobs as failed whose workers reported success, but left sources uncompacted. Workers do that if an object is
-// lost. Segments that were removed because they held only deleted data are no failure.
+// noteLeftOut counts a job as failed if its worker reported success but left source blocks uncompacted, as workers do when an object is lost. Sources that
+// were removed because they held only deleted data do not count.
 func (p *polls) noteLeftOut(ended []schedule.Completion, removed []string) {
 	stays := func(id string) bool { return !slices.Contains(removed, id) }
 	for _, c := range ended {

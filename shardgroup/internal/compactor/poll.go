@@ -50,9 +50,9 @@ type polls struct {
 
 	queue     pollQueue
 	unclaimed unclaimed
-	// lastProposal is how long the last decision took to be applied. Only the poll that has the turn may access it.
+	// lastProposal is how long the last decision took to be applied. Only the holder of pollQueue.turn may access it.
 	lastProposal time.Duration
-	// counted is the last count of due jobs. Only the poll that has the turn may access it.
+	// counted is the last count of due jobs. Only the holder of pollQueue.turn may access it.
 	counted dueCount
 }
 
@@ -68,7 +68,7 @@ func (p *polls) poll(ctx context.Context, request *nodev1.PollCompactionRequest)
 		return nil, fmt.Errorf("%w: the poll has %d bytes, at most %d are allowed: report fewer results at a time", fault.ErrBadRequest, size, MaxPollBytes)
 	}
 	if p.group.Epoch() == 0 {
-		return nil, groups.ErrNotLeading // fail early, before waiting for the turn
+		return nil, groups.ErrNotLeading // fail early, before queueing for a decision
 	}
 	if isProbe(request) {
 		return p.probe(request)
@@ -77,7 +77,7 @@ func (p *polls) poll(ctx context.Context, request *nodev1.PollCompactionRequest)
 	asked.ReportsOnly = request.GetReportsOnly() && !request.GetAlsoFill()
 	epoch, found := p.group.Epoch(), &metastorev1.PollCompactionJobsResponse{}
 	if !asked.ReportsOnly && p.unclaimed.holdsJobs() {
-		_ = p.group.Inspect(func(v statemachine.View) error { // after an error the decision fails too
+		_ = p.group.Inspect(func(v statemachine.View) error { // the error can be ignored, because it fails the decision too
 			found = p.unclaimed.take(asked.Capacity, p.stillValid(v))
 			return nil
 		})
@@ -94,7 +94,7 @@ func (p *polls) poll(ctx context.Context, request *nodev1.PollCompactionRequest)
 		return nil, err
 	}
 	if request.GetAlsoFill() && !w.response.GetFilled() {
-		p.unclaimed.keep(found, epoch) // routers ignore the jobs of such a response
+		p.unclaimed.keep(found, epoch) // routers ignore the jobs in a failed call, so keep them for later polls
 	} else {
 		addJobs(w.response.GetPoll(), found)
 	}
@@ -108,13 +108,13 @@ func (p *polls) poll(ctx context.Context, request *nodev1.PollCompactionRequest)
 	return w.response, nil
 }
 
-// await waits for the decision of a queued poll. If the context ends first, the poll's jobs go to later polls.
+// await waits for the decision on a queued poll. If the context ends first, any jobs assigned to the poll are kept for later polls.
 func (p *polls) await(ctx context.Context, w *waiter) error {
 	return p.queue.await(ctx, w, p.serve, func() { p.unclaimed.keep(w.response.GetPoll(), w.epoch) })
 }
 
-// addSecond adds the jobs of a poll's second decision to its response. It stops waiting before the caller's deadline, so that the
-// response of the first decision arrives even if the second proposal hangs.
+// addSecond waits for the follow-up decision that queueSeconds requested for a poll, and adds its jobs to the poll's response. It stops waiting before the
+// caller's deadline, so that the response of the first decision arrives even if the second proposal hangs.
 func (p *polls) addSecond(w *waiter) {
 	ctx := w.ctx
 	if deadline, limited := ctx.Deadline(); limited {
@@ -130,7 +130,7 @@ func (p *polls) addSecond(w *waiter) {
 	w.response.Due, w.response.Backlog = w.second.response.GetDue(), w.second.response.GetBacklog()
 }
 
-// serve sets the response or the error of each poll. It goes on if their callers leave, so that it learns which jobs it has assigned.
+// serve sets the response or the error of each poll. It continues even if the callers give up, so that it learns which jobs it has assigned.
 func (p *polls) serve(batch []*waiter) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(batch[0].ctx), 2*raft.ProposalTimeout)
 	defer cancel()
@@ -152,8 +152,8 @@ func (p *polls) serve(batch []*waiter) {
 	p.queueSeconds(d)
 }
 
-// carryOut decides polls and applies the decision, and decides again if the state machine refuses it. It sets the error of a poll
-// that fails alone.
+// carryOut makes one decision for a batch of polls and applies it. It decides again if the state machine refuses the decision as outdated. An error that
+// concerns only one poll is stored in that poll's waiter.
 func (p *polls) carryOut(ctx context.Context, batch []*waiter) (decision, error) {
 	var err error
 	for range maxDecisions {
@@ -169,8 +169,8 @@ func (p *polls) carryOut(ctx context.Context, batch []*waiter) (decision, error)
 	return decision{}, fmt.Errorf("%w: all %d decisions for the poll were refused: %w", fault.ErrNotReady, maxDecisions, err)
 }
 
-// queueSeconds queues polls again to fill their remaining slots with the jobs that the decision created, because a decision cannot
-// assign the jobs that it creates.
+// queueSeconds queues the polls for a second decision, which fills their remaining slots with the jobs that the first one created. That is needed because a
+// decision cannot assign the jobs that it creates.
 func (p *polls) queueSeconds(first decision) {
 	for i, w := range first.polls {
 		left := min(first.shares[i].Slots, p.options.Config.PollJobsMax) - len(first.shares[i].Assign)
@@ -281,7 +281,7 @@ func (p *polls) decide(batch []*waiter) (d decision, err error) {
 	return d, err
 }
 
-// plan decides the polls that have not failed. A poll fails if it would get jobs too late, and the others are then decided without it.
+// plan decides the polls that have not failed. A poll fails if its deadline is too close to receive its jobs; the others are then decided again.
 func (p *polls) plan(v statemachine.View, batch []*waiter) (decision, error) {
 	view, config, now := planview.Of(v), p.rules(), p.group.LogTime(v)
 	config.Paused = config.Paused || v.Paused
@@ -329,12 +329,12 @@ func OwnsJobs(v statemachine.View, updates []schedule.Update) error {
 	return nil
 }
 
-// rules returns the rules of the next decision.
+// rules returns the compaction settings for the next decision, with the restrictions of guarded.
 func (p *polls) rules() schedule.Config { return p.guarded(p.options.config()) }
 
-// guarded restricts the compaction rules when deleting data would be unsafe. Workers get no tombstones while the bucket may belong to
-// another cluster. They also get none while the node's clock is untrusted, so that data that expired by mistake can still be restored.
-// While a mirror runs or a restore is open, workers get no jobs either, even if an operator has resumed compaction.
+// guarded restricts the compaction rules when deleting data would be unsafe. Workers get no tombstones while the bucket may belong to another cluster. They
+// also get none while the node's clock is untrusted, so that data that expired by mistake can still be restored. While `skerry mirror` runs or a restore is in
+// progress, workers get no jobs either, even if an operator has resumed compaction.
 func (p *polls) guarded(config schedule.Config) schedule.Config {
 	config.Paused = config.Paused || p.options.Bucket.Mirrored() || p.options.Cluster.Restoring()
 	if _, err := p.options.Clock.Trusted(); err != nil || !p.options.Bucket.Allows() {

@@ -16,7 +16,7 @@ import (
 const (
 	// maxWaitingPolls limits the polls of one group that wait for a decision; further polls are refused.
 	maxWaitingPolls = 512
-	// Polls share a decision up to batchUpdates reports and batchBytes, so that its entry is applied quickly.
+	// batchUpdates and batchBytes limit the reports of the polls that share one decision, so that its Raft entry is applied quickly.
 	batchUpdates, batchBytes = 1024, 4 << 20
 )
 
@@ -26,10 +26,10 @@ type waiter struct {
 	request *nodev1.PollCompactionRequest
 	bytes   int
 	asked   schedule.Request
-	// The goroutine that has the turn sets the other fields, and then closes done.
+	// The goroutine that holds pollQueue.turn sets the fields below, and then closes done.
 	response *nodev1.PollCompactionResponse
 	epoch    uint64
-	second   *waiter // asks for the slots that are still free; it is in the queue already
+	second   *waiter // the follow-up poll for the slots that are still free, which is already queued; may be nil
 	err      error
 	done     chan struct{}
 }
@@ -38,9 +38,9 @@ func newWaiter(ctx context.Context, request *nodev1.PollCompactionRequest, asked
 	return &waiter{ctx: ctx, request: request, asked: asked, response: &nodev1.PollCompactionResponse{}, done: make(chan struct{})}
 }
 
-// pollQueue collects the polls that arrive during a decision. One of their callers then has them all decided.
+// pollQueue collects the polls that arrive during a decision. One of their callers then starts the next decision for all of them.
 type pollQueue struct {
-	// turn holds a value while polls are being decided.
+	// turn is a lock that can be awaited in a select. It holds a value while a decision is being made.
 	turn chan struct{}
 	// slotsMax is the number of jobs that one decision can assign.
 	slotsMax int
@@ -56,8 +56,8 @@ func (q *pollQueue) length() int {
 	return len(q.waiting)
 }
 
-// await returns when a queued poll has been served, or the context has ended. Meanwhile it may start serve, also for other polls. It
-// calls abandoned if the poll is served without an error after await has returned.
+// await returns when a queued poll has been served, or the context has ended. While waiting, it may start serve for a batch of queued polls, which need not
+// include its own. It calls abandoned if the poll is served successfully after await has returned.
 func (q *pollQueue) await(ctx context.Context, w *waiter, serve func([]*waiter), abandoned func()) error {
 	for {
 		select {
@@ -78,7 +78,7 @@ func (q *pollQueue) await(ctx context.Context, w *waiter, serve func([]*waiter),
 	}
 }
 
-// serveTurn serves a batch and ends the turn. A panic fails only the batch, as it would fail only a call.
+// serveTurn serves a batch and releases q.turn. A panic fails the polls of the batch instead of ending the process.
 func (q *pollQueue) serveTurn(batch []*waiter, serve func([]*waiter)) {
 	defer func() {
 		cause := recover()

@@ -10,9 +10,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// unclaimed holds jobs that were assigned to polls whose callers had left. No worker has seen their tokens, so later polls can take
-// the assignments as they are. Otherwise the jobs would wait for their leases to expire, which counts as a failure. The leases bound
-// how long jobs stay here.
+// unclaimed holds jobs that were assigned to polls whose callers had already given up. No worker has seen their tokens, so later polls can take the
+// assignments unchanged. Otherwise the jobs would wait for their leases to expire, which counts as a failure. A job stays here no longer than its lease.
 type unclaimed struct {
 	mu   sync.Mutex
 	jobs []unclaimedJob
@@ -21,7 +20,7 @@ type unclaimed struct {
 type unclaimedJob struct {
 	job        *metastorev1.CompactionJob
 	assignment *metastorev1.CompactionJobAssignment
-	epoch      uint64 // of the leader that assigned the job
+	epoch      uint64 // the leader epoch in which the job was assigned
 }
 
 // keep stores the new jobs of a response that nobody receives.
@@ -43,7 +42,7 @@ func (u *unclaimed) holdsJobs() bool {
 	return len(u.jobs) > 0
 }
 
-// stillValid returns a test of whether a decision could assign a job now, and the group still has the job with the same token.
+// stillValid returns a predicate for the jobs that may still be handed out: the group has them with the same token, and the rules allow them.
 func (p *polls) stillValid(v statemachine.View) func(unclaimedJob) bool {
 	return func(j unclaimedJob) bool {
 		rules := p.rules()

@@ -24,11 +24,10 @@ type balancer struct {
 	*Controller
 	due chan struct{}
 
-	// The mutex piloting guards the field pilot, and is also held while a plan is computed.
+	// piloting guards pilot, and is also held while a plan is computed.
 	piloting sync.Mutex
 	pilot    placement.Pilot
-	// The field unmeasured is the error of the last load survey, or nil. The field measured is when the balancer last ran without such
-	// an error.
+	// unmeasured is the error of the last load measurement, or nil. measured is when the balancer last ran without such an error.
 	unmeasured error
 	measured   time.Time
 
@@ -99,7 +98,7 @@ func (b *balancer) balance(ctx context.Context) bool {
 	return b.count("rebalance", what, what+": "+step.GetReason(), err) && changed
 }
 
-// weigh adds the groups' weights to a picture of the cluster.
+// weigh adds the groups' weights to a view of the cluster, and marks them as unsteady unless they are stable for the current map version.
 func (b *balancer) weigh(p *placement.Picture) {
 	b.weighing.Lock()
 	defer b.weighing.Unlock()

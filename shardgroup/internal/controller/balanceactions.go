@@ -209,8 +209,7 @@ func rateText(bytesPerSecond uint64) string {
 	return fmt.Sprintf("%.1f MiB/s", float64(bytesPerSecond)/(1<<20))
 }
 
-// besideRebalance adds a warning if a rebalance is in progress. The argument is the list of steps that the operator is shown for a
-// change that moves ranges.
+// besideRebalance appends a warning to steps, the description that an operator gets of a change, if a rebalance is in progress.
 func (o *operating) besideRebalance(steps []string) []string {
 	if r := o.picture.Rebalance; r.Open() {
 		return append(steps, fmt.Sprintf("rebalance %d has not ended: it will skip the moves that this change makes unnecessary", r.GetId()))

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// digestBeats is how many heartbeat intervals a replica's digest may make no progress before it is abandoned. By installing a
-	// snapshot, the replica may have skipped the mark entry: the log entry at which the digest is to be computed.
+	// digestBeats is how many heartbeat intervals a replica's digest (checksum) may make no progress before it is abandoned. A replica that installs a
+	// snapshot may skip the log entry at which the digest is to be computed, and would then never start it.
 	digestBeats = 30
 	// compareAgainBeats is the number of heartbeats after which a failed comparison is retried.
 	compareAgainBeats = 30
@@ -43,8 +43,8 @@ func (c *Controller) compareReplicas(ctx context.Context) {
 	}
 }
 
-// nextComparison returns the fully replicated group whose comparison is most overdue, or nil. But if a replica whose state differs
-// from the rest of its group is due for replacement, nextComparison takes the replacement step instead, and returns nil.
+// nextComparison returns the fully replicated group whose comparison is most overdue, or nil. If an earlier comparison found a differing replica that is due
+// for replacement, it takes that step instead, and returns nil.
 func (c *Controller) nextComparison(ctx context.Context, notBefore map[uint64]time.Time) (p placement.Picture, next *clusterv1.Group) {
 	p, _, err := c.picture()
 	if err != nil {
@@ -109,7 +109,7 @@ func (c *Controller) compare(ctx context.Context, group *clusterv1.Group, round 
 	return err
 }
 
-// unreadable reports whether a replica's digests say nothing about a table, because a disk read failed.
+// unreadable reports whether a replica has no checksum for a table because a disk read failed.
 func unreadable(digests map[string][]byte, table string) bool {
 	digest, listed := digests[table]
 	_, incomplete := digests[statemachine.UnlistedTables]
@@ -141,8 +141,8 @@ func conflicting(digests []map[string][]byte) bool {
 	return false
 }
 
-// digests makes all voters wait for a mark entry, which is the log entry at which they compute their digests. It has the last voter
-// propose that entry, and then polls the voters until all digests are done.
+// digests returns a checksum of each voter's state at the same log entry. It tells all voters to wait for an entry with a random id (the mark), has the last
+// voter propose that entry, and then polls the voters until all are done.
 func (c *Controller) digests(ctx context.Context, group *clusterv1.Group) ([]*nodev1.DigestReplicaResponse, error) {
 	voters, mark := group.Voters(), raft.NewRequestID()
 	answers, advanced := make([]*nodev1.DigestReplicaResponse, len(voters)), make([]time.Time, len(voters))

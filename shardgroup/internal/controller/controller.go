@@ -89,8 +89,8 @@ type Placement interface {
 type Controller struct {
 	options Options
 	group   *raft.Replica
-	// The field since is the log time at which the controller started, and the field began is the same moment on the monotonic clock.
-	// The monotonic clock keeps changes of the wall clock from affecting how long a node counts as silent.
+	// since is the directory's log time when the controller started, and began is the same moment on the monotonic clock. The monotonic clock keeps changes of
+	// the wall clock from affecting how long a node counts as silent.
 	since planner.Time
 	began time.Time
 	// reference is the time reference against which nodes compare their clocks.
@@ -119,7 +119,7 @@ type Controller struct {
 	steps sync.WaitGroup
 	// stops is held while the controller decides whether a node may stop.
 	stops sync.Mutex
-	// pausing holds a value while the controller pauses or resumes compaction.
+	// pausing is a lock that holds a value while the controller pauses or resumes compaction.
 	pausing chan struct{}
 }
 
@@ -265,14 +265,13 @@ func (c *Controller) awaitHeartbeat(ctx context.Context, nodeID string) {
 	}
 }
 
-// unheard reports whether it is too early to know if a node is alive: the node has not reported, and this leader has only just
-// started.
+// unheard reports whether it is too early to know if a node is alive: it has not reported yet, and this leader has only just started.
 func (c *Controller) unheard(p placement.Picture, node *clusterv1.Node) bool {
 	_, heard := p.Nodes[node.GetNodeId()]
 	return !heard && !node.Gone() && p.Now.Sub(c.since) <= c.placement().AliveWithin
 }
 
-// Compare returns the clock reference for a node, computed from the clocks of the live nodes.
+// Compare returns the majority's time for a heartbeat response, computed from the clocks of the live nodes.
 func (c *Controller) Compare() *nodev1.ClockReference {
 	now, within := c.now(), c.placement().AliveWithin
 	complete := true

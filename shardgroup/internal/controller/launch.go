@@ -16,15 +16,15 @@ type pace struct {
 
 var (
 	brief = &pace{stepTimeout, 64, 16}
-	// lasting holds the limits for the disk-heavy steps that copy or remove a range. The timeout also covers the two calls that follow
-	// a completed copy: a directory change and a short step.
+	// lasting holds the limits for the long, disk-heavy steps that copy or remove a range. The timeout also covers the two calls that follow a completed copy:
+	// one records the outcome in the directory, and one tells the new owner to serve the range.
 	lasting = &pace{copyTimeout + 2*stepTimeout, 16, 2}
 )
 
 // work identifies a group or an operation. At most one step is in flight for each work value.
 type work struct {
 	group, operation uint64
-	// The flag beside marks a step that may run while another step of the same operation is in flight.
+	// beside marks a step that may run while another step of the same operation is in flight.
 	beside bool
 }
 

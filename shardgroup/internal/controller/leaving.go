@@ -76,8 +76,8 @@ func emptying(picture placement.Picture, operations []*clusterv1.Operation, id u
 		return &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_StartMove{
 			StartMove: &raftlogv1.StartMove{RangeId: r.GetRangeId(), Epoch: r.GetEpoch(), GroupId: target}}}
 	}
-	// If the data format supports handing over stray tombstones (those outside the group's ranges), keep the group until it has handed
-	// over all of them.
+	// A group may hold tombstones outside its own ranges ("strays"). If the data format allows handing them to their owners, keep the group until it has
+	// handed over all of them.
 	if picture.Map.GetCluster().Supports(clusterv1.FeatureStrayHandover) && !reportedEmpty(picture, id) {
 		return nil
 	}

@@ -21,8 +21,7 @@ type remembered struct {
 	progress *clusterv1.MoveProgress
 	// settled is the move's outcome, once the group that owns the range has applied it.
 	settled clusterv1.Operation_State
-	// held is set if the move is paused and the range is known to accept writes. The controller knows that if nothing has been copied
-	// since the pause took effect.
+	// held is set if the move is paused and the range is known to accept writes, because nothing has been copied since the pause took effect.
 	held bool
 	// failure is the error of the last step, or empty if that step succeeded.
 	failure string
@@ -70,7 +69,7 @@ func (l *ledger) isHeld(move *clusterv1.Operation) bool {
 	return known != nil && known.held
 }
 
-// waited updates a move's progress with the time for which writes were blocked after the copy was complete.
+// waited adds to a move's progress the time for which writes were blocked after the copy was complete.
 func (l *ledger) waited(move *clusterv1.Operation, pause time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -10,8 +10,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// namesKnown refuses to activate data format 2 while routers of older releases are still calling, because that format would reject
-// their calls.
+// namesKnown refuses to activate data format 2 while routers of older releases are still calling, because that format would reject their calls.
 func (o *operating) namesKnown(format uint32) error {
 	if o.request.GetForce() || !clusterv1.FeatureNamedCalls.In(format) || o.picture.Map.GetCluster().Supports(clusterv1.FeatureNamedCalls) {
 		return nil

@@ -87,11 +87,11 @@ type mover struct {
 	ended func(*clusterv1.Operation)
 }
 
-// dueStep is a step of a move that is due.
+// dueStep is the next step of a move, with the limits that apply to it.
 type dueStep struct {
 	work
 	*pace
-	// group is the group whose leader does the work.
+	// group is the group whose leader executes the step.
 	group uint64
 	take  func(context.Context) error
 }

@@ -32,7 +32,7 @@ func (m *mover) ask(ctx context.Context, group uint64, step raftlogv1.MoveStep_S
 	return err
 }
 
-// makeWay removes data that an ended move left in a group, and that caused a step to be refused. It reports whether all of it is gone.
+// makeWay removes the data of an ended move that made a group refuse a step. It reports whether all of that data is gone.
 func (m *mover) makeWay(ctx context.Context, group uint64, outcome *raftlogv1.MoveOutcome) (free bool, err error) {
 	left, err := m.leftover(group, outcome)
 	if left == nil || err != nil {
@@ -45,8 +45,8 @@ func (m *mover) makeWay(ctx context.Context, group uint64, outcome *raftlogv1.Mo
 	return !more && err == nil, err
 }
 
-// leftover returns the other move that blocked a step in the given group. It returns that move only if the move has ended and left its
-// range with a different group. Otherwise it returns nil.
+// leftover returns the other move that blocked a step in the given group, if that move has ended and the group does not own its range. Otherwise it returns
+// nil.
 func (m *mover) leftover(group uint64, outcome *raftlogv1.MoveOutcome) (*clusterv1.Operation, error) {
 	picture, operations, err := m.look()
 	if err != nil {

@@ -50,7 +50,7 @@ func (c *Controller) Operate(ctx context.Context, request *nodev1.OperateRequest
 		return nil, err
 	}
 	o := &operating{Controller: c, request: request, picture: picture, operations: operations}
-	// Even a forced recovery waits, because it would declare the nodes lost that have not reported yet.
+	// Even a forced recovery waits for the first reports, because otherwise it would declare nodes lost that merely have not reported yet.
 	if judges && !request.GetForce() || request.GetRecoverGroups() != nil {
 		if err := o.allHeard(); err != nil {
 			return nil, err
@@ -106,7 +106,6 @@ func (c *Controller) Operate(ctx context.Context, request *nodev1.OperateRequest
 	}
 }
 
-// operating holds the state of one operator request.
 type operating struct {
 	*Controller
 	request *nodev1.OperateRequest

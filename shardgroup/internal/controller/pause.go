@@ -20,10 +20,10 @@ import (
 
 // This file pauses and resumes compaction for new groups and for restores. See "The pause" in ../compactor/DESIGN.md.
 
-// activating holds the limits for activate, which makes four calls in a row.
+// activating holds the timeout and the concurrency limits for activate, which makes four calls in a row.
 var activating = &pace{4 * stepTimeout, 16, 16}
 
-// inTurn runs one change of pauses at a time. The change gets a picture with a map from a linearizable read, so that a deposed
+// inTurn runs a function that pauses or resumes compaction, one such function at a time. The function gets a map from a linearizable read, so that a deposed
 // controller does not repeat what its successor has already undone.
 func (c *Controller) inTurn(ctx context.Context, change func(placement.Picture) error) error {
 	select {
@@ -48,7 +48,7 @@ func creating(g *clusterv1.Group) bool {
 	return g.GetState() == clusterv1.GroupState_GROUP_STATE_CREATING
 }
 
-// activate gives a new group the pause of the other groups, and then lets it receive ranges.
+// activate pauses compaction in a new group if all other groups are paused, or else resumes it, and then lets the group receive ranges.
 func (c *Controller) activate(ctx context.Context, a placement.Action) error {
 	return c.inTurn(ctx, func(p placement.Picture) error {
 		paused, err := c.allPaused(ctx, p)
@@ -99,7 +99,7 @@ func (c *Controller) setPaused(ctx context.Context, p placement.Picture, paused 
 	})
 }
 
-// callGroups calls a live replica of each chosen data group, if possible the leader. It returns the first error, as a retryable one.
+// callGroups calls a live replica of each chosen data group, if possible the leader. It returns the first error, marked as retryable.
 func (c *Controller) callGroups(ctx context.Context, p placement.Picture, chosen func(*clusterv1.Group) bool,
 	call func(context.Context, peers.Node, uint64) error) error {
 	callGroup := func(id uint64) error {
@@ -130,9 +130,9 @@ func (c *Controller) callGroups(ctx context.Context, p placement.Picture, chosen
 	return calls.Wait()
 }
 
-// advanceRestoration changes the record of a restore. A request for LOADING, which every restore has reached, pauses compaction. A
-// request for DONE first gives all groups the operator's pause, so nothing is left to do once the restore is done. The response to both
-// has a step, by which the caller tells this release from older ones.
+// advanceRestoration changes the state of a restore in the directory. A request for LOADING, the state in which every restore starts, pauses compaction. A
+// request for DONE first pauses or resumes all groups as the operator last asked, so that nothing is left to do afterwards. Both responses list a step, from
+// which the caller can tell that this node, unlike older releases, has handled the pause.
 func (o *operating) advanceRestoration(ctx context.Context, want *clusterv1.Restoration) (response *nodev1.OperateResponse, err error) {
 	err = o.inTurn(ctx, func(p placement.Picture) (err error) {
 		r := p.Map.GetCluster().GetRestoration()

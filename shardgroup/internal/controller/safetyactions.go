@@ -13,7 +13,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// safeguard carries out the actions about backups, restores and comparisons.
+// safeguard carries out an operator's request that concerns backups, restores or replica comparisons.
 func (o *operating) safeguard(ctx context.Context) (*nodev1.OperateResponse, error) {
 	if err := clusterv1.NeedsFormat("this", clusterv1.FeatureBackups.Format(), o.picture.Map.GetCluster().FormatOrFirst()); err != nil {
 		return nil, fmt.Errorf("%w: %w", fault.ErrUnwise, err)
@@ -72,8 +72,8 @@ func (o *operating) recoverGroups(ctx context.Context, want *clusterv1.Restorati
 	})
 }
 
-// beyondRepair checks that a group has lost its majority, and returns the nodes of its silent voters. With -force it also accepts a
-// group whose restore was abandoned.
+// beyondRepair checks that a group has lost its majority, and returns the nodes of its voters that have stopped reporting. With -force it also accepts a group
+// whose restore was abandoned.
 func (o *operating) beyondRepair(id uint64) (silent []string, err error) {
 	group := o.findGroup(id)
 	if group == nil || id == clusterv1.DirectoryGroup {

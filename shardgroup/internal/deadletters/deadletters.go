@@ -44,7 +44,7 @@ type DeadLetters struct {
 	options Options
 	metrics metrics
 	log     *zap.Logger
-	// store is nil until Attach sets it and closes the channel below.
+	// store is nil until Attach sets it and closes known.
 	store atomic.Pointer[store]
 	known chan struct{}
 }

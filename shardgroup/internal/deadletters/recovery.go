@@ -63,7 +63,6 @@ func (l *DeadLetters) Quarantine(life context.Context, block *metastorev1.BlockM
 	}()
 }
 
-// recoveryCluster implements dlq.Cluster for the node.
 type recoveryCluster struct{ options Options }
 
 var _ dlq.Sharer = recoveryCluster{}

@@ -96,7 +96,7 @@ func (d *store) examine(ctx context.Context, bucket *objects.Watched, response *
 	}
 }
 
-// look adds the parts of the status that require listing the store.
+// look adds the parts of the dead-letter status that require listing the bucket.
 func (d *store) look(ctx context.Context, response *nodev1.GetDLQStatusResponse) (err error) {
 	if response.LeftAlone {
 		if response.OldestLeft, err = d.oldest(ctx); err != nil {

@@ -69,7 +69,7 @@ func (l *DeadLetters) lookAtLetters(ctx context.Context, d *store) error {
 	return nil
 }
 
-// leftFor returns the age of the oldest dead letter in a bucket that the cluster has not taken over.
+// leftFor returns the age of the oldest dead letter, as long as the bucket still belongs to another metastore. After the takeover it returns 0.
 func (l *DeadLetters) leftFor(ctx context.Context, d *store) (time.Duration, error) {
 	if cluster, _ := l.options.Cluster.Watch(); cluster != nil && cluster.TakenOver() {
 		return 0, nil

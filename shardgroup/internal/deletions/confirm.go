@@ -31,8 +31,8 @@ const (
 	// confirmAfter is the delay between a worker's report of a deletion and the check that the objects are gone from the bucket. By
 	// default, a worker may still be deleting for up to 15 s after its report.
 	confirmAfter = 30 * time.Second
-	// A batch ends once it has confirmBatch tombstones that workers have reported, or once confirmRows rows were read. Rows with the
-	// same timestamp always stay in one batch.
+	// A batch of checks ends after confirmBatch tombstones that workers have reported as done, or after confirmRows rows were read. Rows with the same
+	// timestamp always stay in one batch.
 	confirmBatch, confirmRows = 20, 10_000
 	// confirmRequests bounds the concurrent requests to the bucket for one group.
 	confirmRequests = 8
@@ -48,13 +48,12 @@ type confirmer struct {
 	group  *raft.Replica
 	checks *prometheus.CounterVec
 	log    *zap.Logger
-	// The field from is the log time at which the next batch starts. Tombstones that began waiting before that time have been checked.
+	// from is the log time at which the next batch starts. Tombstones that began waiting before that time have been checked.
 	from int64
 	// unconfirmed has the failed checks, by tombstone name.
 	unconfirmed map[string]*nodev1.UndeletedObjects
 }
 
-// confirmDeletions runs a confirmer until the context ends.
 func (d *Deletions) confirmDeletions(ctx context.Context, g *raft.Replica) {
 	c := &confirmer{
 		groups: d.options.Groups, group: g, checks: d.checks, log: d.log.With(zap.Uint64("group", g.GroupID)),
@@ -135,7 +134,7 @@ func (c *confirmer) confirmNext(ctx context.Context, bucket objects.Bucket) (mor
 	return more, nil
 }
 
-// reported returns the next batch of tombstones to check, and the log time at which the batch after it starts.
+// reported returns the next batch of tombstones that workers have reported as done, and the log time at which the batch after it starts.
 func (c *confirmer) reported(v statemachine.View) (due []*raftlogv1.Tombstone, next int64, more bool, err error) {
 	until := int64(c.group.LogTime(v).Add(-confirmAfter))
 	rows, last := 0, c.from

@@ -1,5 +1,5 @@
-// Package deletions deletes tenants, services and single blocks, imports tombstones, hands stray tombstones to their owners, and
-// confirms in the bucket that objects are gone. It never deletes an object: compaction-workers do.
+// Package deletions deletes tenants, services and single blocks, imports tombstones, hands tombstones that lie outside a group's ranges ("strays") to their
+// owners, and confirms in the bucket that objects are gone. It never deletes an object: compaction-workers do.
 package deletions
 
 import (
@@ -55,7 +55,8 @@ func New(options Options, log *zap.Logger) *Deletions {
 	}
 }
 
-// Lead hands over a group's stray tombstones, has its blocks with deleted services rewritten, and confirms its deletions, until the context ends.
+// Lead runs three tasks for a group until the context ends: it hands tombstones outside the group's ranges to their owners, has blocks rewritten without their
+// deleted services, and checks that deleted objects are gone.
 func (d *Deletions) Lead(ctx context.Context, g *raft.Replica) {
 	var tasks sync.WaitGroup
 	tasks.Go(func() { d.sendStrays(ctx, g) })

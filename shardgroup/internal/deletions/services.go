@@ -22,12 +22,12 @@ import (
 )
 
 const (
-	// A group has at most rewritesMax jobs that rewrite blocks, and gets new ones once per interval.
+	// rewritesMax limits a group's jobs that rewrite blocks. New jobs are created once per Options.Interval.
 	rewritesMax = 4
 	// stepsMax limits the blocks of one tenant that a leader looks at per interval.
 	stepsMax = 100
-	// A tenant is scanned again after a quarter of its last deletion's age, and at least every rescanMax. Later scans find the blocks
-	// that were busy, whose rewrite has failed, or that came from a transfer, a move, a rebuild or an undo.
+	// A tenant is scanned again after a quarter of the time since its last deletion, but at least every rescanMax. Later scans find blocks that were busy or
+	// whose rewrite failed, and blocks that have since arrived through a transfer, a range move, a rebuild or an undo of retention.
 	rescanMax = time.Hour
 )
 
@@ -59,7 +59,7 @@ func (d *Deletions) deleteService(ctx context.Context, request *nodev1.DeleteSer
 	return nil
 }
 
-// rewriter has the blocks of one group rewritten without their deleted services. It keeps nothing that a new leader cannot find again.
+// rewriter creates the jobs that rewrite a group's blocks without their deleted services. A new leader rebuilds all its state by scanning.
 type rewriter struct {
 	*Deletions
 	group   *raft.Replica
@@ -69,9 +69,9 @@ type rewriter struct {
 	room   int
 }
 
-// backlog holds the blocks that the last scan of a tenant has found, and that were not tried since.
+// backlog holds the blocks with deleted services that the last scan of a tenant has found, and that have not been handled yet.
 type backlog struct {
-	// deletedAt is the log time of the last deletion that the scan knew.
+	// deletedAt is the log time of the tenant's latest deletion when the scan was made.
 	deletedAt int64
 	blocks    []candidate
 	nextScan  time.Time
@@ -82,7 +82,6 @@ type candidate struct {
 	shard, level uint32
 }
 
-// rewriteBlocks runs a rewriter until the context ends.
 func (d *Deletions) rewriteBlocks(ctx context.Context, g *raft.Replica) {
 	r := &rewriter{Deletions: d, group: g, tenants: map[string]*backlog{}}
 	for loops.Pause(ctx, d.options.Interval) {
@@ -96,7 +95,7 @@ func (d *Deletions) rewriteBlocks(ctx context.Context, g *raft.Replica) {
 	}
 }
 
-// pass works on each tenant that has deleted services. It returns the last error.
+// pass calls work once for each tenant that has deleted services. It returns the last error.
 func (r *rewriter) pass(ctx context.Context) error {
 	records, now := map[string]*raftlogv1.Deletion{}, int64(0)
 	r.ranges, r.room = nil, rewritesMax
@@ -122,7 +121,7 @@ func (r *rewriter) pass(ctx context.Context) error {
 	if len(r.ranges) == 0 || err != nil {
 		return err
 	}
-	for tenant, record := range records { // The random order lets tenants share the jobs.
+	for tenant, record := range records { // Map order is random, so no tenant always gets the free jobs.
 		if r.tenants[tenant] == nil || r.tenants[tenant].deletedAt != record.GetServicesAt() {
 			r.tenants[tenant] = &backlog{deletedAt: record.GetServicesAt()}
 		}
@@ -139,8 +138,8 @@ func (r *rewriter) pass(ctx context.Context) error {
 	return err
 }
 
-// work scans a tenant if its backlog is empty, and then handles the next blocks. A block that has nothing but deleted services is
-// removed, even if rewriting has stopped.
+// work scans a tenant for blocks with deleted services if its backlog is empty, and then handles the next blocks. A block that holds only deleted services is
+// removed even if stopped is true, which prevents new rewrite jobs.
 func (r *rewriter) work(ctx context.Context, tenant string, b *backlog, stopped bool) error {
 	if len(b.blocks) == 0 {
 		found := func(block *metastorev1.BlockMeta) {
@@ -159,7 +158,7 @@ func (r *rewriter) work(ctx context.Context, tenant string, b *backlog, stopped 
 	return nil
 }
 
-// handle removes a block, or creates the job that rewrites it. It returns false if the block must wait for room.
+// handle removes a block, or creates the job that rewrites it. It returns false if the block must wait because the group has too many such jobs.
 func (r *rewriter) handle(ctx context.Context, tenant string, c candidate, stopped bool) (bool, error) {
 	at := slices.IndexFunc(r.ranges, func(ref *clusterv1.RangeRef) bool { return ref.Contains(clusterv1.TenantPoint(tenant, c.shard)) })
 	if at < 0 {

@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	// straysAtOnce limits the tombstones that one command removes.
+	// straysAtOnce limits how many tombstones one command removes after they were handed to the groups that own them.
 	straysAtOnce = 100
 	// strayBlocks limits the blocks in one imported tombstone.
 	strayBlocks = 1000

@@ -63,7 +63,6 @@ func (e *hintedError) Unwrap() error { return e.error }
 // WithLeader attaches the node id of the group's last known leader to an error.
 func WithLeader(err error, nodeID string) error { return &hintedError{err, nodeID} }
 
-// statusRow maps one error to a gRPC code and a routing reason.
 type statusRow struct {
 	err    error
 	code   codes.Code
@@ -104,10 +103,10 @@ func ToStatus(err error, groupID uint64) error {
 		return removedStatus(err)
 	}
 	if errors.Is(err, wirecodec.ErrNoMemory) {
-		return wirecodec.ErrNoMemory // it has its own status
+		return wirecodec.ErrNoMemory // this error already carries a gRPC status
 	}
 	if errors.Is(err, ErrTooSlow) {
-		// Routers tell this error from that of a size limit by its detail. WithDetails fails only for the code OK.
+		// The detail lets routers tell a timeout from an exceeded size limit, which has the same code. WithDetails fails only for the code OK.
 		slow, _ := status.New(codes.InvalidArgument, err.Error()).WithDetails(&errdetails.ErrorInfo{Reason: "QUERY_TIMEOUT"})
 		return slow.Err()
 	}

@@ -31,7 +31,7 @@ import (
 )
 
 const (
-	// idlePoll is the time between two checks for a takeover, and retryPause is the wait at a gap or after an error.
+	// idlePoll is the time between two checks for a takeover. retryPause is the wait after an error, or after finding data that the index lacks.
 	idlePoll, retryPause = time.Second, 5 * time.Second
 	queryTimeout         = 10 * time.Second
 	// failuresMax is the number of failures in a row after which the walk warns, and skips an object that it cannot read.
@@ -43,7 +43,7 @@ type Options struct {
 	Bucket  *owner.Bucket
 	Cluster *cluster.Cluster
 	Peers   peers.Peers
-	// Limits returns a tenant's retention period. The index rightly lacks older data.
+	// Limits returns a tenant's retention period. Older data is expected to be missing from the index.
 	Limits func(tenant string) *nodev1.TenantLimits
 }
 
@@ -96,12 +96,12 @@ func (f *Finder) Lead(ctx context.Context) {
 	}
 }
 
-// walk is one comparison. It has passed all objects up to the name in the field done.
+// walk is one pass over the bucket that compares it with the index. All objects whose names sort up to done have been checked.
 type walk struct {
 	*Finder
 	period owner.Period
 	done   string
-	// failures counts the errors since the walk has last passed an object.
+	// failures counts the errors since the walk last moved on to another object.
 	failures int
 }
 
@@ -134,8 +134,8 @@ func (w *walk) advance(ctx context.Context) (gap string, err error) {
 	return "", nil
 }
 
-// lacks reports whether an object has data within retention, and the index has none for the same tenants, shard and time. One tenant
-// is enough to clear a segment, because the other tenants may have been deleted since its compaction.
+// lacks reports whether an object has data within retention, and the index has none for the same tenants, shard and time. A segment counts as indexed if any
+// one of its tenants is, because the others may have been deleted since it was compacted.
 func (f *Finder) lacks(ctx context.Context, store objects.Bucket, name string) (bool, error) {
 	block, err := blockobject.Read(ctx, store, name)
 	if errors.Is(err, objects.ErrNotFound) || errors.Is(err, blockobject.ErrFooter) {

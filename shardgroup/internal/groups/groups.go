@@ -14,7 +14,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// ErrNotLeading makes routers look for the leader.
+// ErrNotLeading is returned by a replica that does not lead its group. It makes routers look for the leader.
 var ErrNotLeading = fmt.Errorf("%w: this replica is not the leader, or has only just been elected: retry on the leader", fault.ErrNotReady)
 
 // Groups are the groups that have a replica on this node.

@@ -14,7 +14,7 @@ import (
 // Command is a command for a group's state machine.
 type Command struct {
 	Kind raftlogv1.Kind
-	// The range that the group must own. It is nil for commands about the whole group.
+	// Range is the range that the group must own. It is nil for commands about the whole group.
 	Range   *clusterv1.RangeRef
 	Payload interface{ MarshalVT() ([]byte, error) }
 	// Outcome receives the result's payload if the command succeeds. It may be nil.

@@ -19,8 +19,8 @@ const (
 )
 
 const (
-	// The baseline p99 is computed from a sample of calls. The sample holds at most usualCalls calls, which are taken at least
-	// usualEach apart. While the sample has fewer than usualLeast calls, the baseline is unknown.
+	// The baseline p99 is computed from a sample of at most usualCalls calls, which are taken at least usualEach apart. While the sample has fewer than
+	// usualLeast calls, the baseline is unknown.
 	usualCalls, usualLeast = 1000, 20
 	usualEach              = 10 * time.Millisecond
 	// A call counts as slow if it takes slowBy times as long as the baseline p99.
@@ -42,13 +42,13 @@ type Brake struct {
 }
 
 type latencies struct {
-	// The field usual is a ring buffer of baseline latencies. The field noted is the time of the last write to it.
+	// usual is a ring buffer of baseline latencies, and noted is the time of the last write to it.
 	usual []time.Duration
 	next  int
 	noted time.Time
 	// bound is the latency above which a call is slow, or 0 if the baseline is unknown.
 	bound time.Duration
-	// The number of calls since the last Look, and how many of them were slow.
+	// calls counts the calls since the last Look, and slow those of them that exceeded bound.
 	calls, slow int
 	// all counts every call since the start, by its latency.
 	all [nodev1.LatencyBuckets]uint64
@@ -112,7 +112,7 @@ func (b *Brake) Look(moving bool) float64 {
 	return b.rest
 }
 
-// Rest returns the result of the last Look.
+// Rest returns the pause that the last Look computed, as a multiple of a move's working time.
 func (b *Brake) Rest() float64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -20,8 +20,8 @@ const (
 	shardsAtOnce, yieldFactor = 256, 19
 	// pointsMost limits how many points (positions in the hash space) of a range are counted separately. Beyond that, neighbours are merged.
 	pointsMost = 1 << 17
-	// A range is recounted when its group's block count has changed by the fraction 1/driftOneIn, or when the last count is older than
-	// countLasts. The Census spends at most the fraction 1/busyOneIn of its time on recounting.
+	// A range is recounted when its group's block count has changed by the fraction 1/driftOneIn, or when the last count is older than countLasts. The Census
+	// spends at most the fraction 1/busyOneIn of its time on recounting.
 	driftOneIn, busyOneIn = 50, 50
 	countLasts            = time.Hour
 	// countKept is how long a count is cached after its last request.
@@ -49,14 +49,14 @@ type Census struct {
 	// ranges is keyed by range id. A range gets a new id when its bounds or its group change.
 	ranges map[uint64]*counted
 	due    []*counted
-	// The field rests is the earliest time at which the next recount of any range may start.
+	// rests is the earliest time at which the next recount of any range may start.
 	rests time.Time
 }
 
 type counted struct {
 	of     *clusterv1.Range
 	points []point
-	// blocks is the group's block count when the range was last counted. The field at is the time of that count, or zero if there is none.
+	// blocks is the group's block count when the range was last counted, and at is the time of that count, or zero if there is none.
 	blocks    uint64
 	at, asked time.Time
 	// done is closed when the pending count ends. It is nil if no count is pending.
@@ -219,7 +219,7 @@ func (c *Census) count(ctx context.Context, r *clusterv1.Range) (points []point,
 	return nil, 0, ctx.Err()
 }
 
-// withUnindexed takes the sizes of a range's index shards, listed by position in the hash space, and adds the range's unindexed blocks.
+// withUnindexed takes the sizes of a range's index shards, sorted by hash value, and adds the blocks that the group tracks outside the index.
 func withUnindexed(ctx context.Context, v statemachine.View, r *clusterv1.Range, indexed []point) (all []point, err error) {
 	if r.GetKeyspace() != clusterv1.Keyspace_KEYSPACE_TENANT {
 		return indexed, nil

@@ -28,8 +28,7 @@ const (
 type Meter struct {
 	mu    sync.Mutex
 	spans map[span]sums
-	// The field at is the time of the last Fade. The field seconds is the length of the period that the sums covered at that moment.
-	// That length decays at the same rate as the sums.
+	// at is the time of the last Fade, and seconds is the length of the period that the sums covered then. It decays at the same rate as the sums.
 	at      time.Time
 	seconds float64
 	// reads counts the calls of Read.

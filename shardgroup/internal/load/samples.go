@@ -5,8 +5,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// coarsener merges consecutive samples as long as their combined weight does not exceed the field grain. Heavy samples are therefore
-// never merged, and the number of resulting samples is at most 2 * (total weight) / grain.
+// coarsener merges consecutive samples as long as their combined weight does not exceed grain. Heavy samples are therefore never merged, and there are at most
+// 2 * (total weight) / grain resulting samples.
 type coarsener struct {
 	grain   float64
 	samples []*nodev1.LoadSample

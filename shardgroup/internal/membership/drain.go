@@ -26,7 +26,6 @@ const (
 	handoverLimit   = 10 * time.Second
 )
 
-// handover transfers the leadership of groups to other nodes.
 type handover struct{ *common }
 
 // handOverAll transfers the leadership of all groups to other nodes, several groups at a time. The directory goes last, so that its

@@ -36,8 +36,7 @@ type reporter struct {
 	mu     sync.Mutex
 	leader string // the node that accepted the last report
 	behind int    // how many responses in a row named a newer map version than this node has
-	// The field silent holds the nodes that had stopped reporting, according to the leader's last response. The field silentAt is when
-	// that response arrived.
+	// silent maps the nodes that have stopped reporting to the length of their silence, as of the leader's last response, which arrived at silentAt.
 	silent   map[string]int64
 	silentAt time.Time
 }

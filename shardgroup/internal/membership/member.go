@@ -48,7 +48,7 @@ type Node interface {
 	Reported(taken bool)
 	// ClockCompared is called after the node's clock has been compared with the other nodes' clocks.
 	ClockCompared()
-	// Remembered is called with what the directory's leader remembers about the bucket's owner.
+	// Remembered is called with the leader's copy of the last bucket owner record that the cluster has seen; see owner.Memory.
 	Remembered(*nodev1.OwnerMemory)
 	// Fail is called with the reason why the process must end.
 	Fail(error)
@@ -87,13 +87,13 @@ type common struct {
 	background sync.WaitGroup
 	life       context.Context
 
-	// The channel kick wakes the reconciler, which starts and removes replicas.
+	// kick wakes the reconciler, which starts and removes replicas.
 	kick chan struct{}
-	// The channel beat triggers an immediate heartbeat.
+	// beat triggers an immediate heartbeat.
 	beat chan struct{}
-	// The counter quick is the number of reports that are still to be sent at a shortened heartbeat interval (see quickReports).
+	// quick is the number of reports that are still to be sent at a shortened heartbeat interval (see quickReports).
 	quick atomic.Int32
-	// The channel applied is signalled when the local directory replica has applied an entry.
+	// applied is signalled when the local directory replica has applied an entry.
 	applied chan struct{}
 	// registered is set once the directory has recorded this start of the node.
 	registered atomic.Bool

@@ -10,8 +10,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// A phase is a node's current activity, as the node itself reports it when asked. Other sources do not suffice: the map has only the
-// state that operators requested, and heartbeats reach only the directory's leader and may be a second old.
+// A phase is a node's current activity, as the node itself reports it when asked. Other sources do not suffice: the map has only the state that operators
+// requested, and heartbeats reach only the directory's leader and may be a second old.
 const (
 	phaseStopping = "stopping" // transferring leaderships away
 	phaseWaiting  = "waiting"  // waiting for a cluster

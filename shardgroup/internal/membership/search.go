@@ -41,7 +41,6 @@ func (c *common) joinAddresses(ctx context.Context) []string {
 	return c.joinTargets.addresses
 }
 
-// helloResult is the result of a Hello call to one join address.
 type helloResult struct {
 	address string
 	hello   *nodev1.HelloResponse

@@ -22,9 +22,9 @@ func (m *Member) Stopped(groupID uint64) error {
 	return m.host.Stopped(groupID, known.Group(groupID).ReplicaOn(m.cluster.ID()).GetReplicaId())
 }
 
-// watchStoppedGroups looks for groups whose replicas on other nodes have stopped permanently. It runs until this node is ready for the
-// first time. This node's replica of such a group cannot catch up, so readiness must not wait for it. Otherwise a rolling upgrade
-// would stall, even an upgrade to a release that fixes the cause of the stops.
+// watchStoppedGroups looks for groups whose replicas on other nodes have stopped permanently, until this node is ready for the first time. The local replica
+// of such a group cannot catch up, so readiness must not wait for it. Otherwise a rolling upgrade would stall, even to a release that fixes the cause of the
+// stops.
 func (m *Member) watchStoppedGroups(ctx context.Context) {
 	for ready := false; !ready && ctx.Err() == nil; {
 		loops.Pause(ctx, stoppedInterval)

@@ -16,7 +16,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Group is one side of a move.
+// Group is the source or the target group of a move.
 type Group interface {
 	Step(context.Context, *raftlogv1.MoveStep) (*nodev1.StepMoveResponse, error)
 	// Digest returns a checksum of the group's rows in a span of the range.
@@ -59,28 +59,27 @@ func CopyDefaults() CopyOptions {
 
 // Copier copies one range to another group. It is not safe for concurrent use.
 type Copier struct {
-	// The context life ends when the leadership under which the copy runs ends.
+	// life ends when the leadership under which the copy runs ends.
 	life           context.Context
 	options        CopyOptions
 	operation      *clusterv1.Operation
 	source, target Group
 	origin         Source
 
-	// begun is set once both groups have accepted the number that identifies the current copy attempt. The field step holds that number.
+	// begun is set once both groups have accepted the number of the current copy attempt, which is held in step.
 	begun bool
 	step  *raftlogv1.MoveStep
-	// The field received is the last copy number that this copier has sent and that the target group is known to have accepted.
+	// received is the number of this copier's last attempt that the target group is known to have accepted.
 	received uint64
 	// fenced is set while the source may be refusing writes.
 	fenced bool
 	// watch tracks changes to the rows that have been sent, in this copy or earlier copies. It is nil if nothing has been sent.
 	watch *statemachine.Watch
 	state *statemachine.RangeState
-	// These are two positions in the range, given as row names. The bulk copy has been sent up to the first, and the digests of source
-	// and target have matched up to the second.
+	// The bulk copy has been sent up to the row named after, and the checksums of source and target have matched up to the row named same.
 	after, same    []byte
 	whole, checked bool
-	// The field rounds counts how many times changed rows were sent since the digest check finished.
+	// rounds counts how many times changed rows were sent since the checksums were last compared in full.
 	rounds int
 	// unsent has the changed rows that the target may not have yet.
 	unsent []*raftlogv1.MovedRow
@@ -91,12 +90,12 @@ type Copier struct {
 	began    time.Time
 
 	pace Pace
-	// The duration of the last piece of work, and the pause that is due before the next piece.
+	// worked is the duration of the last piece of work, and owed is the pause that is due before the next one.
 	worked, owed time.Duration
-	// The field free is the number of rows that may be sent without a pause. This allowance makes up for the rows that clients may
-	// have added to the range, which increase the remaining work.
+	// free is the number of rows that may be sent without a pause. It grows with the rows that clients write to the part that is not copied yet, so that they
+	// cannot add work faster than the throttled copy does it.
 	free int
-	// The field called is when Run was called. The field followed is the last time at which the target had received all changed rows.
+	// called is when Run was called, and followed is when the target last had all changed rows.
 	called, followed time.Time
 }
 
@@ -107,7 +106,7 @@ func NewCopier(life context.Context, operation *clusterv1.Operation, source Sour
 
 // Outcome is the state in which a copy has stopped. The zero value means that the copy is not finished.
 type Outcome struct {
-	// Sealed means that the target has all rows and the source is sealed. The directory can now decide the move.
+	// Sealed means that the target has all rows, and that the source has stopped serving the range until the directory decides the move's outcome.
 	Sealed bool
 	// Refusal is the reason why the range cannot be moved at all.
 	Refusal string
@@ -179,9 +178,8 @@ func (c *Copier) run(ctx context.Context) (_ Outcome, err error) {
 	}
 }
 
-// few reports whether the last round of changed rows was small enough to fence the source, which blocks writes while the remaining
-// rows are sent. The threshold on the number of rows grows if changes keep coming, but the round must always take much less time than
-// FenceTimeout.
+// few reports whether the last round of changed rows was small enough to block writes at the source (fence it) while the remaining rows are sent. The
+// threshold on the number of rows grows if changes keep coming, but the round must always take much less time than FenceTimeout.
 func (c *Copier) few(rows int, took time.Duration) bool {
 	c.rounds++
 	if took > c.options.FenceTimeout/4 {
@@ -199,7 +197,7 @@ func (c *Copier) number(known uint64) uint64 {
 	return max(uint64(c.options.Now().UnixNano()), c.step.GetCopy()+1, known+1)
 }
 
-// Hold makes the source accept writes, even if an earlier copier left it fenced. It copies nothing.
+// Hold makes the source accept writes, even if an earlier copier left them blocked. It copies nothing.
 func (c *Copier) Hold(ctx context.Context) (Outcome, error) {
 	c.begun = false
 	return c.open(ctx, 0)
@@ -293,8 +291,7 @@ func (c *Copier) take(ctx context.Context, group Group, kind raftlogv1.MoveStep_
 	return group.Step(ctx, step)
 }
 
-// The method must is like the method take, but a refusal ends the copy. A refusal means that another copier has started a copy, or
-// that the move's outcome has been decided.
+// must is like take, but a refusal ends the copy. A refusal means that another copier has started, or that the move's outcome has been decided.
 func (c *Copier) must(ctx context.Context, group Group, kind raftlogv1.MoveStep_Step, change func(*raftlogv1.MoveStep)) (*nodev1.StepMoveResponse, error) {
 	answer, err := c.take(ctx, group, kind, change)
 	if err == nil && answer.GetRefusal() != "" {
@@ -340,8 +337,8 @@ func (c *Copier) drop() {
 // Close releases the copier. The rows that it has sent stay in the target until the next copy starts.
 func (c *Copier) Close() { c.drop() }
 
-// finish fences the source, sends the last rows, and seals the source. It ignores the caller's context, because a cancellation must
-// not leave the source fenced.
+// finish blocks writes at the source (FENCE), sends the last rows, and then stops the source from serving the range (SEAL). It ignores the caller's context,
+// because a cancellation must not leave writes blocked.
 func (c *Copier) finish() (Outcome, error) {
 	c.phase("switching over")
 	short, cancel := c.options.WithTimeout(c.life, c.options.FenceTimeout)
@@ -391,5 +388,5 @@ func (c *Copier) reopen(cause error) (Outcome, error) {
 	return Outcome{}, fmt.Errorf("finishing the copy failed, and the range accepts writes again: %w", cause)
 }
 
-// reopenPause is the delay between attempts to lift the fence.
+// reopenPause is the delay between attempts to make the source accept writes again.
 const reopenPause = 20 * time.Millisecond

@@ -31,7 +31,7 @@ type copies struct {
 	calls  sync.WaitGroup
 }
 
-// copied holds the copier of one operation.
+// copied holds the copier of one move, with its lock and its idle timer.
 type copied struct {
 	turn   chan struct{} // holds a value while a call uses the copier
 	copier *Copier

@@ -7,7 +7,6 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// metrics counts the rows and bytes that range moves copy.
 type metrics struct {
 	*collectors.Set
 	rows, bytes prometheus.Counter

@@ -23,7 +23,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
-// Scans reports on the backups and digests that read the node's state. Scans are throttled in the same way as moves.
+// Scans reports whether backups or checksum computations are reading the node's state. They are throttled in the same way as moves.
 type Scans interface {
 	Busy() bool
 }

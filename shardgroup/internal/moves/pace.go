@@ -26,8 +26,7 @@ func (c *Copier) SetPace(p Pace) {
 }
 
 const (
-	// While clients are active, the size of a piece of work is divided by gentleParts, because a client's call may have to wait for a
-	// whole piece.
+	// While clients are active, each piece of work is only 1/gentleParts of the full size, because a client's call may have to wait for a whole piece.
 	gentleParts = 8
 	// If a small piece of work takes longer than gentleWork, most of that time was spent waiting for Raft. Clients' calls then wait
 	// for Raft just as long, so larger pieces would not slow them down further.

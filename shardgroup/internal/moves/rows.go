@@ -9,7 +9,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// sendWhole sends all rows once.
+// sendWhole performs the bulk copy: it sends every row of the range once.
 func (c *Copier) sendWhole(ctx context.Context) error {
 	for !c.whole {
 		c.phase("copying")

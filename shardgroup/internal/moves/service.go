@@ -40,7 +40,7 @@ func StepAnswer(group uint64, result *raftlogv1.Result) (*nodev1.StepMoveRespons
 	switch result.GetStatus() {
 	case raftlogv1.Result_STATUS_OK, raftlogv1.Result_STATUS_ALREADY:
 	case raftlogv1.Result_STATUS_ROUTE:
-		// The group has no identity yet.
+		// The group has not been initialized yet.
 		return nil, &statemachine.RouteRefusal{Detail: result.GetRoute()}
 	default:
 		response.Refusal = fmt.Sprintf("group %d: %s", group, result.GetMessage())
@@ -89,7 +89,7 @@ func (m *Moves) ReplaceRanges(ctx context.Context, request *nodev1.ReplaceRanges
 	switch {
 	case err == nil:
 		return &nodev1.ReplaceRangesResponse{}, nil
-	case result == nil, result.GetStatus() == raftlogv1.Result_STATUS_ROUTE: // STATUS_ROUTE means that the group has no identity yet
+	case result == nil, result.GetStatus() == raftlogv1.Result_STATUS_ROUTE: // STATUS_ROUTE means that the group is not initialized yet
 		return nil, fault.ToStatus(err, request.GetGroupId())
 	default:
 		return &nodev1.ReplaceRangesResponse{Refusal: result.GetMessage(), Current: result.GetRoute().GetCurrent()}, nil

@@ -1,9 +1,9 @@
-// Package objectcheck finds broken blocks: indexed blocks whose object is absent or has the wrong size, and blocks that keep failing
-// in compaction. It only reports them, because a wrong or unmounted bucket looks like lost objects.
+// Package objectcheck finds broken blocks: indexed blocks whose object is absent or has the wrong size, and blocks that keep failing in compaction. It only
+// reports them, because a wrong or unmounted bucket looks like lost objects.
 //
-// Each group's leader walks through the group's index, and asks the bucket for the size of one object at a time. The walk takes turns with the
-// suspects: the sources of failed jobs, and the blocks that are known to be broken. A replica that stops leading keeps its place in the walk,
-// and keeps checking and reporting what it has found. Otherwise changes of the leader would keep an alert from firing. Nothing is stored on disk.
+// Each group's leader walks through the group's index, and asks the bucket for the size of one object at a time. Every other request goes to a "suspect"
+// instead: a source block of a failed job, or a block that is known to be broken. A replica that stops leading keeps its place in the walk, and keeps checking
+// and reporting what it has found, so that leader changes cannot keep an alert from firing. Nothing is stored on disk.
 package objectcheck
 
 import (
@@ -37,13 +37,13 @@ import (
 )
 
 const (
-	// reviewInterval is the time between two reads of the failed jobs' blocks. Those reads need no bucket.
+	// reviewInterval is the time between two searches for the source blocks of failed jobs. These searches read only the local state.
 	reviewInterval = 5 * time.Second
-	// restIntervals is the pause before each walk, and between two checks of a suspect, in intervals between requests.
+	// restIntervals is the pause before each walk through the index, and between two checks of one suspect block, as a multiple of the request interval.
 	restIntervals = 300
 	// reviewedMax bounds the blocks of failed jobs that a review reads at each level, and brokenMax the blocks that a node reports.
 	reviewedMax, brokenMax = 2000, 10
-	// A replica's first walk starts at a random age up to startAgeMax, so that restarts do not keep the walks from newer blocks.
+	// A replica's first walk starts at blocks of a random age up to startAgeMax. Otherwise, with frequent restarts, newer blocks would never be reached.
 	startAgeMax = 31 * 24 * time.Hour
 
 	none, absent, resized = nodev1.BrokenBlock_PROBLEM_UNSPECIFIED, nodev1.BrokenBlock_PROBLEM_ABSENT, nodev1.BrokenBlock_PROBLEM_RESIZED
@@ -114,8 +114,8 @@ func (c *Checker) known() map[block]nodev1.BrokenBlock_Problem {
 	return maps.Clone(c.broken)
 }
 
-// note records a block's problem, or that it has none. A lost object explains failed jobs, so those do not replace another problem.
-// In a full list, an absent or resized object takes the place of a failing block, which may be healthy.
+// note records a block's problem, or that it has none. The problem "failing" never replaces another one, because a lost or resized object explains failed
+// jobs. If the list is full, an absent or resized object displaces a failing block, which may be healthy.
 func (c *Checker) note(b block, problem nodev1.BrokenBlock_Problem) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -144,13 +144,13 @@ type walk struct {
 	*Checker
 	group *raft.Replica
 	rest  time.Duration
-	// pending is the rest of the index shard at position. The walk has been resting since the time in ended.
+	// pending holds the unchecked blocks of the index shard at position. ended is when the last walk ended and the pause began.
 	suspects, pending []block
 	position          index.ShardKey
 	ended             time.Time
-	// checked has the time of each suspect's last check. It is kept for 100 rests, which is longer than a round through all suspects.
+	// checked has the time of each suspect's last check. An entry is kept for 100 times rest, which is longer than a round through all suspects.
 	checked map[block]time.Time
-	walked  bool // The last turn went to the walk, and not to a suspect.
+	walked  bool // The last request checked the next block of the index, and not a suspect.
 }
 
 // Run checks blocks until the context ends. It makes one request to the bucket per interval at most, and none if the interval is 0.
@@ -184,7 +184,7 @@ func (c *Checker) Run(ctx context.Context, all groups.Groups, interval time.Dura
 	}
 }
 
-// keep makes suspects of those broken blocks of the group that a function selects, and forgets the others.
+// keep resets the suspects to the group's broken blocks for which selected returns true, and forgets its other broken blocks.
 func (w *walk) keep(selected func(block) bool) {
 	w.suspects = nil
 	for b := range w.known() {
@@ -218,7 +218,7 @@ func (w *walk) review(v statemachine.View) error {
 				id, _ := ulid.Parse(text) // The queue has no invalid id.
 				b := block{w.group, batch.Key, id}
 				w.suspects = append(w.suspects, b)
-				// Each failure halves a batch. So a block that has failed more often than the largest job can be halved has failed alone.
+				// Each failure halves a batch. A block with more failures than it takes to halve the largest job down to one block has failed on its own.
 				if int(batch.GetAttempts()) > bits.Len(uint(largest[level]-1)) && len(batch.GetBlocks()) == 1 && serves(v, b) {
 					w.note(b, failing)
 				}
@@ -232,7 +232,7 @@ func (w *walk) review(v statemachine.View) error {
 	return nil
 }
 
-// step checks the next block. Only the index of the bucket's owner has to agree with the bucket, and not during a restore.
+// step checks the next block. It does nothing during a restore or unless this cluster owns the bucket, because index and bucket may then differ.
 func (w *walk) step(ctx context.Context) error {
 	c, _ := w.cluster.Watch()
 	if w.bucket.Store() == nil || !w.bucket.TakenOver() || c.GetRestoration().Open() {
@@ -254,7 +254,7 @@ func (w *walk) step(ctx context.Context) error {
 	object, err := w.bucket.Store().Attributes(ctx, b.object())
 	lost := errors.Is(err, objects.ErrNotFound) || errors.Is(err, objects.ErrName)
 	if err != nil && !lost {
-		if ctx.Err() == nil && time.Since(w.logged) >= time.Hour { // a bucket that fails would do so at every step
+		if ctx.Err() == nil && time.Since(w.logged) >= time.Hour { // log at most hourly, because a failing bucket fails every step
 			w.logged = time.Now()
 			w.log.Info("an object could not be checked, so its loss would go unnoticed", zap.String("object", b.object()), zap.Error(err))
 		}

@@ -14,8 +14,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Bucket tells the node's components what they may do in Pyroscope's bucket. The bucket is attached after the node has started, or
-// never. Until then everything is allowed, unless the node awaits a bucket.
+// Bucket tells the node's components what they may do in Pyroscope's bucket. The object store is attached after the node has started, if at all. Until then
+// everything is allowed, unless NewBucket was told to expect a store, in which case nothing is.
 type Bucket struct {
 	*Memory
 	cluster *cluster.Cluster

@@ -17,13 +17,13 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// sighting is the result of one read of the record.
+// sighting is the result of one read of the bucket's owner record.
 type sighting struct {
 	started time.Time
 	// found is nil if the bucket has no record, or if the read has failed.
 	found *record
 	err   error
-	// The other fields are from before the read. So a record that another node writes during the read does not seem to have vanished.
+	// The fields below are captured before the read, so that a record that another node writes during the read does not seem to have vanished.
 	cluster    *clusterv1.Cluster
 	remembered *record
 	informed   bool
@@ -49,7 +49,7 @@ func (s sighting) owner() *record {
 	return r
 }
 
-// missing reports whether the bucket lacks a record that it must have had. A restored copy assumes that the original was the owner.
+// missing reports whether the owner record has vanished: the bucket names no owner, but the cluster remembers one or was restored as a copy.
 func (s sighting) missing() bool {
 	return s.err == nil && !s.found.owns() && (s.owner() != nil || isCopy(s.cluster))
 }
@@ -69,8 +69,7 @@ func isCopy(c *clusterv1.Cluster) bool {
 // format does not record whether clients have added blocks.
 func mayClaim(c *clusterv1.Cluster) bool { return c.GetTakenOverAt() != 0 && !isCopy(c) }
 
-// Check reads the record. It claims a bucket that has never had an owner, and writes the owner's own record again if that has just
-// vanished.
+// Check reads the owner record. It claims a bucket that has never had an owner, and rewrites this cluster's record if that has just vanished.
 func (g *Guard) Check(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -107,8 +106,8 @@ func (g *Guard) seesBlocks(ctx context.Context) bool {
 	return false
 }
 
-// claim writes a record only if none exists. Over a released record, and on a store without conditional writes, it writes
-// unconditionally. It then reads the record back, because another cluster may have claimed the bucket at the same time.
+// claim writes the owner record only if none exists. It writes unconditionally if the existing record is marked Released, or if the store has no conditional
+// writes. It then reads the record back, because another cluster may have claimed the bucket at the same time.
 func (g *Guard) claim(ctx context.Context, before sighting, r *record) (sighting, error) {
 	content, err := r.encode()
 	if err == nil && before.found == nil {
@@ -123,15 +122,15 @@ func (g *Guard) claim(ctx context.Context, before sighting, r *record) (sighting
 	return g.look(ctx), nil
 }
 
-// adopt makes the guard act on a read, and on the error of the claim that followed it. The caller holds g.turn.
+// adopt updates the guard's state from a read of the record, and from the error of the claim that followed it. The caller holds g.turn.
 func (g *Guard) adopt(s sighting, claimErr error) {
 	if s.found != nil {
 		g.ownSeen = time.Time{}
 		if s.found.isOf(s.cluster) {
 			g.ownSeen = s.started
 		}
-		// A node without a cluster remembers nothing, so that an operator can still free the bucket for a new cluster. A record that
-		// this node has read before is no news. Otherwise nodes with different buckets would keep replacing each other's memory.
+		// A node without a cluster remembers nothing, so that an operator can still free the bucket for a new cluster. A record is stored only if it differs
+		// from this node's previous read. Otherwise nodes with different buckets would keep overwriting each other's Memory.
 		if s.cluster != nil && !bytes.Equal(s.found.content, g.lastContent) {
 			g.memory.remember(s.found, s.started)
 			g.lastContent = s.found.content
@@ -202,7 +201,7 @@ func (g *Guard) TakeOver(ctx context.Context, request *nodev1.OperateRequest) (s
 	return steps, s.err
 }
 
-// succeed returns the record that a takeover must write, and the steps for the operator. The record is nil if it is in place already.
+// succeed returns the record that a takeover must write, or nil if the bucket already has it, and a description for the operator.
 func (g *Guard) succeed(s sighting, request *nodev1.OperateRequest) (*record, []string) {
 	old, step := s.owner(), fmt.Sprintf("%s names this cluster as the owner of %s", RecordName, g.bucket)
 	switch {
@@ -219,7 +218,7 @@ func (g *Guard) succeed(s sighting, request *nodev1.OperateRequest) (*record, []
 	if restore.Open() && s.cluster.Supersedes(restore.GetClusterId()) && old != nil && !old.Mirror {
 		next.supersede(old) // the command that created the cluster may not have seen this owner
 	}
-	// An open restore ends with a catch-up, and the end of a mirror has verified the index.
+	// The index need not be compared with the bucket: a restore in progress ends by catching up with it, and `skerry mirror finish` has verified it.
 	if restore.Open() || request.GetAfresh() || old != nil && old.Mirror && endsMirror(request) {
 		return next, []string{step}
 	}

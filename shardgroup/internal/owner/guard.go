@@ -44,18 +44,18 @@ type Guard struct {
 	// turn is a lock that is held while the record is read or written, so that an older read cannot overwrite the result of a
 	// takeover.
 	turn chan struct{}
-	// ownSeen is when this process last found the cluster's own record, and lastContent is the last record that it gave to the memory.
-	// The turn guards both.
+	// ownSeen is when this process last found the cluster's own record, and lastContent is the last record that it stored in the Memory. Both are guarded by
+	// turn.
 	ownSeen     time.Time
 	lastContent []byte
-	// successor is the id of the owner if that has superseded this cluster. Every add reads it, so it is not behind the mutex.
+	// successor is the id of the bucket's owner, if that cluster has superseded this one. It is atomic because every AddBlock reads it.
 	successor atomic.Pointer[string]
 
 	mu sync.Mutex
 	// owner is the owner's record according to the last read, or nil if there is no owner. readAt is when that read started.
 	owner  *record
 	readAt time.Time
-	// missing is set if the bucket lacks a record that it must have had. The field owner then comes from the memory.
+	// missing is set if the bucket's owner record has vanished. The field owner then holds the record from the Memory.
 	missing bool
 	// err is the error of the last read, and claimErr is the error of the write that followed it.
 	err, claimErr error
@@ -77,8 +77,8 @@ func (g *Guard) Allows() bool {
 	return g.fresh() && !g.missing && (g.owner == nil || g.owner.isOf(cluster))
 }
 
-// Mirrored reports whether the last record that was read belongs to a mirror. The result does not expire with the lease, because a
-// mirror runs for days and needs the cluster to change nothing even during an outage of the bucket.
+// Mirrored reports whether, according to the last record that was read, `skerry mirror` has reserved the bucket for Pyroscope's metastore. The result does not
+// expire with the lease, because a mirror runs for days and the cluster must change nothing even during an outage of the bucket.
 func (g *Guard) Mirrored() bool {
 	if g == nil {
 		return false
@@ -88,8 +88,8 @@ func (g *Guard) Mirrored() bool {
 	return g.owner != nil && g.owner.Mirror
 }
 
-// CheckAdds returns an error if the last record that was read says that the cluster is superseded. The successor would never get a block
-// that is acknowledged here, but it does get the dead letter that a refused writer leaves.
+// CheckAdds returns an error if the last record that was read says that another cluster has superseded this one. That cluster would never see a block that is
+// acknowledged here, but it does recover the dead letter that a writer leaves after a refusal.
 func (g *Guard) CheckAdds() error {
 	if g == nil {
 		return nil
@@ -152,7 +152,7 @@ func (g *Guard) ClaimError() string {
 	return fault.Reportable(g.claimErr.Error())
 }
 
-// Period is a span of the times at which objects were written.
+// Period is a half-open interval of the modification times of objects.
 type Period struct{ From, Before time.Time }
 
 // Empty reports whether no time is in the period.
@@ -161,7 +161,7 @@ func (p Period) Empty() bool { return !p.From.Before(p.Before) }
 // Has reports whether a time is in the period.
 func (p Period) Has(t time.Time) bool { return !t.Before(p.From) && t.Before(p.Before) }
 
-// Unchecked returns the period of the objects that the cluster has taken over, and has not compared with its index yet.
+// Unchecked returns the modification times of the objects from before the takeover that have not been compared with the index yet.
 func (g *Guard) Unchecked() Period {
 	if g == nil {
 		return Period{}
@@ -177,13 +177,13 @@ func (g *Guard) Unchecked() Period {
 	}
 	from := g.memory.State().GetIndexedBefore()
 	if r := cluster.GetRestoration(); r.GetClusterId() != cluster.GetClusterId() {
-		from = max(from, r.GetTakenAt()) // The backup decides about older objects.
+		from = max(from, r.GetTakenAt()) // Older objects are covered by the backup.
 	}
 	return Period{time.Unix(0, from), g.owner.CheckBefore}
 }
 
-// Run checks the record once per interval until the context ends. It also checks as soon as the node has a cluster, the cluster may
-// claim the bucket, or the memory has news.
+// Run checks the record once per interval until the context ends. It also checks as soon as the node has a cluster, the cluster may claim the bucket, or the
+// Memory has learned of a different record.
 func (g *Guard) Run(ctx context.Context, interval time.Duration) {
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
@@ -240,7 +240,7 @@ func (g *Guard) leave() { <-g.turn }
 // These are the values of the label "reason".
 const otherOwner, unreadable, missing = "other_owner", "unreadable", "missing"
 
-// heldFor returns the reason in a report, or "" if the report is nil.
+// heldFor returns the label value for the reason why a report says that changes to the bucket are blocked, or "" if the report is nil.
 func heldFor(report *nodev1.BucketReport) string {
 	switch {
 	case report == nil:

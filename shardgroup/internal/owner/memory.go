@@ -20,8 +20,8 @@ import (
 // memoryFile is the file in the data directory that holds the node's copy of the memory.
 const memoryFile = "bucket-owner"
 
-// Memory is a node's copy of what its cluster remembers about the bucket. Heartbeats carry the copies to the directory's leader and
-// back, so a new node learns what the others have seen. The memory needs no Raft command, and so works in every data format.
+// Memory is a node's copy of the last owner record that its cluster has seen, and of how far the index was compared with the bucket. Heartbeats carry the
+// copies to the directory's leader and back, so a new node learns what the others have seen. That needs no Raft command, and so works in every data format.
 type Memory struct {
 	dir string
 	log *zap.Logger
@@ -29,7 +29,7 @@ type Memory struct {
 	state atomic.Pointer[nodev1.OwnerMemory]
 	// informed is set once the directory's leader has sent its copy to this process.
 	informed atomic.Bool
-	// learned wakes the guard when the cluster's copy has news.
+	// learned wakes the guard when another node's copy brings a different record.
 	learned chan struct{}
 
 	mu sync.Mutex
@@ -71,7 +71,7 @@ func (m *Memory) LearnFromLeader(leaders *nodev1.OwnerMemory) {
 	}
 }
 
-// MarkIndexed records that the index lacks no wanted object that was written before the given time.
+// MarkIndexed records that the index covers every object that was written before the given time and is still needed.
 func (m *Memory) MarkIndexed(before time.Time) {
 	m.merge(&nodev1.OwnerMemory{IndexedBefore: before.UnixNano()})
 }
@@ -87,7 +87,7 @@ func (m *Memory) record() *record {
 	return r
 }
 
-// remember stores a record that this node has read. The record replaces the known one even if the clock is behind.
+// remember stores a record that this node has read. It replaces the known record even if this node's clock is behind that record's timestamp.
 func (m *Memory) remember(r *record, readAt time.Time) {
 	if known := m.State(); !bytes.Equal(known.GetRecord(), r.content) {
 		m.merge(&nodev1.OwnerMemory{Record: r.content, SeenAt: max(readAt.UnixNano(), known.GetSeenAt()+1)})

@@ -44,7 +44,7 @@ type record struct {
 	// Mirror is set by `skerry mirror`, which reserves the bucket for Pyroscope's metastore. ClusterID is then set to an id that
 	// belongs to no real cluster, so that older releases also leave the bucket alone.
 	Mirror bool `json:"mirror,omitempty"`
-	// Incomplete is set by a mirror until its first copy is complete, and after it has stopped for an operator.
+	// Incomplete is set by `skerry mirror` until its first copy is complete, and again if it stops and needs an operator's help.
 	Incomplete bool `json:"incomplete,omitempty"`
 	// Released is set by a mirror that failed to start in a bucket without an owner. The bucket then has no owner again.
 	Released bool `json:"released,omitempty"`

@@ -57,7 +57,7 @@ func (v View) jobState(name string) (*raftlogv1.JobState, error) {
 	return v.read.keep(state), err
 }
 
-// Of returns the view of a state.
+// Of wraps a state of the state machine in a View.
 func Of(v statemachine.View) View {
 	hidden := sync.OnceValues(v.Hidden)
 	cutoffs := sync.OnceValues(func() ([]uint64, error) { return v.CutoffsOf("") })

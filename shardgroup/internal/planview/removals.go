@@ -11,7 +11,7 @@ import (
 
 // This file keeps jobs and tombstones from destroying data; see "Jobs and removed data" in planner/DESIGN.md.
 
-// Outdated implements schedule.RemovalView.
+// Outdated reports whether data was removed since a job's creation, so that its results cannot safely replace its sources. See schedule.RemovalView.
 func (v View) Outdated(name string, sources []string, results []*metastorev1.BlockMeta) (bool, error) {
 	state, err := v.jobState(name)
 	if err != nil {
@@ -25,13 +25,13 @@ func (v View) Outdated(name string, sources []string, results []*metastorev1.Blo
 	if len(absent) == 0 {
 		return v.losesNewData(state, results)
 	}
-	// A deleted tenant's sources never return, so their results can safely get a tombstone. Expired sources may return.
+	// The sources of a deleted tenant never come back, so their results can safely get a tombstone. Sources that retention removed may be restored.
 	deletion, err := v.Deletion(clusterv1.Keyspace_KEYSPACE_TENANT, job.GetTenant())
 	return len(results) == 0 || deletion == nil || absent[0].Time() > deletion.GetUntil(), err
 }
 
-// losesNewData reports whether the state machine would discard a result of segments that are all newer than their tenant's deletion. It
-// does so if the group has learned of the deletion after the job was created, for example from a range that has moved in.
+// losesNewData reports whether the state machine would discard a job's result for a deleted tenant, although all source segments are newer than the deletion.
+// That happens if the group learned of the deletion after the job was created, for example from a range that has moved in.
 func (v View) losesNewData(state *raftlogv1.JobState, results []*metastorev1.BlockMeta) (bool, error) {
 	if state.GetJob().GetTenant() != "" || len(results) == 0 {
 		return false, nil
@@ -54,8 +54,8 @@ func (v View) losesNewData(state *raftlogv1.JobState, results []*metastorev1.Blo
 	return false, err
 }
 
-// Tombstoned implements schedule.RemovalView. For results of segments only the tombstones of discarded results count. Any other
-// tombstone means that the data is in another block or was deleted, so the transfer is right to drop the result.
+// Tombstoned reports whether one of a job's results has a tombstone that cannot be withdrawn. For a job of segments, only tombstones of discarded results
+// count. Any other tombstone means that the data is in another block or was deleted, so the transfer is right to drop the result.
 func (v View) Tombstoned(ofSegments bool, results []*metastorev1.BlockMeta) (bool, error) {
 	if ofSegments && !v.View.Tombstones.HasLate() {
 		return false, nil // This saves a read for each tenant of the segments.
@@ -93,7 +93,7 @@ func (v View) deletable(t *raftlogv1.Tombstone) (*metastorev1.Tombstones, error)
 	out.Blocks.Blocks = nil
 	for _, id := range absent {
 		expected := false
-		if t.GetToken() == 0 { // A tombstone with a token names compacted blocks, whose own sources are gone.
+		if t.GetToken() == 0 { // A tombstone with a job token names a finished job's sources. Their own sources are gone, so no job can write them again.
 			if expected, err = v.MayProduce(t.GetTenant(), t.GetShard(), t.GetLevel(), id); err != nil {
 				return nil, err
 			}

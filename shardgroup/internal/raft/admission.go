@@ -44,7 +44,7 @@ type inventory struct {
 	dataDir string
 	nodeID  string
 	engine  *kv.Engine
-	// Shared by the groups.
+	// cache is shared by all groups.
 	cache   *statemachine.Cache
 	raftLog raftLogKeeper
 	log     *zap.Logger
@@ -57,9 +57,9 @@ type replicaState struct {
 	// These are replica ids of the group: the id in the map, the id recorded in the store (0 for none), the id of the last replica
 	// that was removed from this node, and the id of the replica that is being removed.
 	replicaID, recorded, removed, removing uint64
-	// Whether the Raft log knows the replica.
+	// logged reports whether the Raft log knows the replica.
 	logged bool
-	// The index of the last entry that the store has now, and the index that it had at its last recorded sync.
+	// applied is the index of the last entry that the store has now, and synced is the index that it had at its last recorded sync.
 	applied, synced uint64
 }
 

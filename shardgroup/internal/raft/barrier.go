@@ -21,8 +21,7 @@ import (
 // A read may only join a round that starts after the read arrived. A round that is already running may have fetched a commit index
 // that does not include a write which the reader already knows of.
 type barrier struct {
-	// The function ask runs one ReadIndex round on behalf of the given number of reads. It returns dragonboat's completed request,
-	// with which the reads can query the local replica.
+	// ask runs one ReadIndex round for the given number of reads. It returns dragonboat's completed request, with which they can query the replica.
 	ask func(reads int) (*dragonboat.RequestState, error)
 
 	mu      sync.Mutex

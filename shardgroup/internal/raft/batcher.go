@@ -12,7 +12,6 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// Bounds of a group's proposals.
 const (
 	// maxWaitingCommands limits the queue. Further commands are refused with ErrOverloaded.
 	maxWaitingCommands = 8192
@@ -30,8 +29,8 @@ const (
 // sendEntry proposes one entry and waits until it is applied.
 type sendEntry func(entry *raftlogv1.Entry) (*raftlogv1.Results, error)
 
-// batcher combines the commands that arrive while an entry is in flight into the next entry. If no entry is in flight, a
-// command is sent at once, unless the batcher lingers because the group is busy with adds (see linger.go).
+// batcher combines the commands that arrive while an entry is in flight into the next entry. If no entry is in flight, a command is sent at once, unless the
+// group is so busy that the batcher waits briefly for more segments (see linger.go).
 type batcher struct {
 	send    sendEntry
 	now     func() time.Time
@@ -44,7 +43,7 @@ type batcher struct {
 	inFlight int
 	closed   bool
 	idle     sync.Cond // signalled when inFlight falls to 0
-	// The channel enough is nil unless the batcher lingers. It is closed when the queue has the expected number of adds.
+	// enough is non-nil while the batcher waits for more segments. It is closed once the queue holds as many commands as expected says.
 	enough   chan struct{}
 	expected int
 }
@@ -53,8 +52,7 @@ type proposal struct {
 	ctx     context.Context
 	command *raftlogv1.Command
 	size    int
-	// The callback applied, if not nil, is called with the result, even if the caller has given up. It must not block, because that
-	// would delay the group's other proposals.
+	// applied, if not nil, is called with the result, even if the caller has given up. Blocking in it would delay the group's other proposals.
 	applied func(*raftlogv1.Result)
 	done    chan outcome // capacity 1
 }
@@ -115,7 +113,7 @@ func (b *batcher) drain() {
 			return
 		}
 		results, err := b.sendBatch(batch)
-		// The queue is counted before the callers get their results, because they may add again at once.
+		// Measure the queue before the callers get their results, because they may submit their next segments at once.
 		enough := b.startLingering(batch)
 		b.finish(batch, results, err)
 		if enough != nil {

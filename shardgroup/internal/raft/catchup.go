@@ -24,8 +24,8 @@ const (
 	catchUpWarnAfter = 10 * time.Second
 )
 
-// catchUp runs once after each start of a replica. It initializes the group's identity if necessary, and waits until the replica
-// has caught up. It retries until it succeeds or the replica stops. Repeating it, also on other replicas, is harmless.
+// catchUp runs once after each start of a replica. It initializes a new group with its cluster id and group id, and waits until the replica has caught up. It
+// retries until it succeeds or the replica stops. Repeating it, also on other replicas, is harmless.
 func (h *Host) catchUp(ctx context.Context, g *Replica, record *clusterv1.Group) {
 	began, told := time.Now(), false
 	for wait := catchUpRetry; ctx.Err() == nil; wait = min(2*wait, catchUpRetryMax) {
@@ -67,7 +67,7 @@ func (g *Replica) Behind() (reason error, behind bool) {
 	return reason, true
 }
 
-// identify checks the group's identity with a linearizable read. If the group has none yet, it proposes one.
+// identify checks the cluster id and group id in the group's state with a linearizable read. If they are not set yet, it proposes them.
 func (h *Host) identify(ctx context.Context, g *Replica, record *clusterv1.Group) error {
 	answer, err := g.Read(ctx, statemachine.ReadStatus{})
 	if err != nil {

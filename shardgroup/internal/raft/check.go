@@ -156,7 +156,7 @@ type LogState struct {
 	GroupID uint64
 	// Last is the index of the last entry, or 0 if it is unknown.
 	Last uint64
-	// The first damage that was found.
+	// Err is the first damage that was found.
 	Err error
 }
 

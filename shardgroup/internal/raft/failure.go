@@ -36,8 +36,7 @@ var ErrStopped = errors.New("the replica has stopped")
 type failure struct {
 	groupID, replicaID uint64
 	cause              error
-	// The field entry is the index of the Raft entry that could not be applied, or 0 if this node's data is at fault. If the failing
-	// command adds a block, the field block holds that block.
+	// entry is the index of the Raft entry that could not be applied, or 0 if this node's data is at fault. block is the block that it adds, if any.
 	entry uint64
 	block *metastorev1.BlockMeta
 	// running is true if the replica keeps running, and only some reads fail.
@@ -46,7 +45,7 @@ type failure struct {
 	repeated bool
 }
 
-// err is what calls to the replica return.
+// err returns the error with which calls to the stopped replica fail.
 func (f *failure) err() error {
 	return fmt.Errorf("%w: group %d: %w: %s", fault.ErrNotReady, f.groupID, ErrStopped, f.cause.Error())
 }

@@ -13,8 +13,7 @@ import (
 // messages get through in both directions: a node may still send heartbeats to the directory while its Raft messages are lost.
 // Dragonboat tracks this too, but does not expose it.
 type followers struct {
-	// unobserved is true if dragonboat's own transport is used, because this package then does not see the messages. No follower
-	// counts as silent then.
+	// unobserved is true with dragonboat's own transport, whose messages this package does not see. No follower counts as silent then.
 	unobserved bool
 
 	mu       sync.Mutex

@@ -38,15 +38,15 @@ type Options struct {
 	// RaftAddress is the address at which other nodes reach the node's Raft transport. ListenAddress is the address on which the
 	// transport listens, if that is different.
 	RaftAddress, ListenAddress string
-	// Raft's unit of time.
+	// RTT is dragonboat's unit of time, in which ticks and election timeouts are measured.
 	RTT time.Duration
 	// Transport carries Raft's messages. If it is nil, dragonboat's own transport is used.
 	Transport config.TransportFactory
 	Tracing   trace.TracerProvider
-	// RecordWork is the amount of applied work, over all groups, that triggers a round of snapshot records. See DefaultRecordWork.
+	// RecordWork is the amount of applied work, over all groups, after which they checkpoint their logs with snapshot records; see records.go.
 	RecordWork int64
 	Engine     *kv.Engine
-	// Shared by the groups.
+	// Cache is shared by all groups.
 	Cache      *statemachine.Cache
 	Clock      *clock.Clock
 	Metrics    *Metrics
@@ -60,7 +60,7 @@ type Options struct {
 // Host runs the node's replicas over one Raft log and one store.
 type Host struct {
 	inventory
-	// Eraser must not be changed after Open.
+	// Eraser deletes the data of removed replicas. It must not be changed after Open.
 	Eraser   Eraser
 	options  Options
 	metrics  *Metrics

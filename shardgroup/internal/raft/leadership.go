@@ -73,8 +73,7 @@ func (l *leadership) reportLed() {
 	}
 }
 
-// The method another returns a channel that is closed once the leader of a later term is known. Requests that were sent to the current
-// leader may then have been lost without an error.
+// another returns a channel that is closed once the leader of a later term is known. Requests to the current leader may then have been lost silently.
 func (l *leadership) another() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()

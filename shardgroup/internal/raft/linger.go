@@ -7,10 +7,10 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// A group that is busy with adds lingers: it delays its next Raft entry, so that the entry carries more of them. Each entry costs a
-// sync, a store transaction and several goroutine switches, however few commands it has.
+// A group that is busy adding segments "lingers": it delays its next Raft entry, so that the entry carries more segments. Each entry costs a sync, a store
+// transaction and several goroutine switches, however few commands it has.
 const (
-	// busyAdds is the number of adds in one entry from which the group counts as busy. A quiet group never delays a command.
+	// busyAdds is how many segments one entry must add for the group to count as busy. A quiet group never delays a command.
 	busyAdds = 8
 	// maxLinger limits the delay. Longer delays saved no more CPU time.
 	maxLinger = 2 * time.Millisecond
@@ -59,7 +59,7 @@ func (b *batcher) linger(enough <-chan struct{}) {
 	}
 }
 
-// stopLingering lets the next entry go, if it is being delayed. The caller must hold b.mu.
+// stopLingering ends the delay of the next entry, if there is one. The caller must hold b.mu.
 func (b *batcher) stopLingering() {
 	if b.enough != nil {
 		close(b.enough)

@@ -123,8 +123,8 @@ func (r *machine) apply(entries []dbsm.Entry) error {
 	})
 }
 
-// applySingly repeats a batch that failed, entry by entry, and stops the replica at the first one that fails again.
-// The store then holds all entries before that one, for skerry recover.
+// applySingly repeats a batch that failed, entry by entry, and stops the replica at the first one that fails again. The store then holds all entries before
+// that one, so that `skerry recover` can save them.
 func (r *machine) applySingly(entries []dbsm.Entry, batchErr error) {
 	for i := range entries {
 		entries[i].Result = dbsm.Result{}
@@ -180,7 +180,7 @@ func addedBlock(command *raftlogv1.Command) *metastorev1.BlockMeta {
 	return block
 }
 
-// The method applied updates the counters and notifies the listener after the state has changed.
+// applied updates the counters and notifies the listener after the state has changed.
 func (r *machine) applied(entries, bytes int) {
 	g, work := r.replica, workOf(entries, bytes)
 	g.metrics.bytes.Add(float64(bytes))

@@ -97,7 +97,7 @@ type mailConnection struct {
 	connect func(address string) (raftio.IConnection, error)
 
 	conn raftio.IConnection // nil while disconnected
-	// The field again is the earliest time to redial. The field failing is true while the connection is counted in outages.
+	// again is the earliest time to redial. failing is true while the connection is counted in outages.
 	again   time.Time
 	failing bool
 }

@@ -22,21 +22,20 @@ type Metrics struct {
 	elections    *prometheus.CounterVec
 	fsmApply     *prometheus.HistogramVec
 	fsmEntries   prometheus.Histogram
-	// These metrics are the duration of a round of snapshot records, and the store's size after the round.
+	// recording is the duration of a round of snapshot records, and recorded is the store's size after the round.
 	recording prometheus.Histogram
 	recorded  prometheus.Gauge
 	writeMetrics
 	readMetrics
 	refusedSnapshots prometheus.Counter
 	stopped          *prometheus.GaugeVec
-	// Raft messages that were dropped.
+	// undelivered counts the Raft messages that were dropped.
 	undelivered prometheus.Counter
 
 	leaderMu  sync.Mutex
 	ledGroups int
 }
 
-// writeMetrics are the metrics of proposals.
 type writeMetrics struct {
 	applyCommand  prometheus.Histogram
 	commitTimes   *prometheus.HistogramVec
@@ -47,7 +46,6 @@ type writeMetrics struct {
 	proposals     *proposalMetrics
 }
 
-// readMetrics are about reads of the replicas.
 type readMetrics struct {
 	readIndexWait prometheus.Histogram
 	readRounds    *prometheus.CounterVec

@@ -41,7 +41,7 @@ const (
 	writeOutInterval = 3 * time.Minute
 )
 
-// records decides when the next round of snapshot records is due.
+// records counts applied work, to decide when the next round of snapshot records is due.
 type records struct {
 	every int64
 	// work is the work applied since the last round.
@@ -73,7 +73,8 @@ type lastRecords struct {
 	indexes []uint64
 }
 
-// KeepRecords makes rounds of snapshot records until the node closes. A round in progress then gets lastRecordTimeout to finish.
+// KeepRecords makes rounds of snapshot records, which let the Raft log be truncated, until the node closes. A round in progress then gets lastRecordTimeout to
+// finish.
 func (h *Host) KeepRecords(life context.Context) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(life))
 	defer cancel()

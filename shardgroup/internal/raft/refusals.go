@@ -46,7 +46,7 @@ const (
 
 // noRoomError means that a group's data does not fit on the node's disk.
 type noRoomError struct {
-	// Free disk space in bytes: the estimated amount required, the amount available, and the amount that must stay free.
+	// These are bytes of free disk space: the estimated amount required, the amount available, and the amount that must stay free.
 	needs, free, kept uint64
 }
 

@@ -22,9 +22,9 @@ const groupNames = 1024
 //
 // Dragonboat calls Resolve for each message that it sends, and Add for each message that it receives.
 type registry struct {
-	// If the field named is true, each group uses its own alias of an address, ADDRESS/NUMBER. After a failed snapshot, dragonboat
-	// sends nothing to the same address for up to 1.5 s. Without aliases, that would make other groups lose their leaders. The
-	// transport must strip the suffix with addressOf. The field must be set before the registry is used.
+	// If named is true, each group uses its own alias of an address, ADDRESS/NUMBER. After a failed snapshot, dragonboat sends nothing to the same address for
+	// up to 1.5 s. Without aliases, that would make other groups lose their leaders. The transport must strip the suffix with addressOf. The field must be set
+	// before the registry is used.
 	named bool
 
 	mu        sync.RWMutex

@@ -62,7 +62,7 @@ type Replica struct {
 	cancel context.CancelFunc
 	// starting tracks the goroutines that run once after each start; see catchUp.
 	starting sync.WaitGroup
-	// caughtUp is set once the group has its identity and the replica has applied everything that was acknowledged before its start.
+	// caughtUp is set once the group is initialized and the replica has applied everything that was acknowledged before its start.
 	caughtUp atomic.Bool
 	// catchUpErr is the reason why the replica has not caught up yet. It is nil afterwards.
 	catchUpErr atomic.Pointer[error]
@@ -76,7 +76,7 @@ type Replica struct {
 	log atomic.Pointer[dragonboat.ReadonlyLogReader]
 	// machine is the state machine, or nil before the replica runs.
 	machine atomic.Pointer[statemachine.Machine]
-	// The field updated is the index of the last entry in the state machine's last completed Update call, or 0 before the first call.
+	// updated is the index of the last entry in the state machine's last completed Update call, or 0 before the first call.
 	updated atomic.Uint64
 	// commitsPastLog counts the consecutive heartbeats whose commit index was past the end of the log; see intake.
 	commitsPastLog atomic.Int32
@@ -87,8 +87,7 @@ type Replica struct {
 	roundTimeout time.Duration
 	// lostAfter is how much longer a proposal waits for its result once the leader has changed.
 	lostAfter time.Duration
-	// The function stopped returns why the replica has stopped permanently, or nil. The function damaged is called when a read finds
-	// damage. See failure.go.
+	// stopped returns why the replica has stopped permanently, or nil. damaged is called when a read finds damage. See failure.go.
 	stopped func() error
 	damaged func(error)
 }
@@ -250,7 +249,7 @@ func (h *Host) raftConfig(g *Replica) config.Config {
 		// CheckQuorum makes a leader step down if it cannot reach a majority. PreVote keeps a candidate from disrupting a working group.
 		CheckQuorum: true, PreVote: true,
 		ElectionRTT: ElectionRTT / tickRTT, HeartbeatRTT: 1,
-		// The node makes snapshot records itself, see records.
+		// Turn off dragonboat's automatic snapshots, because the node schedules them for all groups together; see records.go.
 		SnapshotEntries: 0, CompactionOverhead: compactionOverhead,
 		OrderedConfigChange: true,
 		MaxInMemLogSize:     maxInMemoryLog,
@@ -417,7 +416,7 @@ func (g *Replica) Watch(of *clusterv1.Range, operation uint64) (*statemachine.Wa
 	return machine.Watch(of, operation), nil
 }
 
-// AwaitMark calls AwaitMark on the replica's state machine.
+// AwaitMark has reached called with a snapshot of the state once the replica applies the KIND_MARK entry with the given id. It does not block.
 func (g *Replica) AwaitMark(mark []byte, reached func(index uint64, state *kv.Tx)) error {
 	machine := g.machine.Load()
 	if machine == nil {
@@ -451,7 +450,7 @@ func (g *Replica) LogTime(v statemachine.View) planner.Time {
 	return planner.Time(max(v.LogTime, g.Clock.Now().UnixNano()))
 }
 
-// Inspect reads what the replica has applied.
+// Inspect calls fn with a view of the replica's applied state, which may be stale.
 func (g *Replica) Inspect(fn func(statemachine.View) error) error {
 	_, err := g.ReadStale(statemachine.Inspect{Fn: fn})
 	return err

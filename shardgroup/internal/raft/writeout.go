@@ -60,8 +60,8 @@ func (w *writeOuts) writeOut(of raftio.NodeInfo, entry uint64) error {
 	return nil
 }
 
-// The method applied returns each replica's applied index as of its last completed update. It does not read the index from the store,
-// because a commit becomes visible in the store before Sync is guaranteed to flush it.
+// applied returns each replica's applied index as of its last completed update. It does not read the index from the store, because a commit becomes visible in
+// the store before Sync is guaranteed to flush it.
 func (h *Host) applied() map[raftio.NodeInfo]uint64 {
 	all := map[raftio.NodeInfo]uint64{}
 	for _, g := range h.Replicas() {

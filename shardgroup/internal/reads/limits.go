@@ -32,7 +32,7 @@ type limits struct {
 
 	mu      sync.Mutex
 	entered int
-	apart   int                 // admitted reads for GetTenant, which the other counters leave out
+	apart   int                 // admitted reads for GetTenant, which are limited separately from all others
 	tenants map[string]int      // admitted reads by tenant
 	asked   map[tenantGroup]int // admitted queries by tenant and group; one client query reads from every group that has some of its data
 }
@@ -48,8 +48,8 @@ func (k readKind) isQuery() bool {
 	return k.kind == queryBlocks || k.kind == queryLabels || k.kind == queryStreams
 }
 
-// isGetTenant reports whether the read serves GetTenant. Other reads must not take its places, because a query-frontend reads the
-// wrong storage if GetTenant fails.
+// isGetTenant reports whether the read serves GetTenant. Such reads have their own admission limit, so that other reads cannot crowd them out: a
+// query-frontend reads the wrong storage if GetTenant fails.
 func (k readKind) isGetTenant() bool { return k.kind == "tenants" && k.tenant != "" }
 
 func newLimits(options Options, metrics *metrics, usage *readUsage) *limits {
@@ -139,7 +139,7 @@ func (l *limits) leave(who readKind, group uint64) {
 	}
 }
 
-// growth is called with the size of a response as it grows.
+// growth is a callback that gets the size of a response as it grows, and fails if there is no memory for it.
 type growth func(bytes uint64) error
 
 // within runs a read under the scheduler, the time limit and the memory limit. A read that exceeds the time limit fails with an
@@ -172,7 +172,7 @@ func (l *limits) within(ctx context.Context, who readKind, read func(context.Con
 	return answer, err
 }
 
-// refusedMemory counts a read that has waited for memory in vain.
+// refusedMemory counts a read that was refused because no memory became available.
 func (l *limits) refusedMemory() {
 	l.metrics.readsRefused.WithLabelValues("bytes").Inc()
 	l.usage.refused()

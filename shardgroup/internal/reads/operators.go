@@ -8,7 +8,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// Bounds of the lists that operators ask for.
+// These are the default and the maximum number of rows in a list for an operator.
 const (
 	defaultListed = 100
 	maxListed     = 10_000

@@ -16,8 +16,7 @@ import (
 type reading struct {
 	group  uint64
 	ranges []*clusterv1.RangeRef
-	// The field who names the tenant and the kind of query to which the read is charged. A read for several tenants is charged to the
-	// first of them.
+	// who names the tenant and the kind of query to which the read is charged. A read for several tenants is charged to the first of them.
 	who readKind
 	// effort collects the work of a client query, which counts as load on its ranges. It is nil for other reads.
 	effort *load.Effort
@@ -51,7 +50,7 @@ func (r *Reads) read(ctx context.Context, what reading, query func(context.Conte
 		return nil, err
 	}
 	defer l.leave(what.who, what.group)
-	// Do the ReadIndex round before waiting for a turn, so that queued reads can share the round.
+	// Do the ReadIndex round before waiting for a CPU slot, so that queued reads can share the round.
 	ready, err := g.Await(ctx)
 	if err != nil {
 		return nil, err

@@ -14,17 +14,17 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// All queries of a QueryStreams call wait for the last one, so each gets little, and the call not much more. Work is counted in tested
-// blocks, not in time: under a CPU quota any query may be stopped for a tenth of a second.
+// These limit the response size and the work of each query in a QueryStreams call, and of the whole call. They are low because all queries wait for the last
+// one. Work is counted in tested blocks, not in time, because a CPU quota may stall any query for a tenth of a second.
 const (
 	sharedQueryBytes, sharedCallBytes = 64 << 10, 1 << 20
 	sharedQueryWork, sharedCallWork   = 16 << 10, 128 << 10
 )
 
-// queryStreams is the kind of a shared call. Its time is charged to the tenants of its queries.
+// queryStreams is the read kind of a QueryStreams call, which several queries share. Its time is charged to their tenants.
 const queryStreams = "streams"
 
-// errAlone ends a query that exceeds its part of a shared call.
+// errAlone ends a query that exceeds its limits in a shared call. The router then sends that query separately.
 var errAlone = errors.New("the query needs a call of its own")
 
 // QueryStreams runs small queries after one read index round, on one snapshot. A query that is too large, or fails, gets an empty
@@ -69,7 +69,7 @@ func (c *sharedCall) run(q *nodev1.StreamsQuery) (*nodev1.StreamsResponse, error
 	if q.GetForLabels() {
 		who.kind = queryLabels
 	}
-	// Only a call of its own can enforce a tenant's own limits.
+	// A tenant with overridden read limits is not served here, because only a separate call can enforce them.
 	if c.bytes >= sharedCallBytes || c.work >= sharedCallWork || c.limits.of(who).ReadLimits != (overrides.ReadLimits{}) {
 		return nil, errAlone
 	}
@@ -107,7 +107,7 @@ type boundedTurn struct {
 	work uint64
 }
 
-// AwaitTurn is called every few rows, also by scans that report their work only at their end. So each call counts as some work.
+// AwaitTurn charges a fixed amount of work for each call. Scans call it every few rows, so even those that report their work late are limited.
 func (b *boundedTurn) AwaitTurn() error {
 	if b.work += 64; b.work > sharedQueryWork {
 		return errAlone

@@ -91,7 +91,7 @@ func (u *readUsage) turn() {
 	}
 }
 
-// The method most returns the busiest (tenant, query kind) pairs, at most usageShown of them, sorted by time used.
+// most returns the busiest (tenant, query kind) pairs, at most usageShown of them, sorted by time used.
 func (s *usagePeriodSums) most() []readKind {
 	var most []readKind
 	for k := range s.of {

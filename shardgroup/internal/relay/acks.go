@@ -12,8 +12,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
 
-// ackRetry is the pause after failed acks. The next plan repeats them at once, and while the leadership is being transferred they also
-// fail at once.
+// ackRetry is the pause after acks have failed. Without it the relay would spin during a leadership transfer, when acks fail at once.
 const ackRetry = 100 * time.Millisecond
 
 // ackGroup holds the acks for the streams of one range.

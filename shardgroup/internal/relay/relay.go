@@ -78,8 +78,7 @@ func (r *relay) waitReason(stream uint32, tenant string) string {
 type sizes struct {
 	// batchTransfers and batchBytes limit the number and the total size of the transfers in a batch. planAcks limits the acks of one plan.
 	batchTransfers, batchBytes, planAcks int
-	// The field part limits the size of one command that delivers a part of a batch. The field overduePart applies instead when the
-	// batch is overdue.
+	// part limits the size of one command that delivers a part of a batch. overduePart applies instead when the batch is overdue.
 	part, overduePart partSize
 	partAcks          int
 }
@@ -88,9 +87,8 @@ var (
 	// indexedSizes applies to data formats older than 9. In those, each (stream, tenant) pair has its own index shard and queue, and
 	// each ack changes four rows.
 	indexedSizes = sizes{512, 1 << 20, 1024, partSize{32, 256 << 10}, partSize{512, 1 << 20}, 128}
-	// bundledSizes applies to the data formats in which the outbox stores its transfers in bundles. These sizes are larger because a
-	// plan always reads whole bundles, and an ack rewrites whole bundles. So it is best if one batch takes all transfers for its
-	// destination range.
+	// bundledSizes applies to the data formats in which the outbox stores many transfers in one row (a bundle). These sizes are larger because a plan reads,
+	// and an ack rewrites, whole bundles. So it is best if one batch takes all transfers for its destination range.
 	bundledSizes = sizes{8192, 8 << 20, 32 << 10, partSize{128, 256 << 10}, partSize{2048, 2 << 20}, 2048}
 )
 

@@ -41,8 +41,8 @@ func (t *tenure) send(batch *delivery.Batch, attempt int, gentleFor time.Duratio
 	return outcomes, err
 }
 
-// The method first returns the longest prefix of the transfers that fits into one command, but at least one transfer. The transfers of
-// each (stream, tenant) pair must be adjacent.
+// first returns the longest prefix of the transfers that fits into one command, but at least one transfer. The transfers of each (stream, tenant) pair must be
+// adjacent.
 func (p partSize) first(transfers []*raftlogv1.OutgoingTransfer) []*raftlogv1.OutgoingTransfer {
 	pairs, bytes := 0, 0
 	for i, transfer := range transfers {

@@ -10,15 +10,15 @@ import (
 )
 
 const (
-	// turnMax limits how long one command holds a turn, so that a slow group cannot delay other commands for long.
+	// turnMax limits how long one command holds a slot of the semaphore turns, so that a slow group cannot delay other commands for long.
 	turnMax = 20 * time.Millisecond
 	// overdueAfter is the age at which a transfer counts as overdue. Deliveries are then falling behind, so the relay stops holding
 	// them back in favour of AddBlock calls.
 	overdueAfter = 2 * time.Second
 )
 
-// turns limits the concurrent commands of a node's relays. Groups apply commands in parallel, so without a limit these commands would
-// use all CPUs of a small node and delay its AddBlock calls.
+// turns is a semaphore for the commands of a node's relays. Groups apply commands in parallel, so without a limit these commands would use all CPUs of a small
+// node and delay its AddBlock calls.
 type turns struct {
 	taken   chan struct{}
 	longest time.Duration
@@ -28,7 +28,7 @@ func newTurns(atOnce int, longest time.Duration) turns {
 	return turns{make(chan struct{}, atOnce), longest}
 }
 
-// take waits for a turn or for the end of the context, and returns the function that ends the turn.
+// take waits for a slot or for the end of the context, and returns the function that frees the slot. The slot also expires by itself.
 func (t turns) take(ctx context.Context) (end func()) {
 	select {
 	case t.taken <- struct{}{}:
@@ -43,8 +43,8 @@ func (t turns) take(ctx context.Context) (end func()) {
 	}
 }
 
-// inParts sends items in order, and stops at the first error. Until the duration gentleFor has passed, it sends small parts and waits
-// for a turn before each. After that it sends larger parts without waiting, so that slow groups lose little throughput.
+// inParts sends items in order, and stops at the first error. Until gentleFor has passed, it sends small parts, each with a slot from turns. After that it
+// sends larger parts without waiting for a slot, so that slow groups lose little throughput.
 func inParts[T any](ctx context.Context, turns turns, gentleFor time.Duration, items []T, first, overdue func([]T) []T, send func([]T) error) error {
 	for began := time.Now(); len(items) > 0; {
 		var part []T

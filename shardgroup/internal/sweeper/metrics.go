@@ -6,7 +6,6 @@ import (
 	"github.com/skerrydb/skerry/internal/collectors"
 )
 
-// metrics count the sweeps of the groups that the node leads.
 type metrics struct {
 	*collectors.Set
 	sweeps                                       *prometheus.CounterVec

@@ -55,8 +55,7 @@ func planApproval(a *raftlogv1.RetentionApproval) retention.Approval {
 
 // pass is a series of sweeps that together cover all index shards of a group.
 type pass struct {
-	// The field applied is the group's applied index, and the field record is the revision of its retention record. Both are as of the
-	// pass's first sweep.
+	// applied is the group's applied index, and record is the revision of its retention record, both as of the pass's first sweep.
 	applied, record uint64
 	// broken is set if expired data could not be removed, or if the retention record changed during the pass. A broken pass is not
 	// recorded.
@@ -95,10 +94,10 @@ func (p *pass) follow(plan retention.Plan, after retention.Place, v sweepBasis) 
 
 // sweepBasis describes the state from which a sweep was planned.
 type sweepBasis struct {
-	// The field asks is set if the sweep uses the group's retention record, and so may require an operator's approval.
+	// asks is set if the sweep uses the group's retention record, and so may require an operator's approval.
 	asks            bool
 	applied, record uint64
-	// The field seen is the index of the last Raft entry whose data the previous pass covered.
+	// seen is the index of the last Raft entry whose data the previous pass covered.
 	seen uint64
 	// remembersApprovals is set if the data format allows the retention mark to store approvals of short retention periods.
 	remembersApprovals bool
@@ -187,7 +186,7 @@ func (s *Sweeper) preview(ctx context.Context, v statemachine.View, groupID uint
 	return questionsOf(groupID, []retention.Question{open}), nil
 }
 
-// The method asked returns the request for approval for one retention period, or a zero value if there is none.
+// asked returns the request for approval for one retention period, or a zero value if there is none.
 func (s *Sweeper) asked(ctx context.Context, v statemachine.View, config retention.Config, period time.Duration) (retention.Question, error) {
 	asked, err := s.allAsked(ctx, v, config)
 	for _, q := range asked {

@@ -180,9 +180,8 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 	return plan.Next, nil
 }
 
-// held reports whether retention must wait because a restore is open, or because a mirror is running, which the bucket's owner record
-// shows. If the node cannot read that record, retention waits only in groups whose compaction is paused, because a mirror always pauses
-// compaction.
+// held reports whether retention must wait because a restore is in progress, or because the bucket's owner record shows that `skerry mirror` is running. If
+// the node cannot read that record, retention waits only in groups whose compaction is paused, because a mirror always pauses compaction.
 func (s *groupSweeper) held() (held bool, err error) {
 	if s.node.options.Cluster.Restoring() {
 		return true, nil

@@ -9,13 +9,13 @@ import (
 type diskBound struct {
 	processorTime func() time.Duration // returns the CPU time of the process
 	begun         time.Time
-	used          time.Duration // CPU time that the process had used at the moment stored in the field begun
+	used          time.Duration // the process's CPU time as of begun
 	extra         int
 }
 
 const diskWatch = 10 * time.Millisecond
 
-// The method more returns how many slots to add to the usual number. It is called while reads are waiting for a slot.
+// more returns how many slots to add to the usual number. It is called while reads are waiting for a slot.
 func (d *diskBound) more(now time.Time, usual, most int) int {
 	passed := now.Sub(d.begun)
 	if passed < diskWatch {

@@ -37,7 +37,7 @@ const (
 	longTurn  = 10 * time.Millisecond
 	// leastTurn is the minimum length of a turn, even if other reads wait, because switching costs time too.
 	leastTurn = 500 * time.Microsecond
-	// Writes count as active for this long after the last write.
+	// Writes count as active for the duration writing after the last one.
 	writing = 50 * time.Millisecond
 	// A long read yields the CPU after each time slice. The slice is 1/slicePart of the time that the last yield took, so that the
 	// read makes progress even in a busy process. A slice lasts at least leastSlice and at most longestSlice.
@@ -75,8 +75,8 @@ type Turns struct {
 	waiting [kinds][]*Read
 	hurry   atomic.Bool        // set while a short read waits for a slot that a long read holds
 	tenants map[string]*tenant // the tenants that have reads in progress
-	// The field level is the highest total read time that any tenant had used at the start of one of its turns. A tenant that becomes
-	// active is treated as having used this much time, so that it is neither ahead of the other tenants nor behind them.
+	// level is the highest total read time that any tenant had used at the start of one of its turns. A tenant that becomes active starts from this value, so
+	// that it is neither ahead of the other tenants nor behind them.
 	level time.Duration
 }
 

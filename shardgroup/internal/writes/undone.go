@@ -12,8 +12,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// deleteUndone gives a tombstone to a block that an undo of retention could not add again, because its tenant was deleted meanwhile.
-// The deletion did not find the block in the index, and the undo has withdrawn the tombstone that would have deleted its object.
+// deleteUndone creates a tombstone for a block that an undo of retention could not add back, because its tenant was deleted meanwhile. Otherwise the object
+// would never be deleted: the tenant's deletion did not find the block in the index, and the undo has withdrawn its old tombstone.
 func (w *Writes) deleteUndone(ctx context.Context, request *nodev1.AddBlockRequest, block *metastorev1.BlockMeta) error {
 	group, err := w.options.Groups.Data(request.GetGroupId())
 	if err != nil {
@@ -37,7 +37,7 @@ func (w *Writes) deleteUndone(ctx context.Context, request *nodev1.AddBlockReque
 		Name:   fmt.Sprintf("undone %s: T%s-S%d", id, block.TenantName(), block.GetShard()),
 		Tenant: block.TenantName(), Shard: block.GetShard(), Level: block.GetCompactionLevel(), Blocks: []string{block.GetId()},
 	}
-	_, err = w.options.Groups.Propose(ctx, group, groups.Command{ // The group skips the tombstone if it lists the block.
+	_, err = w.options.Groups.Propose(ctx, group, groups.Command{ // The group skips the tombstone if the block is in its index.
 		Kind:  statemachine.KindIn(w.options.Cluster.DataFormat(), raftlogv1.Kind_KIND_IMPORT_TOMBSTONES),
 		Range: request.GetRange(), Payload: &raftlogv1.ImportTombstones{Tombstones: []*raftlogv1.Tombstone{tombstone}},
 	})

@@ -103,7 +103,7 @@ func (w *Writes) ProposeBlock(ctx context.Context, request *nodev1.AddBlockReque
 	if result.GetStatus() == raftlogv1.Result_STATUS_STALE_LEADER {
 		return false, fmt.Errorf("%w: %s", fault.ErrNotReady, result.GetMessage())
 	}
-	// A restore or an import must learn that data was left out. A writer could do nothing about it.
+	// Report the skipped block to a restore or an import, which must know that data was left out. A segment-writer could not act on the error.
 	if result.GetStatus() == raftlogv1.Result_STATUS_ALREADY && result.GetMessage() != "" && !request.GetFromClient() {
 		return false, fmt.Errorf("%w: %s: delete the object, or keep its data by rebuilding the index in a new cluster (see docs/recovery.md)",
 			fault.ErrBadRequest, result.GetMessage())
