@@ -189,9 +189,13 @@ func pebbleOptions(o EngineOptions, fs vfs.FS, events *engineEvents) *pebble.Opt
 	p.TargetFileSizes[0] = 16 << 20
 	for i := range p.Levels {
 		l := &p.Levels[i]
-		// Rows range from a few hundred bytes to a few KB. Blocks are 32 KB, because with 16 KB a scan of 1.5 KB rows takes a third
-		// longer, and a cached read of one row is no faster. Index blocks are 512 KB, so that a table of 16 to 64 MB needs only one index level.
-		l.BlockSize = 32 << 10
+		// A query reads a few rows at each of many places, and must decompress a whole block for each place that is not cached. So blocks
+		// are small, except in level 0: its rows are mostly segments, which are scanned, and a scan of small blocks takes a third longer.
+		// Index blocks are large, so that most tables need only one index level.
+		l.BlockSize = 8 << 10
+		if i == 0 {
+			l.BlockSize = 32 << 10
+		}
 		l.IndexBlockSize = 512 << 10
 		// With 10 bits per key, only about 1% of the gets for a missing key have to read a data block. Pebble does not use the Bloom filter
 		// in the lowest level: most gets that reach that level find their key, so the filter would only cost a cache miss.
