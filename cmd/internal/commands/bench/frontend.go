@@ -20,12 +20,13 @@ type benchFrontend struct {
 const frontendQueriesMax, frontendWriteRateMax = 1_000_000, 100_000
 
 func benchFrontendCommand() cli.Command {
-	f := &benchFrontend{benchRun: &benchRun{name: "frontend"}}
+	f := &benchFrontend{benchRun: &benchRun{name: "frontend", inTurn: true}}
 	f.validate = f.checkFrontend
 	return f.command("measure the queries that query-frontends send, on the blocks of a running deployment",
 		`The target needs the blocks of skerry bench load -shape dense or sparse. Queries vary in tenant,
 service and time. With -pid, CPU is the target's CPU time for each query or page load. With
 -write-rate the target gets new blocks, so pass the result of that run to the next one as -data.
+In each repetition, several targets are measured one after the other.
 `, f.declareFrontend, f.measure)
 }
 

@@ -23,6 +23,8 @@ import (
 
 // benchRun is a command that runs one kind of measurement against running targets.
 type benchRun struct {
+	// inTurn measures one target after the other, so that targets on one machine do not take each other's CPUs.
+	inTurn bool
 	benchFlags
 	addr     string
 	name     string
@@ -130,6 +132,9 @@ func (r *benchRun) run(ctx context.Context, std cli.Streams, measure func(contex
 		for i, m := range all {
 			m.repetition = repetition
 			measuring.Go(func() { faults[i] = measure(ctx, m) })
+			if r.inTurn {
+				measuring.Wait()
+			}
 		}
 		measuring.Wait()
 		if err = errors.Join(faults...); err != nil {
