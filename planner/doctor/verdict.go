@@ -31,16 +31,21 @@ type Verdict struct {
 	Nodes, Tenants []string
 	// Code is the code of the finding from which the texts were taken, if any. Only such texts may contain tenant names.
 	Code string
+	// Outage is set if Effect says whose calls fail. That text never contains a tenant name.
+	Outage bool
 }
 
 // symptoms lists the codes of findings that are usually caused by another finding of the same severity.
-var symptoms = []string{"calls-failing", "directory-unavailable", "no-leader", "no-quorum", "under-replicated", "replica-lagging", "map-behind"}
+var symptoms = []string{"directory-unavailable", "no-leader", "no-quorum", "under-replicated", "replica-lagging", "map-behind"}
 
 // Verdict summarizes the survey and its findings in one headline.
 func (s Survey) Verdict() Verdict {
 	findings := s.Findings()
+	isFailing := func(f *nodev1.Finding) bool { return f.GetCode() == "calls-failing" }
+	// Failing calls come first among the warnings, because a warning that has stood for weeks must not hide them.
+	rank := func(f *nodev1.Finding) int { return one(slices.Contains(symptoms, f.GetCode())) - one(isFailing(f)) }
 	slices.SortStableFunc(findings, func(a, b *nodev1.Finding) int {
-		return cmp.Or(cmp.Compare(b.GetSeverity(), a.GetSeverity()), one(slices.Contains(symptoms, a.GetCode()))-one(slices.Contains(symptoms, b.GetCode())))
+		return cmp.Or(cmp.Compare(b.GetSeverity(), a.GetSeverity()), rank(a)-rank(b))
 	})
 	v := Verdict{Level: Good, Cause: "the cluster is healthy", Effect: "nothing needs to be done"}
 	if len(findings) > 0 && findings[0].GetSeverity() >= warning {
@@ -57,16 +62,16 @@ func (s Survey) Verdict() Verdict {
 		switch {
 		case v.Code == "no-quorum" || v.Code == "no-leader": // trust the finding: a leader takes a moment to notice a lost quorum
 			nodes.Effect = v.Effect
+		case slices.ContainsFunc(findings, isFailing):
+			nodes.Effect = "some queries or adds have failed in the last seconds"
 		case slices.Contains(lost, clusterv1.DirectoryGroup):
 			nodes.Effect = "queries and adds still work, but nothing is repaired or changed"
-		case slices.ContainsFunc(findings, func(f *nodev1.Finding) bool { return f.GetCode() == "calls-failing" }):
-			nodes.Effect = "every group has a leader, but some queries or adds have failed in the last seconds"
 		}
 		v = nodes
 	}
 	switch {
 	case effect != "" && (v.Level == Critical || len(v.Nodes) > 0):
-		v.Level, v.Effect = Critical, effect
+		v.Level, v.Effect, v.Outage = Critical, effect, true
 		if !strings.HasPrefix(effect, "all queries") {
 			v.Effect, v.Tenants = effect+"; other tenants and all adds are not affected", s.tenantsOf(lost)
 		}
@@ -153,12 +158,27 @@ func CompactionVerdict(response *adminv1.CompactionStatusResponse) Verdict {
 	d := &review{Survey: Survey{Compaction: response}}
 	d.examineCompaction()
 	switch {
+	case len(d.findings) > 0 && d.findings[0].GetCode() == "compaction-paused": // Only a whole survey knows who has paused it.
+		return Verdict{
+			Level: Warning, Cause: "compaction is paused", Effect: d.findings[0].GetConsequence(),
+			Remedy: "unless a mirror, an import or a restore is running: skerry compaction resume",
+		}
 	case len(d.findings) > 0:
 		return verdictOf(d.findings[0])
 	case response == nil || slices.ContainsFunc(response.GetGroups(), func(g *adminv1.GroupCompaction) bool { return g.GetError() != "" }):
 		return Verdict{Level: Unknown, Cause: "the state of compaction is not known", Effect: "not all groups respond", Remedy: "see why: skerry doctor"}
+	case slices.ContainsFunc(response.GetGroups(), hasFailedJobs):
+		return Verdict{
+			Level: Warning, Cause: "compaction is running, but some jobs have failed", Effect: "they are retried",
+			Remedy: "read the logs of the compaction-workers, and see: skerry compaction jobs",
+		}
 	}
 	return Verdict{Level: Good, Cause: "compaction keeps up", Effect: "no work has waited for a worker for " + count(int(compactionLate.Minutes()), "minute")}
+}
+
+func hasFailedJobs(g *adminv1.GroupCompaction) bool {
+	return slices.ContainsFunc(g.GetStatus().GetJobs(), func(job *nodev1.JobInfo) bool { return job.GetFailures() > 0 }) ||
+		slices.ContainsFunc(g.GetStatus().GetLevels(), func(level *nodev1.LevelBacklog) bool { return level.GetBlocksReturned() > 0 })
 }
 
 // Sentence formats one of a verdict's texts as a sentence.

@@ -53,14 +53,32 @@ func TestVerdict(t *testing.T) {
 		"tenants": {"c", failing(0, byHalf[0], byHalf[1]), "critical: 1 of 4 nodes is down; the queries of about 50 % of the tenants fail; " +
 			"other tenants and all adds are not affected [c at c:1] [" + byHalf[0] + "]"},
 		"only calls fail": {"", failing(time.Minute), "warning: cluster: calls have been failing for 1m00s; the last error was: no; some queries or adds fail [] []"},
-		"an election":     {"", func(s *Survey) { s.Status.Nodes[1].Replicas = nil }, "unknown: not all groups respond; their calls may fail [] []"},
-		"no response":     {"", func(s *Survey) { s.Compaction = nil }, "unknown: not all groups respond; their calls may fail [] []"},
+		"an old warning": {"", func(s *Survey) {
+			failing(time.Minute)(s)
+			s.Compaction.Groups = []*adminv1.GroupCompaction{{Status: &nodev1.CompactionStatusResponse{Paused: true}}}
+		}, "warning: cluster: calls have been failing for 1m00s; the last error was: no; some queries or adds fail [] []"},
+		"directory and calls": {"a", failing(time.Minute), "warning: 1 of 4 nodes is down; some queries or adds have failed in the last seconds [a at a:1] []"},
+		"an election":         {"", func(s *Survey) { s.Status.Nodes[1].Replicas = nil }, "unknown: not all groups respond; their calls may fail [] []"},
+		"no response":         {"", func(s *Survey) { s.Compaction = nil }, "unknown: not all groups respond; their calls may fail [] []"},
 	} {
 		s := surveyOf(c.down)
 		c.change(&s)
 		v := s.Verdict()
 		if got := fmt.Sprintf("%s: %s; %s %v %v", v.Level, v.Cause, v.Effect, v.Nodes, v.Tenants); got != c.want {
 			t.Errorf("%s:\n got %s\nwant %s", name, got, c.want)
+		}
+	}
+}
+
+func TestCompactionVerdict(t *testing.T) {
+	for want, status := range map[string]*nodev1.CompactionStatusResponse{
+		"good: compaction keeps up; ":                     {},
+		"warning: compaction is paused; unless a mirror,": {Paused: true},
+		"warning: compaction is running, but some jobs":   {Jobs: []*nodev1.JobInfo{{Failures: 1}}},
+	} {
+		v := CompactionVerdict(&adminv1.CompactionStatusResponse{Groups: []*adminv1.GroupCompaction{{Status: status}}})
+		if got := fmt.Sprintf("%s: %s; %s", v.Level, v.Cause, v.Remedy); !strings.HasPrefix(got, want) {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }

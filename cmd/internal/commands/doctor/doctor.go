@@ -4,6 +4,7 @@ package doctor
 import (
 	"cmp"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -31,8 +32,8 @@ directory's leader, and problems that the client can see: a router that does not
 that the router cannot reach, failing calls, stale copies of the map, and mixed releases. The
 codes of findings are stable.
 
-Exit codes: 0 no critical finding; 1 a critical finding, or with -strict a warning; 2 wrong
-usage.
+Exit codes: 0 no critical finding; 1 a critical finding, a group that does not serve, or with
+-strict a warning; 2 wrong usage.
 `,
 		Setup: setUpDoctor,
 	}
@@ -119,6 +120,8 @@ func (v doctorView) verdict(strict bool) error {
 	switch {
 	case v.Critical > 0:
 		return fmt.Errorf("%s", output.Plural(uint64(v.Critical), "critical finding"))
+	case v.headline.Outage: // The directory may see nothing critical, while this router cannot reach a leader.
+		return errors.New(v.headline.Effect)
 	case strict && v.Warnings > 0:
 		return fmt.Errorf("%s", output.Plural(uint64(v.Warnings), "warning"))
 	}

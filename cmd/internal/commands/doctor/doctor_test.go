@@ -175,3 +175,11 @@ func TestDoctorWithoutPermission(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+// The directory can consider all nodes alive, and so report nothing critical, while the router reaches no leader of a group.
+func TestAnOutageFailsWithoutACriticalFinding(t *testing.T) {
+	view := doctorView{Warnings: 1, headline: diagnosis.Verdict{Outage: true, Effect: "all queries fail"}}
+	if err := view.verdict(false); err == nil || err.Error() != view.headline.Effect {
+		t.Errorf("got %v", err)
+	}
+}

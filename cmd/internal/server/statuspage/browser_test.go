@@ -202,7 +202,7 @@ func TestNormalAndBrokenCluster(t *testing.T) {
 
 	b.open(router, "/", "3 of 3", "data format", "Dead letters waiting")
 	b.open(router, "/cluster", "Zone a", "Zone b", "Zone c", "Streams of segments", "split in group", "Memory", "up for", "leads")
-	b.open(p, "/compaction", "Some jobs have failed", "result refused, failure 1", "Level 2", hostileNames[0])
+	b.open(p, "/compaction", "some jobs have failed", "result refused, failure 1", "Level 2", hostileNames[0])
 	b.open(p, "/tenants?order=growth&search=o", "shop 30 30.0 MiB +30.0 MiB")
 	b.open(p, "/tenants", "archive 60 60.0 MiB +0 B", hostileNames[0], hostileNames[2], `"report\u202egnp.exe"`)
 	b.follow(chromedp.Click(chromedp.CSS(`a[href="tenant?name=shop"]`)))

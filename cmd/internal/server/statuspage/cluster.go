@@ -104,6 +104,9 @@ func (p *Pages) cluster(ctx context.Context, f *frame) (v clusterView) {
 	v.MovesKnown = leaderless(response, err) == nil
 	// This page leaves compaction to the other pages.
 	found := diagnosis.Survey{Status: status, State: state, Activity: activity, Compaction: &adminv1.CompactionStatusResponse{}}
+	if err != nil {
+		found.StateFailure = &diagnosis.Failure{Cause: errorText(err)}
+	}
 	v.Verdict = f.headline(found.Verdict(), status.GetMap())
 
 	_, cpu := p.history.read()

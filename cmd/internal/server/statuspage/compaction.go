@@ -16,19 +16,18 @@ const (
 )
 
 type compactionView struct {
-	Verdict diagnosis.Verdict
-	// Failing is set if jobs have failed, and are waiting for a retry or running again.
-	Failing, WorkersKnown bool
-	Levels                []*nodev1.LevelBacklog
-	MostQueued            uint64
-	Tombstones            uint64
-	Jobs                  []*nodev1.JobInfo
-	Failures              []*nodev1.JobFailure
-	Queues                []*nodev1.QueueKey
-	Workers               []*nodev1.Worker
-	WorkersInTotal        int
-	SomeAreLeftOut        bool
-	GroupsResponded       bool
+	Verdict         diagnosis.Verdict
+	WorkersKnown    bool
+	Levels          []*nodev1.LevelBacklog
+	MostQueued      uint64
+	Tombstones      uint64
+	Jobs            []*nodev1.JobInfo
+	Failures        []*nodev1.JobFailure
+	Queues          []*nodev1.QueueKey
+	Workers         []*nodev1.Worker
+	WorkersInTotal  int
+	SomeAreLeftOut  bool
+	GroupsResponded bool
 }
 
 func (p *Pages) compaction(ctx context.Context, f *frame) (v compactionView) {
@@ -53,9 +52,8 @@ func (p *Pages) compaction(ctx context.Context, f *frame) (v compactionView) {
 		f.Errors = append(f.Errors, "This page lacks the blocks and jobs of "+nodev1.GroupNames(silent)+". The Overview page says why.")
 	}
 	v.Levels = response.GetLevels()
-	v.Failing = slices.ContainsFunc(v.Jobs, func(job *nodev1.JobInfo) bool { return job.GetFailures() > 0 })
 	for _, level := range v.Levels {
-		v.MostQueued, v.Failing = max(v.MostQueued, level.GetBlocksQueued()), v.Failing || level.GetBlocksReturned() > 0
+		v.MostQueued = max(v.MostQueued, level.GetBlocksQueued())
 	}
 	activity, err := activityCall()
 	v.WorkersKnown = !f.failed("The workers are not known", err)

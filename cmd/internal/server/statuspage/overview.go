@@ -107,7 +107,10 @@ func (f *frame) headline(v diagnosis.Verdict, m *clusterv1.RangeMap) diagnosis.V
 	if !f.Details {
 		v.Tenants = nil
 		if v.Code != "" && !strings.HasPrefix(v.Code, "compaction-") {
-			v.Cause, v.Effect, v.Remedy = "there is a finding: "+v.Code, "", "see its cause and remedy: "+f.Command("doctor")
+			v.Cause, v.Remedy = "there is a finding: "+v.Code, "see its cause and remedy: "+f.Command("doctor")
+			if !v.Outage && v.Code != "calls-failing" {
+				v.Effect = ""
+			}
 		}
 	}
 	readable := survey.Readable(m)
