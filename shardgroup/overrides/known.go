@@ -33,7 +33,7 @@ const v1Retention = "compactor_blocks_retention_period"
 
 var (
 	limitName     = regexp.MustCompile(`^[a-z][a-z0-9_]{0,63}$`)
-	retentionWord = regexp.MustCompile(`(?i)reten|retain|expir|(^|_)(ttl|days)(_|$)`)
+	retentionWord = regexp.MustCompile(`(?i)reten|retain|expir|(^|_)(ttl|days|keep|age|period|lifetime)(_|$)`)
 	// durationText also matches durations that no parser accepts, such as "3 months". A number without a unit does not match.
 	durationText = regexp.MustCompile(`(?i)(^|\W)(([0-9.]+\W*([nuµm]s|[smhdwy]|(sec|min|hour|day|week|month|year)[a-z]*))+|for ?ever)\W*$`)
 )
