@@ -5,6 +5,7 @@ package selector
 import (
 	"errors"
 	"fmt"
+	"regexp"
 
 	"github.com/prometheus/prometheus/model/labels"
 	"github.com/prometheus/prometheus/promql/parser"
@@ -16,11 +17,18 @@ const MaxBytes = 64 << 10
 // ErrInvalid is wrapped by every error of Parse.
 var ErrInvalid = errors.New("failed to parse label matcher")
 
+// oneEquality matches what query-frontends send: one label, and a value of printable ASCII without escapes. The full parser takes many
+// times as long, and runs once for each group that a query reads.
+var oneEquality = regexp.MustCompile(`^\{([a-zA-Z_]\w*)="([ !#-\[\]-~]*)"\}$`)
+
 // Parse parses a metric selector such as {a="b",c=~"d|e"}. The selector {} matches everything, and an empty string is an error.
 // Matchers with an empty label name are ignored.
 func Parse(text string) ([]*labels.Matcher, error) {
 	if len(text) > MaxBytes {
 		return nil, fmt.Errorf("%w: the selector has %d bytes, at most %d are allowed", ErrInvalid, len(text), MaxBytes)
+	}
+	if m := oneEquality.FindStringSubmatch(text); m != nil {
+		return []*labels.Matcher{{Type: labels.MatchEqual, Name: m[1], Value: m[2]}}, nil
 	}
 	if err := new(expressionsSize).measure(text); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)

@@ -2,6 +2,7 @@ package selector_test
 
 import (
 	"errors"
+	"fmt"
 	"runtime"
 	"strings"
 	"testing"
@@ -63,4 +64,18 @@ func FuzzParse(f *testing.F) {
 			matcher.Matches(text)
 		}
 	})
+}
+
+// A selector with one equality takes a shortcut, and the same selector with a trailing space does not.
+func TestTheShortcutAgreesWithTheParser(t *testing.T) {
+	for _, name := range []string{"service_name", "__name__", "sum", "NaN", "_", "1a", "a.b"} {
+		for c := range rune(0x100) {
+			text := "{" + name + `="a` + string(c) + `n"}`
+			short, shortErr := selector.Parse(text)
+			full, fullErr := selector.Parse(text + " ")
+			if fmt.Sprint(short) != fmt.Sprint(full) || (shortErr == nil) != (fullErr == nil) {
+				t.Errorf("%q: got %v, %v; want %v, %v", text, short, shortErr, full, fullErr)
+			}
+		}
+	}
 }
