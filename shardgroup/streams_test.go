@@ -25,8 +25,12 @@ func TestStreamsAreQueriedTogether(t *testing.T) {
 			return request
 		}
 		small := of("small", "{}")
+		earlier := of("small", "{}")
+		earlier.StartTime, earlier.EndTime = -2, -1
 		request := &nodev1.QueryStreamsRequest{GroupId: dataGroup, Ranges: small.GetRanges(), Queries: []*nodev1.StreamsQuery{
 			{Query: of("large", "{}")}, {Query: of("small", "{")}, {Query: small}, {Query: small, ForLabels: true}, {Query: of("nobody", "{}")},
+			// Consecutive queries of one tenant and time range share their list of index shards, and no others may.
+			{Query: earlier}, {Query: small}, {Query: small},
 		}}
 		response, err := node.Service().QueryStreams(t.Context(), request)
 		if err != nil {
@@ -44,6 +48,11 @@ func TestStreamsAreQueriedTogether(t *testing.T) {
 		}
 		if got[4].GetBlocks() == nil {
 			t.Error("a query that finds nothing is left alone")
+		}
+		for i, want := range map[int]int{4: 0, 5: 0, 6: 3, 7: 3} {
+			if found := len(got[i].GetBlocks().GetBlocks()); found != want {
+				t.Errorf("query %d finds %d blocks, want %d", i, found, want)
+			}
 		}
 		request.Ranges[0].Epoch++
 		if _, err := node.Service().QueryStreams(t.Context(), request); len(status.Convert(err).Details()) != 1 {

@@ -189,9 +189,34 @@ type blockSink interface {
 	Add(context.Context, index.Encoded) error
 }
 
+// previousSearch holds what the last search of a snapshot has found out, apart from its selector. The panels of a page ask for the same
+// tenant and time range, so all but the first of their queries need not read this again.
+type previousSearch struct {
+	reader  *blockReader
+	tenants []string
+	time    index.Bounds
+	shards  []index.ShardKey
+}
+
+// openForSearch is like open, but reuses the previous search if it can. It returns the value for index.Query.Shards.
+func (r *blockReader) openForSearch(tenants []string, time index.Bounds) (*[]index.ShardKey, error) {
+	p := r.previous
+	if p != nil && p.reader != nil && p.time == time && slices.Equal(p.tenants, tenants) && slices.Equal(p.reader.spans, r.spans) {
+		r.marks, r.unindexed = p.reader.marks, p.reader.unindexed
+		return &p.shards, nil
+	}
+	if err := r.open(tenants); err != nil || p == nil {
+		return nil, err
+	}
+	*p = previousSearch{reader: r, tenants: tenants, time: time}
+	return &p.shards, nil
+}
+
 // search starts a search in the index, and adds the other blocks that may overlap the query's time range.
 func search[S blockSink](r *blockReader, q BlockQuery, start func(context.Context, index.Query) (S, error)) (none S, err error) {
-	if err := r.open(q.Tenants); err != nil {
+	time := index.Bounds{Min: q.Start, Max: q.End}
+	shards, err := r.openForSearch(q.Tenants, time)
+	if err != nil {
 		return none, err
 	}
 	hidden, err := r.hidden(r.spans, q.Tenants...)
@@ -199,7 +224,7 @@ func search[S blockSink](r *blockReader, q BlockQuery, start func(context.Contex
 		return none, err
 	}
 	s, err := start(r.ctx, index.Query{
-		Spans: r.spans, Tenants: q.Tenants, Time: index.Bounds{Min: q.Start, Max: q.End},
+		Spans: r.spans, Tenants: q.Tenants, Time: time, Shards: shards,
 		Matchers: q.Matchers, Labels: q.Labels, MaxBytes: q.MaxBytes, Grown: q.Grown, Worked: q.Worked, Hidden: hidden.Tenants, Services: hidden.Services,
 	})
 	if err != nil {

@@ -44,6 +44,8 @@ type view struct {
 	// incarnations is nil if caching is turned off.
 	incarnations *incarnations
 	outbox       outbox.View
+	// previous is set while several queries share the view, and is nil otherwise.
+	previous *previousSearch
 }
 
 func newView(tx *kv.Tx, known *memory) (*view, error) {
@@ -57,7 +59,7 @@ func newView(tx *kv.Tx, known *memory) (*view, error) {
 	}
 	incarnations, settled := known.ofStreams(table)
 	transfers := outbox.NewView(tx).WithSettled(settled, h.applied)
-	return &view{tx, h, table, under, index.NewReader(tx, known.index), incarnations, transfers}, nil
+	return &view{tx, h, table, under, index.NewReader(tx, known.index), incarnations, transfers, nil}, nil
 }
 
 func (v *view) owns(refs ...*clusterv1.RangeRef) error {
@@ -136,7 +138,9 @@ func (q QueryBlocks) read(v *view) (any, error) {
 type Together func(lookup func(Query) (any, error)) (any, error)
 
 func (q Together) read(v *view) (any, error) {
-	return q(func(one Query) (any, error) { return one.read(v) })
+	shared := *v
+	shared.previous = &previousSearch{}
+	return q(func(one Query) (any, error) { return one.read(&shared) })
 }
 
 // QueryLabels returns a *nodev1.QueryLabelsResponse.

@@ -49,6 +49,9 @@ type Query struct {
 	// Outside supplies the blocks that are not in the index, and may be nil. It must call its argument for each such block of the
 	// query's tenants. It may skip blocks outside the query's time range.
 	Outside func(search func(Encoded) error) error
+	// Shards, if not nil, keeps the list of the shards to search. A query fills in a nil list, and trusts any other. So only queries with
+	// the same snapshot, spans, tenants and time range may share it.
+	Shards *[]ShardKey
 	// Worked, if not nil, receives the work done in each keyspace. One unit is the cost of testing one block.
 	Worked func(keyspace clusterv1.Keyspace, work uint64)
 }
@@ -83,7 +86,10 @@ func (q *Query) grown(bytes uint64) error {
 
 // shards returns the index shards that may hold the tenants' data in the query's time range, in response order.
 func (r Reader) shards(ctx context.Context, q *Query) ([]ShardKey, error) {
-	var found []ShardKey
+	if q.Shards != nil && *q.Shards != nil {
+		return *q.Shards, nil
+	}
+	found := make([]ShardKey, 0, 16)
 	rows, segments, spans := 0, map[ShardKey]struct{}{}, points.Of(q.Spans)
 	for _, keyspace := range []clusterv1.Keyspace{clusterv1.Keyspace_KEYSPACE_TENANT, clusterv1.Keyspace_KEYSPACE_STREAM} {
 		for _, tenant := range q.Tenants {
@@ -118,7 +124,11 @@ func (r Reader) shards(ctx context.Context, q *Query) ([]ShardKey, error) {
 		}
 	}
 	slices.SortFunc(found, compareShardKeys)
-	return slices.Compact(found), nil
+	found = slices.Compact(found)
+	if q.Shards != nil {
+		*q.Shards = found
+	}
+	return found, nil
 }
 
 // scan calls fn for each shard that has series matching the query. It passes the string numbers of the query's tenants in that

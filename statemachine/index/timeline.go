@@ -210,7 +210,7 @@ func owned(tx *kv.Tx, keyspace clusterv1.Keyspace, owner string, query Bounds, f
 // passedLevels is the number of timeline levels that a shard's row passes through while the shard grows to the length of a partition. Each step
 // leaves a deleted row behind. So a cursor in these levels is bounded by the query's time range; otherwise the store would step over the deleted
 // rows of all later times and higher levels. For the levels above these, a single cursor finds the next level that is in use.
-const passedLevels = 4
+const passedLevels = 3
 
 // earliestStart returns the earliest time at which an interval of the given level can start and still extend to the given time.
 func earliestStart(reach int64, level int) int64 {

@@ -234,6 +234,9 @@ func (v View) WatermarksAt(in points.Set, tenant string) iter.Seq2[Watermark, er
 // ProgressAt is like WatermarksAt, but leaves Incarnation unset, which saves reading one row for each stream.
 func (v View) ProgressAt(in points.Set, tenant string) iter.Seq2[Watermark, error] {
 	return func(yield func(Watermark, error) bool) {
+		if !in.MayHold(clusterv1.Keyspace_KEYSPACE_STREAM, tenant) {
+			return
+		}
 		prefix := ownerKey(tenant)
 		for k, stored := range v.scan(prefix) {
 			shard, rest, err := shardOf(k[len(prefix)-1:])
