@@ -12,7 +12,7 @@ type Clients struct {
 	ConnectionAgeMax time.Duration
 	// ConnectionAgeGrace is how long calls may continue on a connection that has reached that age.
 	ConnectionAgeGrace time.Duration
-	// These limits apply to the encoded, uncompressed size.
+	// RequestBytesMax and AnswerBytesMax limit the encoded, uncompressed size of one request and of one response.
 	RequestBytesMax, AnswerBytesMax int64
 }
 

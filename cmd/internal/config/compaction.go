@@ -11,8 +11,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/overrides"
 )
 
-// Compaction holds the settings of compaction jobs. The flags have Pyroscope's
-// names.
+// Compaction holds the settings of compaction jobs. The flags have Pyroscope's names.
 type Compaction struct {
 	// JobLease is how long a worker holds a job after an assignment or renewal.
 	JobLease time.Duration
@@ -51,7 +50,7 @@ func (c *Compaction) settings() settings {
 type Retention struct {
 	// Period applies to tenants without an override; 0 keeps data forever.
 	Period time.Duration
-	// Interval is the time between two sweeps; 0 turns sweeps off.
+	// Interval is how often data that is past its retention period is deleted; 0 means never.
 	Interval time.Duration
 	// Grace is the extra time for which a partition is kept after its retention period has expired.
 	Grace time.Duration

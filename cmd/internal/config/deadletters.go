@@ -4,7 +4,7 @@ import "time"
 
 // DeadLetters holds the settings for recovering blocks that segment-writers failed to add.
 type DeadLetters struct {
-	// Interval is the time between two sweeps; 0 turns sweeps off. The flag has Pyroscope's name.
+	// Interval is how often the bucket is searched for such blocks; 0 means never. The flag has Pyroscope's name.
 	Interval time.Duration
 }
 

@@ -31,16 +31,15 @@ type Node struct {
 	// group its quorum.
 	QuorumWait time.Duration
 	Objects
-	// CacheBytes is the size of Pebble's block cache, which all groups share. For this and the next two sizes, 0 means automatic; see
-	// package memory.
+	// CacheBytes is the size of Pebble's block cache, which all groups share. For this and the next two sizes, 0 lets package memory choose.
 	CacheBytes int64
 	// MemtableBytes is the size of one Pebble memtable.
 	MemtableBytes int64
 	// IndexCacheBytes is the size of the cache for the index's strings and label sets, which all groups share.
 	IndexCacheBytes int64
-	// RaftRTT is the length of a Raft tick, in whole milliseconds.
+	// RaftRTT is Raft's unit of time, in whole milliseconds. The election timeout and Raft's heartbeat interval are multiples of it.
 	RaftRTT time.Duration
-	// ObjectCheck is the time between two checks of an indexed object; 0 turns the checks off.
+	// ObjectCheck is the time between two requests that check whether an indexed object exists in the bucket; 0 turns the checks off.
 	ObjectCheck time.Duration
 	// ReadsMax limits concurrent reads in the node's store.
 	ReadsMax int
@@ -66,7 +65,7 @@ type Disk struct {
 type Founding struct {
 	// Groups is the number of data groups.
 	Groups int
-	// StreamGroups is the number of groups that share the streams; 0 means automatic. See StreamGroupCount.
+	// StreamGroups is the number of groups that hold the streams, where new blocks stay until compaction; 0 means automatic. See StreamGroupCount.
 	StreamGroups int
 }
 

@@ -44,7 +44,7 @@ type Objects struct {
 	Azure      Cloud[azure.Options]
 	Swift      Cloud[swift.Options]
 	COS        Cloud[cos.Options]
-	// These are the timeout of one attempt, and the maximum number of attempts.
+	// ObjectsTimeout limits one attempt at a request to the object store. ObjectsAttempts is the maximum number of attempts.
 	ObjectsTimeout  time.Duration
 	ObjectsAttempts int
 }
@@ -97,8 +97,7 @@ func (o Objects) remoteStore() objects.Options {
 	return options
 }
 
-// validate opens the backend so that it checks the combination of settings; this makes no network request. The check is skipped if
-// any single setting is invalid.
+// validate opens the backend, which checks that the settings fit together and makes no network request. It skips this if a setting is invalid by itself.
 func (o Objects) validate() []error {
 	if o.Backend == BackendFolder || len(o.settings().validate()) > 0 {
 		return nil

@@ -35,7 +35,7 @@ func placeSettings(place string) (map[string]string, error) {
 	return map[string]string{"storage.backend": backend, bucketSettings[backend]: bucket, "storage.prefix": prefix}, optional(&prefix, cleanPath)()
 }
 
-// CheckNodePlace checks that a backup location means the same on every node, so a folder must be an absolute path.
+// CheckNodePlace checks a backup location that nodes will open. A folder must be an absolute path, so that it means the same on every node.
 func CheckNodePlace(place string) error {
 	remote, err := placeSettings(place)
 	if err == nil && remote == nil && !filepath.IsAbs(place) {

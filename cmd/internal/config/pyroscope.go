@@ -13,7 +13,7 @@ import (
 
 // This file maps the keys of Pyroscope's configuration file to Skerry's settings. All names here use hyphens in place of underscores.
 
-// pyroscopeSections are checked key by key. An unknown key in them may be a misspelt retention period, so it is an error (but see unknownLimit).
+// pyroscopeSections are checked key by key. An unknown key may be a misspelt retention period, so it is an error, unless unknownLimit accepts it.
 var pyroscopeSections = []string{"storage", "metastore", "limits", "runtime-config", "adaptive-placement"}
 
 // renamed maps Pyroscope's keys to the settings that have a different name in Skerry.
@@ -95,7 +95,7 @@ func whyUnused(name string) string {
 // WhyUnknown is the reason in Unused for a limit that Skerry does not know. Such a key deserves a warning, because it may be misspelt.
 const WhyUnknown = "warning: unknown limit; check its spelling, unless a later release of Pyroscope added it"
 
-// unknownLimit ignores a limit that a later Pyroscope release may have added, unless the key may stand for a retention period.
+// unknownLimit handles an unknown key below limits. It only warns, as a later Pyroscope may have added the key, unless it may mean a retention period.
 func (r *yamlReader) unknownLimit(written string, key, value *yaml.Node) {
 	if !overrides.MayBeNewLimit(strings.ReplaceAll(strings.TrimPrefix(written, "limits."), "-", "_"), value) {
 		r.fault(key, "unknown key %q, which may stand for a retention period: correct or remove it; retention is set with limits.retention_period", written)

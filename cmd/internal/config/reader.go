@@ -34,7 +34,7 @@ type yamlReader struct {
 
 	name   string
 	keys   int
-	given  map[string]origin // by setting
+	given  map[string]origin // where the file sets each setting, by the setting's name
 	unused []Unused
 	faults []error
 }
@@ -120,7 +120,7 @@ func resolved(node *yaml.Node) *yaml.Node {
 
 func null(node *yaml.Node) bool { return node.Kind == yaml.ScalarNode && node.Tag == "!!null" }
 
-// section reads a map, and then the maps that it merges in with <<. A key that an earlier map has set is skipped.
+// section reads a YAML map, and then the maps that it merges in with <<. It skips the keys in taken, which a map of higher precedence has set.
 func (r *yamlReader) section(prefix string, node *yaml.Node, taken map[string]bool) {
 	r.keys++
 	if null(node) || r.keys > keysMax {

@@ -13,7 +13,7 @@ import (
 	"github.com/skerrydb/skerry/internal/spelling"
 )
 
-// setting is one row of a command's table.
+// setting describes one option of a command, which is both a flag and a key of the YAML file.
 type setting struct {
 	// name is the flag's name. Its dotted parts are the YAML keys.
 	name string

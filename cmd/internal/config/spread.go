@@ -22,7 +22,7 @@ type Spread struct {
 	TenantShards, MinShards, MaxShards int
 	IngestionTenantShards              int
 	UnitBytes                          int64
-	// These switch on metrics that have a series for each dataset, or for each shard of a dataset.
+	// These fields turn on metrics that have a series for each dataset, or for each shard of a dataset.
 	ExportLimits, ExportUsage, ExportBreakdown bool
 }
 

@@ -61,7 +61,7 @@ type Node interface {
 type Options struct {
 	Cluster *cluster.Cluster
 	Clock   *clock.Clock
-	// HeartbeatInterval is the time between two reports of a node. RTT is the length of a Raft tick.
+	// HeartbeatInterval is the time between two reports of a node. RTT is Raft's unit of time: the election timeout is a multiple of it.
 	HeartbeatInterval, RTT time.Duration
 	// Steps counts the controller's steps, by kind and result.
 	Steps *prometheus.CounterVec

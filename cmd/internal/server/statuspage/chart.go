@@ -19,7 +19,7 @@ const (
 // chart is one series over time.
 type chart struct {
 	Title, Unit string
-	// Latest is the last value, Top the end of the vertical axis, and Span the length of the horizontal one.
+	// Latest is the last value, Top is the maximum of the vertical axis, and Span is the time that the horizontal axis covers.
 	Latest, Top string
 	Span        time.Duration
 	// Line and Area are SVG paths.

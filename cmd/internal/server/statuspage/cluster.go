@@ -28,7 +28,7 @@ const (
 type clusterView struct {
 	Verdict           diagnosis.Verdict
 	Balance, Capacity verdict
-	// MovesKnown is set if the directory has responded.
+	// MovesKnown is set if the directory's leader has responded. Only the leader knows the running moves and the state of a rebalance.
 	MovesKnown bool
 	Ribbons    []ribbon
 	Zones      []zone
@@ -66,7 +66,7 @@ type groupView struct {
 	// Load is measured in CPUs, as estimated by the planner. Share is the group's fraction of the cluster's load.
 	Load, Share float64
 	Heat        heat
-	// Streams is set if the group owns streams, so that every query needs it.
+	// Streams is set if the group owns streams, which hold the blocks that are not compacted yet. Every query needs such a group.
 	Streams bool
 	Members []*member
 	applied uint64
@@ -102,7 +102,7 @@ func (p *Pages) cluster(ctx context.Context, f *frame) (v clusterView) {
 	response, err := stateCall()
 	state := response.GetState()
 	v.MovesKnown = leaderless(response, err) == nil
-	// This page leaves compaction to the other pages.
+	// The compaction status is left empty, because other pages report problems with compaction.
 	found := diagnosis.Survey{Status: status, State: state, Activity: activity, Compaction: &adminv1.CompactionStatusResponse{}}
 	if err != nil {
 		found.StateFailure = &diagnosis.Failure{Cause: errorText(err)}
@@ -121,7 +121,7 @@ func (p *Pages) cluster(ctx context.Context, f *frame) (v clusterView) {
 	v.Groups = groupsOf(status)
 	data := slices.DeleteFunc(slices.Clone(v.Groups), func(g *groupView) bool { return g.ID == clusterv1.DirectoryGroup })
 	v.Ribbons = drawRibbons(status.GetMap(), activity.GetNodes(), data)
-	// The load of a cluster that does not serve fully says nothing about its balance or capacity.
+	// Judge balance and capacity only while the cluster serves normally. With failed nodes or failing calls, the measured load is misleading.
 	if v.Verdict.Level == diagnosis.Good || v.Verdict.Level == diagnosis.Warning && len(v.Verdict.Nodes) == 0 && v.Verdict.Code != "calls-failing" {
 		v.Balance, v.Capacity = judgeBalance(f, state, data), judgeCapacity(f, nodes)
 	}

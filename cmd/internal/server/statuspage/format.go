@@ -34,7 +34,7 @@ var functions = template.FuncMap{
 	"ago": ago,
 }
 
-// zeroUnit matches the end of "90d0h".
+// zeroUnit matches a last unit whose value is zero, such as the "0h" of "90d0h", so that span can drop it.
 var zeroUnit = regexp.MustCompile(`([a-z])0[a-z]$`)
 
 func span(d time.Duration) string {
@@ -111,7 +111,7 @@ func errorText(err error) string {
 	return netfault.Plain(s.Message())
 }
 
-// call starts a call, and returns a function that waits for its result.
+// call starts a gRPC call in the background, and returns a function that waits for its result.
 func call[Request, Response any](
 	ctx context.Context, method func(context.Context, Request, ...grpc.CallOption) (Response, error), request Request,
 ) func() (Response, error) {

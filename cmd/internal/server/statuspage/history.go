@@ -19,11 +19,12 @@ const (
 // sample is the activity of all responding nodes between two polls.
 type sample struct {
 	at time.Time
-	// These are calls per second. Negative values are unknown, here and below.
+	// These are calls per second. In all fields of a sample, a negative value means unknown.
 	adds, queries, failed, refused float64
 	// These are the 99th percentile latencies in milliseconds. They are negative if there was no call.
 	addLatency, queryLatency float64
-	// The lag is in seconds. Only leaders report these two, so they are unknown while a group has no responding leader.
+	// lag is the longest compaction lag in seconds, and deadLetters counts the blocks that writers failed to add and that await recovery.
+	// Only leaders report these two values, so both are unknown while a group has no responding leader.
 	lag, deadLetters float64
 }
 
@@ -113,7 +114,7 @@ func (h *history) read() ([]sample, map[string]float64) {
 	return slices.Clone(h.samples), h.cpu
 }
 
-// latencies counts calls by bucket.
+// latencies is a histogram: it holds the number of calls in each latency bucket.
 type latencies [nodev1.LatencyBuckets]float64
 
 func (l *latencies) addSince(before, latest []uint64) {

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// A count of the tenants' sizes is reused for the duration countFresh, or for restFactor times as long as the counting took,
-	// whichever is longer. The count is dropped once it has been unused for the duration countKept.
+	// A count of the tenants' sizes is reused for countFresh, or for restFactor times as long as it took, whichever is longer. This limits
+	// the load that counting causes. A count that nobody has asked for during countKept is dropped.
 	countFresh, countKept = 10 * time.Second, 10 * time.Minute
 	restFactor            = 20
 	// countWait is how long a page waits for a new count of the tenants' sizes, before it shows the previous count.
@@ -28,7 +28,7 @@ const (
 	metricTenants, metricFresh, metricRestFactor = 20, time.Minute, 300
 )
 
-// count holds the sizes of all tenants. It is immutable once it is complete.
+// count is the result of measuring the sizes of all tenants once. It is immutable once it is complete.
 type count struct {
 	at                 time.Time
 	took               time.Duration
@@ -51,8 +51,8 @@ type inventory struct {
 	done chan struct{}
 }
 
-// get returns the latest count, or nil if the first one has not finished yet. It starts a new count if the latest one is older than
-// the given duration, and older than the given multiple of the time that it took.
+// get returns the latest count, or nil if there is none yet. If that count is older than fresh, and also older than factor times the
+// time that it took, get starts a new count and waits for it for up to countWait.
 func (v *inventory) get(fresh, factor time.Duration) *count {
 	v.mu.Lock()
 	v.asked = time.Now()
@@ -107,7 +107,7 @@ func (p *Pages) count(ctx context.Context) *count {
 		c.errors = append(c.errors, "Some tenants cannot be listed: "+errorText(err))
 	}
 	if len(c.errors) == 0 {
-		// This adds the tenants whose data is all in segments.
+		// The sizes above omit tenants whose data is all in segments (blocks that are not compacted yet). List those tenants with a size of 0.
 		all, err := p.tenants.GetTenants(ctx, &metastorev1.GetTenantsRequest{}, grpc.MaxCallRecvMsgSize(usage.MaxBytes))
 		if err != nil {
 			c.errors = append(c.errors, "New tenants cannot be listed: "+errorText(err))

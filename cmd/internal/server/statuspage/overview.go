@@ -31,7 +31,7 @@ type overviewView struct {
 	Charts        []chart
 }
 
-// card holds the findings of one kind. Findings with the same effect and remedy are adjacent, and only the last of them has these texts.
+// card holds the findings with one severity and code. Adjacent findings that share a consequence and a remedy show them once, on the last finding.
 type card struct {
 	Severity, Code string
 	Findings       []finding
@@ -77,7 +77,7 @@ func (p *Pages) survey(ctx context.Context) diagnosis.Survey {
 	var err error
 	s.Status, err = status()
 	if err != nil {
-		// The router of this process fails this call only while it has no map.
+		// The router of this process fails the Status call only while it has not received a range map from any cluster.
 		s.StatusFailure = &diagnosis.Failure{NoCluster: errorText(err)}
 		return s
 	}
@@ -98,7 +98,7 @@ func (p *Pages) survey(ctx context.Context) diagnosis.Survey {
 var (
 	// A command in a remedy follows a colon or a semicolon, and ends at the next punctuation.
 	commandInRemedy = regexp.MustCompile(`(?:^|[:;] )(skerry [^;(]*?)(?:$|;|, | \(| and | or | then )`)
-	// nameless matches those subjects of findings that cannot contain a tenant name.
+	// nameless matches the subject of a finding if it names only nodes or groups, such as "group 3", and so cannot reveal a tenant name.
 	nameless = regexp.MustCompile(`^(nodes?|groups?) [0-9a-f, -]+$`)
 )
 

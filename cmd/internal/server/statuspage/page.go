@@ -1,5 +1,5 @@
 // Package statuspage serves the read-only HTML pages of a node or router. It gets everything from the gRPC APIs that the
-// command line uses. DESIGN.md has its bounds and its rules of access.
+// command line uses. DESIGN.md describes its limits and who may see which page.
 package statuspage
 
 import (
@@ -37,7 +37,7 @@ var files embed.FS
 
 // Options connect the pages with their process.
 type Options struct {
-	// Conn leads to the router of this process.
+	// Conn is a connection to the router of this process.
 	Conn grpc.ClientConnInterface
 	// Process names this process, such as "node 0f3a51c2". Version is its release.
 	Process, Version string
@@ -51,7 +51,7 @@ type Options struct {
 	Settings []config.InForce
 	// LeadsDirectory reports whether this process leads the directory, which makes it the one that reports the largest tenants.
 	LeadsDirectory func() bool
-	// Mirror reads the progress of a mirror from the bucket. It is nil in a process without a bucket.
+	// Mirror reads from the bucket how far skerry mirror has copied another metastore's index. It is nil in a process without a bucket.
 	Mirror func(context.Context) (mirror.Progress, error)
 	Log    *zap.Logger
 }
@@ -70,7 +70,7 @@ type Pages struct {
 	inventory inventory
 }
 
-// New returns the pages. It calls nothing yet.
+// New returns the pages. It makes no gRPC calls.
 func New(options Options) *Pages {
 	c := options.Conn
 	p := &Pages{

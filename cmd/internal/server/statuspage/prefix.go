@@ -9,7 +9,7 @@ import (
 // plainPrefix matches the prefixes that a proxy may name. None of them can lead a browser to another host.
 var plainPrefix = regexp.MustCompile(`^(/[\w~-][\w.~-]*)+$`)
 
-// Below also serves a handler below a path prefix, for proxies that do not strip it. The paths without the prefix keep working.
+// Below returns a handler that serves next both at its usual paths and below a path prefix, for proxies that do not strip the prefix.
 func Below(prefix string, next http.Handler) http.Handler {
 	prefix = strings.TrimSuffix(prefix, "/")
 	if prefix == "" {
@@ -21,8 +21,8 @@ func Below(prefix string, next http.Handler) http.Handler {
 	return mux
 }
 
-// base returns the URL against which the links of the first page are resolved, or "". A proxy that strips its prefix may serve that
-// page at an address without a final slash, where relative links would leave the prefix.
+// base returns the base URL for the relative links of the page at "/", or "" if none is needed. A proxy may serve that page at /prefix
+// without a final slash, and a browser would then resolve the links to paths outside the prefix.
 func (p *Pages) base(r *http.Request) string {
 	for _, prefix := range []string{r.Header.Get("X-Forwarded-Prefix"), p.options.Prefix} {
 		if prefix = strings.TrimSuffix(prefix, "/"); r.URL.Path == "/" && plainPrefix.MatchString(prefix) {

@@ -176,8 +176,8 @@ func (p *Pages) block(ctx context.Context, f *frame) *blockView {
 	v := &blockView{BlockMeta: response.GetBlocks()[0]}
 	for _, dataset := range v.Datasets[:min(len(v.Datasets), maxDatasets)] {
 		d := datasetView{Dataset: dataset, Owner: v.StringAt(dataset.GetTenant()), Service: v.StringAt(dataset.GetName())}
-		// Each label set is a count of name-value pairs, followed by the string table indexes of those names and values. The
-		// index accepts only blocks whose label sets are complete.
+		// Each label set is a count of name-value pairs, followed by the string table indexes of those names and values. The slicing
+		// needs no length check, because the index rejects blocks with a truncated label set.
 		for rest := dataset.GetLabels(); len(rest) > 0; rest = rest[1+2*rest[0]:] {
 			if len(d.LabelSets) == maxLabelSets {
 				d.MoreLabelSets++

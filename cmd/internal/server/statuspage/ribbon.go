@@ -52,14 +52,14 @@ type piece struct {
 func (p piece) Middle() float64 { return p.X + p.Width/2 }
 func (p piece) Labelled() bool  { return p.Width >= labelledWidth }
 
-// fraction returns where a point lies in its hash space, from 0 to 1.
+// fraction converts a 64-bit hash to its position in the hash space, from 0 to 1.
 func fraction(point uint64) float64 { return float64(point) / math.Exp2(64) }
 
-// drawRibbons returns the ribbons of both hash spaces. It also sets the load of the groups.
+// drawRibbons returns one ribbon for the hash space of streams and one for that of tenants. It also sets the load of the groups.
 func drawRibbons(source *clusterv1.RangeMap, nodes []*adminv1.NodeActivity, groups []*groupView) []ribbon {
 	m, err := clusterv1.NewMap(source)
 	if err != nil {
-		return nil // A router has only valid maps.
+		return nil // This cannot happen, because the router validates a map before it uses the map.
 	}
 	byID := map[uint64]*groupView{}
 	for _, group := range groups {
@@ -96,7 +96,7 @@ func drawRibbons(source *clusterv1.RangeMap, nodes []*adminv1.NodeActivity, grou
 	return ribbons
 }
 
-// spread distributes a sample's load over the groups and the histogram bins that its span of the hash space overlaps.
+// spread divides the load of a sample, which covers an interval of hashes, among the groups and histogram bins that overlap that interval.
 func spread(s *nodev1.LoadSample, m *clusterv1.Map, groups map[uint64]*groupView, bins *[ribbonBins]float64) {
 	load, points := s.GetLoad().Processors(), float64(s.GetLast()-s.GetFirst())+1
 	for _, part := range m.Cover(s.GetKeyspace(), s.GetFirst(), s.GetLast()+1) {

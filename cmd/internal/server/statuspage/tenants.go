@@ -19,7 +19,7 @@ import (
 const tenantsPerPage, servicesPerPage = 50, 50
 
 type tenantListView struct {
-	// Counted is zero while the first count runs.
+	// Counted is when the tenants' sizes were last counted. It is zero while the first count runs.
 	Counted               time.Time
 	Tenants, Matches      int
 	Blocks, ObjectBytes   uint64
