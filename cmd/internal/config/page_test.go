@@ -15,7 +15,7 @@ var update = flag.Bool("update", false, "write the rows of docs/settings.md inst
 const pagePath = "../../../docs/settings.md"
 
 // pageRow matches a setting's row in the settings page, wherever on the page it is.
-var pageRow = regexp.MustCompile("^\\| `-([a-z0-9.-]+)` \\|")
+var pageRow = regexp.MustCompile("^\\| `-([a-z0-9.-]+)` ")
 
 // pageRows returns the expected row of each setting by name, and the names in table order.
 func pageRows() (names []string, rows map[string]string) {
@@ -40,14 +40,22 @@ func pageRows() (names []string, rows map[string]string) {
 	}
 	rows = map[string]string{}
 	for name, one := range all {
-		commands := strings.Join(one.commands, ", ")
-		if len(one.commands) == 3 {
-			commands = "all"
-		}
-		rows[name] = fmt.Sprintf("| `-%s` | %s | %s | %s | %s |", name, slices.Compact(one.unit)[0], commands,
+		rows[name] = fmt.Sprintf("| `-%s` %s%s | %s | %s |", name, one.unit[0], commandsNote(one.commands),
 			byCommand(one.commands, one.defaults), byCommand(one.commands, one.docs))
 	}
 	return names, rows
+}
+
+// commandsNote says which commands have a setting. It is empty for serve and node, which have most settings.
+func commandsNote(commands []string) string {
+	switch list := strings.Join(commands, ", "); list {
+	case "serve, node":
+		return ""
+	case "serve, node, router":
+		return " (also router)"
+	default:
+		return " (only " + list + ")"
+	}
 }
 
 func quoted(value string) string {

@@ -1,0 +1,43 @@
+package config_test
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"regexp"
+	"testing"
+
+	"github.com/skerrydb/skerry/cmd/internal/config/clustersettings"
+)
+
+// pageTable matches the section of cluster-wide settings. Its group holds the rows of the section's table.
+var pageTable = regexp.MustCompile(`\n## Cluster-wide settings\n(?:[^#\n].*\n|\n)*?\|---\|---\|---\|\n((?:\|.*\n)*)`)
+
+// The settings page lists each cluster-wide setting with the default and the meaning that skerry settings prints.
+// The test is outside package config, because clustersettings imports that package.
+func TestSettingsPageOfCluster(t *testing.T) {
+	const path = "../../../docs/settings.md"
+	content, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	page := string(content)
+	at := pageTable.FindStringSubmatchIndex(page)
+	if at == nil {
+		t.Fatal(`docs/settings.md has no table of three columns below "## Cluster-wide settings"`)
+	}
+	want := page[:at[2]]
+	for _, setting := range clustersettings.Views(nil) {
+		want += fmt.Sprintf("| `%s` | `%s` | %s |\n", setting.Name, setting.Value, setting.Meaning)
+	}
+	want += page[at[3]:]
+	if want == page {
+		return
+	}
+	if flag.Lookup("update").Value.String() != "true" { // page_test.go defines the flag
+		t.Fatal("docs/settings.md is out of date: run go test ./cmd/internal/config -run TestSettingsPage -update")
+	}
+	if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
+		t.Fatal(err)
+	}
+}
