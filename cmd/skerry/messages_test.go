@@ -125,7 +125,7 @@ func TestMessagesNameCommandsThatExist(t *testing.T) {
 		for _, match := range pattern.FindAllStringSubmatch(text, -1) {
 			line := strings.TrimRight(match[1], `'" `)
 			if pattern == inCode {
-				line = match[1]
+				line, _, _ = strings.Cut(match[1], " > ") // a redirection belongs to the shell
 			}
 			if err := checker.check(line, pattern == inCode); err != nil {
 				t.Errorf("%s: skerry %s: %v", place, line, err)

@@ -130,6 +130,7 @@ func TestNamedMetricsExist(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	names["process_cpu"] = true // the start of a profile type
 	for _, limit := range strings.Fields(string(limits)) {
 		names[limit] = true
 	}
