@@ -51,7 +51,12 @@ func TestPageIsNotGreenWhileCallsFail(t *testing.T) {
 				for _, end := range ends {
 					end()
 				}
-				time.Sleep(recoveryTime)
+				for _, tenant := range s.model.tenants {
+					s.must(await(s.life, recoveryTime, func() error {
+						_, err := ask(s.life, c.query.QueryMetadata, s.everything(tenant))
+						return err
+					}))
+				}
 			}
 		}
 		if outages < 5 {
