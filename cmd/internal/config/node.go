@@ -190,7 +190,8 @@ func (n *Node) node() settings {
 			(*byteCount)(&n.Disk.FullBytes), lessThanLow(&n.Disk)},
 		{"disk.stall-timeout", "DURATION", "how long a write to the disk may take before the process gives up and exits, 1s to 1h",
 			(*duration)(&n.Disk.StallTimeout), between(&n.Disk.StallTimeout, time.Second, time.Hour)},
-		{"store.cache-bytes", "BYTES", "memory for cached database blocks, shared by all groups; 1MiB or more; 0 is automatic: an eighth of the memory, from 256MiB to 16GiB, less in a small container",
+		{"store.cache-bytes", "BYTES", "memory for cached database blocks, shared by all groups; 1MiB or more; " +
+			"0 is automatic: an eighth of the memory, from 256MiB to 16GiB, less in a small container",
 			(*byteCount)(&n.CacheBytes), automaticOrBetween(&n.CacheBytes, 1<<20, 1<<50)},
 		{"store.memtable-bytes", "BYTES", "memory of one database memtable, 1MiB to 1GiB; 0 is automatic: 64MiB, less in a small container",
 			(*byteCount)(&n.MemtableBytes), automaticOrBetween(&n.MemtableBytes, 1<<20, 1<<30)},

@@ -192,7 +192,8 @@ func TestNormalAndBrokenCluster(t *testing.T) {
 	p.until("three voters in all groups", func() (string, bool) {
 		_, body := p.get("/cluster")
 		_, overview := p.get("/")
-		return body + overview, strings.Count(body, "<small>lag ") == 2*5 && strings.Contains(overview, "The cluster is healthy") && !strings.Contains(overview, "finding")
+		return body + overview, strings.Count(body, "<small>lag ") == 2*5 &&
+			strings.Contains(overview, "The cluster is healthy") && !strings.Contains(overview, "finding")
 	})
 	p.await("/tenant?name=fresh", "<b>1.0 MiB</b>")
 	p.await("/tenant?name=fresh", "service of fresh")
