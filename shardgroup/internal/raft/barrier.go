@@ -23,6 +23,8 @@ import (
 type barrier struct {
 	// ask runs one ReadIndex round for the given number of reads. It returns dragonboat's completed request, with which they can query the replica.
 	ask func(reads int) (*dragonboat.RequestState, error)
+	// gate is shared by all groups of the node.
+	gate *gate
 
 	mu      sync.Mutex
 	running bool
@@ -75,14 +77,21 @@ func (b *barrier) join() *round {
 // run runs rounds until no read is waiting.
 func (b *barrier) run() {
 	defer b.done.Done()
-	for {
-		r := b.begin()
-		if r == nil {
-			return
-		}
+	for b.goesOn() {
+		b.gate.wait()
+		r, began := b.begin(), time.Now()
 		r.request, r.err = b.ask(r.reads)
+		b.gate.took(time.Since(began))
 		close(r.ended)
 	}
+}
+
+// goesOn reports whether a read is waiting. If none is, the caller must return.
+func (b *barrier) goesOn() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.running = b.next != nil
+	return b.running
 }
 
 // begin takes the next round. Reads that arrive later cannot join it.
@@ -91,7 +100,6 @@ func (b *barrier) begin() *round {
 	defer b.mu.Unlock()
 	r := b.next
 	b.next = nil
-	b.running = r != nil
 	return r
 }
 

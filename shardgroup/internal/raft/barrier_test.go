@@ -32,7 +32,7 @@ func (h *heldRounds) ask(reads int) (*dragonboat.RequestState, error) {
 func TestBarrierSharesRounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &heldRounds{release: make(chan error)}
-		b := &barrier{ask: h.ask}
+		b := &barrier{ask: h.ask, gate: new(gate)}
 		var finished atomic.Int32
 		read := func() {
 			if _, err := b.wait(t.Context()); err != nil {
@@ -71,7 +71,7 @@ func TestBarrierSharesRounds(t *testing.T) {
 func TestBarrierReadersLeaveAndFail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &heldRounds{release: make(chan error)}
-		b := &barrier{ask: h.ask}
+		b := &barrier{ask: h.ask, gate: new(gate)}
 		failed := make(chan error, 2)
 		ctx, cancel := context.WithCancel(t.Context())
 		go func() { _, err := b.wait(ctx); failed <- err }()
@@ -106,7 +106,7 @@ func TestForgottenRoundEnds(t *testing.T) {
 			GroupID: 1, indexer: forgetful{}, leader: &leadership{}, roundTimeout: readIndexTimeout(50 * time.Millisecond),
 			metrics: NewMetrics().group(1),
 		}
-		g.reads = &barrier{ask: g.readIndex}
+		g.reads = &barrier{ask: g.readIndex, gate: new(gate)}
 		read := make(chan error, 1)
 		go func() { _, err := g.reads.wait(t.Context()); read <- err }()
 		synctest.Wait()

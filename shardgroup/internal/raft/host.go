@@ -69,6 +69,7 @@ type Host struct {
 	refusals *refusals
 	failures failures
 	records  *records
+	gate     gate
 	// life ends when the node closes.
 	life       context.Context
 	background sync.WaitGroup

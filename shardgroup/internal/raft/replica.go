@@ -131,7 +131,7 @@ func (h *Host) newReplica(id, replicaID uint64) *Replica {
 	g.stopped = func() error { return h.Stopped(id, replicaID) }
 	g.damaged = func(err error) { h.noteDamage(g, err) }
 	g.life, g.cancel = context.WithCancel(context.Background())
-	g.reads = &barrier{ask: g.readIndex}
+	g.reads = &barrier{ask: g.readIndex, gate: &h.gate}
 	g.batcher = newBatcher(g.sendEntry, g.Clock.Now, g.metrics, g.tracing)
 	g.leader = &leadership{replicaID: replicaID, claimTerm: g.claim(h.nodeID), metrics: g.metrics, log: h.log.With(zap.Uint64("group", id))}
 	g.leader.duties, g.leader.led = h.options.Listener.Starts(g), g.Clock.Led
