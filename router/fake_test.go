@@ -173,7 +173,13 @@ func (c *fakeCluster) seeds() []nodev1.NodeServiceClient {
 // start creates a router for the fake cluster, and waits until the router has loaded the range map.
 func (c *fakeCluster) start(t testing.TB, options Options) *Router {
 	t.Helper()
-	r, err := New(options, c, c.seeds, nil, nil)
+	return c.startWith(t, options, c)
+}
+
+// startWith is like start, for a router that reaches the cluster through the given Nodes.
+func (c *fakeCluster) startWith(t testing.TB, options Options, nodes Nodes) *Router {
+	t.Helper()
+	r, err := New(options, nodes, c.seeds, nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

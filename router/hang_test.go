@@ -218,6 +218,46 @@ func TestBusyGroupGetsWritesOnce(t *testing.T) {
 	})
 }
 
+// A burst of writes waits in the leader's queue for longer than an attempt's timeout, before the router has measured any slow write. The
+// leader completes a write every 10 ms, so it does not hang. If it then stops, the writes that are left go to another replica.
+func TestQueuedWritesAreResentOnlyAfterSilence(t *testing.T) {
+	for _, completes := range []int{100, 60} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newFakeCluster(t, 1, 1, 3)
+			c.status = []*nodev1.GroupReplica{{GroupId: 2, Term: 1, LeaderReplicaId: c.truth.Group(2).GetReplicas()[2].GetReplicaId()}}
+			r := c.start(t, Options{})
+			if err := addBlock(t.Context(), r, newBlock("acme", 1, 1000)); err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+			var queued atomic.Int32
+			c.setBefore(func(e entry) error {
+				if e.call != "AddBlock" || e.node != "n3" {
+					return nil
+				}
+				if place := int(queued.Add(1)); place <= completes {
+					return backoff.Wait(e.ctx, time.Duration(place)*10*time.Millisecond)
+				}
+				<-e.ctx.Done()
+				return e.ctx.Err()
+			})
+			began := time.Now()
+			var writes sync.WaitGroup
+			for i := range 100 {
+				writes.Go(func() {
+					if err := addBlock(t.Context(), r, newBlock("acme", 1, i)); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+			writes.Wait()
+			if resent, took := len(c.calls("AddBlock"))-101, time.Since(began); resent != 100-completes || took > time.Second {
+				t.Errorf("the leader completes %d of 100 writes: %d were resent, and the last took %v", completes, resent, took)
+			}
+		})
+	}
+}
+
 // A leader-only call goes straight to the leader that a follower names.
 func TestLeaderHints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -62,15 +62,15 @@ func (q *reading) run(whole context.Context, seat *rounds.Seat) (*rounds.Result,
 	}
 	left := q.options.QueryBudget - time.Since(q.began)
 	err := q.build(whole, call, q.selection.tenants[0], left, func(ctx context.Context, call fanout.Call, timeout time.Duration) error {
-		plan := planOf(ctx, q.selection.spans)
-		if shared := seat; shared != nil {
+		plan, shared := planOf(ctx, q.selection.spans), seat
+		if shared != nil {
 			seat, plan.Spans = nil, plan.Spans[:len(plan.Spans)-1] // a query that starts again reads everything itself
 			plan.Rest = func() ([]fanout.Span, error) {
 				return shared.Collect(ctx, func(p rounds.Part) error { return q.take(whole, nil, p.Group, p.Response, p.Response.SizeVT()) })
 			}
 		}
 		return q.reader.Read(ctx, call, timeout, plan, q.cost, into, func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
-			response, err := q.ask(ctx, node, p)
+			response, err := q.ask(ctx, node, p, shared)
 			// Pass the request's context, because the context of a node call is cancelled before the responses are merged.
 			return func() error { return q.take(whole, node, p.Group, response, p.Received(response.SizeVT())) }, err
 		})
@@ -89,8 +89,13 @@ func (q *reading) run(whole context.Context, seat *rounds.Seat) (*rounds.Result,
 	return &rounds.Result{Blocks: blocks, Bytes: q.size.Used()}, nil
 }
 
-// ask sends the query to one node, in a call that is not shared with other queries.
-func (q *reading) ask(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (response *nodev1.StreamsResponse, err error) {
+// ask sends the query to one node: in the batch of the seat's round if that is possible, and otherwise in a call of its own. The seat may be nil.
+func (q *reading) ask(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part, seat *rounds.Seat) (response *nodev1.StreamsResponse, err error) {
+	if seat != nil {
+		if response = seat.Ask(ctx, node, p, q.selection.ask(p, 0)); response != nil {
+			return response, nil
+		}
+	}
 	limit := q.size.Limit(ctx, node)
 	response = &nodev1.StreamsResponse{}
 	if request := q.selection.ask(p, limit.Bytes); q.labels != nil {

@@ -18,9 +18,14 @@ import (
 // QueryStreams leaves queries alone in the groups that the field aloneIn lists.
 func (n *fakeNode) QueryStreams(ctx context.Context, in *nodev1.QueryStreamsRequest) (*nodev1.QueryStreamsResponse, error) {
 	out := &nodev1.QueryStreamsResponse{}
-	err := n.read(ctx, "QueryStreams", in.GetGroupId(), in, in.GetRanges(), func(c *fakeCluster) {
+	all := slices.Clone(in.GetRanges())
+	for _, q := range in.GetQueries() {
+		all = append(all, q.GetQuery().GetRanges()...)
+	}
+	err := n.read(ctx, "QueryStreams", in.GetGroupId(), in, all, func(c *fakeCluster) {
 		for _, q := range in.GetQueries() {
-			asked, one := &nodev1.QueryRequest{GroupId: in.GetGroupId(), Ranges: in.GetRanges(), Tenants: q.GetQuery().GetTenants()}, &nodev1.StreamsResponse{}
+			ranges := slices.Concat(in.GetRanges(), q.GetQuery().GetRanges()) // Routers set only one of them.
+			asked, one := &nodev1.QueryRequest{GroupId: in.GetGroupId(), Ranges: ranges, Tenants: q.GetQuery().GetTenants()}, &nodev1.StreamsResponse{}
 			switch {
 			case slices.Contains(c.aloneIn, in.GetGroupId()):
 			case q.GetForLabels():
@@ -46,10 +51,16 @@ type roundsRig struct {
 
 const rigSegments = 16
 
-func withRounds(t *testing.T, test func(*roundsRig)) {
+func withRounds(t *testing.T, test func(*roundsRig)) { withRoundsOf(t, false, test) }
+
+func withRoundsOf(t *testing.T, remote bool, test func(*roundsRig)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 4, 3, 1)
-		rig := &roundsRig{fakeCluster: c, t: t, router: c.start(t, Options{}), gate: make(chan struct{})}
+		nodes := Nodes(c)
+		if remote {
+			nodes = remoteNodes{c}
+		}
+		rig := &roundsRig{fakeCluster: c, t: t, router: c.startWith(t, Options{}, nodes), gate: make(chan struct{})}
 		for shard := range uint32(rigSegments) {
 			c.add(newBlock("", shard, int(shard)))
 		}

@@ -1,12 +1,15 @@
 package shardgroup_test
 
 import (
+	"fmt"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -61,6 +64,64 @@ func TestStreamsAreQueriedTogether(t *testing.T) {
 		request.Queries = make([]*nodev1.StreamsQuery, nodev1.MaxStreamsQueries+1)
 		if _, err := node.Service().QueryStreams(t.Context(), request); status.Code(err) != codes.InvalidArgument {
 			t.Errorf("with too many queries: %v", err)
+		}
+	})
+}
+
+// Tenants of one group share a request, each with its own ranges. A group that fails, or cannot confirm its leader, gets an empty response and
+// does not keep the others from theirs.
+func TestGroupsAreQueriedTogether(t *testing.T) {
+	simulated(t, func(t *testing.T, cl *cluster) {
+		cl.foundByOptions(1, 2, peerless)
+		node := cl.node("a")
+		m := rangeMapSoon(t, node)
+		requests := []*nodev1.QueryStreamsRequest{{GroupId: dataGroup}, {GroupId: dataGroup + 1}, {GroupId: 99}}
+		for n := range 8 {
+			tenant := fmt.Sprintf("tenant-%d", n)
+			for serial := range n {
+				add(t, node, m, testBlock(10*n+serial, tenant, 1, 1, tenant))
+			}
+			lo, hi := clusterv1.TenantSpan(tenant)
+			piece := m.Cover(clusterv1.Keyspace_KEYSPACE_TENANT, lo, hi)[0]
+			request := requests[piece.GroupID-dataGroup]
+			request.Queries = append(request.Queries, &nodev1.StreamsQuery{Query: &nodev1.QueryRequest{
+				GroupId: piece.GroupID, Ranges: []*clusterv1.RangeRef{piece.Ref}, Tenants: []string{tenant}, Selector: "{}", EndTime: 1 << 62,
+			}})
+		}
+		ask := func(want ...bool) {
+			t.Helper()
+			response, err := node.Service().QueryGroups(t.Context(), &nodev1.QueryGroupsRequest{Requests: requests})
+			if err != nil {
+				t.Fatal(err)
+			}
+			for i, served := range want {
+				got := response.GetResponses()[i].GetResponses()
+				if served != (len(got) > 0) {
+					t.Fatalf("request %d has %d responses, want any: %v", i, len(got), served)
+				}
+				for j := range got {
+					alone, err := node.Service().QueryBlocks(t.Context(), requests[i].GetQueries()[j].GetQuery())
+					if alone.Cost = got[j].Cost(); err != nil || !proto.Equal(got[j].GetBlocks(), alone) {
+						t.Errorf("together: %v; alone: %v, %v", got[j], alone, err)
+					}
+				}
+			}
+		}
+		ask(true, true, false)
+
+		_, stop := node.HoldRounds(dataGroup)
+		began := time.Now()
+		ask(false, true, false)
+		if took := time.Since(began); took > time.Second/2 {
+			t.Errorf("the group without a leader held up the call for %v", took)
+		}
+		stop()
+
+		requests[1].Queries[0].Query.Ranges[0].Epoch++
+		ask(true, false, false)
+		requests = make([]*nodev1.QueryStreamsRequest, nodev1.MaxGroupsRequests+1)
+		if _, err := node.Service().QueryGroups(t.Context(), &nodev1.QueryGroupsRequest{Requests: requests}); status.Code(err) != codes.InvalidArgument {
+			t.Errorf("with too many requests: %v", err)
 		}
 	})
 }

@@ -201,7 +201,7 @@ type previousSearch struct {
 // openForSearch is like open, but reuses the previous search if it can. It returns the value for index.Query.Shards.
 func (r *blockReader) openForSearch(tenants []string, time index.Bounds) (*[]index.ShardKey, error) {
 	p := r.previous
-	if p != nil && p.reader != nil && p.time == time && slices.Equal(p.tenants, tenants) && slices.Equal(p.reader.spans, r.spans) {
+	if p != nil && p.reader != nil && p.time == time && slices.Equal(p.tenants, tenants) && slices.EqualFunc(p.reader.spans, r.spans, sameSpan) {
 		r.marks, r.unindexed = p.reader.marks, p.reader.unindexed
 		return &p.shards, nil
 	}
@@ -210,6 +210,10 @@ func (r *blockReader) openForSearch(tenants []string, time index.Bounds) (*[]ind
 	}
 	*p = previousSearch{reader: r, tenants: tenants, time: time}
 	return &p.shards, nil
+}
+
+func sameSpan(a, b *clusterv1.RangeRef) bool {
+	return a.GetKeyspace() == b.GetKeyspace() && a.GetLo() == b.GetLo() && a.GetHi() == b.GetHi() && a.GetEpoch() == b.GetEpoch()
 }
 
 // search starts a search in the index, and adds the other blocks that may overlap the query's time range.

@@ -28,6 +28,7 @@ const (
 	NodeService_QueryBlocks_FullMethodName          = "/skerry.node.v1.NodeService/QueryBlocks"
 	NodeService_QueryLabels_FullMethodName          = "/skerry.node.v1.NodeService/QueryLabels"
 	NodeService_QueryStreams_FullMethodName         = "/skerry.node.v1.NodeService/QueryStreams"
+	NodeService_QueryGroups_FullMethodName          = "/skerry.node.v1.NodeService/QueryGroups"
 	NodeService_ListTenants_FullMethodName          = "/skerry.node.v1.NodeService/ListTenants"
 	NodeService_TenantStats_FullMethodName          = "/skerry.node.v1.NodeService/TenantStats"
 	NodeService_ListTenantStats_FullMethodName      = "/skerry.node.v1.NodeService/ListTenantStats"
@@ -95,6 +96,8 @@ type NodeServiceClient interface {
 	QueryLabels(ctx context.Context, in *QueryRequest, opts ...grpc.CallOption) (*QueryLabelsResponse, error)
 	// QueryStreams runs up to 64 small queries on one state of a group. Nodes of release 0.1.0 and earlier do not know it.
 	QueryStreams(ctx context.Context, in *QueryStreamsRequest, opts ...grpc.CallOption) (*QueryStreamsResponse, error)
+	// QueryGroups serves up to 32 QueryStreams requests, for any groups of the node. Nodes of release 0.1.0 and earlier do not know it.
+	QueryGroups(ctx context.Context, in *QueryGroupsRequest, opts ...grpc.CallOption) (*QueryGroupsResponse, error)
 	// ListTenants lists the tenants that have data in the spans.
 	ListTenants(ctx context.Context, in *ListTenantsRequest, opts ...grpc.CallOption) (*ListTenantsResponse, error)
 	// TenantStats returns the time range of one tenant's data in the spans.
@@ -257,6 +260,16 @@ func (c *nodeServiceClient) QueryStreams(ctx context.Context, in *QueryStreamsRe
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(QueryStreamsResponse)
 	err := c.cc.Invoke(ctx, NodeService_QueryStreams_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeServiceClient) QueryGroups(ctx context.Context, in *QueryGroupsRequest, opts ...grpc.CallOption) (*QueryGroupsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(QueryGroupsResponse)
+	err := c.cc.Invoke(ctx, NodeService_QueryGroups_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -796,6 +809,8 @@ type NodeServiceServer interface {
 	QueryLabels(context.Context, *QueryRequest) (*QueryLabelsResponse, error)
 	// QueryStreams runs up to 64 small queries on one state of a group. Nodes of release 0.1.0 and earlier do not know it.
 	QueryStreams(context.Context, *QueryStreamsRequest) (*QueryStreamsResponse, error)
+	// QueryGroups serves up to 32 QueryStreams requests, for any groups of the node. Nodes of release 0.1.0 and earlier do not know it.
+	QueryGroups(context.Context, *QueryGroupsRequest) (*QueryGroupsResponse, error)
 	// ListTenants lists the tenants that have data in the spans.
 	ListTenants(context.Context, *ListTenantsRequest) (*ListTenantsResponse, error)
 	// TenantStats returns the time range of one tenant's data in the spans.
@@ -927,6 +942,9 @@ func (UnimplementedNodeServiceServer) QueryLabels(context.Context, *QueryRequest
 }
 func (UnimplementedNodeServiceServer) QueryStreams(context.Context, *QueryStreamsRequest) (*QueryStreamsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method QueryStreams not implemented")
+}
+func (UnimplementedNodeServiceServer) QueryGroups(context.Context, *QueryGroupsRequest) (*QueryGroupsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method QueryGroups not implemented")
 }
 func (UnimplementedNodeServiceServer) ListTenants(context.Context, *ListTenantsRequest) (*ListTenantsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListTenants not implemented")
@@ -1187,6 +1205,24 @@ func _NodeService_QueryStreams_Handler(srv interface{}, ctx context.Context, dec
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(NodeServiceServer).QueryStreams(ctx, req.(*QueryStreamsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _NodeService_QueryGroups_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(QueryGroupsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).QueryGroups(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_QueryGroups_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).QueryGroups(ctx, req.(*QueryGroupsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -2128,6 +2164,10 @@ var NodeService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "QueryStreams",
 			Handler:    _NodeService_QueryStreams_Handler,
+		},
+		{
+			MethodName: "QueryGroups",
+			Handler:    _NodeService_QueryGroups_Handler,
 		},
 		{
 			MethodName: "ListTenants",

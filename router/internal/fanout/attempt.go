@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/stack"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/router/internal/nodeclient"
 )
@@ -76,7 +77,7 @@ func (j *job) try(ctx context.Context, m *clusterv1.Map, p Part, a attempt) (str
 		r = j.hedge(ctx, m, p, node, a, bound)
 	} else {
 		if j.call.hedged() {
-			growStack(0)
+			stack.Grow()
 		}
 		r = j.send(ctx, m, p, node, bound)
 		j.leave()
@@ -114,7 +115,7 @@ type result struct {
 
 // send calls one replica. If the attempt's timeout (bound) expires, the result holds a lateError.
 func (j *job) send(ctx context.Context, m *clusterv1.Map, p Part, node string, bound time.Duration) (r result) {
-	r.node = node
+	r.node, p.Node = node, node
 	client, err := nodeclient.ByID(j.nodes, m, node)
 	if err != nil {
 		r.err = status.Errorf(codes.Unavailable, "node %s: %v", node, err)
@@ -128,7 +129,9 @@ func (j *job) send(ctx context.Context, m *clusterv1.Map, p Part, node string, b
 	defer calls.Add(-1)
 	start := time.Now()
 	limited, cancel := ctx, context.CancelFunc(func() {})
-	if bound > 0 {
+	if bound > 0 && j.call.toLeader() {
+		limited, cancel = j.giveUps.afterSilence(ctx, replicaKey{p.Group, node}, bound)
+	} else if bound > 0 {
 		limited, cancel = context.WithTimeout(ctx, bound)
 	}
 	defer cancel()
@@ -138,7 +141,7 @@ func (j *job) send(ctx context.Context, m *clusterv1.Map, p Part, node string, b
 	if r.err != nil {
 		r.take = nil
 	} else if j.call.toLeader() {
-		j.giveUps.took(groupCall{p.Group, j.call.Name}, r.took)
+		j.giveUps.took(groupCall{p.Group, j.call.Name}, node, r.took)
 	}
 	if j.late(ctx, bound, r.err) {
 		r.err = &lateError{node, r.took}
@@ -174,7 +177,7 @@ func (j *job) hedge(ctx context.Context, m *clusterv1.Map, p Part, first string,
 			defer func() { results <- r }()
 			defer j.leave()
 			defer j.background.Recover(panicText, j.call.Name, &r.err)
-			growStack(0)
+			stack.Grow()
 			r = j.send(ctx, m, p, node, bound)
 		}()
 	}
@@ -208,16 +211,6 @@ func (j *job) hedge(ctx context.Context, m *clusterv1.Map, p Part, first string,
 			}
 		}
 	}
-}
-
-// growStack grows a new goroutine's stack to the size that a read needs, while the stack is still shallow and cheap to copy.
-// Otherwise the stack would grow two or three times during deep calls in gRPC or Pebble, and each time the runtime would have to
-// adjust every frame.
-//
-//go:noinline
-func growStack(at int) byte {
-	var frame [16 << 10]byte
-	return frame[at]
 }
 
 // second chooses the replica for a hedge, which is a duplicate of a slow call, and takes a semaphore slot for it. It returns "" if there is no other healthy

@@ -2,6 +2,7 @@ package fanout
 
 import (
 	"cmp"
+	"context"
 	"sync"
 	"time"
 )
@@ -87,6 +88,8 @@ type giveUps struct {
 	spent float64
 	// usual is the estimated 95th percentile of the latency of successful writes.
 	usual map[groupCall]time.Duration
+	// answered holds the time of each replica's last successful write.
+	answered map[replicaKey]time.Time
 }
 
 type groupCall struct {
@@ -106,14 +109,36 @@ func (g *giveUps) after(write groupCall, least time.Duration) time.Duration {
 	return max(least, 2*g.usual[write])
 }
 
-// took updates the latency estimate with a successful write.
-func (g *giveUps) took(write groupCall, d time.Duration) {
+// afterSilence returns the context for one attempt of a write. The context is cancelled once the replica has completed none of this router's writes
+// for the given time. A replica that completes other writes does not hang, and a resent write would only go to the end of its group's queue.
+func (g *giveUps) afterSilence(ctx context.Context, replica replicaKey, silence time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	var timer *time.Timer
+	g.mu.Lock() // The callback must not run before timer is set.
+	defer g.mu.Unlock()
+	timer = time.AfterFunc(silence, func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if left := time.Until(g.answered[replica].Add(silence)); left > 0 && ctx.Err() == nil {
+			timer.Reset(left)
+		} else {
+			cancel()
+		}
+	})
+	return ctx, func() {
+		cancel()
+		timer.Stop()
+	}
+}
+
+// took records a successful write.
+func (g *giveUps) took(write groupCall, node string, d time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.usual == nil {
-		g.usual = map[groupCall]time.Duration{}
+		g.usual, g.answered = map[groupCall]time.Duration{}, map[replicaKey]time.Time{}
 	}
-	g.usual[write] = towards95th(g.usual[write], d)
+	g.usual[write], g.answered[replicaKey{write.group, node}] = towards95th(g.usual[write], d), time.Now()
 }
 
 func (g *giveUps) spend() {

@@ -5,7 +5,8 @@
 //	queries   a     b c d        e
 //	rounds    |──1──|──2─────────|──3──|      a: 1   b, c, d: 2   e: 3
 //
-// Identical queries of a round share their whole result. See "Shared rounds" in router/DESIGN.md.
+// Identical queries of a round share their whole result, and its reads on one remote node share a call (batch.go).
+// See "Shared rounds" in router/DESIGN.md.
 package rounds
 
 import (
@@ -33,7 +34,7 @@ const (
 	// After a round with several queries, the next round is delayed so that more queries can join it. The delay is the duration of the round, but at most
 	// gapPerGroup for each group beyond two, and at most longestGap: sharing saves more if there are many groups.
 	gapPerGroup, longestGap = 5 * time.Millisecond, 20 * time.Millisecond
-	// Sharing is off for shortPause after a round that served under half of its queries, and for longPause if a node lacks the QueryStreams RPC.
+	// Rounds or batches are off for shortPause after one that served under half of its queries, and for longPause if a node lacks their RPC.
 	shortPause, longPause = time.Second, time.Minute
 )
 
@@ -51,12 +52,34 @@ type Rounds struct {
 	background *tasks.Group
 	queries    *prometheus.CounterVec
 	sizes      prometheus.Histogram
+	batched    *prometheus.CounterVec
 
-	mu          sync.Mutex
-	inProgress  int    // calls of Do that have not returned
-	running     int    // rounds that have started and not ended
-	next        *round // the round that has not started yet; nil if no query waits
-	pausedUntil time.Time
+	sharing, batching pauses
+
+	mu         sync.Mutex
+	inProgress int    // calls of Do that have not returned
+	running    int    // rounds that have started and not ended
+	next       *round // the round that has not started yet; nil if no query waits
+}
+
+// pauses holds the time until which rounds, or batches, are off.
+type pauses struct {
+	mu    sync.Mutex
+	until time.Time
+}
+
+func (p *pauses) pause(d time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if until := time.Now().Add(d); until.After(p.until) {
+		p.until = until
+	}
+}
+
+func (p *pauses) isPaused() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return time.Now().Before(p.until)
 }
 
 type round struct {
@@ -64,11 +87,13 @@ type round struct {
 	seats          []*Seat // one for each query
 	byQuery        map[string]*Seat
 	started, ended chan struct{}
+	batch          *batch // set before started is closed; nil if the round has none
 }
 
 // Seat is the entry of one query in a round. Identical queries share a Seat.
 type Seat struct {
 	round *round
+	query *nodev1.StreamsQuery
 	// parts holds each group's response to this query. It is complete once the round has ended, and empty if the round has failed.
 	parts []Part
 	// result and err are set before done is closed. Both stay nil if the first caller gave up or was refused because of overload.
@@ -96,12 +121,16 @@ func New(fanout *fanout.Fanout, background *tasks.Group) *Rounds {
 			Name: "skerry_router_shared_round_queries", Help: "Distinct queries in one shared round of calls to the groups with streams.",
 			Buckets: prometheus.ExponentialBuckets(1, 2, 7),
 		}),
+		batched: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "skerry_router_batched_reads_total",
+			Help: "Reads of one group for one query that shared a call to another node, by outcome: served, or alone (the read had to be sent again).",
+		}, []string{"outcome"}),
 	}
 }
 
 // Collectors returns the package's metrics.
 func (r *Rounds) Collectors() []prometheus.Collector {
-	return []prometheus.Collector{r.queries, r.sizes}
+	return []prometheus.Collector{r.queries, r.sizes, r.batched}
 }
 
 // Do returns the result of a query. It calls read, unless it can reuse the result of an identical query. If read gets a Seat, it must get the responses of the
@@ -155,7 +184,11 @@ func (s *Seat) Collect(ctx context.Context, take func(Part) error) (alone []fano
 	return alone, nil
 }
 
-func (p Part) isAlone() bool { return p.Response.GetBlocks() == nil && p.Response.GetLabels() == nil }
+func (p Part) isAlone() bool { return isAlone(p.Response) }
+
+func isAlone(response *nodev1.StreamsResponse) bool {
+	return response.GetBlocks() == nil && response.GetLabels() == nil
+}
 
 func await(ctx context.Context, closed <-chan struct{}) error {
 	select {
@@ -173,7 +206,7 @@ func (r *Rounds) join(query *nodev1.StreamsQuery) (seat *Seat, first bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.inProgress++
-	if r.inProgress == 1 || err != nil || len(key) > maxQueryBytes || time.Now().Before(r.pausedUntil) {
+	if r.inProgress == 1 || err != nil || len(key) > maxQueryBytes || r.sharing.isPaused() {
 		return nil, false
 	}
 	if r.next == nil {
@@ -183,7 +216,7 @@ func (r *Rounds) join(query *nodev1.StreamsQuery) (seat *Seat, first bool) {
 	if seat := next.byQuery[string(key)]; seat != nil {
 		return seat, false
 	}
-	seat = &Seat{round: next, done: make(chan struct{})}
+	seat = &Seat{round: next, query: query, done: make(chan struct{})}
 	next.byQuery[string(key)], next.queries, next.seats = seat, append(next.queries, query), append(next.seats, seat)
 	if r.running == 0 || len(next.queries) == nodev1.MaxStreamsQueries {
 		r.next = nil
@@ -206,6 +239,9 @@ func (r *Rounds) leave() {
 // runFrom runs a round, and then further rounds until no query waits.
 func (r *Rounds) runFrom(ctx context.Context, current *round) {
 	for pause := time.Duration(0); current != nil; {
+		if pause == 0 {
+			current.batch = r.newBatch(current)
+		}
 		close(current.started)
 		began := time.Now()
 		if pause > 0 { // skip this round, because its queries have already waited for one that went badly
@@ -214,11 +250,7 @@ func (r *Rounds) runFrom(ctx context.Context, current *round) {
 		} else {
 			pause = r.run(ctx, current)
 		}
-		r.mu.Lock()
-		if until := time.Now().Add(pause); pause > 0 && until.After(r.pausedUntil) {
-			r.pausedUntil = until
-		}
-		r.mu.Unlock()
+		r.sharing.pause(pause)
 		close(current.ended)
 		if groups := len(current.seats[0].parts); groups > 2 && len(current.seats) > 1 {
 			time.Sleep(min(time.Since(began), time.Duration(groups-2)*gapPerGroup, longestGap))
@@ -235,7 +267,7 @@ func (r *Rounds) runFrom(ctx context.Context, current *round) {
 func (r *Rounds) run(ctx context.Context, current *round) (pause time.Duration) {
 	var mu sync.Mutex
 	ask := func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
-		response, err := node.QueryStreams(ctx, &nodev1.QueryStreamsRequest{GroupId: p.Group, Ranges: p.Refs, Queries: current.queries})
+		response, err := current.batch.askStreams(ctx, node, p, current.queries)
 		older := status.Code(err) == codes.Unimplemented
 		if err != nil && !older {
 			return nil, err

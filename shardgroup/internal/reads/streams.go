@@ -8,6 +8,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/shardgroup/internal/load"
 	"github.com/skerrydb/skerry/shardgroup/internal/turns"
 	"github.com/skerrydb/skerry/shardgroup/overrides"
@@ -77,7 +78,11 @@ func (c *sharedCall) run(q *nodev1.StreamsQuery) (*nodev1.StreamsResponse, error
 	if err != nil {
 		return nil, err
 	}
-	query.Ranges, query.MaxBytes = c.request.GetRanges(), sharedQueryBytes
+	if query.MaxBytes = sharedQueryBytes; len(c.request.GetRanges()) > 0 {
+		query.Ranges = c.request.GetRanges()
+	} else if err := groups.CheckRanges(query.Ranges); err != nil {
+		return nil, err
+	}
 	effort, began, limited := &load.Effort{}, c.turn.Spent(), &boundedTurn{Read: c.turn}
 	query.Context, query.Worked = limited, func(keyspace clusterv1.Keyspace, work uint64) {
 		effort.Add(keyspace, work)

@@ -1,0 +1,150 @@
+package router
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+func (n *fakeNode) QueryGroups(ctx context.Context, in *nodev1.QueryGroupsRequest) (*nodev1.QueryGroupsResponse, error) {
+	if err := n.check(ctx, "QueryGroups", 0, in); err != nil {
+		return nil, err
+	}
+	out := &nodev1.QueryGroupsResponse{}
+	for _, request := range in.GetRequests() {
+		response, err := n.QueryStreams(ctx, request)
+		if err != nil {
+			response = &nodev1.QueryStreamsResponse{}
+		}
+		out.Responses = append(out.Responses, response)
+	}
+	return out, nil
+}
+
+// batchTenants is the number of tenants that withBatches creates. The tenant with the number n has n blocks.
+const batchTenants = 12
+
+func batchTenant(n int) string { return fmt.Sprintf("tenant-%d", n) }
+
+// withBatches is like withRounds for a node in another process. When the test starts, a round waits at the gate, and the queries of
+// all tenants wait for the next round.
+func withBatches(t *testing.T, test func(*roundsRig)) {
+	withRoundsOf(t, true, func(r *roundsRig) {
+		r.start("first", rigSegments)
+		for n := range batchTenants {
+			for block := range n {
+				r.add(newBlock(batchTenant(n), 1, 100+block))
+			}
+			r.start(batchTenant(n), rigSegments+n)
+		}
+		test(r)
+	})
+}
+
+// ownCalls returns how many tenants of withBatches were read in calls of their own.
+func (r *roundsRig) ownCalls() (tenants int) {
+	for n := range batchTenants {
+		tenants += min(1, r.alone(batchTenant(n), tenantSpace))
+	}
+	return tenants
+}
+
+func TestRoundMakesOneCallToEachNode(t *testing.T) {
+	withBatches(t, func(r *roundsRig) {
+		r.queries.Go(func() {
+			day := &metastorev1.QueryMetadataRequest{TenantId: []string{"long"}, Query: "{}", EndTime: (24 * time.Hour).Milliseconds()}
+			if _, err := (&queryService{router: r.router}).QueryMetadata(r.t.Context(), day); err != nil {
+				t.Error(err)
+			}
+		})
+		synctest.Wait()
+		began := time.Now()
+		close(r.gate)
+		r.queries.Wait()
+		calls := r.calls("QueryGroups")
+		if len(calls) != 2 || r.ownCalls() != 0 || time.Since(began) != 0 {
+			t.Fatalf("two rounds made %d shared and %d other calls in %v: want one call each, without a wait", len(calls), r.ownCalls(), time.Since(began))
+		}
+		if requests := len(calls[1].request.(*nodev1.QueryGroupsRequest).GetRequests()); requests > 3+4 {
+			t.Errorf("%d requests: want one for each of 3 groups with streams, and one for each of 4 groups with tenants", requests)
+		}
+		if r.alone("long", tenantSpace) != 1 || r.alone("long", streamSpace) != 0 {
+			t.Error("a query of a day must read its tenant itself, and share only the streams")
+		}
+	})
+}
+
+// Each case checks, in roundsRig.start, that every query still finds exactly its blocks.
+func TestReadsLeaveAFailedBatch(t *testing.T) {
+	for name, test := range map[string]struct {
+		prepare func(*roundsRig)
+		// pause is how long no further batch is sent. If it is 0, only some reads must have left the batch.
+		pause time.Duration
+	}{
+		"an older node": {func(r *roundsRig) {
+			r.setBefore(failing("QueryGroups", 1, status.Error(codes.Unimplemented, "unknown")))
+		}, time.Minute},
+		"a failed call": {func(r *roundsRig) { r.setBefore(failing("QueryGroups", 1, status.Error(codes.Unavailable, "broken"))) }, time.Second},
+		"too large for one group": {func(r *roundsRig) {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			r.aloneIn = []uint64{5} // the group without streams
+		}, 0},
+		"a moved range": {func(r *roundsRig) {
+			keyspace, point := clusterv1.BlockPoint(batchTenant(5), 1)
+			r.move(r.t, keyspace, point, 2+(r.truth.Lookup(keyspace, point).GetGroupId()+1)%4)
+		}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withBatches(t, func(r *roundsRig) {
+				test.prepare(r)
+				close(r.gate)
+				r.queries.Wait()
+				if own := r.ownCalls(); own == 0 || (own == batchTenants) != (test.pause > 0) {
+					t.Errorf("%d of %d tenants were read in calls of their own", own, batchTenants)
+				}
+				if test.pause == 0 {
+					return
+				}
+				calls := len(r.calls("QueryGroups"))
+				time.Sleep(test.pause - time.Millisecond) // in simulated time
+				if r.start("b", rigSegments); len(r.calls("QueryGroups")) != calls {
+					t.Error("batches did not pause")
+				}
+				time.Sleep(time.Millisecond)
+				if r.start("c", rigSegments); len(r.calls("QueryGroups")) != calls+1 {
+					t.Error("batches did not resume")
+				}
+			})
+		})
+	}
+}
+
+func TestBatchOutlivesACallerThatLeft(t *testing.T) {
+	withBatches(t, func(r *roundsRig) {
+		ctx, cancel := context.WithCancel(r.t.Context())
+		r.queries.Go(func() {
+			if _, err := query(ctx, r.router, "gone"); status.Code(err) != codes.Canceled {
+				t.Errorf("the caller that left gets %v", err)
+			}
+		})
+		synctest.Wait()
+		cancel()
+		synctest.Wait()
+		began := time.Now()
+		close(r.gate)
+		r.queries.Wait()
+		if took := time.Since(began); took > 5*time.Millisecond || r.ownCalls() != 0 {
+			t.Errorf("the other queries took %v, and made %d calls of their own", took, r.ownCalls())
+		}
+	})
+}

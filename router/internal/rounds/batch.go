@@ -1,0 +1,195 @@
+package rounds
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/router/internal/fanout"
+	"github.com/skerrydb/skerry/router/internal/nodeclient"
+)
+
+const (
+	// longestBatched is the longest time range of a query whose tenant is read in a batch. A longer query often has too large a response
+	// for a batch, and costs so much that sharing a call would save little.
+	longestBatched = 3 * time.Hour
+	// batchWait is how long a batch waits for a read that is missing, for example because the query's caller has given up.
+	batchWait = 5 * time.Millisecond
+)
+
+// batch combines the reads of one round into one QueryGroups call for each remote node. Without it, a round would make a call for
+// almost every query, because a larger cluster has most tenants on other nodes.
+//
+// A batch only replaces the transport of a read's first attempt. Package fanout still chooses the replica, hedges and retries, and a
+// read that gets no response from the batch is sent in a call of its own.
+type batch struct {
+	rounds *Rounds
+
+	mu      sync.Mutex
+	missing int                  // reads that have not arrived yet; 0 once the batch is sent
+	calls   map[string]*nodeCall // by node id
+	timer   *time.Timer          // set together with calls
+}
+
+// nodeCall is the part of a batch that goes to one node.
+type nodeCall struct {
+	node     nodev1.NodeServiceClient
+	requests []*nodev1.QueryStreamsRequest
+	reads    int
+	// responses is set before done is closed. It stays empty if the call has failed or was not made.
+	responses []*nodev1.QueryStreamsResponse
+	done      chan struct{}
+}
+
+// newBatch returns the batch of a round that is about to start, or nil while batching is paused.
+func (r *Rounds) newBatch(current *round) *batch {
+	if r.batching.isPaused() {
+		return nil
+	}
+	b := &batch{rounds: r}
+	if m := r.fanout.Source.Map(); m != nil {
+		b.missing = len(fanout.Cover(m, []fanout.Span{fanout.AllStreams()}))
+	}
+	for _, query := range current.queries {
+		if isShort(query) {
+			b.missing++
+		}
+	}
+	return b
+}
+
+func isShort(query *nodev1.StreamsQuery) bool {
+	// The unsigned difference cannot overflow, and is huge if the range ends before it starts.
+	return uint64(query.GetQuery().GetEndTime())-uint64(query.GetQuery().GetStartTime()) <= uint64(longestBatched.Milliseconds())
+}
+
+// Ask sends the query's request for one Part in the batch of its round. It returns nil if the caller must call the node itself.
+func (s *Seat) Ask(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part, own *nodev1.QueryRequest) *nodev1.StreamsResponse {
+	if !isShort(s.query) {
+		return nil
+	}
+	responses := s.round.batch.read(ctx, node, p.Node, func(call *nodeCall) (request, first int) {
+		// The tenants of one group share a request, and so a read index round and a snapshot. Only such requests have no ranges of their own.
+		request = slices.IndexFunc(call.requests, func(r *nodev1.QueryStreamsRequest) bool {
+			return r.GroupId == p.Group && len(r.Ranges) == 0 && len(r.Queries) < nodev1.MaxStreamsQueries
+		})
+		if request < 0 {
+			request, call.requests = len(call.requests), append(call.requests, &nodev1.QueryStreamsRequest{GroupId: p.Group})
+		}
+		to := call.requests[request]
+		to.Queries = append(to.Queries, &nodev1.StreamsQuery{Query: own, ForLabels: s.query.GetForLabels()})
+		return request, len(to.Queries) - 1
+	})
+	if len(responses) == 0 || isAlone(responses[0]) {
+		return nil
+	}
+	return responses[0]
+}
+
+// askStreams is like node.QueryStreams, but uses the batch if it can. The batch may be nil.
+func (b *batch) askStreams(
+	ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part, queries []*nodev1.StreamsQuery,
+) (*nodev1.QueryStreamsResponse, error) {
+	asked := &nodev1.QueryStreamsRequest{GroupId: p.Group, Ranges: p.Refs, Queries: queries}
+	responses := b.read(ctx, node, p.Node, func(call *nodeCall) (request, first int) {
+		call.requests = append(call.requests, asked)
+		return len(call.requests) - 1, 0
+	})
+	if len(responses) == 0 {
+		return node.QueryStreams(ctx, asked)
+	}
+	return &nodev1.QueryStreamsResponse{Responses: responses}, nil
+}
+
+// read lets add put queries into the node's call, and waits for that call. The function add returns the position of the request and of
+// the first of these queries in it. The result is the request's responses from that query on, or nothing.
+func (b *batch) read(ctx context.Context, node nodev1.NodeServiceClient, id string, add func(*nodeCall) (request, first int)) []*nodev1.StreamsResponse {
+	if b == nil {
+		return nil
+	}
+	var request, first int
+	b.mu.Lock()
+	call := b.callTo(node, id)
+	if call != nil {
+		call.reads++
+		request, first = add(call)
+	}
+	last := b.missing == 1
+	b.missing = max(0, b.missing-1)
+	b.mu.Unlock()
+	if last {
+		b.send()
+	}
+	if call == nil || await(ctx, call.done) != nil || request >= len(call.responses) {
+		return nil
+	}
+	responses := call.responses[request].GetResponses()
+	return responses[min(first, len(responses)):]
+}
+
+// callTo returns the call that a read can join, or nil. The caller holds the lock.
+func (b *batch) callTo(node nodev1.NodeServiceClient, id string) *nodeCall {
+	if b.missing == 0 || nodeclient.IsDirect(node) {
+		return nil
+	}
+	if b.calls == nil {
+		b.calls, b.timer = map[string]*nodeCall{}, time.AfterFunc(batchWait, b.send)
+	}
+	if b.calls[id] == nil {
+		b.calls[id] = &nodeCall{node: node, done: make(chan struct{})}
+	}
+	if call := b.calls[id]; len(call.requests) < nodev1.MaxGroupsRequests {
+		return call
+	}
+	return nil
+}
+
+// send starts the calls. A node's only read is left to make its own call, which has no limits of size and gets a precise error.
+func (b *batch) send() {
+	b.mu.Lock()
+	calls := b.calls
+	if b.calls, b.missing = nil, 0; calls != nil {
+		b.timer.Stop()
+	}
+	b.mu.Unlock()
+	for _, call := range calls {
+		if call.reads == 1 || !b.rounds.background.Start(func(ctx context.Context) { b.rounds.call(ctx, call) }) {
+			close(call.done)
+		}
+	}
+}
+
+// call makes one node's call, and pauses batching if the call served less than half of its queries.
+func (r *Rounds) call(ctx context.Context, call *nodeCall) {
+	defer close(call.done)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	err := r.fanout.Guard("QueryGroups", func() error {
+		response, err := call.node.QueryGroups(ctx, &nodev1.QueryGroupsRequest{Requests: call.requests})
+		call.responses = response.GetResponses()
+		return err
+	})
+	asked, served := 0, 0
+	for _, request := range call.requests {
+		asked += len(request.GetQueries())
+	}
+	for _, response := range call.responses {
+		for _, one := range response.GetResponses() {
+			if !isAlone(one) {
+				served++
+			}
+		}
+	}
+	r.batched.WithLabelValues("served").Add(float64(served))
+	r.batched.WithLabelValues("alone").Add(float64(max(0, asked-served)))
+	if status.Code(err) == codes.Unimplemented {
+		r.batching.pause(longPause)
+	} else if 2*served < asked {
+		r.batching.pause(shortPause)
+	}
+}
