@@ -215,8 +215,8 @@ func TestSharedRoundsLeaveAGap(t *testing.T) {
 		two := time.Since(began)
 		r.start("d", rigSegments)
 		r.queries.Wait()
-		if three := time.Since(began); two != 40*time.Millisecond || three != 65*time.Millisecond {
-			t.Errorf("two rounds end after %v, and the third after %v: want a gap of 5 ms only before the third", two, three)
+		if three := time.Since(began); two != 40*time.Millisecond || three != 70*time.Millisecond {
+			t.Errorf("two rounds end after %v, and the third after %v: want a gap of 10 ms only before the third", two, three)
 		}
 	})
 }

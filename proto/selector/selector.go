@@ -5,8 +5,9 @@ package selector
 import (
 	"errors"
 	"fmt"
-	"regexp"
+	"strings"
 
+	"github.com/prometheus/common/model"
 	"github.com/prometheus/prometheus/model/labels"
 	"github.com/prometheus/prometheus/promql/parser"
 )
@@ -17,9 +18,15 @@ const MaxBytes = 64 << 10
 // ErrInvalid is wrapped by every error of Parse.
 var ErrInvalid = errors.New("failed to parse label matcher")
 
-// oneEquality matches what query-frontends send: one label, and a value of printable ASCII without escapes. The full parser takes many
+// oneEquality parses what query-frontends send: {name="value"}, with a value of printable ASCII without escapes. The full parser takes many
 // times as long, and runs once for each group that a query reads.
-var oneEquality = regexp.MustCompile(`^\{([a-zA-Z_]\w*)="([ !#-\[\]-~]*)"\}$`)
+func oneEquality(text string) (name, value string, ok bool) {
+	rest, opens := strings.CutPrefix(text, "{")
+	rest, closes := strings.CutSuffix(rest, `"}`)
+	name, value, ok = strings.Cut(rest, `="`)
+	special := func(r rune) bool { return r < ' ' || r > '~' || r == '"' || r == '\\' }
+	return name, value, opens && closes && ok && model.LegacyValidation.IsValidLabelName(name) && !strings.ContainsFunc(value, special)
+}
 
 // Parse parses a metric selector such as {a="b",c=~"d|e"}. The selector {} matches everything, and an empty string is an error.
 // Matchers with an empty label name are ignored.
@@ -27,8 +34,8 @@ func Parse(text string) ([]*labels.Matcher, error) {
 	if len(text) > MaxBytes {
 		return nil, fmt.Errorf("%w: the selector has %d bytes, at most %d are allowed", ErrInvalid, len(text), MaxBytes)
 	}
-	if m := oneEquality.FindStringSubmatch(text); m != nil {
-		return []*labels.Matcher{{Type: labels.MatchEqual, Name: m[1], Value: m[2]}}, nil
+	if name, value, ok := oneEquality(text); ok {
+		return []*labels.Matcher{{Type: labels.MatchEqual, Name: name, Value: value}}, nil
 	}
 	if err := new(expressionsSize).measure(text); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)

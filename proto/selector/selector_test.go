@@ -68,7 +68,7 @@ func FuzzParse(f *testing.F) {
 
 // A selector with one equality takes a shortcut, and the same selector with a trailing space does not.
 func TestTheShortcutAgreesWithTheParser(t *testing.T) {
-	for _, name := range []string{"service_name", "__name__", "sum", "NaN", "_", "1a", "a.b"} {
+	for _, name := range []string{"service_name", "__name__", "sum", "NaN", "_", "1a", "a.b", "", `a="b",c`, "{a"} {
 		for c := range rune(0x100) {
 			text := "{" + name + `="a` + string(c) + `n"}`
 			short, shortErr := selector.Parse(text)

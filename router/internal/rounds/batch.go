@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/stack"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router/internal/fanout"
 	"github.com/skerrydb/skerry/router/internal/nodeclient"
@@ -167,6 +168,7 @@ func (b *batch) send() {
 // call makes one node's call, and pauses batching if the call served less than half of its queries.
 func (r *Rounds) call(ctx context.Context, call *nodeCall) {
 	defer close(call.done)
+	stack.Grow()
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	err := r.fanout.Guard("QueryGroups", func() error {

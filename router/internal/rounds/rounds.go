@@ -33,7 +33,10 @@ const (
 	maxQueryBytes = 4 << 10
 	// After a round with several queries, the next round is delayed so that more queries can join it. The delay is the duration of the round, but at most
 	// gapPerGroup for each group beyond two, and at most longestGap: sharing saves more if there are many groups.
-	gapPerGroup, longestGap = 5 * time.Millisecond, 20 * time.Millisecond
+	gapPerGroup, longestGap = 10 * time.Millisecond, 20 * time.Millisecond
+	// The delay is taken in steps. A CPU quota stops the process for most of a tenth of a second, and would otherwise use up the whole delay before
+	// the process has read a single further query.
+	gapStep = 2500 * time.Microsecond
 	// Rounds or batches are off for shortPause after one that served under half of its queries, and for longPause if a node lacks their RPC.
 	shortPause, longPause = time.Second, time.Minute
 )
@@ -200,13 +203,13 @@ func await(ctx context.Context, closed <-chan struct{}) error {
 }
 
 // join adds a query to the next round, and reports whether no identical query has joined before it. The Seat is nil if the query is too large, if sharing is
-// paused, or if no other query is in progress to share the round with.
+// paused, or if the router is idle: no other query is in progress, and no round is running or has just ended.
 func (r *Rounds) join(query *nodev1.StreamsQuery) (seat *Seat, first bool) {
 	key, err := query.MarshalVT()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.inProgress++
-	if r.inProgress == 1 || err != nil || len(key) > maxQueryBytes || r.sharing.isPaused() {
+	if r.inProgress == 1 && r.running == 0 || err != nil || len(key) > maxQueryBytes || r.sharing.isPaused() {
 		return nil, false
 	}
 	if r.next == nil {
@@ -253,7 +256,9 @@ func (r *Rounds) runFrom(ctx context.Context, current *round) {
 		r.sharing.pause(pause)
 		close(current.ended)
 		if groups := len(current.seats[0].parts); groups > 2 && len(current.seats) > 1 {
-			time.Sleep(min(time.Since(began), time.Duration(groups-2)*gapPerGroup, longestGap))
+			for left := min(time.Since(began), time.Duration(groups-2)*gapPerGroup, longestGap); left > 0; left -= gapStep {
+				time.Sleep(min(left, gapStep))
+			}
 		}
 		r.mu.Lock()
 		if current, r.next = r.next, nil; current == nil {

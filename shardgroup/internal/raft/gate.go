@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// A round waits at the gate for the usual duration of a round divided by gateShare, but at most longestGate.
-// A wait below shortestGate is left out, because it would gather few reads, and timers are not more precise.
+// A round waits at the gate for the average duration of a round divided by gateShare, but at most longestGate. A wait below shortestGate
+// is left out, because it would gather few reads.
 const (
-	gateShare                 = 8
-	shortestGate, longestGate = time.Millisecond, 5 * time.Millisecond
+	gateShare                 = 4
+	shortestGate, longestGate = 2 * time.Millisecond, 10 * time.Millisecond
 )
 
 // gate makes the ReadIndex rounds of all groups of a busy node start together. More reads then share each round, and the messages of
@@ -17,15 +17,15 @@ const (
 //
 // Slow rounds are the sign that the node or its peers lack CPU time. While rounds are fast, the gate stays open.
 type gate struct {
-	mu    sync.Mutex
-	usual time.Duration // moving average of the duration of a round
-	opens chan struct{} // closed when the waiting rounds may start; nil if none waits
+	mu      sync.Mutex
+	average time.Duration // moving average of the rounds' durations
+	opens   chan struct{} // closed when the waiting rounds may start; nil if none waits
 }
 
 // wait returns when a round may start.
 func (g *gate) wait() {
 	g.mu.Lock()
-	if delay := g.usual / gateShare; g.opens == nil && delay >= shortestGate {
+	if delay := g.average / gateShare; g.opens == nil && delay >= shortestGate {
 		g.opens = make(chan struct{})
 		time.AfterFunc(delay, g.open)
 	}
@@ -47,5 +47,5 @@ func (g *gate) open() {
 func (g *gate) took(d time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.usual += (min(d, gateShare*longestGate) - g.usual) / 8
+	g.average += (min(d, gateShare*longestGate) - g.average) / 8
 }

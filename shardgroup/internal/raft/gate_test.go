@@ -10,7 +10,7 @@ import (
 	"github.com/lni/dragonboat/v4"
 )
 
-// The rounds of two groups take a fixed time. After some rounds, reads arrive a millisecond apart: at the first group, the second, and the first.
+// After some earlier rounds of given durations, reads arrive a millisecond apart: at the first group, the second, and the first.
 func TestOnlySlowRoundsStartTogether(t *testing.T) {
 	const ms = time.Millisecond
 	for name, test := range map[string]struct {
@@ -19,7 +19,7 @@ func TestOnlySlowRoundsStartTogether(t *testing.T) {
 	}{
 		"fast rounds":  {slices.Repeat([]time.Duration{7 * ms}, 100), []time.Duration{0, ms, 2 * ms}},
 		"one election": {[]time.Duration{time.Second}, []time.Duration{0, ms, 2 * ms}},
-		"slow rounds":  {slices.Repeat([]time.Duration{time.Second}, 200), []time.Duration{5 * ms, 5 * ms}},
+		"slow rounds":  {slices.Repeat([]time.Duration{time.Second}, 200), []time.Duration{10 * ms, 10 * ms}},
 		"fast again":   {append(slices.Repeat([]time.Duration{time.Second}, 200), make([]time.Duration, 15)...), []time.Duration{0, ms, 2 * ms}},
 	} {
 		t.Run(name, func(t *testing.T) {
