@@ -1,7 +1,9 @@
 package shardgroup
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"path/filepath"
@@ -75,7 +77,7 @@ func (g *diskGuard) onDisk(status disk.Status) {
 	switch status.State {
 	case disk.Stalled, disk.Failed:
 		g.fail(fmt.Errorf("the disk of %s %s (%v): the process exits so that other nodes take over; check the disk and start the node again",
-			g.dir, status.State, status.Err))
+			g.dir, status.State, cmp.Or(status.Err, errors.New("a small write took longer than -disk.stall-timeout"))))
 	}
 	if status.Level == disk.Low {
 		g.shed()

@@ -19,6 +19,8 @@ import (
 const (
 	// A run is a series of failures, and ends after runGap without one. runGap exceeds a query's timeout, so one failing client keeps a run going.
 	runGap = 20 * time.Second
+	// A run is reported once it has runFailures failures, because two errors within runGap may be unrelated.
+	runFailures = 3
 	// runTenants limits how many affected tenants are recorded for a run of failures.
 	runTenants = 20
 	// A client that cancels a call within cancelMargin of the call's deadline has timed out.
@@ -31,6 +33,7 @@ type failures struct {
 	id              string
 	refused, failed uint64
 	first, last     time.Time
+	inRun           int // failures since first
 	lastError       string
 	tenants         []string
 }
@@ -54,8 +57,9 @@ func (f *failures) note(ctx context.Context, request any, err error) {
 		f.failed++
 	}
 	if time.Since(f.last) > runGap {
-		f.first, f.tenants = time.Now(), nil
+		f.first, f.tenants, f.inRun = time.Now(), nil, 0
 	}
+	f.inRun++
 	f.last, f.lastError = time.Now(), fmt.Sprintf("%.300s", status.Convert(err).Message())
 	if tenant := fmt.Sprintf("%.150s", tenantOf(request)); tenant != "" && len(f.tenants) < runTenants && !slices.Contains(f.tenants, tenant) {
 		f.tenants = append(f.tenants, tenant)
@@ -71,7 +75,7 @@ func (b *Budget) Failures() *nodev1.CallFailures {
 		f.id = rand.Text()
 	}
 	report := &nodev1.CallFailures{RouterId: f.id, Refused: f.refused, Failed: f.failed}
-	if time.Since(f.last) <= runGap {
+	if time.Since(f.last) <= runGap && f.inRun >= runFailures {
 		report.Lasting, report.LastError, report.Tenants = int64(f.last.Sub(f.first)), f.lastError, slices.Clone(f.tenants)
 	}
 	return report

@@ -29,8 +29,12 @@ func TestFailuresOfTheRouterAreCounted(t *testing.T) {
 		note("refused", fanout.Overloaded(errors.New("busy")))
 		time.Sleep(2 * time.Second)
 		note("timed out", status.Error(codes.Canceled, ""))
+		if got := b.Failures(); got.Lasting != 0 {
+			t.Errorf("two failures count as a run: %v", got)
+		}
+		note("refused", fanout.Overloaded(errors.New("busy")))
 		got := b.Failures()
-		if got.Failed != 1 || got.Refused != 1 || got.Lasting != int64(2*time.Second) || !slices.Equal(got.Tenants, []string{"refused", "timed out"}) {
+		if got.Failed != 1 || got.Refused != 2 || got.Lasting != int64(2*time.Second) || !slices.Equal(got.Tenants, []string{"refused", "timed out"}) {
 			t.Errorf("got %v", got)
 		}
 		time.Sleep(runGap + time.Second)
