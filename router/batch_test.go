@@ -3,6 +3,8 @@ package router
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -33,13 +35,13 @@ func (n *fakeNode) QueryGroups(ctx context.Context, in *nodev1.QueryGroupsReques
 // batchTenants is the number of tenants that withBatches creates. The tenant with the number n has n blocks.
 const batchTenants = 12
 
-func batchTenant(n int) string { return fmt.Sprintf("tenant-%d", n) }
+func batchTenant(n int) string { return fmt.Sprintf("batched-%d", n) }
 
-// withBatches is like withRounds for a node in another process. When the test starts, a round waits at the gate, and the queries of
+// withBatches is like withRounds for nodes in other processes. When the test starts, a round waits at the gate, and the queries of
 // all tenants wait for the next round.
-func withBatches(t *testing.T, test func(*roundsRig)) {
-	withRoundsOf(t, true, func(r *roundsRig) {
-		r.start("first", rigSegments)
+func withBatches(t *testing.T, nodes int, test func(*roundsRig)) {
+	withRoundsOf(t, nodes, true, func(r *roundsRig) {
+		r.start(tenantIn(r.truth, 3), rigSegments) // Tests break only group 5, so they do not affect this first round.
 		for n := range batchTenants {
 			for block := range n {
 				r.add(newBlock(batchTenant(n), 1, 100+block))
@@ -58,8 +60,26 @@ func (r *roundsRig) ownCalls() (tenants int) {
 	return tenants
 }
 
+func TestBatchesKeepTheChosenReplicas(t *testing.T) {
+	withBatches(t, 3, func(r *roundsRig) {
+		close(r.gate)
+		r.queries.Wait()
+		calls := map[string]int{}
+		for _, e := range r.calls("QueryGroups") {
+			if slices.ContainsFunc(e.request.(*nodev1.QueryGroupsRequest).GetRequests(), func(request *nodev1.QueryStreamsRequest) bool {
+				return request.GetQueries()[0].GetQuery().GetTenants()[0] != tenantIn(r.truth, 3)
+			}) {
+				calls[e.node]++
+			}
+		}
+		if len(calls) < 2 || slices.Max(slices.Collect(maps.Values(calls))) > 1 {
+			t.Errorf("the second round's calls by node: %v; want its reads spread over the nodes, in one call each", calls)
+		}
+	})
+}
+
 func TestRoundMakesOneCallToEachNode(t *testing.T) {
-	withBatches(t, func(r *roundsRig) {
+	withBatches(t, 1, func(r *roundsRig) {
 		r.queries.Go(func() {
 			day := &metastorev1.QueryMetadataRequest{TenantId: []string{"long"}, Query: "{}", EndTime: (24 * time.Hour).Milliseconds()}
 			if _, err := (&queryService{router: r.router}).QueryMetadata(r.t.Context(), day); err != nil {
@@ -87,42 +107,55 @@ func TestRoundMakesOneCallToEachNode(t *testing.T) {
 func TestReadsLeaveAFailedBatch(t *testing.T) {
 	for name, test := range map[string]struct {
 		prepare func(*roundsRig)
-		// pause is how long no further batch is sent. If it is 0, only some reads must have left the batch.
+		// pause is how long the tenants of group 5, which has no streams, stay out of batches. If all is false, other groups must not be affected.
 		pause time.Duration
+		all   bool
 	}{
 		"an older node": {func(r *roundsRig) {
 			r.setBefore(failing("QueryGroups", 1, status.Error(codes.Unimplemented, "unknown")))
-		}, time.Minute},
-		"a failed call": {func(r *roundsRig) { r.setBefore(failing("QueryGroups", 1, status.Error(codes.Unavailable, "broken"))) }, time.Second},
+		}, time.Minute, true},
+		"a failed call": {func(r *roundsRig) { r.setBefore(failing("QueryGroups", 1, status.Error(codes.Unavailable, "broken"))) }, 10 * time.Second, true},
 		"too large for one group": {func(r *roundsRig) {
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			r.aloneIn = []uint64{5} // the group without streams
-		}, 0},
+			r.aloneIn = []uint64{5}
+		}, time.Second, false},
+		"a failed group": {func(r *roundsRig) {
+			r.setBefore(func(e entry) error {
+				if e.call == "QueryStreams" && e.group == 5 {
+					return status.Error(codes.DeadlineExceeded, "no leader confirms the read")
+				}
+				return nil
+			})
+		}, 10 * time.Second, false},
 		"a moved range": {func(r *roundsRig) {
-			keyspace, point := clusterv1.BlockPoint(batchTenant(5), 1)
-			r.move(r.t, keyspace, point, 2+(r.truth.Lookup(keyspace, point).GetGroupId()+1)%4)
-		}, 0},
+			keyspace, point := clusterv1.BlockPoint(tenantIn(r.truth, 5), 1)
+			r.move(r.t, keyspace, point, 2)
+		}, 0, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withBatches(t, func(r *roundsRig) {
+			withBatches(t, 1, func(r *roundsRig) {
 				test.prepare(r)
 				close(r.gate)
 				r.queries.Wait()
-				if own := r.ownCalls(); own == 0 || (own == batchTenants) != (test.pause > 0) {
+				if own := r.ownCalls(); own == 0 || (own == batchTenants) != test.all {
 					t.Errorf("%d of %d tenants were read in calls of their own", own, batchTenants)
 				}
 				if test.pause == 0 {
 					return
 				}
-				calls := len(r.calls("QueryGroups"))
+				batched := func() bool {
+					calls := len(r.calls("QueryStreams"))
+					r.start(tenantIn(r.truth, 5), rigSegments)
+					return slices.ContainsFunc(r.calls("QueryStreams")[calls:], func(e entry) bool { return e.group == 5 })
+				}
 				time.Sleep(test.pause - time.Millisecond) // in simulated time
-				if r.start("b", rigSegments); len(r.calls("QueryGroups")) != calls {
-					t.Error("batches did not pause")
+				if batched() {
+					t.Error("the group did not stay out of batches")
 				}
 				time.Sleep(time.Millisecond)
-				if r.start("c", rigSegments); len(r.calls("QueryGroups")) != calls+1 {
-					t.Error("batches did not resume")
+				if !batched() {
+					t.Error("the group did not return to batches")
 				}
 			})
 		})
@@ -130,7 +163,7 @@ func TestReadsLeaveAFailedBatch(t *testing.T) {
 }
 
 func TestBatchOutlivesACallerThatLeft(t *testing.T) {
-	withBatches(t, func(r *roundsRig) {
+	withBatches(t, 1, func(r *roundsRig) {
 		ctx, cancel := context.WithCancel(r.t.Context())
 		r.queries.Go(func() {
 			if _, err := query(ctx, r.router, "gone"); status.Code(err) != codes.Canceled {

@@ -19,6 +19,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router/internal/backoff"
+	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
 // hanging makes nodes hang: their connections stay open, and nothing comes back.
@@ -243,6 +244,13 @@ func TestQueuedWritesAreResentOnlyAfterSilence(t *testing.T) {
 			})
 			began := time.Now()
 			var writes sync.WaitGroup
+			writes.Go(func() { // Calls that commit nothing do not count as progress.
+				for range 9 {
+					time.Sleep(100 * time.Millisecond) // in simulated time
+					_ = r.fanout.Run(t.Context(), fanout.ProbeCall, time.Second, []fanout.Span{fanout.AllStreams()},
+						func(context.Context, nodev1.NodeServiceClient, fanout.Part) (fanout.Take, error) { return nil, nil })
+				}
+			})
 			for i := range 100 {
 				writes.Go(func() {
 					if err := addBlock(t.Context(), r, newBlock("acme", 1, i)); err != nil {

@@ -51,11 +51,11 @@ type roundsRig struct {
 
 const rigSegments = 16
 
-func withRounds(t *testing.T, test func(*roundsRig)) { withRoundsOf(t, false, test) }
+func withRounds(t *testing.T, test func(*roundsRig)) { withRoundsOf(t, 1, false, test) }
 
-func withRoundsOf(t *testing.T, remote bool, test func(*roundsRig)) {
+func withRoundsOf(t *testing.T, replicas int, remote bool, test func(*roundsRig)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newFakeCluster(t, 4, 3, 1)
+		c := newFakeCluster(t, 4, 3, replicas)
 		nodes := Nodes(c)
 		if remote {
 			nodes = remoteNodes{c}

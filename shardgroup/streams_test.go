@@ -84,9 +84,13 @@ func TestGroupsAreQueriedTogether(t *testing.T) {
 			lo, hi := clusterv1.TenantSpan(tenant)
 			piece := m.Cover(clusterv1.Keyspace_KEYSPACE_TENANT, lo, hi)[0]
 			request := requests[piece.GroupID-dataGroup]
-			request.Queries = append(request.Queries, &nodev1.StreamsQuery{Query: &nodev1.QueryRequest{
-				GroupId: piece.GroupID, Ranges: []*clusterv1.RangeRef{piece.Ref}, Tenants: []string{tenant}, Selector: "{}", EndTime: 1 << 62,
-			}})
+			// The first of a tenant's queries covers none of its blocks, so the next one must not reuse its list of index shards.
+			point := clusterv1.TenantPoint(tenant, 2)
+			for _, ref := range []*clusterv1.RangeRef{m.Cover(piece.Ref.Keyspace, point, point+1)[0].Ref, piece.Ref, piece.Ref} {
+				request.Queries = append(request.Queries, &nodev1.StreamsQuery{Query: &nodev1.QueryRequest{
+					GroupId: piece.GroupID, Ranges: []*clusterv1.RangeRef{ref}, Tenants: []string{tenant}, Selector: "{}", EndTime: 1 << 62,
+				}})
+			}
 		}
 		ask := func(want ...bool) {
 			t.Helper()
@@ -101,8 +105,11 @@ func TestGroupsAreQueriedTogether(t *testing.T) {
 				}
 				for j := range got {
 					alone, err := node.Service().QueryBlocks(t.Context(), requests[i].GetQueries()[j].GetQuery())
-					if alone.Cost = got[j].Cost(); err != nil || !proto.Equal(got[j].GetBlocks(), alone) {
-						t.Errorf("together: %v; alone: %v, %v", got[j], alone, err)
+					if err != nil {
+						t.Fatal(err)
+					}
+					if alone.Cost = got[j].Cost(); !proto.Equal(got[j].GetBlocks(), alone) {
+						t.Errorf("together: %v; alone: %v", got[j], alone)
 					}
 				}
 			}

@@ -130,7 +130,7 @@ func (j *job) send(ctx context.Context, m *clusterv1.Map, p Part, node string, b
 	start := time.Now()
 	limited, cancel := ctx, context.CancelFunc(func() {})
 	if bound > 0 && j.call.toLeader() {
-		limited, cancel = j.giveUps.afterSilence(ctx, replicaKey{p.Group, node}, bound)
+		limited, cancel = j.giveUps.afterSilence(ctx, replicaCall{groupCall{p.Group, j.call.Name}, node}, bound)
 	} else if bound > 0 {
 		limited, cancel = context.WithTimeout(ctx, bound)
 	}

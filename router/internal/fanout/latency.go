@@ -88,8 +88,14 @@ type giveUps struct {
 	spent float64
 	// usual is the estimated 95th percentile of the latency of successful writes.
 	usual map[groupCall]time.Duration
-	// answered holds the time of each replica's last successful write.
-	answered map[replicaKey]time.Time
+	// completed holds the time of each replica's last successful call of each kind. The kinds are kept apart because some of them, such as a
+	// poll that finds no job, also succeed on a leader that can commit nothing.
+	completed map[replicaCall]time.Time
+}
+
+type replicaCall struct {
+	groupCall
+	node string
 }
 
 type groupCall struct {
@@ -110,8 +116,8 @@ func (g *giveUps) after(write groupCall, least time.Duration) time.Duration {
 }
 
 // afterSilence returns the context for one attempt of a write. The context is cancelled once the replica has completed none of this router's writes
-// for the given time. A replica that completes other writes does not hang, and a resent write would only go to the end of its group's queue.
-func (g *giveUps) afterSilence(ctx context.Context, replica replicaKey, silence time.Duration) (context.Context, context.CancelFunc) {
+// of that kind for the given time. A replica that completes other writes does not hang, and a resent write would only go to the end of its group's queue.
+func (g *giveUps) afterSilence(ctx context.Context, replica replicaCall, silence time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	var timer *time.Timer
 	g.mu.Lock() // The callback must not run before timer is set.
@@ -119,7 +125,7 @@ func (g *giveUps) afterSilence(ctx context.Context, replica replicaKey, silence 
 	timer = time.AfterFunc(silence, func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		if left := time.Until(g.answered[replica].Add(silence)); left > 0 && ctx.Err() == nil {
+		if left := time.Until(g.completed[replica].Add(silence)); left > 0 && ctx.Err() == nil {
 			timer.Reset(left)
 		} else {
 			cancel()
@@ -136,9 +142,9 @@ func (g *giveUps) took(write groupCall, node string, d time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.usual == nil {
-		g.usual, g.answered = map[groupCall]time.Duration{}, map[replicaKey]time.Time{}
+		g.usual, g.completed = map[groupCall]time.Duration{}, map[replicaCall]time.Time{}
 	}
-	g.usual[write], g.answered[replicaKey{write.group, node}] = towards95th(g.usual[write], d), time.Now()
+	g.usual[write], g.completed[replicaCall{write, node}] = towards95th(g.usual[write], d), time.Now()
 }
 
 func (g *giveUps) spend() {

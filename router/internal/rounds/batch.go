@@ -21,12 +21,14 @@ const (
 	longestBatched = 3 * time.Hour
 	// batchWait is how long a batch waits for a read that is missing, for example because the query's caller has given up.
 	batchWait = 5 * time.Millisecond
+	// failedPause is how long a group stays out of batches after its request has failed. A group that hangs delays the whole call.
+	failedPause = 10 * time.Second
 )
 
 // batch combines the reads of one round into one QueryGroups call for each remote node. Without it, a round would make a call for
 // almost every query, because a larger cluster has most tenants on other nodes.
 //
-// A batch only replaces the transport of a read's first attempt. Package fanout still chooses the replica, hedges and retries, and a
+// A batch takes reads only until it is sent, and only replaces their transport. Package fanout still chooses the replica, hedges and retries, and a
 // read that gets no response from the batch is sent in a call of its own.
 type batch struct {
 	rounds *Rounds
@@ -47,11 +49,8 @@ type nodeCall struct {
 	done      chan struct{}
 }
 
-// newBatch returns the batch of a round that is about to start, or nil while batching is paused.
+// newBatch returns the batch of a round that is about to start.
 func (r *Rounds) newBatch(current *round) *batch {
-	if r.batching.isPaused() {
-		return nil
-	}
 	b := &batch{rounds: r}
 	if m := r.fanout.Source.Map(); m != nil {
 		b.missing = len(fanout.Cover(m, []fanout.Span{fanout.AllStreams()}))
@@ -74,7 +73,7 @@ func (s *Seat) Ask(ctx context.Context, node nodev1.NodeServiceClient, p fanout.
 	if !isShort(s.query) {
 		return nil
 	}
-	responses := s.round.batch.read(ctx, node, p.Node, func(call *nodeCall) (request, first int) {
+	responses := s.round.batch.read(ctx, node, p, func(call *nodeCall) (request, first int) {
 		// The tenants of one group share a request, and so a read index round and a snapshot. Only such requests have no ranges of their own.
 		request = slices.IndexFunc(call.requests, func(r *nodev1.QueryStreamsRequest) bool {
 			return r.GroupId == p.Group && len(r.Ranges) == 0 && len(r.Queries) < nodev1.MaxStreamsQueries
@@ -97,7 +96,7 @@ func (b *batch) askStreams(
 	ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part, queries []*nodev1.StreamsQuery,
 ) (*nodev1.QueryStreamsResponse, error) {
 	asked := &nodev1.QueryStreamsRequest{GroupId: p.Group, Ranges: p.Refs, Queries: queries}
-	responses := b.read(ctx, node, p.Node, func(call *nodeCall) (request, first int) {
+	responses := b.read(ctx, node, p, func(call *nodeCall) (request, first int) {
 		call.requests = append(call.requests, asked)
 		return len(call.requests) - 1, 0
 	})
@@ -109,13 +108,13 @@ func (b *batch) askStreams(
 
 // read lets add put queries into the node's call, and waits for that call. The function add returns the position of the request and of
 // the first of these queries in it. The result is the request's responses from that query on, or nothing.
-func (b *batch) read(ctx context.Context, node nodev1.NodeServiceClient, id string, add func(*nodeCall) (request, first int)) []*nodev1.StreamsResponse {
+func (b *batch) read(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part, add func(*nodeCall) (request, first int)) []*nodev1.StreamsResponse {
 	if b == nil {
 		return nil
 	}
 	var request, first int
 	b.mu.Lock()
-	call := b.callTo(node, id)
+	call := b.callTo(node, p)
 	if call != nil {
 		call.reads++
 		request, first = add(call)
@@ -134,23 +133,23 @@ func (b *batch) read(ctx context.Context, node nodev1.NodeServiceClient, id stri
 }
 
 // callTo returns the call that a read can join, or nil. The caller holds the lock.
-func (b *batch) callTo(node nodev1.NodeServiceClient, id string) *nodeCall {
-	if b.missing == 0 || nodeclient.IsDirect(node) {
+func (b *batch) callTo(node nodev1.NodeServiceClient, p fanout.Part) *nodeCall {
+	if b.missing == 0 || nodeclient.IsDirect(node) || b.rounds.unbatched.has(p.Group) {
 		return nil
 	}
 	if b.calls == nil {
 		b.calls, b.timer = map[string]*nodeCall{}, time.AfterFunc(batchWait, b.send)
 	}
-	if b.calls[id] == nil {
-		b.calls[id] = &nodeCall{node: node, done: make(chan struct{})}
+	if b.calls[p.Node] == nil {
+		b.calls[p.Node] = &nodeCall{node: node, done: make(chan struct{})}
 	}
-	if call := b.calls[id]; len(call.requests) < nodev1.MaxGroupsRequests {
+	if call := b.calls[p.Node]; len(call.requests) < nodev1.MaxGroupsRequests {
 		return call
 	}
 	return nil
 }
 
-// send starts the calls. A node's only read is left to make its own call, which has no limits of size and gets a precise error.
+// send starts the calls. A node's only read is left to make its own call, which has higher size limits and gets a precise error.
 func (b *batch) send() {
 	b.mu.Lock()
 	calls := b.calls
@@ -165,7 +164,7 @@ func (b *batch) send() {
 	}
 }
 
-// call makes one node's call, and pauses batching if the call served less than half of its queries.
+// call makes one node's call, and keeps the groups for which it did not work out of the next batches.
 func (r *Rounds) call(ctx context.Context, call *nodeCall) {
 	defer close(call.done)
 	stack.Grow()
@@ -176,22 +175,50 @@ func (r *Rounds) call(ctx context.Context, call *nodeCall) {
 		call.responses = response.GetResponses()
 		return err
 	})
-	asked, served := 0, 0
-	for _, request := range call.requests {
-		asked += len(request.GetQueries())
-	}
-	for _, response := range call.responses {
-		for _, one := range response.GetResponses() {
-			if !isAlone(one) {
+	for i, request := range call.requests {
+		var responses []*nodev1.StreamsResponse
+		if i < len(call.responses) {
+			responses = call.responses[i].GetResponses()
+		}
+		served := 0
+		for _, response := range responses {
+			if !isAlone(response) {
 				served++
 			}
 		}
+		alone := max(0, len(request.GetQueries())-served)
+		r.batched.WithLabelValues("served").Add(float64(served))
+		r.batched.WithLabelValues("alone").Add(float64(alone))
+		switch {
+		case status.Code(err) == codes.Unimplemented:
+			r.unbatched.add(request.GetGroupId(), longPause)
+		case len(responses) == 0:
+			r.unbatched.add(request.GetGroupId(), failedPause)
+		case alone > 0 && len(request.GetRanges()) == 0: // A tenant was read in vain, and its next query is probably as large.
+			r.unbatched.add(request.GetGroupId(), shortPause)
+		}
 	}
-	r.batched.WithLabelValues("served").Add(float64(served))
-	r.batched.WithLabelValues("alone").Add(float64(max(0, asked-served)))
-	if status.Code(err) == codes.Unimplemented {
-		r.batching.pause(longPause)
-	} else if 2*served < asked {
-		r.batching.pause(shortPause)
+}
+
+// unbatched holds the groups that stay out of batches for a while.
+type unbatched struct {
+	mu    sync.Mutex
+	until map[uint64]time.Time
+}
+
+func (u *unbatched) add(group uint64, pause time.Duration) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.until == nil {
+		u.until = map[uint64]time.Time{}
 	}
+	if until := time.Now().Add(pause); until.After(u.until[group]) {
+		u.until[group] = until
+	}
+}
+
+func (u *unbatched) has(group uint64) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return time.Now().Before(u.until[group])
 }

@@ -35,9 +35,9 @@ const (
 	// gapPerGroup for each group beyond two, and at most longestGap: sharing saves more if there are many groups.
 	gapPerGroup, longestGap = 10 * time.Millisecond, 20 * time.Millisecond
 	// The delay is taken in steps. A CPU quota stops the process for most of a tenth of a second, and would otherwise use up the whole delay before
-	// the process has read a single further query.
-	gapStep = 2500 * time.Microsecond
-	// Rounds or batches are off for shortPause after one that served under half of its queries, and for longPause if a node lacks their RPC.
+	// the process has read a single further query. No further step starts after gapTimeout.
+	gapStep, gapTimeout = 2500 * time.Microsecond, 120 * time.Millisecond
+	// Sharing is off for shortPause after a round that served under half of its queries, and for longPause if a node lacks the QueryStreams RPC.
 	shortPause, longPause = time.Second, time.Minute
 )
 
@@ -56,33 +56,13 @@ type Rounds struct {
 	queries    *prometheus.CounterVec
 	sizes      prometheus.Histogram
 	batched    *prometheus.CounterVec
+	unbatched  unbatched
 
-	sharing, batching pauses
-
-	mu         sync.Mutex
-	inProgress int    // calls of Do that have not returned
-	running    int    // rounds that have started and not ended
-	next       *round // the round that has not started yet; nil if no query waits
-}
-
-// pauses holds the time until which rounds, or batches, are off.
-type pauses struct {
-	mu    sync.Mutex
-	until time.Time
-}
-
-func (p *pauses) pause(d time.Duration) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if until := time.Now().Add(d); until.After(p.until) {
-		p.until = until
-	}
-}
-
-func (p *pauses) isPaused() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return time.Now().Before(p.until)
+	mu          sync.Mutex
+	inProgress  int    // calls of Do that have not returned
+	running     int    // rounds that have started and not ended
+	next        *round // the round that has not started yet; nil if no query waits
+	pausedUntil time.Time
 }
 
 type round struct {
@@ -209,7 +189,7 @@ func (r *Rounds) join(query *nodev1.StreamsQuery) (seat *Seat, first bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.inProgress++
-	if r.inProgress == 1 && r.running == 0 || err != nil || len(key) > maxQueryBytes || r.sharing.isPaused() {
+	if r.inProgress == 1 && r.running == 0 || err != nil || len(key) > maxQueryBytes || time.Now().Before(r.pausedUntil) {
 		return nil, false
 	}
 	if r.next == nil {
@@ -253,18 +233,26 @@ func (r *Rounds) runFrom(ctx context.Context, current *round) {
 		} else {
 			pause = r.run(ctx, current)
 		}
-		r.sharing.pause(pause)
+		r.mu.Lock()
+		if until := time.Now().Add(pause); pause > 0 && until.After(r.pausedUntil) {
+			r.pausedUntil = until
+		}
+		r.mu.Unlock()
 		close(current.ended)
 		if groups := len(current.seats[0].parts); groups > 2 && len(current.seats) > 1 {
-			for left := min(time.Since(began), time.Duration(groups-2)*gapPerGroup, longestGap); left > 0; left -= gapStep {
-				time.Sleep(min(left, gapStep))
-			}
+			leaveGap(min(time.Since(began), time.Duration(groups-2)*gapPerGroup, longestGap))
 		}
 		r.mu.Lock()
 		if current, r.next = r.next, nil; current == nil {
 			r.running--
 		}
 		r.mu.Unlock()
+	}
+}
+
+func leaveGap(left time.Duration) {
+	for began := time.Now(); left > 0 && time.Since(began) < gapTimeout; left -= gapStep {
+		time.Sleep(min(left, gapStep))
 	}
 }
 

@@ -15,7 +15,8 @@ const (
 // gate makes the ReadIndex rounds of all groups of a busy node start together. More reads then share each round, and the messages of
 // the groups share frames, system calls and wake-ups of the peers, which are most of a round's cost.
 //
-// Slow rounds are the sign that the node or its peers lack CPU time. While rounds are fast, the gate stays open.
+// Slow rounds mostly mean that the node or its peers lack CPU time. A slow network also closes the gate, and then adds a quarter to
+// the duration of a round. While rounds are fast, the gate stays open.
 type gate struct {
 	mu      sync.Mutex
 	average time.Duration // moving average of the rounds' durations
