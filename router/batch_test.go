@@ -181,3 +181,27 @@ func TestBatchOutlivesACallerThatLeft(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyPagesAreBatchedWithinAProcess(t *testing.T) {
+	withRounds(t, func(r *roundsRig) {
+		r.start("first", rigSegments)
+		for tenant, panels := range map[string]int{"page": 3, "pair": 2} {
+			r.add(newBlock(tenant, 1, 100))
+			for panel := range panels {
+				r.queries.Go(func() {
+					request := &metastorev1.QueryMetadataRequest{TenantId: []string{tenant}, Query: fmt.Sprintf(`{service_name="%d"}`, panel)}
+					response, err := (&queryService{router: r.router}).QueryMetadata(r.t.Context(), request)
+					if err != nil || len(passed(t, response).GetBlocks()) != rigSegments+1 {
+						t.Errorf("panel %d of %s gets a wrong response: %v", panel, tenant, err)
+					}
+				})
+			}
+		}
+		synctest.Wait()
+		close(r.gate)
+		r.queries.Wait()
+		if page, pair := r.alone("page", tenantSpace), r.alone("pair", tenantSpace); page != 0 || pair != 2 {
+			t.Errorf("the page made %d calls of its own, and the two queries %d", page, pair)
+		}
+	})
+}

@@ -70,7 +70,12 @@ func (q *reading) run(whole context.Context, seat *rounds.Seat) (*rounds.Result,
 			}
 		}
 		return q.reader.Read(ctx, call, timeout, plan, q.cost, into, func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
-			response, err := q.ask(ctx, node, p, shared)
+			if shared != nil {
+				if response := shared.Ask(ctx, node, p, q.selection.ask(p, 0)); response != nil {
+					return func() error { return q.take(whole, nil, p.Group, response, p.Received(response.SizeVT())) }, nil
+				}
+			}
+			response, err := q.ask(ctx, node, p)
 			// Pass the request's context, because the context of a node call is cancelled before the responses are merged.
 			return func() error { return q.take(whole, node, p.Group, response, p.Received(response.SizeVT())) }, err
 		})
@@ -89,13 +94,8 @@ func (q *reading) run(whole context.Context, seat *rounds.Seat) (*rounds.Result,
 	return &rounds.Result{Blocks: blocks, Bytes: q.size.Used()}, nil
 }
 
-// ask sends the query to one node: in the batch of the seat's round if that is possible, and otherwise in a call of its own. The seat may be nil.
-func (q *reading) ask(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part, seat *rounds.Seat) (response *nodev1.StreamsResponse, err error) {
-	if seat != nil {
-		if response = seat.Ask(ctx, node, p, q.selection.ask(p, 0)); response != nil {
-			return response, nil
-		}
-	}
+// ask sends the query to one node, in a call that is not shared with other queries.
+func (q *reading) ask(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (response *nodev1.StreamsResponse, err error) {
 	limit := q.size.Limit(ctx, node)
 	response = &nodev1.StreamsResponse{}
 	if request := q.selection.ask(p, limit.Bytes); q.labels != nil {
@@ -107,7 +107,7 @@ func (q *reading) ask(ctx context.Context, node nodev1.NodeServiceClient, p fano
 	return response, limit.Explain(err)
 }
 
-// take stores a group's response, which has the given size. The node is nil if the response came in a shared round.
+// take stores a group's response, which has the given size. The node is nil if the response came in a shared call.
 func (q *reading) take(ctx context.Context, node nodev1.NodeServiceClient, group uint64, response *nodev1.StreamsResponse, bytes int) error {
 	q.cost.Answered(group, response.Cost())
 	if q.labels != nil {

@@ -21,6 +21,9 @@ const (
 	longestBatched = 3 * time.Hour
 	// batchWait is how long a batch waits for a read that is missing, for example because the query's caller has given up.
 	batchWait = 5 * time.Millisecond
+	// leastPanels is how many queries of a round must ask for one tenant and time range to be batched even for the node in this process. That
+	// saves no call, but the queries then find the tenant's index shards only once.
+	leastPanels = 3
 	// failedPause is how long a group stays out of batches after its request has failed. A group that hangs delays the whole call.
 	failedPause = 10 * time.Second
 )
@@ -32,11 +35,22 @@ const (
 // read that gets no response from the batch is sent in a call of its own.
 type batch struct {
 	rounds *Rounds
+	pages  map[page]int // number of queries; not changed once the round has started
 
 	mu      sync.Mutex
 	missing int                  // reads that have not arrived yet; 0 once the batch is sent
 	calls   map[string]*nodeCall // by node id
 	timer   *time.Timer          // set together with calls
+}
+
+// page is what the queries for the panels of one page have in common.
+type page struct {
+	tenant     string
+	start, end int64
+}
+
+func pageOf(query *nodev1.StreamsQuery) page {
+	return page{query.GetQuery().GetTenants()[0], query.GetQuery().GetStartTime(), query.GetQuery().GetEndTime()}
 }
 
 // nodeCall is the part of a batch that goes to one node.
@@ -51,13 +65,14 @@ type nodeCall struct {
 
 // newBatch returns the batch of a round that is about to start.
 func (r *Rounds) newBatch(current *round) *batch {
-	b := &batch{rounds: r}
+	b := &batch{rounds: r, pages: map[page]int{}}
 	if m := r.fanout.Source.Map(); m != nil {
 		b.missing = len(fanout.Cover(m, []fanout.Span{fanout.AllStreams()}))
 	}
 	for _, query := range current.queries {
 		if isShort(query) {
 			b.missing++
+			b.pages[pageOf(query)]++
 		}
 	}
 	return b
@@ -70,10 +85,12 @@ func isShort(query *nodev1.StreamsQuery) bool {
 
 // Ask sends the query's request for one Part in the batch of its round. It returns nil if the caller must call the node itself.
 func (s *Seat) Ask(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part, own *nodev1.QueryRequest) *nodev1.StreamsResponse {
-	if !isShort(s.query) {
+	b := s.round.batch
+	if b == nil || !isShort(s.query) {
 		return nil
 	}
-	responses := s.round.batch.read(ctx, node, p, func(call *nodeCall) (request, first int) {
+	joins := !nodeclient.IsDirect(node) || b.pages[pageOf(s.query)] >= leastPanels
+	responses := b.read(ctx, node, p, joins, func(call *nodeCall) (request, first int) {
 		// The tenants of one group share a request, and so a read index round and a snapshot. Only such requests have no ranges of their own.
 		request = slices.IndexFunc(call.requests, func(r *nodev1.QueryStreamsRequest) bool {
 			return r.GroupId == p.Group && len(r.Ranges) == 0 && len(r.Queries) < nodev1.MaxStreamsQueries
@@ -96,7 +113,7 @@ func (b *batch) askStreams(
 	ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part, queries []*nodev1.StreamsQuery,
 ) (*nodev1.QueryStreamsResponse, error) {
 	asked := &nodev1.QueryStreamsRequest{GroupId: p.Group, Ranges: p.Refs, Queries: queries}
-	responses := b.read(ctx, node, p, func(call *nodeCall) (request, first int) {
+	responses := b.read(ctx, node, p, !nodeclient.IsDirect(node), func(call *nodeCall) (request, first int) {
 		call.requests = append(call.requests, asked)
 		return len(call.requests) - 1, 0
 	})
@@ -107,14 +124,20 @@ func (b *batch) askStreams(
 }
 
 // read lets add put queries into the node's call, and waits for that call. The function add returns the position of the request and of
-// the first of these queries in it. The result is the request's responses from that query on, or nothing.
-func (b *batch) read(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part, add func(*nodeCall) (request, first int)) []*nodev1.StreamsResponse {
+// the first of these queries in it. The result is the request's responses from that query on, or nothing. If joins is
+// false, read only notes that the batch need not wait for this read.
+func (b *batch) read(
+	ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part, joins bool, add func(*nodeCall) (request, first int),
+) []*nodev1.StreamsResponse {
 	if b == nil {
 		return nil
 	}
 	var request, first int
 	b.mu.Lock()
-	call := b.callTo(node, p)
+	var call *nodeCall
+	if joins {
+		call = b.callTo(node, p)
+	}
 	if call != nil {
 		call.reads++
 		request, first = add(call)
@@ -134,7 +157,7 @@ func (b *batch) read(ctx context.Context, node nodev1.NodeServiceClient, p fanou
 
 // callTo returns the call that a read can join, or nil. The caller holds the lock.
 func (b *batch) callTo(node nodev1.NodeServiceClient, p fanout.Part) *nodeCall {
-	if b.missing == 0 || nodeclient.IsDirect(node) || b.rounds.unbatched.has(p.Group) {
+	if b.missing == 0 || b.rounds.unbatched.has(p.Group) {
 		return nil
 	}
 	if b.calls == nil {
