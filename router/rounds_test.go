@@ -13,6 +13,7 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/router/internal/backoff"
 )
 
 // QueryStreams leaves queries alone in the groups that the field aloneIn lists.
@@ -217,6 +218,24 @@ func TestSharedRoundsLeaveAGap(t *testing.T) {
 		r.queries.Wait()
 		if three := time.Since(began); two != 40*time.Millisecond || three != 70*time.Millisecond {
 			t.Errorf("two rounds end after %v, and the third after %v: want a gap of 10 ms only before the third", two, three)
+		}
+	})
+}
+
+// A query that arrives in the gap after a round joins the next round, even if it is the router's only query.
+func TestOnlyQueryJoinsDuringAGap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, 4, 3, 1)
+		r := &roundsRig{fakeCluster: c, t: t, router: c.start(t, Options{})}
+		r.setBefore(func(e entry) error { return backoff.Wait(e.ctx, 20*time.Millisecond) })
+		for _, tenant := range []string{"a", "b", "c", "d"} {
+			r.start(tenant, 0)
+		}
+		r.queries.Wait()
+		r.start("e", 0)
+		r.queries.Wait()
+		if idle, inGap := r.alone("a", streamSpace), r.alone("e", streamSpace); idle != 3 || inGap != 0 {
+			t.Errorf("a query called %d groups with streams itself on an idle router, and %d in a gap: want 3 and 0", idle, inGap)
 		}
 	})
 }
