@@ -29,7 +29,8 @@ const (
 )
 
 // batch combines the reads of one round into one QueryGroups call for each remote node. Without it, a round would make a call for
-// almost every query, because a larger cluster has most tenants on other nodes.
+// almost every query, because a larger cluster has most tenants on other nodes. The node in this process gets such a call only for the
+// queries of a page; see leastPanels.
 //
 // A batch takes reads only until it is sent, and only replaces their transport. Package fanout still chooses the replica, hedges and retries, and a
 // read that gets no response from the batch is sent in a call of its own.

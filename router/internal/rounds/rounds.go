@@ -5,7 +5,7 @@
 //	queries   a     b c d        e
 //	rounds    |──1──|──2─────────|──3──|      a: 1   b, c, d: 2   e: 3
 //
-// Identical queries of a round share their whole result, and its reads on one remote node share a call (batch.go).
+// Identical queries of a round share their whole result, and its reads on one node may share a call (batch.go).
 // See "Shared rounds" in router/DESIGN.md.
 package rounds
 
@@ -106,7 +106,7 @@ func New(fanout *fanout.Fanout, background *tasks.Group) *Rounds {
 		}),
 		batched: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_batched_reads_total",
-			Help: "Reads of one group for one query that shared a call to another node, by outcome: served, or alone (the read had to be sent again).",
+			Help: "Reads of one group for one query that shared a call to a node, by outcome: served, or alone (the read had to be sent again).",
 		}, []string{"outcome"}),
 	}
 }
