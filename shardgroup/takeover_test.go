@@ -160,8 +160,8 @@ func TestUpgradedClustersHaveTakenOver(t *testing.T) {
 				}
 				cl.reported(blocks)
 				takeOver := &nodev1.OperateRequest{Action: &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}}
-				if _, err := cl.operate(takeOver); status.Code(err) != codes.FailedPrecondition {
-					t.Errorf("a cluster of format 1 recorded it: %v", err)
+				if _, err := cl.operate(takeOver); err != nil || cl.state().GetMap().GetCluster().GetTakenOverAt() != 0 {
+					t.Errorf("a cluster of format 1 failed, or recorded it: %v", err)
 				}
 				wait.For(t, "the node to be registered with its build", func() bool {
 					return cl.state().GetMap().GetNodes()[0].GetMaxFormat() == clusterv1.MaxFormat

@@ -88,6 +88,10 @@ func (c *Controller) Operate(ctx context.Context, request *nodev1.OperateRequest
 		*nodev1.OperateRequest_AskComparisons:
 		return o.safeguard(ctx)
 	case *nodev1.OperateRequest_TakeOver:
+		if cluster := o.picture.Map.GetCluster(); !cluster.Supports(clusterv1.FeatureTakeOver) {
+			// The directory cannot record a takeover in this format, so only the bucket's owner record changes.
+			return &nodev1.OperateResponse{MapVersion: cluster.GetMapVersion()}, nil
+		}
 		return o.change(ctx, []string{"dead letters and placement rules in the bucket now belong to this cluster: no other metastore may use them"},
 			&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_TakeOver{TakeOver: action.TakeOver}})
 	case *nodev1.OperateRequest_ActivateFormat:

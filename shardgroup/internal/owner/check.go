@@ -131,7 +131,9 @@ func (g *Guard) adopt(s sighting, claimErr error) {
 		}
 		// A node without a cluster remembers nothing, so that an operator can still free the bucket for a new cluster. A record is stored only if it differs
 		// from this node's previous read. Otherwise nodes with different buckets would keep overwriting each other's Memory.
-		if s.cluster != nil && !bytes.Equal(s.found.content, g.lastContent) {
+		// The exception is the cluster's own record, which replaces what a node with a wrong bucket has spread.
+		misled := s.found.isOf(s.cluster) && !s.remembered.isOf(s.cluster)
+		if s.cluster != nil && (misled || !bytes.Equal(s.found.content, g.lastContent)) {
 			g.memory.remember(s.found, s.started)
 			g.lastContent = s.found.content
 		}
@@ -218,11 +220,14 @@ func (g *Guard) succeed(s sighting, request *nodev1.OperateRequest) (*record, []
 	if restore.Open() && s.cluster.Supersedes(restore.GetClusterId()) && old != nil && !old.Mirror {
 		next.supersede(old) // the command that created the cluster may not have seen this owner
 	}
-	// The index need not be compared with the bucket: a restore in progress ends by catching up with it, and `skerry mirror finish` has verified it.
-	if restore.Open() || request.GetAfresh() || old != nil && old.Mirror && endsMirror(request) {
+	// The index need not be compared with the bucket if `skerry mirror finish` has verified it.
+	if request.GetAfresh() || old != nil && old.Mirror && endsMirror(request) {
 		return next, []string{step}
 	}
 	next.CheckBefore = time.Now().UTC()
+	if restore.Open() { // A catch-up makes the comparison needless, but the operator may finish the restore without one.
+		return next, []string{step}
+	}
 	return next, []string{step, "skerry doctor warns if the bucket holds blocks that the index lacks; to add them: skerry rebuild"}
 }
 

@@ -176,12 +176,12 @@ func TestWhichTakeOversAreChecked(t *testing.T) {
 		request           *nodev1.OperateRequest
 		checked           bool
 	}{
-		"of a cluster":      {request: &nodev1.OperateRequest{Actor: "skerry mirror finish"}, checked: true},
-		"of a mirror":       {mirror: true, request: &nodev1.OperateRequest{}, checked: true},
-		"mirror finish":     {mirror: true, request: &nodev1.OperateRequest{Actor: "skerry mirror finish"}},
-		"signed finish":     {mirror: true, request: &nodev1.OperateRequest{Actor: "anna", Reason: "the switch from Pyroscope's metastore is complete"}},
-		"before a catch-up": {restoring: true, request: &nodev1.OperateRequest{}},
-		"afresh":            {request: &nodev1.OperateRequest{Afresh: true}},
+		"of a cluster":       {request: &nodev1.OperateRequest{Actor: "skerry mirror finish"}, checked: true},
+		"of a mirror":        {mirror: true, request: &nodev1.OperateRequest{}, checked: true},
+		"mirror finish":      {mirror: true, request: &nodev1.OperateRequest{Actor: "skerry mirror finish"}},
+		"signed finish":      {mirror: true, request: &nodev1.OperateRequest{Actor: "anna", Reason: "the switch from Pyroscope's metastore is complete"}},
+		"without a catch-up": {restoring: true, request: &nodev1.OperateRequest{}, checked: true},
+		"afresh":             {request: &nodev1.OperateRequest{Afresh: true}},
 	} {
 		bucket, c := newBucket(t), serving()
 		put(t, bucket, record{ClusterID: uuid.NewString(), Mirror: test.mirror})

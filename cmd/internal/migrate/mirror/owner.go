@@ -1,12 +1,15 @@
 package mirror
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
 
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -53,30 +56,65 @@ func (m *Mirror) mayReclaim(ctx context.Context, id string) error {
 	return err
 }
 
-// Nodes read the owner record every 10 s, and report within reportDelay what they have read.
-const reportDelay, releaseTimeout = 3 * time.Second, 20 * time.Second
+// Nodes read the owner record every readInterval, and report within reportDelay what they have read.
+const readInterval, reportDelay, releaseTimeout = 10 * time.Second, 3 * time.Second, 20 * time.Second
 
-// withdraw undoes the start of a mirror. earlier is the content of the owner record from before, or nil if there was none.
-func (m *Mirror) withdraw(ctx context.Context, id string, earlier []byte) error {
-	if earlier != nil {
-		return errors.Join(m.options.Bucket.Put(ctx, ownerName, earlier), m.remove(ctx, stateName))
+// earlier holds the contents of the objects that the start of a mirror replaces. Each is nil if there was none.
+type earlier struct {
+	owner, state []byte
+	// remembered is the owner record that the nodes obey while the bucket has none.
+	remembered []byte
+}
+
+// rememberedOwner returns the last owner record that Skerry's nodes have seen, or nil.
+func (m *Mirror) rememberedOwner(ctx context.Context) ([]byte, error) {
+	response, err := m.skerry.admin.ClusterState(ctx, &adminv1.ClusterStateRequest{})
+	var newest *nodev1.OwnerMemory
+	for _, node := range response.GetState().GetNodes() {
+		if memory := node.GetReport().GetOwnerMemory(); memory.GetSeenAt() > newest.GetSeenAt() {
+			newest = memory
+		}
 	}
-	released := newOwnerRecord(id)
-	released.Released = true
-	if err := errors.Join(writeJSON(ctx, m.options.Bucket, ownerName, &released), m.remove(ctx, stateName)); err != nil {
+	return newest.GetRecord(), err
+}
+
+// withdraw undoes the start of a mirror, in the bucket and in the memory of the nodes.
+func (m *Mirror) withdraw(ctx context.Context, id string, was earlier) error {
+	err := m.withdrawOwner(ctx, id, was)
+	if was.state != nil {
+		return errors.Join(err, m.options.Bucket.Put(ctx, stateName, was.state))
+	}
+	return errors.Join(err, m.remove(ctx, stateName))
+}
+
+func (m *Mirror) withdrawOwner(ctx context.Context, id string, was earlier) (err error) {
+	if was.owner != nil {
+		return m.options.Bucket.Put(ctx, ownerName, was.owner)
+	}
+	// Nodes remember a record that vanishes, so they must first read what they are to remember. That includes the nodes
+	// of the remembered owner, which this command cannot ask.
+	content, pause := was.remembered, readInterval+reportDelay
+	if len(content) == 0 {
+		released := newOwnerRecord(id)
+		released.Released = true
+		pause = reportDelay
+		if content, err = json.Marshal(released); err != nil {
+			return err
+		}
+	}
+	if err := m.options.Bucket.Put(ctx, ownerName, content); err != nil {
 		return err
 	}
 	// Delete the record once the nodes have read it, because nodes of older releases suspend their work on the bucket for as long as it exists.
 	for started := time.Now(); time.Since(started) < releaseTimeout; {
-		if err := sleep(ctx, reportDelay); err != nil {
+		if err := sleep(ctx, pause); err != nil {
 			return err
 		}
 		if holding, _, err := m.holders(ctx, id); err == nil && len(holding) == 0 {
 			break
 		}
 	}
-	var now ownerRecord
-	if _, err := readJSON(ctx, m.options.Bucket, ownerName, &now); err != nil || now.ClusterID != id {
+	if now, err := readJSON(ctx, m.options.Bucket, ownerName, &ownerRecord{}); err != nil || !bytes.Equal(now, content) {
 		return err
 	}
 	return m.remove(ctx, ownerName)

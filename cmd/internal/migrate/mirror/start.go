@@ -28,7 +28,8 @@ func (m *Mirror) start(ctx context.Context, finishing bool) error {
 	if err != nil {
 		return err
 	}
-	if _, err := readJSON(ctx, m.options.Bucket, stateName, &record); err != nil {
+	stateContent, err := readJSON(ctx, m.options.Bucket, stateName, &record)
+	if err != nil {
 		return err
 	}
 	same := record.Cluster == cluster && record.ToSkerry == m.toSkerry()
@@ -61,7 +62,7 @@ func (m *Mirror) start(ctx context.Context, finishing bool) error {
 		return fmt.Errorf("another Skerry cluster, %s, owns the bucket; if that cluster is permanently stopped, delete %s; nothing was changed",
 			owner.ClusterID, ownerName)
 	default:
-		err = m.begin(ctx, cluster, ownerContent)
+		err = m.begin(ctx, cluster, earlier{owner: ownerContent, state: stateContent})
 	}
 	if err != nil {
 		return err
@@ -76,7 +77,10 @@ func (m *Mirror) start(ctx context.Context, finishing bool) error {
 
 // begin starts a new mirror. If the nodes do not confirm that they have suspended their work on the bucket, it restores the
 // earlier owner record.
-func (m *Mirror) begin(ctx context.Context, cluster string, earlierOwner []byte) error {
+func (m *Mirror) begin(ctx context.Context, cluster string, was earlier) (err error) {
+	if was.remembered, err = m.rememberedOwner(ctx); err != nil {
+		return fmt.Errorf("%w; nothing was changed", err)
+	}
 	record := stateRecord{ID: uuid.NewString(), Started: time.Now(), Cluster: cluster, ToSkerry: m.toSkerry()}
 	owner := newOwnerRecord(record.ID)
 	if !m.toSkerry() {
@@ -93,7 +97,7 @@ func (m *Mirror) begin(ctx context.Context, cluster string, earlierOwner []byte)
 	if err := m.state.claim(ctx); err != nil {
 		return err
 	}
-	err := writeJSON(ctx, m.options.Bucket, ownerName, &owner)
+	err = writeJSON(ctx, m.options.Bucket, ownerName, &owner)
 	if err == nil {
 		err = m.awaitHold(ctx, record.ID)
 	}
@@ -105,7 +109,7 @@ func (m *Mirror) begin(ctx context.Context, cluster string, earlierOwner []byte)
 	}
 	undo, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
-	if undone := m.withdraw(undo, record.ID, earlierOwner); undone != nil {
+	if undone := m.withdraw(undo, record.ID, was); undone != nil {
 		return fmt.Errorf("%w; undoing the start also failed, so %s may still name the mirror as the bucket's owner: %w", err, ownerName, undone)
 	}
 	return fmt.Errorf("%w; nothing was changed", err)
