@@ -13,6 +13,7 @@ import (
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/router/internal/fanout"
 	"github.com/skerrydb/skerry/router/internal/merge"
 )
@@ -101,22 +102,15 @@ func (s *tenantService) DeleteTenant(ctx context.Context, request *metastorev1.D
 		return nil, status.Errorf(codes.InvalidArgument, "tenant_id has %d bytes; it must be valid UTF-8 and have at most %d bytes",
 			len(tenant), metastorev1.MaxTenantBytes)
 	}
+	if err := s.router.admin.CheckNotRestoring(ctx, fanout.DeleteTenantCall); err != nil {
+		return nil, err
+	}
 	now, err := s.router.fanout.Now(ctx, s.router.options.QueryBudget/2)
 	if err != nil {
 		return nil, err
 	}
-	until := uint64(now.UnixMilli())
-	// Delete in the streams first. A stream's group that does not know of the deletion yet may compact segments from before and
-	// after the deletion time into one block. The tenant's group would refuse that block if it already knew of the deletion.
-	for _, where := range []fanout.Span{fanout.AllStreams(), fanout.TenantSpan(tenant)} {
-		err := s.router.fanout.Run(ctx, fanout.DeleteTenantCall, s.router.options.QueryBudget/2, []fanout.Span{where},
-			func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
-				_, err := node.DeleteTenant(ctx, &nodev1.DeleteTenantRequest{GroupId: p.Group, Ranges: p.Refs, Tenant: tenant, Until: until})
-				return nil, err
-			})
-		if err != nil {
-			return nil, err
-		}
+	if err := s.router.admin.Delete(ctx, &raftlogv1.DeletedService{Tenant: tenant, Until: uint64(now.UnixMilli())}, false); err != nil {
+		return nil, err
 	}
 	// SetTrailer fails only outside a gRPC call, where trailers are not read.
 	_ = grpc.SetTrailer(ctx, metadata.Pairs(DeletedUntilTrailer, now.UTC().Format(deletedUntilFormat)))

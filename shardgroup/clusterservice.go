@@ -146,7 +146,19 @@ func (s service) Operate(ctx context.Context, request *nodev1.OperateRequest) (*
 		}
 		return &nodev1.OperateResponse{MapVersion: s.node.cluster.Maps.Version()}, nil
 	}
+	recorder := s.node.features.recorder
+	if id := request.GetApplyRecord(); id != "" {
+		deletion, err := recorder.Deletion(ctx, id)
+		return &nodev1.OperateResponse{RecordedDeletion: deletion}, fault.ToStatus(err, clusterv1.DirectoryGroup)
+	}
+	if id := request.GetLeaveOutRecord(); id != "" && !request.GetDryRun() {
+		err := recorder.LeaveOut(ctx, id, "by the operator "+request.GetActor())
+		return &nodev1.OperateResponse{Changed: true}, fault.ToStatus(err, clusterv1.DirectoryGroup)
+	}
 	answer, err := c.Operate(ctx, request)
+	if err == nil && request.GetAdvanceRestoration().GetState() == clusterv1.Restoration_STATE_DONE && !request.GetDryRun() {
+		recorder.Restored(ctx)
+	}
 	if err == nil && request.GetTakeOver() != nil {
 		return s.node.bucket.CompleteTakeOver(ctx, request, answer)
 	}

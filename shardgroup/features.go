@@ -17,6 +17,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/objectcheck"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/shardgroup/internal/reads"
+	"github.com/skerrydb/skerry/shardgroup/internal/recorder"
 	"github.com/skerrydb/skerry/shardgroup/internal/relay"
 	"github.com/skerrydb/skerry/shardgroup/internal/sweeper"
 	"github.com/skerrydb/skerry/shardgroup/internal/writes"
@@ -34,15 +35,20 @@ type features struct {
 	*moves.Moves
 	*deadletters.DeadLetters
 	*backups.Backups
-	gaps    *gaps.Finder
-	objects *objectcheck.Checker
+	recorder *recorder.Recorder
+	gaps     *gaps.Finder
+	objects  *objectcheck.Checker
 }
 
 // wireFeatures makes the features and registers their metrics. None of them runs before a replica starts.
 func (n *Node) wireFeatures() {
 	o, f, clock := n.options, &n.features, n.clock.Clock
+	f.recorder = recorder.New(recorder.Options{
+		Groups: n.groups, Cluster: n.cluster, Bucket: n.bucket, Interval: 5 * o.HeartbeatInterval,
+	}, n.log.Named("recorder"))
 	f.Writes = writes.New(writes.Options{
 		Groups: n.groups, Cluster: n.cluster, Disk: n.disk, Bucket: n.bucket, Placement: &n.adaptive, Meter: n.meter, Brake: &n.brake,
+		Recorder: f.recorder,
 	})
 	f.Reads = reads.New(reads.Options{
 		MaxReads: o.MaxReads, MaxQueuedReads: o.MaxQueuedReads, MaxAnswersBytes: o.MaxAnswersBytes, QueryTimeout: o.QueryTimeout, Overrides: n.overrides,
@@ -50,6 +56,7 @@ func (n *Node) wireFeatures() {
 	}, n.log.Named("reads"))
 	f.Deletions = deletions.New(deletions.Options{
 		Groups: n.groups, Peers: n.peers, Cluster: n.cluster, Clock: clock, Bucket: n.bucket, Interval: 5 * o.HeartbeatInterval,
+		Recorder: f.recorder,
 	}, n.log)
 	f.Relays = relay.New(relay.Options{
 		Groups: n.groups, Peers: n.peers, Reads: f.Reads, Cluster: n.cluster, Clock: clock, Disk: n.disk, Backups: n.scans, Meter: n.meter,
@@ -113,6 +120,7 @@ func (n *Node) RecoverDeadLetters(bucket objects.Bucket, interval time.Duration)
 		return err
 	}
 	n.background.Go(func() { n.features.DeadLetters.Run(n.life) })
+	n.background.Go(func() { n.features.recorder.Run(n.life) })
 	n.background.Go(func() { n.features.objects.Run(n.life, n.groups, n.options.ObjectCheckInterval) })
 	return nil
 }

@@ -23,6 +23,7 @@ func (n *Node) report(ctx context.Context) *nodev1.NodeReport {
 		MoveRest:        n.features.Moves.Rest(),
 		Bucket:          n.bucket.Report(),
 		OwnerMemory:     n.bucket.State(), BucketClaimError: n.bucket.ClaimError(), UnindexedObject: n.features.gaps.Gap(),
+		RecordError:  n.features.recorder.Failure(),
 		BrokenBlocks: n.features.objects.Broken(),
 	}
 	if report.Retention != nil {

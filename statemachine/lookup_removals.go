@@ -1,11 +1,16 @@
 package statemachine
 
 import (
+	"context"
+	"errors"
+	"math"
 	"slices"
 
 	"github.com/oklog/ulid/v2"
+	"github.com/prometheus/prometheus/model/labels"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/deletions"
 	"github.com/skerrydb/skerry/statemachine/index"
@@ -73,4 +78,51 @@ func (v View) MayProduce(tenant string, shard, level uint32, id ulid.ULID) (bool
 	}
 	head, err := v.headOf(tenant, shard)
 	return level > heads.Level && slices.ContainsFunc(head.Blocks, func(b heads.Block) bool { return b.ID.Time() == id.Time() }), err
+}
+
+// EachDeletion calls fn for each deletion that the group knows, once for each keyspace. The service is empty for a whole tenant.
+func (v View) EachDeletion(fn func(tenant, service string, until uint64)) (err error) {
+	for _, keyspace := range deletions.Keyspaces {
+		err = errors.Join(err, deletions.Each(v.tx, keyspace, nil, func(tenant string, row *raftlogv1.Deletion) {
+			if row.GetUntil() > 0 {
+				fn(tenant, "", row.GetUntil())
+			}
+			for _, s := range row.GetServices() {
+				fn(tenant, s.GetService(), s.GetUntil())
+			}
+		}))
+	}
+	return err
+}
+
+// WouldDelete returns a bool: whether queries find data in the group that a deletion would remove. The service is empty
+// for a whole tenant.
+type WouldDelete struct {
+	Context         context.Context
+	Ranges          []*clusterv1.RangeRef
+	Tenant, Service string
+	Until           uint64
+}
+
+func (q WouldDelete) read(v *view) (any, error) {
+	all := BlockQuery{Tenants: []string{q.Tenant}, Start: math.MinInt64, End: math.MaxInt64}
+	if q.Service != "" {
+		all.Matchers = []*labels.Matcher{labels.MustNewMatcher(labels.MatchEqual, "service_name", q.Service)}
+	}
+	found := false
+	visit := func(encoded []byte) error {
+		block := &metastorev1.BlockMeta{}
+		if err := block.UnmarshalVT(encoded); err != nil {
+			return err
+		}
+		id, err := metastorev1.ParseID(block.GetId())
+		found = found || id.Time() <= q.Until
+		return err
+	}
+	_, err := search(v.blocks(q.Context, q.Ranges...), all, func(ctx context.Context, of index.Query) (*index.BlockSearch, error) {
+		of.Visit = visit
+		of.VisitUntil = q.Until
+		return v.index.SearchBlocks(ctx, of)
+	})
+	return found, err
 }

@@ -348,7 +348,7 @@ groups:
         expr: |-
           max by (cluster, namespace, job) (
             rate(skerry_objects_operation_failures_total{job=~".*skerry.*"}[5m]) / rate(skerry_objects_operations_total{job=~".*skerry.*"}[5m]) > 0.2
-            or skerry_cluster_findings{job=~".*skerry.*", code=~"placement-rules-old|bucket-claim-fails"}
+            or skerry_cluster_findings{job=~".*skerry.*", code=~"placement-rules-old|bucket-claim-fails|deletion-not-recorded"}
           )
         for: 15m
         keep_firing_for: 2m

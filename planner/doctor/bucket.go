@@ -61,15 +61,19 @@ func (d *diagnosis) bucket() {
 	}
 }
 
-// claims reports two problems: the bucket's owner record cannot be written, or the cluster has taken over a bucket with blocks that its index lacks.
+// claims reports that the record of the bucket's owner or of a deletion cannot be written, or that
+// the cluster has taken over a bucket with blocks that its index lacks.
 func (d *diagnosis) claims() {
-	var failing alike
+	var failing, unrecorded alike
 	for _, n := range d.Nodes {
 		if !n.Alive {
 			continue
 		}
 		if why := n.Report.GetBucketClaimError(); why != "" {
 			failing.add(n.ID, "the bucket's owner record, skerry-owner.json, cannot be written: "+why)
+		}
+		if why := n.Report.GetRecordError(); why != "" {
+			unrecorded.add(n.ID, "the record of a deletion cannot be written into the bucket: "+why)
 		}
 		if object := n.Report.GetUnindexedObject(); object != "" {
 			d.find(warning, "bucket-not-indexed", "cluster", "this cluster has taken over a bucket with blocks that its index lacks, such as "+object,
@@ -81,6 +85,11 @@ func (d *diagnosis) claims() {
 	for _, same := range failing.all {
 		d.find(warning, "bucket-claim-fails", same.subject(), same.text, "without the record, a second cluster on this bucket may delete objects too",
 			"run skerry check bucket with the node's settings; to write the record without a condition: skerry dlq take-over")
+	}
+	for _, same := range unrecorded.all {
+		d.find(warning, "deletion-not-recorded", same.subject(), same.text,
+			"a restore would bring the deleted data back, and the groups that know the deletion have no objects deleted",
+			"let the nodes write the objects skerry-record-*; run skerry check bucket with the node's settings")
 	}
 }
 

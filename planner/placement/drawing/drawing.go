@@ -178,6 +178,8 @@ func (d *Drawing) node(id string, words []string) error {
 			view.Report.Bucket.Missing = true
 		case "claim":
 			view.Report.BucketClaimError = value
+		case "record":
+			view.Report.RecordError = value
 		case "unindexed":
 			view.Report.UnindexedObject = value
 		case "absent", "resized", "fails_compaction":

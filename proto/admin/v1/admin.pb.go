@@ -615,6 +615,7 @@ type RemoveBlocksRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 1,000 blocks of one tenant and shard.
 	Blocks        *v13.RemoveBlocks `protobuf:"bytes,1,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	Cause         v11.RemovalCause  `protobuf:"varint,2,opt,name=cause,proto3,enum=skerry.node.v1.RemovalCause" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -654,6 +655,13 @@ func (x *RemoveBlocksRequest) GetBlocks() *v13.RemoveBlocks {
 		return x.Blocks
 	}
 	return nil
+}
+
+func (x *RemoveBlocksRequest) GetCause() v11.RemovalCause {
+	if x != nil {
+		return x.Cause
+	}
+	return v11.RemovalCause(0)
 }
 
 type RemoveBlocksResponse struct {
@@ -2924,9 +2932,10 @@ const file_admin_v1_admin_proto_rawDesc = "" +
 	"tombstones\x18\x01 \x03(\v2\x18.metastore.v1.TombstonesR\n" +
 	"tombstones\"X\n" +
 	"\x18ImportTombstonesResponse\x12<\n" +
-	"\boutcomes\x18\x01 \x03(\x0e2 .skerry.raftlog.v1.ImportOutcomeR\boutcomes\"N\n" +
+	"\boutcomes\x18\x01 \x03(\x0e2 .skerry.raftlog.v1.ImportOutcomeR\boutcomes\"\x82\x01\n" +
 	"\x13RemoveBlocksRequest\x127\n" +
-	"\x06blocks\x18\x01 \x01(\v2\x1f.skerry.raftlog.v1.RemoveBlocksR\x06blocks\"S\n" +
+	"\x06blocks\x18\x01 \x01(\v2\x1f.skerry.raftlog.v1.RemoveBlocksR\x06blocks\x122\n" +
+	"\x05cause\x18\x02 \x01(\x0e2\x1c.skerry.node.v1.RemovalCauseR\x05cause\"S\n" +
 	"\x14RemoveBlocksResponse\x12;\n" +
 	"\aoutcome\x18\x01 \x01(\v2!.skerry.raftlog.v1.RemovalOutcomeR\aoutcome\"L\n" +
 	"\x17CompactionStatusRequest\x12\x1b\n" +
@@ -3168,46 +3177,47 @@ var file_admin_v1_admin_proto_goTypes = []any{
 	(*v12.Tombstones)(nil),                   // 60: metastore.v1.Tombstones
 	(v13.ImportOutcome)(0),                   // 61: skerry.raftlog.v1.ImportOutcome
 	(*v13.RemoveBlocks)(nil),                 // 62: skerry.raftlog.v1.RemoveBlocks
-	(*v13.RemovalOutcome)(nil),               // 63: skerry.raftlog.v1.RemovalOutcome
-	(*v11.LevelBacklog)(nil),                 // 64: skerry.node.v1.LevelBacklog
-	(*v11.CompactionStatusResponse)(nil),     // 65: skerry.node.v1.CompactionStatusResponse
-	(*v11.ListTombstonesResponse)(nil),       // 66: skerry.node.v1.ListTombstonesResponse
-	(*v11.TransferStatusResponse)(nil),       // 67: skerry.node.v1.TransferStatusResponse
-	(*v11.PlanRetentionResponse)(nil),        // 68: skerry.node.v1.PlanRetentionResponse
-	(*v13.RetentionApproval)(nil),            // 69: skerry.raftlog.v1.RetentionApproval
-	(*v13.RetentionUndone)(nil),              // 70: skerry.raftlog.v1.RetentionUndone
-	(*v11.ApproveRetentionResponse)(nil),     // 71: skerry.node.v1.ApproveRetentionResponse
-	(v11.ControlCompactionRequest_Action)(0), // 72: skerry.node.v1.ControlCompactionRequest.Action
-	(*v11.GetDLQStatusResponse)(nil),         // 73: skerry.node.v1.GetDLQStatusResponse
-	(*v11.ListDLQRequest)(nil),               // 74: skerry.node.v1.ListDLQRequest
-	(*v11.ListDLQResponse)(nil),              // 75: skerry.node.v1.ListDLQResponse
-	(*v11.GetDLQEntryResponse)(nil),          // 76: skerry.node.v1.GetDLQEntryResponse
-	(*v11.RetryDLQRequest)(nil),              // 77: skerry.node.v1.RetryDLQRequest
-	(*v11.RetryDLQResponse)(nil),             // 78: skerry.node.v1.RetryDLQResponse
-	(*v11.PurgeDLQRequest)(nil),              // 79: skerry.node.v1.PurgeDLQRequest
-	(*v11.PurgeDLQResponse)(nil),             // 80: skerry.node.v1.PurgeDLQResponse
-	(*v11.QueryCost)(nil),                    // 81: skerry.node.v1.QueryCost
-	(*v11.DescribePlacementRequest)(nil),     // 82: skerry.node.v1.DescribePlacementRequest
-	(*v11.DescribePlacementResponse)(nil),    // 83: skerry.node.v1.DescribePlacementResponse
-	(*v12.TenantStats)(nil),                  // 84: metastore.v1.TenantStats
-	(*v11.Worker)(nil),                       // 85: skerry.node.v1.Worker
-	(*v11.CallFailures)(nil),                 // 86: skerry.node.v1.CallFailures
-	(*v11.ActivityResponse)(nil),             // 87: skerry.node.v1.ActivityResponse
-	(*v11.PlanRebalanceRequest)(nil),         // 88: skerry.node.v1.PlanRebalanceRequest
-	(*DeleteServiceRequest)(nil),             // 89: skerry.admin.v1.DeleteServiceRequest
-	(*ListServiceDeletionsRequest)(nil),      // 90: skerry.admin.v1.ListServiceDeletionsRequest
-	(*v11.PinRequest)(nil),                   // 91: skerry.node.v1.PinRequest
-	(*v11.ReadTableRequest)(nil),             // 92: skerry.node.v1.ReadTableRequest
-	(*v11.RestoreGroupRequest)(nil),          // 93: skerry.node.v1.RestoreGroupRequest
-	(*v11.ActivityRequest)(nil),              // 94: skerry.node.v1.ActivityRequest
-	(*v11.TenantSizesRequest)(nil),           // 95: skerry.node.v1.TenantSizesRequest
-	(*v11.PlanRebalanceResponse)(nil),        // 96: skerry.node.v1.PlanRebalanceResponse
-	(*v11.ServiceDeletion)(nil),              // 97: skerry.node.v1.ServiceDeletion
-	(*v11.ListServiceDeletionsResponse)(nil), // 98: skerry.node.v1.ListServiceDeletionsResponse
-	(*v11.PinResponse)(nil),                  // 99: skerry.node.v1.PinResponse
-	(*v11.ReadTableResponse)(nil),            // 100: skerry.node.v1.ReadTableResponse
-	(*v11.RestoreGroupResponse)(nil),         // 101: skerry.node.v1.RestoreGroupResponse
-	(*v11.TenantSizesResponse)(nil),          // 102: skerry.node.v1.TenantSizesResponse
+	(v11.RemovalCause)(0),                    // 63: skerry.node.v1.RemovalCause
+	(*v13.RemovalOutcome)(nil),               // 64: skerry.raftlog.v1.RemovalOutcome
+	(*v11.LevelBacklog)(nil),                 // 65: skerry.node.v1.LevelBacklog
+	(*v11.CompactionStatusResponse)(nil),     // 66: skerry.node.v1.CompactionStatusResponse
+	(*v11.ListTombstonesResponse)(nil),       // 67: skerry.node.v1.ListTombstonesResponse
+	(*v11.TransferStatusResponse)(nil),       // 68: skerry.node.v1.TransferStatusResponse
+	(*v11.PlanRetentionResponse)(nil),        // 69: skerry.node.v1.PlanRetentionResponse
+	(*v13.RetentionApproval)(nil),            // 70: skerry.raftlog.v1.RetentionApproval
+	(*v13.RetentionUndone)(nil),              // 71: skerry.raftlog.v1.RetentionUndone
+	(*v11.ApproveRetentionResponse)(nil),     // 72: skerry.node.v1.ApproveRetentionResponse
+	(v11.ControlCompactionRequest_Action)(0), // 73: skerry.node.v1.ControlCompactionRequest.Action
+	(*v11.GetDLQStatusResponse)(nil),         // 74: skerry.node.v1.GetDLQStatusResponse
+	(*v11.ListDLQRequest)(nil),               // 75: skerry.node.v1.ListDLQRequest
+	(*v11.ListDLQResponse)(nil),              // 76: skerry.node.v1.ListDLQResponse
+	(*v11.GetDLQEntryResponse)(nil),          // 77: skerry.node.v1.GetDLQEntryResponse
+	(*v11.RetryDLQRequest)(nil),              // 78: skerry.node.v1.RetryDLQRequest
+	(*v11.RetryDLQResponse)(nil),             // 79: skerry.node.v1.RetryDLQResponse
+	(*v11.PurgeDLQRequest)(nil),              // 80: skerry.node.v1.PurgeDLQRequest
+	(*v11.PurgeDLQResponse)(nil),             // 81: skerry.node.v1.PurgeDLQResponse
+	(*v11.QueryCost)(nil),                    // 82: skerry.node.v1.QueryCost
+	(*v11.DescribePlacementRequest)(nil),     // 83: skerry.node.v1.DescribePlacementRequest
+	(*v11.DescribePlacementResponse)(nil),    // 84: skerry.node.v1.DescribePlacementResponse
+	(*v12.TenantStats)(nil),                  // 85: metastore.v1.TenantStats
+	(*v11.Worker)(nil),                       // 86: skerry.node.v1.Worker
+	(*v11.CallFailures)(nil),                 // 87: skerry.node.v1.CallFailures
+	(*v11.ActivityResponse)(nil),             // 88: skerry.node.v1.ActivityResponse
+	(*v11.PlanRebalanceRequest)(nil),         // 89: skerry.node.v1.PlanRebalanceRequest
+	(*DeleteServiceRequest)(nil),             // 90: skerry.admin.v1.DeleteServiceRequest
+	(*ListServiceDeletionsRequest)(nil),      // 91: skerry.admin.v1.ListServiceDeletionsRequest
+	(*v11.PinRequest)(nil),                   // 92: skerry.node.v1.PinRequest
+	(*v11.ReadTableRequest)(nil),             // 93: skerry.node.v1.ReadTableRequest
+	(*v11.RestoreGroupRequest)(nil),          // 94: skerry.node.v1.RestoreGroupRequest
+	(*v11.ActivityRequest)(nil),              // 95: skerry.node.v1.ActivityRequest
+	(*v11.TenantSizesRequest)(nil),           // 96: skerry.node.v1.TenantSizesRequest
+	(*v11.PlanRebalanceResponse)(nil),        // 97: skerry.node.v1.PlanRebalanceResponse
+	(*v11.ServiceDeletion)(nil),              // 98: skerry.node.v1.ServiceDeletion
+	(*v11.ListServiceDeletionsResponse)(nil), // 99: skerry.node.v1.ListServiceDeletionsResponse
+	(*v11.PinResponse)(nil),                  // 100: skerry.node.v1.PinResponse
+	(*v11.ReadTableResponse)(nil),            // 101: skerry.node.v1.ReadTableResponse
+	(*v11.RestoreGroupResponse)(nil),         // 102: skerry.node.v1.RestoreGroupResponse
+	(*v11.TenantSizesResponse)(nil),          // 103: skerry.node.v1.TenantSizesResponse
 }
 var file_admin_v1_admin_proto_depIdxs = []int32{
 	54,  // 0: skerry.admin.v1.StatusResponse.map:type_name -> skerry.cluster.v1.RangeMap
@@ -3221,105 +3231,106 @@ var file_admin_v1_admin_proto_depIdxs = []int32{
 	60,  // 8: skerry.admin.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
 	61,  // 9: skerry.admin.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
 	62,  // 10: skerry.admin.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
-	63,  // 11: skerry.admin.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
-	64,  // 12: skerry.admin.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
-	16,  // 13: skerry.admin.v1.CompactionStatusResponse.groups:type_name -> skerry.admin.v1.GroupCompaction
-	65,  // 14: skerry.admin.v1.GroupCompaction.status:type_name -> skerry.node.v1.CompactionStatusResponse
-	19,  // 15: skerry.admin.v1.ListTombstonesResponse.groups:type_name -> skerry.admin.v1.GroupTombstones
-	66,  // 16: skerry.admin.v1.GroupTombstones.list:type_name -> skerry.node.v1.ListTombstonesResponse
-	22,  // 17: skerry.admin.v1.TransferStatusResponse.groups:type_name -> skerry.admin.v1.GroupTransfers
-	67,  // 18: skerry.admin.v1.GroupTransfers.status:type_name -> skerry.node.v1.TransferStatusResponse
-	25,  // 19: skerry.admin.v1.PlanRetentionResponse.groups:type_name -> skerry.admin.v1.GroupRetention
-	68,  // 20: skerry.admin.v1.GroupRetention.plan:type_name -> skerry.node.v1.PlanRetentionResponse
-	69,  // 21: skerry.admin.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
-	31,  // 22: skerry.admin.v1.ApproveRetentionResponse.groups:type_name -> skerry.admin.v1.GroupApproval
-	30,  // 23: skerry.admin.v1.UndoRetentionResponse.groups:type_name -> skerry.admin.v1.GroupUndone
-	70,  // 24: skerry.admin.v1.GroupUndone.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
-	71,  // 25: skerry.admin.v1.GroupApproval.outcome:type_name -> skerry.node.v1.ApproveRetentionResponse
-	72,  // 26: skerry.admin.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	34,  // 27: skerry.admin.v1.ControlCompactionResponse.groups:type_name -> skerry.admin.v1.GroupControl
-	37,  // 28: skerry.admin.v1.GetDLQStatusResponse.nodes:type_name -> skerry.admin.v1.NodeDLQ
-	73,  // 29: skerry.admin.v1.NodeDLQ.status:type_name -> skerry.node.v1.GetDLQStatusResponse
-	74,  // 30: skerry.admin.v1.ListDLQRequest.list:type_name -> skerry.node.v1.ListDLQRequest
-	75,  // 31: skerry.admin.v1.ListDLQResponse.list:type_name -> skerry.node.v1.ListDLQResponse
-	76,  // 32: skerry.admin.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.GetDLQEntryResponse
-	77,  // 33: skerry.admin.v1.RetryDLQRequest.retry:type_name -> skerry.node.v1.RetryDLQRequest
-	78,  // 34: skerry.admin.v1.RetryDLQResponse.outcome:type_name -> skerry.node.v1.RetryDLQResponse
-	79,  // 35: skerry.admin.v1.PurgeDLQRequest.purge:type_name -> skerry.node.v1.PurgeDLQRequest
-	80,  // 36: skerry.admin.v1.PurgeDLQResponse.outcome:type_name -> skerry.node.v1.PurgeDLQResponse
-	81,  // 37: skerry.admin.v1.QueryExplanation.cost:type_name -> skerry.node.v1.QueryCost
-	47,  // 38: skerry.admin.v1.QueryExplanation.groups:type_name -> skerry.admin.v1.GroupExplanation
-	81,  // 39: skerry.admin.v1.GroupExplanation.cost:type_name -> skerry.node.v1.QueryCost
-	82,  // 40: skerry.admin.v1.DescribePlacementRequest.page:type_name -> skerry.node.v1.DescribePlacementRequest
-	83,  // 41: skerry.admin.v1.DescribePlacementResponse.page:type_name -> skerry.node.v1.DescribePlacementResponse
-	84,  // 42: skerry.admin.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
-	53,  // 43: skerry.admin.v1.GetActivityResponse.nodes:type_name -> skerry.admin.v1.NodeActivity
-	85,  // 44: skerry.admin.v1.GetActivityResponse.workers:type_name -> skerry.node.v1.Worker
-	86,  // 45: skerry.admin.v1.GetActivityResponse.call_failures:type_name -> skerry.node.v1.CallFailures
-	87,  // 46: skerry.admin.v1.NodeActivity.activity:type_name -> skerry.node.v1.ActivityResponse
-	0,   // 47: skerry.admin.v1.AdminService.Status:input_type -> skerry.admin.v1.StatusRequest
-	14,  // 48: skerry.admin.v1.AdminService.CompactionStatus:input_type -> skerry.admin.v1.CompactionStatusRequest
-	17,  // 49: skerry.admin.v1.AdminService.ListTombstones:input_type -> skerry.admin.v1.ListTombstonesRequest
-	20,  // 50: skerry.admin.v1.AdminService.TransferStatus:input_type -> skerry.admin.v1.TransferStatusRequest
-	23,  // 51: skerry.admin.v1.AdminService.PlanRetention:input_type -> skerry.admin.v1.PlanRetentionRequest
-	26,  // 52: skerry.admin.v1.AdminService.ApproveRetention:input_type -> skerry.admin.v1.ApproveRetentionRequest
-	28,  // 53: skerry.admin.v1.AdminService.UndoRetention:input_type -> skerry.admin.v1.UndoRetentionRequest
-	32,  // 54: skerry.admin.v1.AdminService.ControlCompaction:input_type -> skerry.admin.v1.ControlCompactionRequest
-	3,   // 55: skerry.admin.v1.AdminService.ClusterState:input_type -> skerry.admin.v1.ClusterStateRequest
-	35,  // 56: skerry.admin.v1.AdminService.GetDLQStatus:input_type -> skerry.admin.v1.GetDLQStatusRequest
-	38,  // 57: skerry.admin.v1.AdminService.ListDLQ:input_type -> skerry.admin.v1.ListDLQRequest
-	40,  // 58: skerry.admin.v1.AdminService.GetDLQEntry:input_type -> skerry.admin.v1.GetDLQEntryRequest
-	42,  // 59: skerry.admin.v1.AdminService.RetryDLQ:input_type -> skerry.admin.v1.RetryDLQRequest
-	44,  // 60: skerry.admin.v1.AdminService.PurgeDLQ:input_type -> skerry.admin.v1.PurgeDLQRequest
-	88,  // 61: skerry.admin.v1.AdminService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	5,   // 62: skerry.admin.v1.AdminService.Operate:input_type -> skerry.admin.v1.OperateRequest
-	7,   // 63: skerry.admin.v1.AdminService.ImportBlocks:input_type -> skerry.admin.v1.ImportBlocksRequest
-	10,  // 64: skerry.admin.v1.AdminService.ImportTombstones:input_type -> skerry.admin.v1.ImportTombstonesRequest
-	12,  // 65: skerry.admin.v1.AdminService.RemoveBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
-	12,  // 66: skerry.admin.v1.AdminService.ForgetBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
-	89,  // 67: skerry.admin.v1.AdminService.DeleteService:input_type -> skerry.admin.v1.DeleteServiceRequest
-	90,  // 68: skerry.admin.v1.AdminService.ListServiceDeletions:input_type -> skerry.admin.v1.ListServiceDeletionsRequest
-	91,  // 69: skerry.admin.v1.AdminService.Pin:input_type -> skerry.node.v1.PinRequest
-	92,  // 70: skerry.admin.v1.AdminService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	93,  // 71: skerry.admin.v1.AdminService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	48,  // 72: skerry.admin.v1.AdminService.DescribePlacement:input_type -> skerry.admin.v1.DescribePlacementRequest
-	94,  // 73: skerry.admin.v1.AdminService.GetActivity:input_type -> skerry.node.v1.ActivityRequest
-	95,  // 74: skerry.admin.v1.AdminService.ListTenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
-	50,  // 75: skerry.admin.v1.TenantStatsService.ListTenantStats:input_type -> skerry.admin.v1.ListTenantStatsRequest
-	1,   // 76: skerry.admin.v1.AdminService.Status:output_type -> skerry.admin.v1.StatusResponse
-	15,  // 77: skerry.admin.v1.AdminService.CompactionStatus:output_type -> skerry.admin.v1.CompactionStatusResponse
-	18,  // 78: skerry.admin.v1.AdminService.ListTombstones:output_type -> skerry.admin.v1.ListTombstonesResponse
-	21,  // 79: skerry.admin.v1.AdminService.TransferStatus:output_type -> skerry.admin.v1.TransferStatusResponse
-	24,  // 80: skerry.admin.v1.AdminService.PlanRetention:output_type -> skerry.admin.v1.PlanRetentionResponse
-	27,  // 81: skerry.admin.v1.AdminService.ApproveRetention:output_type -> skerry.admin.v1.ApproveRetentionResponse
-	29,  // 82: skerry.admin.v1.AdminService.UndoRetention:output_type -> skerry.admin.v1.UndoRetentionResponse
-	33,  // 83: skerry.admin.v1.AdminService.ControlCompaction:output_type -> skerry.admin.v1.ControlCompactionResponse
-	4,   // 84: skerry.admin.v1.AdminService.ClusterState:output_type -> skerry.admin.v1.ClusterStateResponse
-	36,  // 85: skerry.admin.v1.AdminService.GetDLQStatus:output_type -> skerry.admin.v1.GetDLQStatusResponse
-	39,  // 86: skerry.admin.v1.AdminService.ListDLQ:output_type -> skerry.admin.v1.ListDLQResponse
-	41,  // 87: skerry.admin.v1.AdminService.GetDLQEntry:output_type -> skerry.admin.v1.GetDLQEntryResponse
-	43,  // 88: skerry.admin.v1.AdminService.RetryDLQ:output_type -> skerry.admin.v1.RetryDLQResponse
-	45,  // 89: skerry.admin.v1.AdminService.PurgeDLQ:output_type -> skerry.admin.v1.PurgeDLQResponse
-	96,  // 90: skerry.admin.v1.AdminService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	6,   // 91: skerry.admin.v1.AdminService.Operate:output_type -> skerry.admin.v1.OperateResponse
-	8,   // 92: skerry.admin.v1.AdminService.ImportBlocks:output_type -> skerry.admin.v1.ImportBlocksResponse
-	11,  // 93: skerry.admin.v1.AdminService.ImportTombstones:output_type -> skerry.admin.v1.ImportTombstonesResponse
-	13,  // 94: skerry.admin.v1.AdminService.RemoveBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
-	13,  // 95: skerry.admin.v1.AdminService.ForgetBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
-	97,  // 96: skerry.admin.v1.AdminService.DeleteService:output_type -> skerry.node.v1.ServiceDeletion
-	98,  // 97: skerry.admin.v1.AdminService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
-	99,  // 98: skerry.admin.v1.AdminService.Pin:output_type -> skerry.node.v1.PinResponse
-	100, // 99: skerry.admin.v1.AdminService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	101, // 100: skerry.admin.v1.AdminService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	49,  // 101: skerry.admin.v1.AdminService.DescribePlacement:output_type -> skerry.admin.v1.DescribePlacementResponse
-	52,  // 102: skerry.admin.v1.AdminService.GetActivity:output_type -> skerry.admin.v1.GetActivityResponse
-	102, // 103: skerry.admin.v1.AdminService.ListTenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
-	51,  // 104: skerry.admin.v1.TenantStatsService.ListTenantStats:output_type -> skerry.admin.v1.ListTenantStatsResponse
-	76,  // [76:105] is the sub-list for method output_type
-	47,  // [47:76] is the sub-list for method input_type
-	47,  // [47:47] is the sub-list for extension type_name
-	47,  // [47:47] is the sub-list for extension extendee
-	0,   // [0:47] is the sub-list for field type_name
+	63,  // 11: skerry.admin.v1.RemoveBlocksRequest.cause:type_name -> skerry.node.v1.RemovalCause
+	64,  // 12: skerry.admin.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
+	65,  // 13: skerry.admin.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
+	16,  // 14: skerry.admin.v1.CompactionStatusResponse.groups:type_name -> skerry.admin.v1.GroupCompaction
+	66,  // 15: skerry.admin.v1.GroupCompaction.status:type_name -> skerry.node.v1.CompactionStatusResponse
+	19,  // 16: skerry.admin.v1.ListTombstonesResponse.groups:type_name -> skerry.admin.v1.GroupTombstones
+	67,  // 17: skerry.admin.v1.GroupTombstones.list:type_name -> skerry.node.v1.ListTombstonesResponse
+	22,  // 18: skerry.admin.v1.TransferStatusResponse.groups:type_name -> skerry.admin.v1.GroupTransfers
+	68,  // 19: skerry.admin.v1.GroupTransfers.status:type_name -> skerry.node.v1.TransferStatusResponse
+	25,  // 20: skerry.admin.v1.PlanRetentionResponse.groups:type_name -> skerry.admin.v1.GroupRetention
+	69,  // 21: skerry.admin.v1.GroupRetention.plan:type_name -> skerry.node.v1.PlanRetentionResponse
+	70,  // 22: skerry.admin.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	31,  // 23: skerry.admin.v1.ApproveRetentionResponse.groups:type_name -> skerry.admin.v1.GroupApproval
+	30,  // 24: skerry.admin.v1.UndoRetentionResponse.groups:type_name -> skerry.admin.v1.GroupUndone
+	71,  // 25: skerry.admin.v1.GroupUndone.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	72,  // 26: skerry.admin.v1.GroupApproval.outcome:type_name -> skerry.node.v1.ApproveRetentionResponse
+	73,  // 27: skerry.admin.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
+	34,  // 28: skerry.admin.v1.ControlCompactionResponse.groups:type_name -> skerry.admin.v1.GroupControl
+	37,  // 29: skerry.admin.v1.GetDLQStatusResponse.nodes:type_name -> skerry.admin.v1.NodeDLQ
+	74,  // 30: skerry.admin.v1.NodeDLQ.status:type_name -> skerry.node.v1.GetDLQStatusResponse
+	75,  // 31: skerry.admin.v1.ListDLQRequest.list:type_name -> skerry.node.v1.ListDLQRequest
+	76,  // 32: skerry.admin.v1.ListDLQResponse.list:type_name -> skerry.node.v1.ListDLQResponse
+	77,  // 33: skerry.admin.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.GetDLQEntryResponse
+	78,  // 34: skerry.admin.v1.RetryDLQRequest.retry:type_name -> skerry.node.v1.RetryDLQRequest
+	79,  // 35: skerry.admin.v1.RetryDLQResponse.outcome:type_name -> skerry.node.v1.RetryDLQResponse
+	80,  // 36: skerry.admin.v1.PurgeDLQRequest.purge:type_name -> skerry.node.v1.PurgeDLQRequest
+	81,  // 37: skerry.admin.v1.PurgeDLQResponse.outcome:type_name -> skerry.node.v1.PurgeDLQResponse
+	82,  // 38: skerry.admin.v1.QueryExplanation.cost:type_name -> skerry.node.v1.QueryCost
+	47,  // 39: skerry.admin.v1.QueryExplanation.groups:type_name -> skerry.admin.v1.GroupExplanation
+	82,  // 40: skerry.admin.v1.GroupExplanation.cost:type_name -> skerry.node.v1.QueryCost
+	83,  // 41: skerry.admin.v1.DescribePlacementRequest.page:type_name -> skerry.node.v1.DescribePlacementRequest
+	84,  // 42: skerry.admin.v1.DescribePlacementResponse.page:type_name -> skerry.node.v1.DescribePlacementResponse
+	85,  // 43: skerry.admin.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	53,  // 44: skerry.admin.v1.GetActivityResponse.nodes:type_name -> skerry.admin.v1.NodeActivity
+	86,  // 45: skerry.admin.v1.GetActivityResponse.workers:type_name -> skerry.node.v1.Worker
+	87,  // 46: skerry.admin.v1.GetActivityResponse.call_failures:type_name -> skerry.node.v1.CallFailures
+	88,  // 47: skerry.admin.v1.NodeActivity.activity:type_name -> skerry.node.v1.ActivityResponse
+	0,   // 48: skerry.admin.v1.AdminService.Status:input_type -> skerry.admin.v1.StatusRequest
+	14,  // 49: skerry.admin.v1.AdminService.CompactionStatus:input_type -> skerry.admin.v1.CompactionStatusRequest
+	17,  // 50: skerry.admin.v1.AdminService.ListTombstones:input_type -> skerry.admin.v1.ListTombstonesRequest
+	20,  // 51: skerry.admin.v1.AdminService.TransferStatus:input_type -> skerry.admin.v1.TransferStatusRequest
+	23,  // 52: skerry.admin.v1.AdminService.PlanRetention:input_type -> skerry.admin.v1.PlanRetentionRequest
+	26,  // 53: skerry.admin.v1.AdminService.ApproveRetention:input_type -> skerry.admin.v1.ApproveRetentionRequest
+	28,  // 54: skerry.admin.v1.AdminService.UndoRetention:input_type -> skerry.admin.v1.UndoRetentionRequest
+	32,  // 55: skerry.admin.v1.AdminService.ControlCompaction:input_type -> skerry.admin.v1.ControlCompactionRequest
+	3,   // 56: skerry.admin.v1.AdminService.ClusterState:input_type -> skerry.admin.v1.ClusterStateRequest
+	35,  // 57: skerry.admin.v1.AdminService.GetDLQStatus:input_type -> skerry.admin.v1.GetDLQStatusRequest
+	38,  // 58: skerry.admin.v1.AdminService.ListDLQ:input_type -> skerry.admin.v1.ListDLQRequest
+	40,  // 59: skerry.admin.v1.AdminService.GetDLQEntry:input_type -> skerry.admin.v1.GetDLQEntryRequest
+	42,  // 60: skerry.admin.v1.AdminService.RetryDLQ:input_type -> skerry.admin.v1.RetryDLQRequest
+	44,  // 61: skerry.admin.v1.AdminService.PurgeDLQ:input_type -> skerry.admin.v1.PurgeDLQRequest
+	89,  // 62: skerry.admin.v1.AdminService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	5,   // 63: skerry.admin.v1.AdminService.Operate:input_type -> skerry.admin.v1.OperateRequest
+	7,   // 64: skerry.admin.v1.AdminService.ImportBlocks:input_type -> skerry.admin.v1.ImportBlocksRequest
+	10,  // 65: skerry.admin.v1.AdminService.ImportTombstones:input_type -> skerry.admin.v1.ImportTombstonesRequest
+	12,  // 66: skerry.admin.v1.AdminService.RemoveBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
+	12,  // 67: skerry.admin.v1.AdminService.ForgetBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
+	90,  // 68: skerry.admin.v1.AdminService.DeleteService:input_type -> skerry.admin.v1.DeleteServiceRequest
+	91,  // 69: skerry.admin.v1.AdminService.ListServiceDeletions:input_type -> skerry.admin.v1.ListServiceDeletionsRequest
+	92,  // 70: skerry.admin.v1.AdminService.Pin:input_type -> skerry.node.v1.PinRequest
+	93,  // 71: skerry.admin.v1.AdminService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	94,  // 72: skerry.admin.v1.AdminService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	48,  // 73: skerry.admin.v1.AdminService.DescribePlacement:input_type -> skerry.admin.v1.DescribePlacementRequest
+	95,  // 74: skerry.admin.v1.AdminService.GetActivity:input_type -> skerry.node.v1.ActivityRequest
+	96,  // 75: skerry.admin.v1.AdminService.ListTenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	50,  // 76: skerry.admin.v1.TenantStatsService.ListTenantStats:input_type -> skerry.admin.v1.ListTenantStatsRequest
+	1,   // 77: skerry.admin.v1.AdminService.Status:output_type -> skerry.admin.v1.StatusResponse
+	15,  // 78: skerry.admin.v1.AdminService.CompactionStatus:output_type -> skerry.admin.v1.CompactionStatusResponse
+	18,  // 79: skerry.admin.v1.AdminService.ListTombstones:output_type -> skerry.admin.v1.ListTombstonesResponse
+	21,  // 80: skerry.admin.v1.AdminService.TransferStatus:output_type -> skerry.admin.v1.TransferStatusResponse
+	24,  // 81: skerry.admin.v1.AdminService.PlanRetention:output_type -> skerry.admin.v1.PlanRetentionResponse
+	27,  // 82: skerry.admin.v1.AdminService.ApproveRetention:output_type -> skerry.admin.v1.ApproveRetentionResponse
+	29,  // 83: skerry.admin.v1.AdminService.UndoRetention:output_type -> skerry.admin.v1.UndoRetentionResponse
+	33,  // 84: skerry.admin.v1.AdminService.ControlCompaction:output_type -> skerry.admin.v1.ControlCompactionResponse
+	4,   // 85: skerry.admin.v1.AdminService.ClusterState:output_type -> skerry.admin.v1.ClusterStateResponse
+	36,  // 86: skerry.admin.v1.AdminService.GetDLQStatus:output_type -> skerry.admin.v1.GetDLQStatusResponse
+	39,  // 87: skerry.admin.v1.AdminService.ListDLQ:output_type -> skerry.admin.v1.ListDLQResponse
+	41,  // 88: skerry.admin.v1.AdminService.GetDLQEntry:output_type -> skerry.admin.v1.GetDLQEntryResponse
+	43,  // 89: skerry.admin.v1.AdminService.RetryDLQ:output_type -> skerry.admin.v1.RetryDLQResponse
+	45,  // 90: skerry.admin.v1.AdminService.PurgeDLQ:output_type -> skerry.admin.v1.PurgeDLQResponse
+	97,  // 91: skerry.admin.v1.AdminService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	6,   // 92: skerry.admin.v1.AdminService.Operate:output_type -> skerry.admin.v1.OperateResponse
+	8,   // 93: skerry.admin.v1.AdminService.ImportBlocks:output_type -> skerry.admin.v1.ImportBlocksResponse
+	11,  // 94: skerry.admin.v1.AdminService.ImportTombstones:output_type -> skerry.admin.v1.ImportTombstonesResponse
+	13,  // 95: skerry.admin.v1.AdminService.RemoveBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
+	13,  // 96: skerry.admin.v1.AdminService.ForgetBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
+	98,  // 97: skerry.admin.v1.AdminService.DeleteService:output_type -> skerry.node.v1.ServiceDeletion
+	99,  // 98: skerry.admin.v1.AdminService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
+	100, // 99: skerry.admin.v1.AdminService.Pin:output_type -> skerry.node.v1.PinResponse
+	101, // 100: skerry.admin.v1.AdminService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	102, // 101: skerry.admin.v1.AdminService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	49,  // 102: skerry.admin.v1.AdminService.DescribePlacement:output_type -> skerry.admin.v1.DescribePlacementResponse
+	52,  // 103: skerry.admin.v1.AdminService.GetActivity:output_type -> skerry.admin.v1.GetActivityResponse
+	103, // 104: skerry.admin.v1.AdminService.ListTenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	51,  // 105: skerry.admin.v1.TenantStatsService.ListTenantStats:output_type -> skerry.admin.v1.ListTenantStatsResponse
+	77,  // [77:106] is the sub-list for method output_type
+	48,  // [48:77] is the sub-list for method input_type
+	48,  // [48:48] is the sub-list for extension type_name
+	48,  // [48:48] is the sub-list for extension extendee
+	0,   // [0:48] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_admin_proto_init() }

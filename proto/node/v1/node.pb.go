@@ -83,6 +83,59 @@ func (ReplicaState) EnumDescriptor() ([]byte, []int) {
 	return file_node_v1_node_proto_rawDescGZIP(), []int{0}
 }
 
+// RemovalCause says why an operator removes blocks. A removal with a cause leaves a record in the bucket.
+type RemovalCause int32
+
+const (
+	// The caller only brings the index in line with the bucket, or with another metastore.
+	RemovalCause_REMOVAL_CAUSE_UNSPECIFIED RemovalCause = 0
+	// The operator gives up the blocks' profiles.
+	RemovalCause_REMOVAL_CAUSE_GIVEN_UP RemovalCause = 1
+	// Other blocks have all the profiles.
+	RemovalCause_REMOVAL_CAUSE_DUPLICATE RemovalCause = 2
+)
+
+// Enum value maps for RemovalCause.
+var (
+	RemovalCause_name = map[int32]string{
+		0: "REMOVAL_CAUSE_UNSPECIFIED",
+		1: "REMOVAL_CAUSE_GIVEN_UP",
+		2: "REMOVAL_CAUSE_DUPLICATE",
+	}
+	RemovalCause_value = map[string]int32{
+		"REMOVAL_CAUSE_UNSPECIFIED": 0,
+		"REMOVAL_CAUSE_GIVEN_UP":    1,
+		"REMOVAL_CAUSE_DUPLICATE":   2,
+	}
+)
+
+func (x RemovalCause) Enum() *RemovalCause {
+	p := new(RemovalCause)
+	*p = x
+	return p
+}
+
+func (x RemovalCause) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (RemovalCause) Descriptor() protoreflect.EnumDescriptor {
+	return file_node_v1_node_proto_enumTypes[1].Descriptor()
+}
+
+func (RemovalCause) Type() protoreflect.EnumType {
+	return &file_node_v1_node_proto_enumTypes[1]
+}
+
+func (x RemovalCause) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use RemovalCause.Descriptor instead.
+func (RemovalCause) EnumDescriptor() ([]byte, []int) {
+	return file_node_v1_node_proto_rawDescGZIP(), []int{1}
+}
+
 type ClockReport_Verdict int32
 
 const (
@@ -122,11 +175,11 @@ func (x ClockReport_Verdict) String() string {
 }
 
 func (ClockReport_Verdict) Descriptor() protoreflect.EnumDescriptor {
-	return file_node_v1_node_proto_enumTypes[1].Descriptor()
+	return file_node_v1_node_proto_enumTypes[2].Descriptor()
 }
 
 func (ClockReport_Verdict) Type() protoreflect.EnumType {
-	return &file_node_v1_node_proto_enumTypes[1]
+	return &file_node_v1_node_proto_enumTypes[2]
 }
 
 func (x ClockReport_Verdict) Number() protoreflect.EnumNumber {
@@ -177,11 +230,11 @@ func (x BrokenBlock_Problem) String() string {
 }
 
 func (BrokenBlock_Problem) Descriptor() protoreflect.EnumDescriptor {
-	return file_node_v1_node_proto_enumTypes[2].Descriptor()
+	return file_node_v1_node_proto_enumTypes[3].Descriptor()
 }
 
 func (BrokenBlock_Problem) Type() protoreflect.EnumType {
-	return &file_node_v1_node_proto_enumTypes[2]
+	return &file_node_v1_node_proto_enumTypes[3]
 }
 
 func (x BrokenBlock_Problem) Number() protoreflect.EnumNumber {
@@ -231,11 +284,11 @@ func (x DiskReport_Level) String() string {
 }
 
 func (DiskReport_Level) Descriptor() protoreflect.EnumDescriptor {
-	return file_node_v1_node_proto_enumTypes[3].Descriptor()
+	return file_node_v1_node_proto_enumTypes[4].Descriptor()
 }
 
 func (DiskReport_Level) Type() protoreflect.EnumType {
-	return &file_node_v1_node_proto_enumTypes[3]
+	return &file_node_v1_node_proto_enumTypes[4]
 }
 
 func (x DiskReport_Level) Number() protoreflect.EnumNumber {
@@ -285,11 +338,11 @@ func (x DiskReport_Health) String() string {
 }
 
 func (DiskReport_Health) Descriptor() protoreflect.EnumDescriptor {
-	return file_node_v1_node_proto_enumTypes[4].Descriptor()
+	return file_node_v1_node_proto_enumTypes[5].Descriptor()
 }
 
 func (DiskReport_Health) Type() protoreflect.EnumType {
-	return &file_node_v1_node_proto_enumTypes[4]
+	return &file_node_v1_node_proto_enumTypes[5]
 }
 
 func (x DiskReport_Health) Number() protoreflect.EnumNumber {
@@ -340,11 +393,11 @@ func (x Finding_Severity) String() string {
 }
 
 func (Finding_Severity) Descriptor() protoreflect.EnumDescriptor {
-	return file_node_v1_node_proto_enumTypes[5].Descriptor()
+	return file_node_v1_node_proto_enumTypes[6].Descriptor()
 }
 
 func (Finding_Severity) Type() protoreflect.EnumType {
-	return &file_node_v1_node_proto_enumTypes[5]
+	return &file_node_v1_node_proto_enumTypes[6]
 }
 
 func (x Finding_Severity) Number() protoreflect.EnumNumber {
@@ -393,11 +446,11 @@ func (x ControlOperationAction_Action) String() string {
 }
 
 func (ControlOperationAction_Action) Descriptor() protoreflect.EnumDescriptor {
-	return file_node_v1_node_proto_enumTypes[6].Descriptor()
+	return file_node_v1_node_proto_enumTypes[7].Descriptor()
 }
 
 func (ControlOperationAction_Action) Type() protoreflect.EnumType {
-	return &file_node_v1_node_proto_enumTypes[6]
+	return &file_node_v1_node_proto_enumTypes[7]
 }
 
 func (x ControlOperationAction_Action) Number() protoreflect.EnumNumber {
@@ -446,11 +499,11 @@ func (x ChangeMembershipRequest_Change) String() string {
 }
 
 func (ChangeMembershipRequest_Change) Descriptor() protoreflect.EnumDescriptor {
-	return file_node_v1_node_proto_enumTypes[7].Descriptor()
+	return file_node_v1_node_proto_enumTypes[8].Descriptor()
 }
 
 func (ChangeMembershipRequest_Change) Type() protoreflect.EnumType {
-	return &file_node_v1_node_proto_enumTypes[7]
+	return &file_node_v1_node_proto_enumTypes[8]
 }
 
 func (x ChangeMembershipRequest_Change) Number() protoreflect.EnumNumber {
@@ -504,11 +557,11 @@ func (x ControlCompactionRequest_Action) String() string {
 }
 
 func (ControlCompactionRequest_Action) Descriptor() protoreflect.EnumDescriptor {
-	return file_node_v1_node_proto_enumTypes[8].Descriptor()
+	return file_node_v1_node_proto_enumTypes[9].Descriptor()
 }
 
 func (ControlCompactionRequest_Action) Type() protoreflect.EnumType {
-	return &file_node_v1_node_proto_enumTypes[8]
+	return &file_node_v1_node_proto_enumTypes[9]
 }
 
 func (x ControlCompactionRequest_Action) Number() protoreflect.EnumNumber {
@@ -3365,7 +3418,9 @@ type NodeReport struct {
 	// An object in the bucket whose data the index lacks. Only the directory's leader looks for one, after a takeover.
 	UnindexedObject string `protobuf:"bytes,24,opt,name=unindexed_object,json=unindexedObject,proto3" json:"unindexed_object,omitempty"`
 	// Up to 10 blocks of the groups that the node leads.
-	BrokenBlocks  []*BrokenBlock `protobuf:"bytes,30,rep,name=broken_blocks,json=brokenBlocks,proto3" json:"broken_blocks,omitempty"`
+	BrokenBlocks []*BrokenBlock `protobuf:"bytes,30,rep,name=broken_blocks,json=brokenBlocks,proto3" json:"broken_blocks,omitempty"`
+	// Why the node cannot write the record of a deletion into the bucket.
+	RecordError   string `protobuf:"bytes,31,opt,name=record_error,json=recordError,proto3" json:"record_error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3545,6 +3600,13 @@ func (x *NodeReport) GetBrokenBlocks() []*BrokenBlock {
 		return x.BrokenBlocks
 	}
 	return nil
+}
+
+func (x *NodeReport) GetRecordError() string {
+	if x != nil {
+		return x.RecordError
+	}
+	return ""
 }
 
 // BrokenBlock is an indexed block whose object is lost or seems to be damaged.
@@ -4670,6 +4732,8 @@ type OperateRequest struct {
 	//	*OperateRequest_AdvanceRestoration
 	//	*OperateRequest_AskComparisons
 	//	*OperateRequest_RecordRebuild
+	//	*OperateRequest_ApplyRecord
+	//	*OperateRequest_LeaveOutRecord
 	Action        isOperateRequest_Action `protobuf_oneof:"action"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4907,6 +4971,24 @@ func (x *OperateRequest) GetRecordRebuild() int64 {
 	return 0
 }
 
+func (x *OperateRequest) GetApplyRecord() string {
+	if x != nil {
+		if x, ok := x.Action.(*OperateRequest_ApplyRecord); ok {
+			return x.ApplyRecord
+		}
+	}
+	return ""
+}
+
+func (x *OperateRequest) GetLeaveOutRecord() string {
+	if x != nil {
+		if x, ok := x.Action.(*OperateRequest_LeaveOutRecord); ok {
+			return x.LeaveOutRecord
+		}
+	}
+	return ""
+}
+
 type isOperateRequest_Action interface {
 	isOperateRequest_Action()
 }
@@ -4982,6 +5064,16 @@ type OperateRequest_RecordRebuild struct {
 	RecordRebuild int64 `protobuf:"varint,29,opt,name=record_rebuild,json=recordRebuild,proto3,oneof"`
 }
 
+type OperateRequest_ApplyRecord struct {
+	// The id of a deletion's record in the bucket. The cluster repeats that deletion with its original cutoff.
+	ApplyRecord string `protobuf:"bytes,30,opt,name=apply_record,json=applyRecord,proto3,oneof"`
+}
+
+type OperateRequest_LeaveOutRecord struct {
+	// The id of a record in the bucket, which does not apply any more from now on.
+	LeaveOutRecord string `protobuf:"bytes,31,opt,name=leave_out_record,json=leaveOutRecord,proto3,oneof"`
+}
+
 func (*OperateRequest_SetNodeState) isOperateRequest_Action() {}
 
 func (*OperateRequest_CreateGroups) isOperateRequest_Action() {}
@@ -5015,6 +5107,10 @@ func (*OperateRequest_AdvanceRestoration) isOperateRequest_Action() {}
 func (*OperateRequest_AskComparisons) isOperateRequest_Action() {}
 
 func (*OperateRequest_RecordRebuild) isOperateRequest_Action() {}
+
+func (*OperateRequest_ApplyRecord) isOperateRequest_Action() {}
+
+func (*OperateRequest_LeaveOutRecord) isOperateRequest_Action() {}
 
 // CreateGroupsAction creates empty groups. The directory chooses their nodes.
 type CreateGroupsAction struct {
@@ -5757,13 +5853,16 @@ type OperateResponse struct {
 	// False in a dry run, and if the cluster was already in the requested state.
 	Changed bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
 	// The results of the checks and the next steps, one line each; for display.
-	Steps         []string `protobuf:"bytes,2,rep,name=steps,proto3" json:"steps,omitempty"`
-	MapVersion    uint64   `protobuf:"varint,3,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
-	GroupIds      []uint64 `protobuf:"varint,4,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
-	OperationId   uint64   `protobuf:"varint,5,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
-	RebalanceId   uint32   `protobuf:"varint,6,opt,name=rebalance_id,json=rebalanceId,proto3" json:"rebalance_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Steps       []string `protobuf:"bytes,2,rep,name=steps,proto3" json:"steps,omitempty"`
+	MapVersion  uint64   `protobuf:"varint,3,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
+	GroupIds    []uint64 `protobuf:"varint,4,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
+	OperationId uint64   `protobuf:"varint,5,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
+	RebalanceId uint32   `protobuf:"varint,6,opt,name=rebalance_id,json=rebalanceId,proto3" json:"rebalance_id,omitempty"`
+	// With apply_record: the deletion, whose service is empty for a whole tenant. The directory's leader only reads it from the
+	// bucket. The router applies it, and then sets changed.
+	RecordedDeletion *v13.DeletedService `protobuf:"bytes,7,opt,name=recorded_deletion,json=recordedDeletion,proto3" json:"recorded_deletion,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *OperateResponse) Reset() {
@@ -5836,6 +5935,13 @@ func (x *OperateResponse) GetRebalanceId() uint32 {
 		return x.RebalanceId
 	}
 	return 0
+}
+
+func (x *OperateResponse) GetRecordedDeletion() *v13.DeletedService {
+	if x != nil {
+		return x.RecordedDeletion
+	}
+	return nil
 }
 
 type ChangeMembershipRequest struct {
@@ -8328,6 +8434,7 @@ type RemoveBlocksRequest struct {
 	Range   *v1.RangeRef           `protobuf:"bytes,2,opt,name=range,proto3" json:"range,omitempty"`
 	// Up to 1,000 blocks of one tenant and shard within the range.
 	Blocks        *v13.RemoveBlocks `protobuf:"bytes,3,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	Cause         RemovalCause      `protobuf:"varint,4,opt,name=cause,proto3,enum=skerry.node.v1.RemovalCause" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8383,6 +8490,13 @@ func (x *RemoveBlocksRequest) GetBlocks() *v13.RemoveBlocks {
 	return nil
 }
 
+func (x *RemoveBlocksRequest) GetCause() RemovalCause {
+	if x != nil {
+		return x.Cause
+	}
+	return RemovalCause_REMOVAL_CAUSE_UNSPECIFIED
+}
+
 type RemoveBlocksResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Outcome       *v13.RemovalOutcome    `protobuf:"bytes,1,opt,name=outcome,proto3" json:"outcome,omitempty"`
@@ -8433,7 +8547,9 @@ type DeleteTenantRequest struct {
 	Ranges  []*v1.RangeRef         `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`
 	Tenant  string                 `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// See raftlog.v1.DeleteTenant.
-	Until         uint64 `protobuf:"varint,4,opt,name=until,proto3" json:"until,omitempty"`
+	Until uint64 `protobuf:"varint,4,opt,name=until,proto3" json:"until,omitempty"`
+	// The deletion comes from its record in the bucket, so it is accepted during a restore.
+	Recorded      bool `protobuf:"varint,5,opt,name=recorded,proto3" json:"recorded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8494,6 +8610,13 @@ func (x *DeleteTenantRequest) GetUntil() uint64 {
 		return x.Until
 	}
 	return 0
+}
+
+func (x *DeleteTenantRequest) GetRecorded() bool {
+	if x != nil {
+		return x.Recorded
+	}
+	return false
 }
 
 type DeleteTenantResponse struct {
@@ -10448,7 +10571,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eVERDICT_AGREES\x10\x01\x12\x11\n" +
 	"\rVERDICT_WRONG\x10\x02\x12\x11\n" +
-	"\rVERDICT_SPLIT\x10\x03\"\xdd\a\n" +
+	"\rVERDICT_SPLIT\x10\x03\"\x80\b\n" +
 	"\n" +
 	"NodeReport\x12+\n" +
 	"\x04node\x18\x01 \x01(\v2\x17.skerry.cluster.v1.NodeR\x04node\x12\x1d\n" +
@@ -10475,7 +10598,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\fowner_memory\x18\x16 \x01(\v2\x1b.skerry.node.v1.OwnerMemoryR\vownerMemory\x12,\n" +
 	"\x12bucket_claim_error\x18\x17 \x01(\tR\x10bucketClaimError\x12)\n" +
 	"\x10unindexed_object\x18\x18 \x01(\tR\x0funindexedObject\x12@\n" +
-	"\rbroken_blocks\x18\x1e \x03(\v2\x1b.skerry.node.v1.BrokenBlockR\fbrokenBlocks\"\xcf\x01\n" +
+	"\rbroken_blocks\x18\x1e \x03(\v2\x1b.skerry.node.v1.BrokenBlockR\fbrokenBlocks\x12!\n" +
+	"\frecord_error\x18\x1f \x01(\tR\vrecordError\"\xcf\x01\n" +
 	"\vBrokenBlock\x12\x16\n" +
 	"\x06object\x18\x01 \x01(\tR\x06object\x12=\n" +
 	"\aproblem\x18\x02 \x01(\x0e2#.skerry.node.v1.BrokenBlock.ProblemR\aproblem\"i\n" +
@@ -10595,7 +10719,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSEVERITY_INFO\x10\x01\x12\x14\n" +
 	"\x10SEVERITY_WARNING\x10\x02\x12\x15\n" +
-	"\x11SEVERITY_CRITICAL\x10\x03\"\x9f\n" +
+	"\x11SEVERITY_CRITICAL\x10\x03\"\xf0\n" +
 	"\n" +
 	"\x0eOperateRequest\x12\x17\n" +
 	"\adry_run\x18\x01 \x01(\bR\x06dryRun\x12\x14\n" +
@@ -10622,7 +10746,9 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x0erecover_groups\x18\x1a \x01(\v2\x1e.skerry.cluster.v1.RestorationH\x00R\rrecoverGroups\x12Q\n" +
 	"\x13advance_restoration\x18\x1b \x01(\v2\x1e.skerry.cluster.v1.RestorationH\x00R\x12advanceRestoration\x12)\n" +
 	"\x0fask_comparisons\x18\x1c \x01(\x04H\x00R\x0easkComparisons\x12'\n" +
-	"\x0erecord_rebuild\x18\x1d \x01(\x03H\x00R\rrecordRebuildB\b\n" +
+	"\x0erecord_rebuild\x18\x1d \x01(\x03H\x00R\rrecordRebuild\x12#\n" +
+	"\fapply_record\x18\x1e \x01(\tH\x00R\vapplyRecord\x12*\n" +
+	"\x10leave_out_record\x18\x1f \x01(\tH\x00R\x0eleaveOutRecordB\b\n" +
 	"\x06action\"`\n" +
 	"\x12CreateGroupsAction\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x124\n" +
@@ -10673,7 +10799,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x04rows\x18\x02 \x01(\x04R\x04rows\"J\n" +
 	"\x14TransferLeaderAction\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12\x17\n" +
-	"\anode_id\x18\x02 \x01(\tR\x06nodeId\"\xc5\x01\n" +
+	"\anode_id\x18\x02 \x01(\tR\x06nodeId\"\x95\x02\n" +
 	"\x0fOperateResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
 	"\x05steps\x18\x02 \x03(\tR\x05steps\x12\x1f\n" +
@@ -10681,7 +10807,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"mapVersion\x12\x1b\n" +
 	"\tgroup_ids\x18\x04 \x03(\x04R\bgroupIds\x12!\n" +
 	"\foperation_id\x18\x05 \x01(\x04R\voperationId\x12!\n" +
-	"\frebalance_id\x18\x06 \x01(\rR\vrebalanceId\"\xb4\x02\n" +
+	"\frebalance_id\x18\x06 \x01(\rR\vrebalanceId\x12N\n" +
+	"\x11recorded_deletion\x18\a \x01(\v2!.skerry.raftlog.v1.DeletedServiceR\x10recordedDeletion\"\xb4\x02\n" +
 	"\x17ChangeMembershipRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12F\n" +
 	"\x06change\x18\x02 \x01(\x0e2..skerry.node.v1.ChangeMembershipRequest.ChangeR\x06change\x12\x1d\n" +
@@ -10880,18 +11007,20 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"tombstones\x18\x03 \x03(\v2\x18.metastore.v1.TombstonesR\n" +
 	"tombstones\"X\n" +
 	"\x18ImportTombstonesResponse\x12<\n" +
-	"\boutcomes\x18\x01 \x03(\x0e2 .skerry.raftlog.v1.ImportOutcomeR\boutcomes\"\x9c\x01\n" +
+	"\boutcomes\x18\x01 \x03(\x0e2 .skerry.raftlog.v1.ImportOutcomeR\boutcomes\"\xd0\x01\n" +
 	"\x13RemoveBlocksRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x121\n" +
 	"\x05range\x18\x02 \x01(\v2\x1b.skerry.cluster.v1.RangeRefR\x05range\x127\n" +
-	"\x06blocks\x18\x03 \x01(\v2\x1f.skerry.raftlog.v1.RemoveBlocksR\x06blocks\"S\n" +
+	"\x06blocks\x18\x03 \x01(\v2\x1f.skerry.raftlog.v1.RemoveBlocksR\x06blocks\x122\n" +
+	"\x05cause\x18\x04 \x01(\x0e2\x1c.skerry.node.v1.RemovalCauseR\x05cause\"S\n" +
 	"\x14RemoveBlocksResponse\x12;\n" +
-	"\aoutcome\x18\x01 \x01(\v2!.skerry.raftlog.v1.RemovalOutcomeR\aoutcome\"\x93\x01\n" +
+	"\aoutcome\x18\x01 \x01(\v2!.skerry.raftlog.v1.RemovalOutcomeR\aoutcome\"\xaf\x01\n" +
 	"\x13DeleteTenantRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x123\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x1b.skerry.cluster.v1.RangeRefR\x06ranges\x12\x16\n" +
 	"\x06tenant\x18\x03 \x01(\tR\x06tenant\x12\x14\n" +
-	"\x05until\x18\x04 \x01(\x04R\x05until\"Q\n" +
+	"\x05until\x18\x04 \x01(\x04R\x05until\x12\x1a\n" +
+	"\brecorded\x18\x05 \x01(\bR\brecorded\"Q\n" +
 	"\x14DeleteTenantResponse\x12\x16\n" +
 	"\x06blocks\x18\x01 \x01(\x04R\x06blocks\x12!\n" +
 	"\fobject_bytes\x18\x02 \x01(\x04R\vobjectBytes\"\x15\n" +
@@ -11032,7 +11161,11 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x19REPLICA_STATE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15REPLICA_STATE_RUNNING\x10\x01\x12\x1b\n" +
 	"\x17REPLICA_STATE_SUSPENDED\x10\x02\x12\x18\n" +
-	"\x14REPLICA_STATE_FAILED\x10\x032\xb9(\n" +
+	"\x14REPLICA_STATE_FAILED\x10\x03*f\n" +
+	"\fRemovalCause\x12\x1d\n" +
+	"\x19REMOVAL_CAUSE_UNSPECIFIED\x10\x00\x12\x1a\n" +
+	"\x16REMOVAL_CAUSE_GIVEN_UP\x10\x01\x12\x1b\n" +
+	"\x17REMOVAL_CAUSE_DUPLICATE\x10\x022\xb9(\n" +
 	"\vNodeService\x12O\n" +
 	"\bAddBlock\x12\x1f.skerry.node.v1.AddBlockRequest\x1a .skerry.node.v1.AddBlockResponse\"\x00\x12R\n" +
 	"\tGetBlocks\x12 .skerry.node.v1.GetBlocksRequest\x1a!.skerry.node.v1.GetBlocksResponse\"\x00\x12R\n" +
@@ -11105,479 +11238,482 @@ func file_node_v1_node_proto_rawDescGZIP() []byte {
 	return file_node_v1_node_proto_rawDescData
 }
 
-var file_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
+var file_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
 var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 142)
 var file_node_v1_node_proto_goTypes = []any{
 	(ReplicaState)(0),                          // 0: skerry.node.v1.ReplicaState
-	(ClockReport_Verdict)(0),                   // 1: skerry.node.v1.ClockReport.Verdict
-	(BrokenBlock_Problem)(0),                   // 2: skerry.node.v1.BrokenBlock.Problem
-	(DiskReport_Level)(0),                      // 3: skerry.node.v1.DiskReport.Level
-	(DiskReport_Health)(0),                     // 4: skerry.node.v1.DiskReport.Health
-	(Finding_Severity)(0),                      // 5: skerry.node.v1.Finding.Severity
-	(ControlOperationAction_Action)(0),         // 6: skerry.node.v1.ControlOperationAction.Action
-	(ChangeMembershipRequest_Change)(0),        // 7: skerry.node.v1.ChangeMembershipRequest.Change
-	(ControlCompactionRequest_Action)(0),       // 8: skerry.node.v1.ControlCompactionRequest.Action
-	(*AddBlockRequest)(nil),                    // 9: skerry.node.v1.AddBlockRequest
-	(*AddBlockResponse)(nil),                   // 10: skerry.node.v1.AddBlockResponse
-	(*GetBlocksRequest)(nil),                   // 11: skerry.node.v1.GetBlocksRequest
-	(*GetBlocksResponse)(nil),                  // 12: skerry.node.v1.GetBlocksResponse
-	(*QueryRequest)(nil),                       // 13: skerry.node.v1.QueryRequest
-	(*EncodedBlock)(nil),                       // 14: skerry.node.v1.EncodedBlock
-	(*QueryBlocksResponse)(nil),                // 15: skerry.node.v1.QueryBlocksResponse
-	(*QueryStreamsRequest)(nil),                // 16: skerry.node.v1.QueryStreamsRequest
-	(*StreamsQuery)(nil),                       // 17: skerry.node.v1.StreamsQuery
-	(*QueryStreamsResponse)(nil),               // 18: skerry.node.v1.QueryStreamsResponse
-	(*StreamsResponse)(nil),                    // 19: skerry.node.v1.StreamsResponse
-	(*QueryGroupsRequest)(nil),                 // 20: skerry.node.v1.QueryGroupsRequest
-	(*QueryGroupsResponse)(nil),                // 21: skerry.node.v1.QueryGroupsResponse
-	(*QueryLabelsResponse)(nil),                // 22: skerry.node.v1.QueryLabelsResponse
-	(*Watermarks)(nil),                         // 23: skerry.node.v1.Watermarks
-	(*IssuedWatermark)(nil),                    // 24: skerry.node.v1.IssuedWatermark
-	(*AcceptedWatermark)(nil),                  // 25: skerry.node.v1.AcceptedWatermark
-	(*QueryCost)(nil),                          // 26: skerry.node.v1.QueryCost
-	(*ListTenantsRequest)(nil),                 // 27: skerry.node.v1.ListTenantsRequest
-	(*ListTenantsResponse)(nil),                // 28: skerry.node.v1.ListTenantsResponse
-	(*TenantStatsRequest)(nil),                 // 29: skerry.node.v1.TenantStatsRequest
-	(*TenantStatsResponse)(nil),                // 30: skerry.node.v1.TenantStatsResponse
-	(*ListTenantStatsRequest)(nil),             // 31: skerry.node.v1.ListTenantStatsRequest
-	(*ListTenantStatsResponse)(nil),            // 32: skerry.node.v1.ListTenantStatsResponse
-	(*RangeMapRequest)(nil),                    // 33: skerry.node.v1.RangeMapRequest
-	(*RangeMapResponse)(nil),                   // 34: skerry.node.v1.RangeMapResponse
-	(*GroupStatusRequest)(nil),                 // 35: skerry.node.v1.GroupStatusRequest
-	(*GroupStatusResponse)(nil),                // 36: skerry.node.v1.GroupStatusResponse
-	(*GroupReplica)(nil),                       // 37: skerry.node.v1.GroupReplica
-	(*ReplicaFailure)(nil),                     // 38: skerry.node.v1.ReplicaFailure
-	(*Membership)(nil),                         // 39: skerry.node.v1.Membership
-	(*HelloRequest)(nil),                       // 40: skerry.node.v1.HelloRequest
-	(*HelloResponse)(nil),                      // 41: skerry.node.v1.HelloResponse
-	(*WallClock)(nil),                          // 42: skerry.node.v1.WallClock
-	(*FoundRequest)(nil),                       // 43: skerry.node.v1.FoundRequest
-	(*FoundResponse)(nil),                      // 44: skerry.node.v1.FoundResponse
-	(*JoinRequest)(nil),                        // 45: skerry.node.v1.JoinRequest
-	(*JoinResponse)(nil),                       // 46: skerry.node.v1.JoinResponse
-	(*WatchMapRequest)(nil),                    // 47: skerry.node.v1.WatchMapRequest
-	(*HeartbeatRequest)(nil),                   // 48: skerry.node.v1.HeartbeatRequest
-	(*HeartbeatResponse)(nil),                  // 49: skerry.node.v1.HeartbeatResponse
-	(*ClockReference)(nil),                     // 50: skerry.node.v1.ClockReference
-	(*ClockReport)(nil),                        // 51: skerry.node.v1.ClockReport
-	(*NodeReport)(nil),                         // 52: skerry.node.v1.NodeReport
-	(*BrokenBlock)(nil),                        // 53: skerry.node.v1.BrokenBlock
-	(*OwnerMemory)(nil),                        // 54: skerry.node.v1.OwnerMemory
-	(*BucketReport)(nil),                       // 55: skerry.node.v1.BucketReport
-	(*ReadReport)(nil),                         // 56: skerry.node.v1.ReadReport
-	(*CertificateReport)(nil),                  // 57: skerry.node.v1.CertificateReport
-	(*RetentionReport)(nil),                    // 58: skerry.node.v1.RetentionReport
-	(*UndeletedObjects)(nil),                   // 59: skerry.node.v1.UndeletedObjects
-	(*RetentionQuestion)(nil),                  // 60: skerry.node.v1.RetentionQuestion
-	(*DiskReport)(nil),                         // 61: skerry.node.v1.DiskReport
-	(*ClusterStateRequest)(nil),                // 62: skerry.node.v1.ClusterStateRequest
-	(*ClusterStateResponse)(nil),               // 63: skerry.node.v1.ClusterStateResponse
-	(*NodeLiveness)(nil),                       // 64: skerry.node.v1.NodeLiveness
-	(*Finding)(nil),                            // 65: skerry.node.v1.Finding
-	(*OperateRequest)(nil),                     // 66: skerry.node.v1.OperateRequest
-	(*CreateGroupsAction)(nil),                 // 67: skerry.node.v1.CreateGroupsAction
-	(*SplitAction)(nil),                        // 68: skerry.node.v1.SplitAction
-	(*MergeAction)(nil),                        // 69: skerry.node.v1.MergeAction
-	(*MoveAction)(nil),                         // 70: skerry.node.v1.MoveAction
-	(*RemoveGroupAction)(nil),                  // 71: skerry.node.v1.RemoveGroupAction
-	(*ControlOperationAction)(nil),             // 72: skerry.node.v1.ControlOperationAction
-	(*StepMoveRequest)(nil),                    // 73: skerry.node.v1.StepMoveRequest
-	(*StepMoveResponse)(nil),                   // 74: skerry.node.v1.StepMoveResponse
-	(*CopyRangeRequest)(nil),                   // 75: skerry.node.v1.CopyRangeRequest
-	(*CopyRangeResponse)(nil),                  // 76: skerry.node.v1.CopyRangeResponse
-	(*DigestMoveRequest)(nil),                  // 77: skerry.node.v1.DigestMoveRequest
-	(*DigestMoveResponse)(nil),                 // 78: skerry.node.v1.DigestMoveResponse
-	(*TransferLeaderAction)(nil),               // 79: skerry.node.v1.TransferLeaderAction
-	(*OperateResponse)(nil),                    // 80: skerry.node.v1.OperateResponse
-	(*ChangeMembershipRequest)(nil),            // 81: skerry.node.v1.ChangeMembershipRequest
-	(*ChangeMembershipResponse)(nil),           // 82: skerry.node.v1.ChangeMembershipResponse
-	(*GroupMembershipRequest)(nil),             // 83: skerry.node.v1.GroupMembershipRequest
-	(*GroupMembershipResponse)(nil),            // 84: skerry.node.v1.GroupMembershipResponse
-	(*TransferLeaderRequest)(nil),              // 85: skerry.node.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil),             // 86: skerry.node.v1.TransferLeaderResponse
-	(*ReplaceRangesRequest)(nil),               // 87: skerry.node.v1.ReplaceRangesRequest
-	(*ReplaceRangesResponse)(nil),              // 88: skerry.node.v1.ReplaceRangesResponse
-	(*PollCompactionRequest)(nil),              // 89: skerry.node.v1.PollCompactionRequest
-	(*PollCompactionResponse)(nil),             // 90: skerry.node.v1.PollCompactionResponse
-	(*DueWork)(nil),                            // 91: skerry.node.v1.DueWork
-	(*DueLevel)(nil),                           // 92: skerry.node.v1.DueLevel
-	(*LevelBacklog)(nil),                       // 93: skerry.node.v1.LevelBacklog
-	(*CompactionStatusRequest)(nil),            // 94: skerry.node.v1.CompactionStatusRequest
-	(*CompactionStatusResponse)(nil),           // 95: skerry.node.v1.CompactionStatusResponse
-	(*QueueKey)(nil),                           // 96: skerry.node.v1.QueueKey
-	(*JobInfo)(nil),                            // 97: skerry.node.v1.JobInfo
-	(*ListTombstonesRequest)(nil),              // 98: skerry.node.v1.ListTombstonesRequest
-	(*ListTombstonesResponse)(nil),             // 99: skerry.node.v1.ListTombstonesResponse
-	(*TombstoneInfo)(nil),                      // 100: skerry.node.v1.TombstoneInfo
-	(*PlanRetentionRequest)(nil),               // 101: skerry.node.v1.PlanRetentionRequest
-	(*PlanRetentionResponse)(nil),              // 102: skerry.node.v1.PlanRetentionResponse
-	(*RetentionPeriods)(nil),                   // 103: skerry.node.v1.RetentionPeriods
-	(*TenantPeriod)(nil),                       // 104: skerry.node.v1.TenantPeriod
-	(*ApproveRetentionRequest)(nil),            // 105: skerry.node.v1.ApproveRetentionRequest
-	(*UndoRetentionRequest)(nil),               // 106: skerry.node.v1.UndoRetentionRequest
-	(*UndoRetentionResponse)(nil),              // 107: skerry.node.v1.UndoRetentionResponse
-	(*ApproveRetentionResponse)(nil),           // 108: skerry.node.v1.ApproveRetentionResponse
-	(*RetentionVerdict)(nil),                   // 109: skerry.node.v1.RetentionVerdict
-	(*ControlCompactionRequest)(nil),           // 110: skerry.node.v1.ControlCompactionRequest
-	(*ControlCompactionResponse)(nil),          // 111: skerry.node.v1.ControlCompactionResponse
-	(*AcceptTransfersRequest)(nil),             // 112: skerry.node.v1.AcceptTransfersRequest
-	(*AcceptTransfersResponse)(nil),            // 113: skerry.node.v1.AcceptTransfersResponse
-	(*TransferStatusRequest)(nil),              // 114: skerry.node.v1.TransferStatusRequest
-	(*TransferStatusResponse)(nil),             // 115: skerry.node.v1.TransferStatusResponse
-	(*OutboxInfo)(nil),                         // 116: skerry.node.v1.OutboxInfo
-	(*ImportTombstonesRequest)(nil),            // 117: skerry.node.v1.ImportTombstonesRequest
-	(*ImportTombstonesResponse)(nil),           // 118: skerry.node.v1.ImportTombstonesResponse
-	(*RemoveBlocksRequest)(nil),                // 119: skerry.node.v1.RemoveBlocksRequest
-	(*RemoveBlocksResponse)(nil),               // 120: skerry.node.v1.RemoveBlocksResponse
-	(*DeleteTenantRequest)(nil),                // 121: skerry.node.v1.DeleteTenantRequest
-	(*DeleteTenantResponse)(nil),               // 122: skerry.node.v1.DeleteTenantResponse
-	(*GetDLQStatusRequest)(nil),                // 123: skerry.node.v1.GetDLQStatusRequest
-	(*GetDLQStatusResponse)(nil),               // 124: skerry.node.v1.GetDLQStatusResponse
-	(*DLQSweep)(nil),                           // 125: skerry.node.v1.DLQSweep
-	(*DLQFailure)(nil),                         // 126: skerry.node.v1.DLQFailure
-	(*DLQEntry)(nil),                           // 127: skerry.node.v1.DLQEntry
-	(*ListDLQRequest)(nil),                     // 128: skerry.node.v1.ListDLQRequest
-	(*ListDLQResponse)(nil),                    // 129: skerry.node.v1.ListDLQResponse
-	(*GetDLQEntryRequest)(nil),                 // 130: skerry.node.v1.GetDLQEntryRequest
-	(*GetDLQEntryResponse)(nil),                // 131: skerry.node.v1.GetDLQEntryResponse
-	(*RetryDLQRequest)(nil),                    // 132: skerry.node.v1.RetryDLQRequest
-	(*RetryDLQResponse)(nil),                   // 133: skerry.node.v1.RetryDLQResponse
-	(*PurgeDLQRequest)(nil),                    // 134: skerry.node.v1.PurgeDLQRequest
-	(*PurgeDLQResponse)(nil),                   // 135: skerry.node.v1.PurgeDLQResponse
-	(*DLQFault)(nil),                           // 136: skerry.node.v1.DLQFault
-	(*SweepDLQRequest)(nil),                    // 137: skerry.node.v1.SweepDLQRequest
-	(*SweepDLQResponse)(nil),                   // 138: skerry.node.v1.SweepDLQResponse
-	(*PlacementSamplesRequest)(nil),            // 139: skerry.node.v1.PlacementSamplesRequest
-	(*PlacementSamplesResponse)(nil),           // 140: skerry.node.v1.PlacementSamplesResponse
-	(*PlacementCounter)(nil),                   // 141: skerry.node.v1.PlacementCounter
-	(*DescribePlacementRequest)(nil),           // 142: skerry.node.v1.DescribePlacementRequest
-	(*DescribePlacementResponse)(nil),          // 143: skerry.node.v1.DescribePlacementResponse
-	(*PlacedDataset)(nil),                      // 144: skerry.node.v1.PlacedDataset
-	(*PlacedShard)(nil),                        // 145: skerry.node.v1.PlacedShard
-	nil,                                        // 146: skerry.node.v1.GroupReplica.SilentFollowersEntry
-	nil,                                        // 147: skerry.node.v1.Membership.VotersEntry
-	nil,                                        // 148: skerry.node.v1.Membership.LearnersEntry
-	nil,                                        // 149: skerry.node.v1.HeartbeatResponse.SilentEntry
-	nil,                                        // 150: skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	(*v1.RangeRef)(nil),                        // 151: skerry.cluster.v1.RangeRef
-	(*v11.Labels)(nil),                         // 152: types.v1.Labels
-	(*v12.TenantStats)(nil),                    // 153: metastore.v1.TenantStats
-	(*v1.RangeMap)(nil),                        // 154: skerry.cluster.v1.RangeMap
-	(*v1.Range)(nil),                           // 155: skerry.cluster.v1.Range
-	(*v13.Move)(nil),                           // 156: skerry.raftlog.v1.Move
-	(*v1.Node)(nil),                            // 157: skerry.cluster.v1.Node
-	(*v1.Operation)(nil),                       // 158: skerry.cluster.v1.Operation
-	(*RebalanceStatus)(nil),                    // 159: skerry.node.v1.RebalanceStatus
-	(*v13.SetNodeState)(nil),                   // 160: skerry.raftlog.v1.SetNodeState
-	(*v13.ChangeSettings)(nil),                 // 161: skerry.raftlog.v1.ChangeSettings
-	(*v13.ActivateFormat)(nil),                 // 162: skerry.raftlog.v1.ActivateFormat
-	(*v13.TakeOver)(nil),                       // 163: skerry.raftlog.v1.TakeOver
-	(*RebalanceAction)(nil),                    // 164: skerry.node.v1.RebalanceAction
-	(*v1.BackupRecord)(nil),                    // 165: skerry.cluster.v1.BackupRecord
-	(*v1.Restoration)(nil),                     // 166: skerry.cluster.v1.Restoration
-	(*v1.RebalanceGoal)(nil),                   // 167: skerry.cluster.v1.RebalanceGoal
-	(*v13.MoveStep)(nil),                       // 168: skerry.raftlog.v1.MoveStep
-	(*v13.MoveOutcome)(nil),                    // 169: skerry.raftlog.v1.MoveOutcome
-	(*v1.MoveProgress)(nil),                    // 170: skerry.cluster.v1.MoveProgress
-	(*v13.MovedSpan)(nil),                      // 171: skerry.raftlog.v1.MovedSpan
-	(*v13.ReplaceRanges)(nil),                  // 172: skerry.raftlog.v1.ReplaceRanges
-	(*v12.PollCompactionJobsRequest)(nil),      // 173: metastore.v1.PollCompactionJobsRequest
-	(*v12.PollCompactionJobsResponse)(nil),     // 174: metastore.v1.PollCompactionJobsResponse
-	(*v13.DeletedService)(nil),                 // 175: skerry.raftlog.v1.DeletedService
-	(*v12.Tombstones)(nil),                     // 176: metastore.v1.Tombstones
-	(*v13.RetentionApproval)(nil),              // 177: skerry.raftlog.v1.RetentionApproval
-	(*v13.RetentionUndone)(nil),                // 178: skerry.raftlog.v1.RetentionUndone
-	(*v13.AcceptTransfers)(nil),                // 179: skerry.raftlog.v1.AcceptTransfers
-	(*v13.AcceptOutcomes)(nil),                 // 180: skerry.raftlog.v1.AcceptOutcomes
-	(v13.ImportOutcome)(0),                     // 181: skerry.raftlog.v1.ImportOutcome
-	(*v13.RemoveBlocks)(nil),                   // 182: skerry.raftlog.v1.RemoveBlocks
-	(*v13.RemovalOutcome)(nil),                 // 183: skerry.raftlog.v1.RemovalOutcome
-	(*adaptiveplacement.DatasetPlacement)(nil), // 184: adaptive_placement.DatasetPlacement
-	(*DeleteServiceRequest)(nil),               // 185: skerry.node.v1.DeleteServiceRequest
-	(*ListServiceDeletionsRequest)(nil),        // 186: skerry.node.v1.ListServiceDeletionsRequest
-	(*MeasureLoadRequest)(nil),                 // 187: skerry.node.v1.MeasureLoadRequest
-	(*ActivityRequest)(nil),                    // 188: skerry.node.v1.ActivityRequest
-	(*TenantSizesRequest)(nil),                 // 189: skerry.node.v1.TenantSizesRequest
-	(*PlanRebalanceRequest)(nil),               // 190: skerry.node.v1.PlanRebalanceRequest
-	(*PinRequest)(nil),                         // 191: skerry.node.v1.PinRequest
-	(*ReadTableRequest)(nil),                   // 192: skerry.node.v1.ReadTableRequest
-	(*RestoreGroupRequest)(nil),                // 193: skerry.node.v1.RestoreGroupRequest
-	(*RetireRequest)(nil),                      // 194: skerry.node.v1.RetireRequest
-	(*DigestReplicaRequest)(nil),               // 195: skerry.node.v1.DigestReplicaRequest
-	(*DeleteServiceResponse)(nil),              // 196: skerry.node.v1.DeleteServiceResponse
-	(*ListServiceDeletionsResponse)(nil),       // 197: skerry.node.v1.ListServiceDeletionsResponse
-	(*v1.MapUpdate)(nil),                       // 198: skerry.cluster.v1.MapUpdate
-	(*MeasureLoadResponse)(nil),                // 199: skerry.node.v1.MeasureLoadResponse
-	(*ActivityResponse)(nil),                   // 200: skerry.node.v1.ActivityResponse
-	(*TenantSizesResponse)(nil),                // 201: skerry.node.v1.TenantSizesResponse
-	(*PlanRebalanceResponse)(nil),              // 202: skerry.node.v1.PlanRebalanceResponse
-	(*PinResponse)(nil),                        // 203: skerry.node.v1.PinResponse
-	(*ReadTableResponse)(nil),                  // 204: skerry.node.v1.ReadTableResponse
-	(*RestoreGroupResponse)(nil),               // 205: skerry.node.v1.RestoreGroupResponse
-	(*RetireResponse)(nil),                     // 206: skerry.node.v1.RetireResponse
-	(*DigestReplicaResponse)(nil),              // 207: skerry.node.v1.DigestReplicaResponse
+	(RemovalCause)(0),                          // 1: skerry.node.v1.RemovalCause
+	(ClockReport_Verdict)(0),                   // 2: skerry.node.v1.ClockReport.Verdict
+	(BrokenBlock_Problem)(0),                   // 3: skerry.node.v1.BrokenBlock.Problem
+	(DiskReport_Level)(0),                      // 4: skerry.node.v1.DiskReport.Level
+	(DiskReport_Health)(0),                     // 5: skerry.node.v1.DiskReport.Health
+	(Finding_Severity)(0),                      // 6: skerry.node.v1.Finding.Severity
+	(ControlOperationAction_Action)(0),         // 7: skerry.node.v1.ControlOperationAction.Action
+	(ChangeMembershipRequest_Change)(0),        // 8: skerry.node.v1.ChangeMembershipRequest.Change
+	(ControlCompactionRequest_Action)(0),       // 9: skerry.node.v1.ControlCompactionRequest.Action
+	(*AddBlockRequest)(nil),                    // 10: skerry.node.v1.AddBlockRequest
+	(*AddBlockResponse)(nil),                   // 11: skerry.node.v1.AddBlockResponse
+	(*GetBlocksRequest)(nil),                   // 12: skerry.node.v1.GetBlocksRequest
+	(*GetBlocksResponse)(nil),                  // 13: skerry.node.v1.GetBlocksResponse
+	(*QueryRequest)(nil),                       // 14: skerry.node.v1.QueryRequest
+	(*EncodedBlock)(nil),                       // 15: skerry.node.v1.EncodedBlock
+	(*QueryBlocksResponse)(nil),                // 16: skerry.node.v1.QueryBlocksResponse
+	(*QueryStreamsRequest)(nil),                // 17: skerry.node.v1.QueryStreamsRequest
+	(*StreamsQuery)(nil),                       // 18: skerry.node.v1.StreamsQuery
+	(*QueryStreamsResponse)(nil),               // 19: skerry.node.v1.QueryStreamsResponse
+	(*StreamsResponse)(nil),                    // 20: skerry.node.v1.StreamsResponse
+	(*QueryGroupsRequest)(nil),                 // 21: skerry.node.v1.QueryGroupsRequest
+	(*QueryGroupsResponse)(nil),                // 22: skerry.node.v1.QueryGroupsResponse
+	(*QueryLabelsResponse)(nil),                // 23: skerry.node.v1.QueryLabelsResponse
+	(*Watermarks)(nil),                         // 24: skerry.node.v1.Watermarks
+	(*IssuedWatermark)(nil),                    // 25: skerry.node.v1.IssuedWatermark
+	(*AcceptedWatermark)(nil),                  // 26: skerry.node.v1.AcceptedWatermark
+	(*QueryCost)(nil),                          // 27: skerry.node.v1.QueryCost
+	(*ListTenantsRequest)(nil),                 // 28: skerry.node.v1.ListTenantsRequest
+	(*ListTenantsResponse)(nil),                // 29: skerry.node.v1.ListTenantsResponse
+	(*TenantStatsRequest)(nil),                 // 30: skerry.node.v1.TenantStatsRequest
+	(*TenantStatsResponse)(nil),                // 31: skerry.node.v1.TenantStatsResponse
+	(*ListTenantStatsRequest)(nil),             // 32: skerry.node.v1.ListTenantStatsRequest
+	(*ListTenantStatsResponse)(nil),            // 33: skerry.node.v1.ListTenantStatsResponse
+	(*RangeMapRequest)(nil),                    // 34: skerry.node.v1.RangeMapRequest
+	(*RangeMapResponse)(nil),                   // 35: skerry.node.v1.RangeMapResponse
+	(*GroupStatusRequest)(nil),                 // 36: skerry.node.v1.GroupStatusRequest
+	(*GroupStatusResponse)(nil),                // 37: skerry.node.v1.GroupStatusResponse
+	(*GroupReplica)(nil),                       // 38: skerry.node.v1.GroupReplica
+	(*ReplicaFailure)(nil),                     // 39: skerry.node.v1.ReplicaFailure
+	(*Membership)(nil),                         // 40: skerry.node.v1.Membership
+	(*HelloRequest)(nil),                       // 41: skerry.node.v1.HelloRequest
+	(*HelloResponse)(nil),                      // 42: skerry.node.v1.HelloResponse
+	(*WallClock)(nil),                          // 43: skerry.node.v1.WallClock
+	(*FoundRequest)(nil),                       // 44: skerry.node.v1.FoundRequest
+	(*FoundResponse)(nil),                      // 45: skerry.node.v1.FoundResponse
+	(*JoinRequest)(nil),                        // 46: skerry.node.v1.JoinRequest
+	(*JoinResponse)(nil),                       // 47: skerry.node.v1.JoinResponse
+	(*WatchMapRequest)(nil),                    // 48: skerry.node.v1.WatchMapRequest
+	(*HeartbeatRequest)(nil),                   // 49: skerry.node.v1.HeartbeatRequest
+	(*HeartbeatResponse)(nil),                  // 50: skerry.node.v1.HeartbeatResponse
+	(*ClockReference)(nil),                     // 51: skerry.node.v1.ClockReference
+	(*ClockReport)(nil),                        // 52: skerry.node.v1.ClockReport
+	(*NodeReport)(nil),                         // 53: skerry.node.v1.NodeReport
+	(*BrokenBlock)(nil),                        // 54: skerry.node.v1.BrokenBlock
+	(*OwnerMemory)(nil),                        // 55: skerry.node.v1.OwnerMemory
+	(*BucketReport)(nil),                       // 56: skerry.node.v1.BucketReport
+	(*ReadReport)(nil),                         // 57: skerry.node.v1.ReadReport
+	(*CertificateReport)(nil),                  // 58: skerry.node.v1.CertificateReport
+	(*RetentionReport)(nil),                    // 59: skerry.node.v1.RetentionReport
+	(*UndeletedObjects)(nil),                   // 60: skerry.node.v1.UndeletedObjects
+	(*RetentionQuestion)(nil),                  // 61: skerry.node.v1.RetentionQuestion
+	(*DiskReport)(nil),                         // 62: skerry.node.v1.DiskReport
+	(*ClusterStateRequest)(nil),                // 63: skerry.node.v1.ClusterStateRequest
+	(*ClusterStateResponse)(nil),               // 64: skerry.node.v1.ClusterStateResponse
+	(*NodeLiveness)(nil),                       // 65: skerry.node.v1.NodeLiveness
+	(*Finding)(nil),                            // 66: skerry.node.v1.Finding
+	(*OperateRequest)(nil),                     // 67: skerry.node.v1.OperateRequest
+	(*CreateGroupsAction)(nil),                 // 68: skerry.node.v1.CreateGroupsAction
+	(*SplitAction)(nil),                        // 69: skerry.node.v1.SplitAction
+	(*MergeAction)(nil),                        // 70: skerry.node.v1.MergeAction
+	(*MoveAction)(nil),                         // 71: skerry.node.v1.MoveAction
+	(*RemoveGroupAction)(nil),                  // 72: skerry.node.v1.RemoveGroupAction
+	(*ControlOperationAction)(nil),             // 73: skerry.node.v1.ControlOperationAction
+	(*StepMoveRequest)(nil),                    // 74: skerry.node.v1.StepMoveRequest
+	(*StepMoveResponse)(nil),                   // 75: skerry.node.v1.StepMoveResponse
+	(*CopyRangeRequest)(nil),                   // 76: skerry.node.v1.CopyRangeRequest
+	(*CopyRangeResponse)(nil),                  // 77: skerry.node.v1.CopyRangeResponse
+	(*DigestMoveRequest)(nil),                  // 78: skerry.node.v1.DigestMoveRequest
+	(*DigestMoveResponse)(nil),                 // 79: skerry.node.v1.DigestMoveResponse
+	(*TransferLeaderAction)(nil),               // 80: skerry.node.v1.TransferLeaderAction
+	(*OperateResponse)(nil),                    // 81: skerry.node.v1.OperateResponse
+	(*ChangeMembershipRequest)(nil),            // 82: skerry.node.v1.ChangeMembershipRequest
+	(*ChangeMembershipResponse)(nil),           // 83: skerry.node.v1.ChangeMembershipResponse
+	(*GroupMembershipRequest)(nil),             // 84: skerry.node.v1.GroupMembershipRequest
+	(*GroupMembershipResponse)(nil),            // 85: skerry.node.v1.GroupMembershipResponse
+	(*TransferLeaderRequest)(nil),              // 86: skerry.node.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil),             // 87: skerry.node.v1.TransferLeaderResponse
+	(*ReplaceRangesRequest)(nil),               // 88: skerry.node.v1.ReplaceRangesRequest
+	(*ReplaceRangesResponse)(nil),              // 89: skerry.node.v1.ReplaceRangesResponse
+	(*PollCompactionRequest)(nil),              // 90: skerry.node.v1.PollCompactionRequest
+	(*PollCompactionResponse)(nil),             // 91: skerry.node.v1.PollCompactionResponse
+	(*DueWork)(nil),                            // 92: skerry.node.v1.DueWork
+	(*DueLevel)(nil),                           // 93: skerry.node.v1.DueLevel
+	(*LevelBacklog)(nil),                       // 94: skerry.node.v1.LevelBacklog
+	(*CompactionStatusRequest)(nil),            // 95: skerry.node.v1.CompactionStatusRequest
+	(*CompactionStatusResponse)(nil),           // 96: skerry.node.v1.CompactionStatusResponse
+	(*QueueKey)(nil),                           // 97: skerry.node.v1.QueueKey
+	(*JobInfo)(nil),                            // 98: skerry.node.v1.JobInfo
+	(*ListTombstonesRequest)(nil),              // 99: skerry.node.v1.ListTombstonesRequest
+	(*ListTombstonesResponse)(nil),             // 100: skerry.node.v1.ListTombstonesResponse
+	(*TombstoneInfo)(nil),                      // 101: skerry.node.v1.TombstoneInfo
+	(*PlanRetentionRequest)(nil),               // 102: skerry.node.v1.PlanRetentionRequest
+	(*PlanRetentionResponse)(nil),              // 103: skerry.node.v1.PlanRetentionResponse
+	(*RetentionPeriods)(nil),                   // 104: skerry.node.v1.RetentionPeriods
+	(*TenantPeriod)(nil),                       // 105: skerry.node.v1.TenantPeriod
+	(*ApproveRetentionRequest)(nil),            // 106: skerry.node.v1.ApproveRetentionRequest
+	(*UndoRetentionRequest)(nil),               // 107: skerry.node.v1.UndoRetentionRequest
+	(*UndoRetentionResponse)(nil),              // 108: skerry.node.v1.UndoRetentionResponse
+	(*ApproveRetentionResponse)(nil),           // 109: skerry.node.v1.ApproveRetentionResponse
+	(*RetentionVerdict)(nil),                   // 110: skerry.node.v1.RetentionVerdict
+	(*ControlCompactionRequest)(nil),           // 111: skerry.node.v1.ControlCompactionRequest
+	(*ControlCompactionResponse)(nil),          // 112: skerry.node.v1.ControlCompactionResponse
+	(*AcceptTransfersRequest)(nil),             // 113: skerry.node.v1.AcceptTransfersRequest
+	(*AcceptTransfersResponse)(nil),            // 114: skerry.node.v1.AcceptTransfersResponse
+	(*TransferStatusRequest)(nil),              // 115: skerry.node.v1.TransferStatusRequest
+	(*TransferStatusResponse)(nil),             // 116: skerry.node.v1.TransferStatusResponse
+	(*OutboxInfo)(nil),                         // 117: skerry.node.v1.OutboxInfo
+	(*ImportTombstonesRequest)(nil),            // 118: skerry.node.v1.ImportTombstonesRequest
+	(*ImportTombstonesResponse)(nil),           // 119: skerry.node.v1.ImportTombstonesResponse
+	(*RemoveBlocksRequest)(nil),                // 120: skerry.node.v1.RemoveBlocksRequest
+	(*RemoveBlocksResponse)(nil),               // 121: skerry.node.v1.RemoveBlocksResponse
+	(*DeleteTenantRequest)(nil),                // 122: skerry.node.v1.DeleteTenantRequest
+	(*DeleteTenantResponse)(nil),               // 123: skerry.node.v1.DeleteTenantResponse
+	(*GetDLQStatusRequest)(nil),                // 124: skerry.node.v1.GetDLQStatusRequest
+	(*GetDLQStatusResponse)(nil),               // 125: skerry.node.v1.GetDLQStatusResponse
+	(*DLQSweep)(nil),                           // 126: skerry.node.v1.DLQSweep
+	(*DLQFailure)(nil),                         // 127: skerry.node.v1.DLQFailure
+	(*DLQEntry)(nil),                           // 128: skerry.node.v1.DLQEntry
+	(*ListDLQRequest)(nil),                     // 129: skerry.node.v1.ListDLQRequest
+	(*ListDLQResponse)(nil),                    // 130: skerry.node.v1.ListDLQResponse
+	(*GetDLQEntryRequest)(nil),                 // 131: skerry.node.v1.GetDLQEntryRequest
+	(*GetDLQEntryResponse)(nil),                // 132: skerry.node.v1.GetDLQEntryResponse
+	(*RetryDLQRequest)(nil),                    // 133: skerry.node.v1.RetryDLQRequest
+	(*RetryDLQResponse)(nil),                   // 134: skerry.node.v1.RetryDLQResponse
+	(*PurgeDLQRequest)(nil),                    // 135: skerry.node.v1.PurgeDLQRequest
+	(*PurgeDLQResponse)(nil),                   // 136: skerry.node.v1.PurgeDLQResponse
+	(*DLQFault)(nil),                           // 137: skerry.node.v1.DLQFault
+	(*SweepDLQRequest)(nil),                    // 138: skerry.node.v1.SweepDLQRequest
+	(*SweepDLQResponse)(nil),                   // 139: skerry.node.v1.SweepDLQResponse
+	(*PlacementSamplesRequest)(nil),            // 140: skerry.node.v1.PlacementSamplesRequest
+	(*PlacementSamplesResponse)(nil),           // 141: skerry.node.v1.PlacementSamplesResponse
+	(*PlacementCounter)(nil),                   // 142: skerry.node.v1.PlacementCounter
+	(*DescribePlacementRequest)(nil),           // 143: skerry.node.v1.DescribePlacementRequest
+	(*DescribePlacementResponse)(nil),          // 144: skerry.node.v1.DescribePlacementResponse
+	(*PlacedDataset)(nil),                      // 145: skerry.node.v1.PlacedDataset
+	(*PlacedShard)(nil),                        // 146: skerry.node.v1.PlacedShard
+	nil,                                        // 147: skerry.node.v1.GroupReplica.SilentFollowersEntry
+	nil,                                        // 148: skerry.node.v1.Membership.VotersEntry
+	nil,                                        // 149: skerry.node.v1.Membership.LearnersEntry
+	nil,                                        // 150: skerry.node.v1.HeartbeatResponse.SilentEntry
+	nil,                                        // 151: skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	(*v1.RangeRef)(nil),                        // 152: skerry.cluster.v1.RangeRef
+	(*v11.Labels)(nil),                         // 153: types.v1.Labels
+	(*v12.TenantStats)(nil),                    // 154: metastore.v1.TenantStats
+	(*v1.RangeMap)(nil),                        // 155: skerry.cluster.v1.RangeMap
+	(*v1.Range)(nil),                           // 156: skerry.cluster.v1.Range
+	(*v13.Move)(nil),                           // 157: skerry.raftlog.v1.Move
+	(*v1.Node)(nil),                            // 158: skerry.cluster.v1.Node
+	(*v1.Operation)(nil),                       // 159: skerry.cluster.v1.Operation
+	(*RebalanceStatus)(nil),                    // 160: skerry.node.v1.RebalanceStatus
+	(*v13.SetNodeState)(nil),                   // 161: skerry.raftlog.v1.SetNodeState
+	(*v13.ChangeSettings)(nil),                 // 162: skerry.raftlog.v1.ChangeSettings
+	(*v13.ActivateFormat)(nil),                 // 163: skerry.raftlog.v1.ActivateFormat
+	(*v13.TakeOver)(nil),                       // 164: skerry.raftlog.v1.TakeOver
+	(*RebalanceAction)(nil),                    // 165: skerry.node.v1.RebalanceAction
+	(*v1.BackupRecord)(nil),                    // 166: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),                     // 167: skerry.cluster.v1.Restoration
+	(*v1.RebalanceGoal)(nil),                   // 168: skerry.cluster.v1.RebalanceGoal
+	(*v13.MoveStep)(nil),                       // 169: skerry.raftlog.v1.MoveStep
+	(*v13.MoveOutcome)(nil),                    // 170: skerry.raftlog.v1.MoveOutcome
+	(*v1.MoveProgress)(nil),                    // 171: skerry.cluster.v1.MoveProgress
+	(*v13.MovedSpan)(nil),                      // 172: skerry.raftlog.v1.MovedSpan
+	(*v13.DeletedService)(nil),                 // 173: skerry.raftlog.v1.DeletedService
+	(*v13.ReplaceRanges)(nil),                  // 174: skerry.raftlog.v1.ReplaceRanges
+	(*v12.PollCompactionJobsRequest)(nil),      // 175: metastore.v1.PollCompactionJobsRequest
+	(*v12.PollCompactionJobsResponse)(nil),     // 176: metastore.v1.PollCompactionJobsResponse
+	(*v12.Tombstones)(nil),                     // 177: metastore.v1.Tombstones
+	(*v13.RetentionApproval)(nil),              // 178: skerry.raftlog.v1.RetentionApproval
+	(*v13.RetentionUndone)(nil),                // 179: skerry.raftlog.v1.RetentionUndone
+	(*v13.AcceptTransfers)(nil),                // 180: skerry.raftlog.v1.AcceptTransfers
+	(*v13.AcceptOutcomes)(nil),                 // 181: skerry.raftlog.v1.AcceptOutcomes
+	(v13.ImportOutcome)(0),                     // 182: skerry.raftlog.v1.ImportOutcome
+	(*v13.RemoveBlocks)(nil),                   // 183: skerry.raftlog.v1.RemoveBlocks
+	(*v13.RemovalOutcome)(nil),                 // 184: skerry.raftlog.v1.RemovalOutcome
+	(*adaptiveplacement.DatasetPlacement)(nil), // 185: adaptive_placement.DatasetPlacement
+	(*DeleteServiceRequest)(nil),               // 186: skerry.node.v1.DeleteServiceRequest
+	(*ListServiceDeletionsRequest)(nil),        // 187: skerry.node.v1.ListServiceDeletionsRequest
+	(*MeasureLoadRequest)(nil),                 // 188: skerry.node.v1.MeasureLoadRequest
+	(*ActivityRequest)(nil),                    // 189: skerry.node.v1.ActivityRequest
+	(*TenantSizesRequest)(nil),                 // 190: skerry.node.v1.TenantSizesRequest
+	(*PlanRebalanceRequest)(nil),               // 191: skerry.node.v1.PlanRebalanceRequest
+	(*PinRequest)(nil),                         // 192: skerry.node.v1.PinRequest
+	(*ReadTableRequest)(nil),                   // 193: skerry.node.v1.ReadTableRequest
+	(*RestoreGroupRequest)(nil),                // 194: skerry.node.v1.RestoreGroupRequest
+	(*RetireRequest)(nil),                      // 195: skerry.node.v1.RetireRequest
+	(*DigestReplicaRequest)(nil),               // 196: skerry.node.v1.DigestReplicaRequest
+	(*DeleteServiceResponse)(nil),              // 197: skerry.node.v1.DeleteServiceResponse
+	(*ListServiceDeletionsResponse)(nil),       // 198: skerry.node.v1.ListServiceDeletionsResponse
+	(*v1.MapUpdate)(nil),                       // 199: skerry.cluster.v1.MapUpdate
+	(*MeasureLoadResponse)(nil),                // 200: skerry.node.v1.MeasureLoadResponse
+	(*ActivityResponse)(nil),                   // 201: skerry.node.v1.ActivityResponse
+	(*TenantSizesResponse)(nil),                // 202: skerry.node.v1.TenantSizesResponse
+	(*PlanRebalanceResponse)(nil),              // 203: skerry.node.v1.PlanRebalanceResponse
+	(*PinResponse)(nil),                        // 204: skerry.node.v1.PinResponse
+	(*ReadTableResponse)(nil),                  // 205: skerry.node.v1.ReadTableResponse
+	(*RestoreGroupResponse)(nil),               // 206: skerry.node.v1.RestoreGroupResponse
+	(*RetireResponse)(nil),                     // 207: skerry.node.v1.RetireResponse
+	(*DigestReplicaResponse)(nil),              // 208: skerry.node.v1.DigestReplicaResponse
 }
 var file_node_v1_node_proto_depIdxs = []int32{
-	151, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	151, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	151, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	14,  // 3: skerry.node.v1.QueryBlocksResponse.blocks:type_name -> skerry.node.v1.EncodedBlock
-	26,  // 4: skerry.node.v1.QueryBlocksResponse.cost:type_name -> skerry.node.v1.QueryCost
-	23,  // 5: skerry.node.v1.QueryBlocksResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	151, // 6: skerry.node.v1.QueryStreamsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	17,  // 7: skerry.node.v1.QueryStreamsRequest.queries:type_name -> skerry.node.v1.StreamsQuery
-	13,  // 8: skerry.node.v1.StreamsQuery.query:type_name -> skerry.node.v1.QueryRequest
-	19,  // 9: skerry.node.v1.QueryStreamsResponse.responses:type_name -> skerry.node.v1.StreamsResponse
-	15,  // 10: skerry.node.v1.StreamsResponse.blocks:type_name -> skerry.node.v1.QueryBlocksResponse
-	22,  // 11: skerry.node.v1.StreamsResponse.labels:type_name -> skerry.node.v1.QueryLabelsResponse
-	16,  // 12: skerry.node.v1.QueryGroupsRequest.requests:type_name -> skerry.node.v1.QueryStreamsRequest
-	18,  // 13: skerry.node.v1.QueryGroupsResponse.responses:type_name -> skerry.node.v1.QueryStreamsResponse
-	152, // 14: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
-	26,  // 15: skerry.node.v1.QueryLabelsResponse.cost:type_name -> skerry.node.v1.QueryCost
-	23,  // 16: skerry.node.v1.QueryLabelsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	24,  // 17: skerry.node.v1.Watermarks.issued:type_name -> skerry.node.v1.IssuedWatermark
-	25,  // 18: skerry.node.v1.Watermarks.accepted:type_name -> skerry.node.v1.AcceptedWatermark
-	151, // 19: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	151, // 20: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	153, // 21: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
-	23,  // 22: skerry.node.v1.TenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	151, // 23: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	153, // 24: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
-	23,  // 25: skerry.node.v1.ListTenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	154, // 26: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	37,  // 27: skerry.node.v1.GroupStatusResponse.replicas:type_name -> skerry.node.v1.GroupReplica
-	61,  // 28: skerry.node.v1.GroupStatusResponse.disk:type_name -> skerry.node.v1.DiskReport
-	155, // 29: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
-	39,  // 30: skerry.node.v1.GroupReplica.membership:type_name -> skerry.node.v1.Membership
+	152, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	152, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	152, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	15,  // 3: skerry.node.v1.QueryBlocksResponse.blocks:type_name -> skerry.node.v1.EncodedBlock
+	27,  // 4: skerry.node.v1.QueryBlocksResponse.cost:type_name -> skerry.node.v1.QueryCost
+	24,  // 5: skerry.node.v1.QueryBlocksResponse.watermarks:type_name -> skerry.node.v1.Watermarks
+	152, // 6: skerry.node.v1.QueryStreamsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	18,  // 7: skerry.node.v1.QueryStreamsRequest.queries:type_name -> skerry.node.v1.StreamsQuery
+	14,  // 8: skerry.node.v1.StreamsQuery.query:type_name -> skerry.node.v1.QueryRequest
+	20,  // 9: skerry.node.v1.QueryStreamsResponse.responses:type_name -> skerry.node.v1.StreamsResponse
+	16,  // 10: skerry.node.v1.StreamsResponse.blocks:type_name -> skerry.node.v1.QueryBlocksResponse
+	23,  // 11: skerry.node.v1.StreamsResponse.labels:type_name -> skerry.node.v1.QueryLabelsResponse
+	17,  // 12: skerry.node.v1.QueryGroupsRequest.requests:type_name -> skerry.node.v1.QueryStreamsRequest
+	19,  // 13: skerry.node.v1.QueryGroupsResponse.responses:type_name -> skerry.node.v1.QueryStreamsResponse
+	153, // 14: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
+	27,  // 15: skerry.node.v1.QueryLabelsResponse.cost:type_name -> skerry.node.v1.QueryCost
+	24,  // 16: skerry.node.v1.QueryLabelsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
+	25,  // 17: skerry.node.v1.Watermarks.issued:type_name -> skerry.node.v1.IssuedWatermark
+	26,  // 18: skerry.node.v1.Watermarks.accepted:type_name -> skerry.node.v1.AcceptedWatermark
+	152, // 19: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	152, // 20: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	154, // 21: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	24,  // 22: skerry.node.v1.TenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
+	152, // 23: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	154, // 24: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	24,  // 25: skerry.node.v1.ListTenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
+	155, // 26: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	38,  // 27: skerry.node.v1.GroupStatusResponse.replicas:type_name -> skerry.node.v1.GroupReplica
+	62,  // 28: skerry.node.v1.GroupStatusResponse.disk:type_name -> skerry.node.v1.DiskReport
+	156, // 29: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
+	40,  // 30: skerry.node.v1.GroupReplica.membership:type_name -> skerry.node.v1.Membership
 	0,   // 31: skerry.node.v1.GroupReplica.state:type_name -> skerry.node.v1.ReplicaState
-	156, // 32: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
-	38,  // 33: skerry.node.v1.GroupReplica.failure:type_name -> skerry.node.v1.ReplicaFailure
-	146, // 34: skerry.node.v1.GroupReplica.silent_followers:type_name -> skerry.node.v1.GroupReplica.SilentFollowersEntry
-	147, // 35: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
-	148, // 36: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
-	157, // 37: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
-	157, // 38: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
-	157, // 39: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
-	154, // 40: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
-	42,  // 41: skerry.node.v1.HelloResponse.clock:type_name -> skerry.node.v1.WallClock
-	154, // 42: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
-	157, // 43: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
-	154, // 44: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	52,  // 45: skerry.node.v1.HeartbeatRequest.report:type_name -> skerry.node.v1.NodeReport
-	50,  // 46: skerry.node.v1.HeartbeatResponse.clock:type_name -> skerry.node.v1.ClockReference
-	149, // 47: skerry.node.v1.HeartbeatResponse.silent:type_name -> skerry.node.v1.HeartbeatResponse.SilentEntry
-	54,  // 48: skerry.node.v1.HeartbeatResponse.owner_memory:type_name -> skerry.node.v1.OwnerMemory
-	1,   // 49: skerry.node.v1.ClockReport.verdict:type_name -> skerry.node.v1.ClockReport.Verdict
-	157, // 50: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
-	37,  // 51: skerry.node.v1.NodeReport.replicas:type_name -> skerry.node.v1.GroupReplica
-	61,  // 52: skerry.node.v1.NodeReport.disk:type_name -> skerry.node.v1.DiskReport
-	58,  // 53: skerry.node.v1.NodeReport.retention:type_name -> skerry.node.v1.RetentionReport
-	51,  // 54: skerry.node.v1.NodeReport.clock:type_name -> skerry.node.v1.ClockReport
-	57,  // 55: skerry.node.v1.NodeReport.certificates:type_name -> skerry.node.v1.CertificateReport
-	56,  // 56: skerry.node.v1.NodeReport.reads:type_name -> skerry.node.v1.ReadReport
-	55,  // 57: skerry.node.v1.NodeReport.bucket:type_name -> skerry.node.v1.BucketReport
-	54,  // 58: skerry.node.v1.NodeReport.owner_memory:type_name -> skerry.node.v1.OwnerMemory
-	53,  // 59: skerry.node.v1.NodeReport.broken_blocks:type_name -> skerry.node.v1.BrokenBlock
-	2,   // 60: skerry.node.v1.BrokenBlock.problem:type_name -> skerry.node.v1.BrokenBlock.Problem
-	60,  // 61: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
-	59,  // 62: skerry.node.v1.RetentionReport.undeleted:type_name -> skerry.node.v1.UndeletedObjects
-	3,   // 63: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
-	4,   // 64: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
-	154, // 65: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	158, // 66: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
-	64,  // 67: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
-	65,  // 68: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
-	159, // 69: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
-	52,  // 70: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
-	5,   // 71: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
-	160, // 72: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
-	67,  // 73: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
-	68,  // 74: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
-	69,  // 75: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
-	79,  // 76: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
-	161, // 77: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
-	162, // 78: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
-	163, // 79: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
-	70,  // 80: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
-	72,  // 81: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
-	71,  // 82: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
-	164, // 83: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
-	165, // 84: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
-	166, // 85: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
-	166, // 86: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
-	167, // 87: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
-	6,   // 88: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
-	168, // 89: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
-	169, // 90: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
-	158, // 91: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
-	170, // 92: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
-	156, // 93: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
-	171, // 94: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
-	7,   // 95: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
-	39,  // 96: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
-	172, // 97: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
-	155, // 98: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
-	173, // 99: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
-	174, // 100: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
-	93,  // 101: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
-	91,  // 102: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
-	92,  // 103: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
-	93,  // 104: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
-	96,  // 105: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
-	97,  // 106: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
-	100, // 107: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
-	150, // 108: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	175, // 109: skerry.node.v1.ListTombstonesResponse.deleted_services:type_name -> skerry.raftlog.v1.DeletedService
-	176, // 110: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
-	109, // 111: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
-	109, // 112: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
-	60,  // 113: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
-	103, // 114: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
-	104, // 115: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
-	177, // 116: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
-	178, // 117: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
-	60,  // 118: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
-	8,   // 119: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	151, // 120: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	179, // 121: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
-	180, // 122: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
-	116, // 123: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
-	151, // 124: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	176, // 125: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
-	181, // 126: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	151, // 127: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	182, // 128: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
-	183, // 129: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
-	151, // 130: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	125, // 131: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
-	126, // 132: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
-	127, // 133: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
-	127, // 134: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
-	136, // 135: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	136, // 136: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	141, // 137: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
-	144, // 138: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
-	184, // 139: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
-	145, // 140: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
-	9,   // 141: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
-	11,  // 142: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
-	13,  // 143: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
-	13,  // 144: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
-	16,  // 145: skerry.node.v1.NodeService.QueryStreams:input_type -> skerry.node.v1.QueryStreamsRequest
-	20,  // 146: skerry.node.v1.NodeService.QueryGroups:input_type -> skerry.node.v1.QueryGroupsRequest
-	27,  // 147: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
-	29,  // 148: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
-	31,  // 149: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
-	33,  // 150: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
-	35,  // 151: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
-	89,  // 152: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
-	94,  // 153: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
-	98,  // 154: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
-	101, // 155: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
-	105, // 156: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
-	106, // 157: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
-	121, // 158: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
-	185, // 159: skerry.node.v1.NodeService.DeleteService:input_type -> skerry.node.v1.DeleteServiceRequest
-	186, // 160: skerry.node.v1.NodeService.ListServiceDeletions:input_type -> skerry.node.v1.ListServiceDeletionsRequest
-	110, // 161: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
-	112, // 162: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
-	117, // 163: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
-	119, // 164: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	114, // 165: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
-	123, // 166: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
-	128, // 167: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
-	130, // 168: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
-	132, // 169: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
-	134, // 170: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
-	137, // 171: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
-	40,  // 172: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
-	43,  // 173: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
-	45,  // 174: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
-	47,  // 175: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
-	48,  // 176: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
-	62,  // 177: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
-	66,  // 178: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
-	81,  // 179: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
-	83,  // 180: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
-	85,  // 181: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
-	87,  // 182: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
-	73,  // 183: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
-	75,  // 184: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
-	77,  // 185: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
-	187, // 186: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
-	188, // 187: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
-	189, // 188: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
-	190, // 189: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	191, // 190: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
-	192, // 191: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	193, // 192: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	119, // 193: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	194, // 194: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
-	195, // 195: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
-	139, // 196: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
-	142, // 197: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
-	10,  // 198: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
-	12,  // 199: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
-	15,  // 200: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
-	22,  // 201: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
-	18,  // 202: skerry.node.v1.NodeService.QueryStreams:output_type -> skerry.node.v1.QueryStreamsResponse
-	21,  // 203: skerry.node.v1.NodeService.QueryGroups:output_type -> skerry.node.v1.QueryGroupsResponse
-	28,  // 204: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
-	30,  // 205: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
-	32,  // 206: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
-	34,  // 207: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
-	36,  // 208: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
-	90,  // 209: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
-	95,  // 210: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
-	99,  // 211: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
-	102, // 212: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
-	108, // 213: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
-	107, // 214: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
-	122, // 215: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
-	196, // 216: skerry.node.v1.NodeService.DeleteService:output_type -> skerry.node.v1.DeleteServiceResponse
-	197, // 217: skerry.node.v1.NodeService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
-	111, // 218: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
-	113, // 219: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
-	118, // 220: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
-	120, // 221: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	115, // 222: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
-	124, // 223: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
-	129, // 224: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
-	131, // 225: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
-	133, // 226: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
-	135, // 227: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
-	138, // 228: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
-	41,  // 229: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
-	44,  // 230: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
-	46,  // 231: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
-	198, // 232: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
-	49,  // 233: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
-	63,  // 234: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
-	80,  // 235: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
-	82,  // 236: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
-	84,  // 237: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
-	86,  // 238: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
-	88,  // 239: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
-	74,  // 240: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
-	76,  // 241: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
-	78,  // 242: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
-	199, // 243: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
-	200, // 244: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
-	201, // 245: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
-	202, // 246: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	203, // 247: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
-	204, // 248: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	205, // 249: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	120, // 250: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	206, // 251: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
-	207, // 252: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
-	140, // 253: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
-	143, // 254: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
-	198, // [198:255] is the sub-list for method output_type
-	141, // [141:198] is the sub-list for method input_type
-	141, // [141:141] is the sub-list for extension type_name
-	141, // [141:141] is the sub-list for extension extendee
-	0,   // [0:141] is the sub-list for field type_name
+	157, // 32: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
+	39,  // 33: skerry.node.v1.GroupReplica.failure:type_name -> skerry.node.v1.ReplicaFailure
+	147, // 34: skerry.node.v1.GroupReplica.silent_followers:type_name -> skerry.node.v1.GroupReplica.SilentFollowersEntry
+	148, // 35: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
+	149, // 36: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
+	158, // 37: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
+	158, // 38: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
+	158, // 39: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
+	155, // 40: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
+	43,  // 41: skerry.node.v1.HelloResponse.clock:type_name -> skerry.node.v1.WallClock
+	155, // 42: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
+	158, // 43: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
+	155, // 44: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	53,  // 45: skerry.node.v1.HeartbeatRequest.report:type_name -> skerry.node.v1.NodeReport
+	51,  // 46: skerry.node.v1.HeartbeatResponse.clock:type_name -> skerry.node.v1.ClockReference
+	150, // 47: skerry.node.v1.HeartbeatResponse.silent:type_name -> skerry.node.v1.HeartbeatResponse.SilentEntry
+	55,  // 48: skerry.node.v1.HeartbeatResponse.owner_memory:type_name -> skerry.node.v1.OwnerMemory
+	2,   // 49: skerry.node.v1.ClockReport.verdict:type_name -> skerry.node.v1.ClockReport.Verdict
+	158, // 50: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
+	38,  // 51: skerry.node.v1.NodeReport.replicas:type_name -> skerry.node.v1.GroupReplica
+	62,  // 52: skerry.node.v1.NodeReport.disk:type_name -> skerry.node.v1.DiskReport
+	59,  // 53: skerry.node.v1.NodeReport.retention:type_name -> skerry.node.v1.RetentionReport
+	52,  // 54: skerry.node.v1.NodeReport.clock:type_name -> skerry.node.v1.ClockReport
+	58,  // 55: skerry.node.v1.NodeReport.certificates:type_name -> skerry.node.v1.CertificateReport
+	57,  // 56: skerry.node.v1.NodeReport.reads:type_name -> skerry.node.v1.ReadReport
+	56,  // 57: skerry.node.v1.NodeReport.bucket:type_name -> skerry.node.v1.BucketReport
+	55,  // 58: skerry.node.v1.NodeReport.owner_memory:type_name -> skerry.node.v1.OwnerMemory
+	54,  // 59: skerry.node.v1.NodeReport.broken_blocks:type_name -> skerry.node.v1.BrokenBlock
+	3,   // 60: skerry.node.v1.BrokenBlock.problem:type_name -> skerry.node.v1.BrokenBlock.Problem
+	61,  // 61: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
+	60,  // 62: skerry.node.v1.RetentionReport.undeleted:type_name -> skerry.node.v1.UndeletedObjects
+	4,   // 63: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
+	5,   // 64: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
+	155, // 65: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	159, // 66: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
+	65,  // 67: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
+	66,  // 68: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
+	160, // 69: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
+	53,  // 70: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
+	6,   // 71: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
+	161, // 72: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
+	68,  // 73: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
+	69,  // 74: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
+	70,  // 75: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
+	80,  // 76: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
+	162, // 77: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
+	163, // 78: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
+	164, // 79: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
+	71,  // 80: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
+	73,  // 81: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
+	72,  // 82: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
+	165, // 83: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
+	166, // 84: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	167, // 85: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
+	167, // 86: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	168, // 87: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
+	7,   // 88: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
+	169, // 89: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
+	170, // 90: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
+	159, // 91: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
+	171, // 92: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
+	157, // 93: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
+	172, // 94: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
+	173, // 95: skerry.node.v1.OperateResponse.recorded_deletion:type_name -> skerry.raftlog.v1.DeletedService
+	8,   // 96: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
+	40,  // 97: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
+	174, // 98: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
+	156, // 99: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
+	175, // 100: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
+	176, // 101: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
+	94,  // 102: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
+	92,  // 103: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
+	93,  // 104: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
+	94,  // 105: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
+	97,  // 106: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
+	98,  // 107: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
+	101, // 108: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
+	151, // 109: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	173, // 110: skerry.node.v1.ListTombstonesResponse.deleted_services:type_name -> skerry.raftlog.v1.DeletedService
+	177, // 111: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
+	110, // 112: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
+	110, // 113: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
+	61,  // 114: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
+	104, // 115: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
+	105, // 116: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
+	178, // 117: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	179, // 118: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	61,  // 119: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
+	9,   // 120: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
+	152, // 121: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	180, // 122: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
+	181, // 123: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
+	117, // 124: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
+	152, // 125: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	177, // 126: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
+	182, // 127: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	152, // 128: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	183, // 129: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
+	1,   // 130: skerry.node.v1.RemoveBlocksRequest.cause:type_name -> skerry.node.v1.RemovalCause
+	184, // 131: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
+	152, // 132: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	126, // 133: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
+	127, // 134: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
+	128, // 135: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
+	128, // 136: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
+	137, // 137: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	137, // 138: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	142, // 139: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
+	145, // 140: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
+	185, // 141: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
+	146, // 142: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
+	10,  // 143: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
+	12,  // 144: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
+	14,  // 145: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
+	14,  // 146: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
+	17,  // 147: skerry.node.v1.NodeService.QueryStreams:input_type -> skerry.node.v1.QueryStreamsRequest
+	21,  // 148: skerry.node.v1.NodeService.QueryGroups:input_type -> skerry.node.v1.QueryGroupsRequest
+	28,  // 149: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
+	30,  // 150: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
+	32,  // 151: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
+	34,  // 152: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
+	36,  // 153: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
+	90,  // 154: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
+	95,  // 155: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
+	99,  // 156: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
+	102, // 157: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
+	106, // 158: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
+	107, // 159: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
+	122, // 160: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
+	186, // 161: skerry.node.v1.NodeService.DeleteService:input_type -> skerry.node.v1.DeleteServiceRequest
+	187, // 162: skerry.node.v1.NodeService.ListServiceDeletions:input_type -> skerry.node.v1.ListServiceDeletionsRequest
+	111, // 163: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
+	113, // 164: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
+	118, // 165: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
+	120, // 166: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	115, // 167: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
+	124, // 168: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
+	129, // 169: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
+	131, // 170: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
+	133, // 171: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
+	135, // 172: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
+	138, // 173: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
+	41,  // 174: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
+	44,  // 175: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
+	46,  // 176: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
+	48,  // 177: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
+	49,  // 178: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
+	63,  // 179: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
+	67,  // 180: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
+	82,  // 181: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
+	84,  // 182: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
+	86,  // 183: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
+	88,  // 184: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
+	74,  // 185: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
+	76,  // 186: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
+	78,  // 187: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
+	188, // 188: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
+	189, // 189: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
+	190, // 190: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	191, // 191: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	192, // 192: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
+	193, // 193: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	194, // 194: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	120, // 195: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	195, // 196: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
+	196, // 197: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
+	140, // 198: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
+	143, // 199: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
+	11,  // 200: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
+	13,  // 201: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
+	16,  // 202: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
+	23,  // 203: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
+	19,  // 204: skerry.node.v1.NodeService.QueryStreams:output_type -> skerry.node.v1.QueryStreamsResponse
+	22,  // 205: skerry.node.v1.NodeService.QueryGroups:output_type -> skerry.node.v1.QueryGroupsResponse
+	29,  // 206: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
+	31,  // 207: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
+	33,  // 208: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
+	35,  // 209: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
+	37,  // 210: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
+	91,  // 211: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
+	96,  // 212: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
+	100, // 213: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
+	103, // 214: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
+	109, // 215: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
+	108, // 216: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
+	123, // 217: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
+	197, // 218: skerry.node.v1.NodeService.DeleteService:output_type -> skerry.node.v1.DeleteServiceResponse
+	198, // 219: skerry.node.v1.NodeService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
+	112, // 220: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
+	114, // 221: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
+	119, // 222: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
+	121, // 223: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	116, // 224: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
+	125, // 225: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
+	130, // 226: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
+	132, // 227: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
+	134, // 228: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
+	136, // 229: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
+	139, // 230: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
+	42,  // 231: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
+	45,  // 232: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
+	47,  // 233: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
+	199, // 234: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
+	50,  // 235: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
+	64,  // 236: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
+	81,  // 237: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
+	83,  // 238: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
+	85,  // 239: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
+	87,  // 240: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
+	89,  // 241: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
+	75,  // 242: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
+	77,  // 243: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
+	79,  // 244: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
+	200, // 245: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
+	201, // 246: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
+	202, // 247: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	203, // 248: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	204, // 249: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
+	205, // 250: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	206, // 251: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	121, // 252: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	207, // 253: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
+	208, // 254: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
+	141, // 255: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
+	144, // 256: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
+	200, // [200:257] is the sub-list for method output_type
+	143, // [143:200] is the sub-list for method input_type
+	143, // [143:143] is the sub-list for extension type_name
+	143, // [143:143] is the sub-list for extension extendee
+	0,   // [0:143] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_node_proto_init() }
@@ -11607,13 +11743,15 @@ func file_node_v1_node_proto_init() {
 		(*OperateRequest_AdvanceRestoration)(nil),
 		(*OperateRequest_AskComparisons)(nil),
 		(*OperateRequest_RecordRebuild)(nil),
+		(*OperateRequest_ApplyRecord)(nil),
+		(*OperateRequest_LeaveOutRecord)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_node_proto_rawDesc), len(file_node_v1_node_proto_rawDesc)),
-			NumEnums:      9,
+			NumEnums:      10,
 			NumMessages:   142,
 			NumExtensions: 0,
 			NumServices:   1,

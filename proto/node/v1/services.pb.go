@@ -24,10 +24,12 @@ const (
 )
 
 type DeleteServiceRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Ranges        []*v1.RangeRef         `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`
-	Deletion      *v11.DeletedService    `protobuf:"bytes,3,opt,name=deletion,proto3" json:"deletion,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	GroupId  uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	Ranges   []*v1.RangeRef         `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	Deletion *v11.DeletedService    `protobuf:"bytes,3,opt,name=deletion,proto3" json:"deletion,omitempty"`
+	// The deletion comes from its record in the bucket, so it is accepted during a restore.
+	Recorded      bool `protobuf:"varint,4,opt,name=recorded,proto3" json:"recorded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -81,6 +83,13 @@ func (x *DeleteServiceRequest) GetDeletion() *v11.DeletedService {
 		return x.Deletion
 	}
 	return nil
+}
+
+func (x *DeleteServiceRequest) GetRecorded() bool {
+	if x != nil {
+		return x.Recorded
+	}
+	return false
 }
 
 type DeleteServiceResponse struct {
@@ -354,11 +363,12 @@ var File_node_v1_services_proto protoreflect.FileDescriptor
 
 const file_node_v1_services_proto_rawDesc = "" +
 	"\n" +
-	"\x16node/v1/services.proto\x12\x0eskerry.node.v1\x1a\x18cluster/v1/cluster.proto\x1a\x19raftlog/v1/services.proto\"\xa5\x01\n" +
+	"\x16node/v1/services.proto\x12\x0eskerry.node.v1\x1a\x18cluster/v1/cluster.proto\x1a\x19raftlog/v1/services.proto\"\xc1\x01\n" +
 	"\x14DeleteServiceRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x123\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x1b.skerry.cluster.v1.RangeRefR\x06ranges\x12=\n" +
-	"\bdeletion\x18\x03 \x01(\v2!.skerry.raftlog.v1.DeletedServiceR\bdeletion\"\x17\n" +
+	"\bdeletion\x18\x03 \x01(\v2!.skerry.raftlog.v1.DeletedServiceR\bdeletion\x12\x1a\n" +
+	"\brecorded\x18\x04 \x01(\bR\brecorded\"\x17\n" +
 	"\x15DeleteServiceResponse\"\x9f\x01\n" +
 	"\x1bListServiceDeletionsRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x123\n" +

@@ -86,6 +86,12 @@ func (s *Service) Operate(ctx context.Context, request *adminv1.OperateRequest) 
 	if err != nil {
 		return nil, err
 	}
+	if deletion := outcome.GetRecordedDeletion(); deletion != nil && !operation.GetDryRun() {
+		if err := s.repeatDeletion(ctx, deletion); err != nil {
+			return nil, err
+		}
+		outcome.Changed = true
+	}
 	return &adminv1.OperateResponse{Outcome: outcome}, nil
 }
 

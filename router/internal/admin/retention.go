@@ -91,10 +91,15 @@ func (s *Service) takeOut(ctx context.Context, request *adminv1.RemoveBlocksRequ
 	if err := s.needsFormat(ctx, feature, fanout.RemoveBlocksCall, "removing blocks"); err != nil {
 		return nil, err
 	}
+	if request.GetCause() != nodev1.RemovalCause_REMOVAL_CAUSE_UNSPECIFIED {
+		if err := s.CheckNotRestoring(ctx, fanout.RemoveBlocksCall); err != nil {
+			return nil, err
+		}
+	}
 	response := &adminv1.RemoveBlocksResponse{}
 	err := s.fanout.Run(ctx, fanout.RemoveBlocksCall, s.options.LongBudget, []fanout.Span{fanout.PointSpan(blocks.GetTenant(), blocks.GetShard())},
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
-			answer, err := method(node, ctx, &nodev1.RemoveBlocksRequest{GroupId: p.Group, Range: p.Refs[0], Blocks: blocks})
+			answer, err := method(node, ctx, &nodev1.RemoveBlocksRequest{GroupId: p.Group, Range: p.Refs[0], Blocks: blocks, Cause: request.GetCause()})
 			return func() error { response.Outcome = answer.GetOutcome(); return nil }, err
 		})
 	if err != nil {

@@ -34,11 +34,14 @@ func (s *Service) DeleteService(ctx context.Context, request *adminv1.DeleteServ
 	if err := s.needsFormat(ctx, clusterv1.FeatureServiceDeletion, fanout.DeleteServiceCall, "deleting a service"); err != nil {
 		return nil, err
 	}
+	if err := s.CheckNotRestoring(ctx, fanout.DeleteServiceCall); err != nil {
+		return nil, err
+	}
 	found, err := s.serviceDeletions(ctx, deletion.Tenant, deletion.Service)
 	if err != nil {
 		return nil, err
 	}
-	affected, places := found[deletion.Service], placesOf(deletion.Tenant)
+	affected := found[deletion.Service]
 	switch {
 	case affected.GetUntil() == 0 && request.GetRetry():
 		return nil, status.Errorf(codes.NotFound, "service %q of tenant %q was never deleted, so there is nothing to retry", deletion.Service, deletion.Tenant)
@@ -47,9 +50,7 @@ func (s *Service) DeleteService(ctx context.Context, request *adminv1.DeleteServ
 			"from dead letters or a rebuild, add -force to record the deletion anyway", deletion.Tenant, deletion.Service)
 	case request.GetDryRun():
 		return affected, nil
-	case request.GetRetry():
-		places = places[1:]
-	default:
+	case !request.GetRetry():
 		now, err := s.fanout.Now(ctx, s.options.LongBudget/2)
 		if err != nil {
 			return nil, err
@@ -57,15 +58,8 @@ func (s *Service) DeleteService(ctx context.Context, request *adminv1.DeleteServ
 		deletion.Until = uint64(now.UnixMilli())
 		affected.Until, affected.Incomplete = deletion.Until, false
 	}
-	for _, where := range places {
-		err := s.fanout.Run(ctx, fanout.DeleteServiceCall, s.options.LongBudget/2, []fanout.Span{where},
-			func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
-				_, err := node.DeleteService(ctx, &nodev1.DeleteServiceRequest{GroupId: p.Group, Ranges: p.Refs, Deletion: deletion})
-				return nil, err
-			})
-		if err != nil {
-			return nil, err
-		}
+	if err := s.Delete(ctx, deletion, false); err != nil {
+		return nil, err
 	}
 	affected.Stopped = false
 	return affected, nil

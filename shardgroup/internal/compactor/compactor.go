@@ -37,6 +37,8 @@ type Deletions interface {
 	Remove(context.Context, *nodev1.RemoveBlocksRequest) (*raftlogv1.RemovalOutcome, error)
 	// Confirms reports whether the node checks in the bucket that the objects of deleted tenants are gone.
 	Confirms() bool
+	// Recorded reports whether the bucket has the records of all deletions that a group knows.
+	Recorded(group uint64) bool
 }
 
 // Options holds the compaction rules and the dependencies of a Compactor.

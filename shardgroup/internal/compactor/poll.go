@@ -329,8 +329,15 @@ func OwnsJobs(v statemachine.View, updates []schedule.Update) error {
 	return nil
 }
 
-// rules returns the compaction settings for the next decision, with the restrictions of guarded.
-func (p *polls) rules() schedule.Config { return p.guarded(p.options.config()) }
+// rules returns the compaction settings for the next decision, with the restrictions of guarded. Workers also get no
+// tombstones while a deletion lacks its record in the bucket.
+func (p *polls) rules() schedule.Config {
+	config := p.guarded(p.options.config())
+	if !p.options.Deletions.Recorded(p.group.GroupID) {
+		config.Compaction.TombstonesMax = 0
+	}
+	return config
+}
 
 // guarded restricts the compaction rules when deleting data would be unsafe. Workers get no tombstones while the bucket may belong to another cluster. They
 // also get none while the node's clock is untrusted, so that data that expired by mistake can still be restored. While `skerry mirror` runs or a restore is in

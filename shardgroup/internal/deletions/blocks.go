@@ -4,11 +4,15 @@ import (
 	"context"
 	"fmt"
 
+	"google.golang.org/protobuf/proto"
+
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/statemachine"
 )
 
@@ -53,10 +57,54 @@ func (d *Deletions) takeOut(ctx context.Context, request *nodev1.RemoveBlocksReq
 	if err != nil {
 		return nil, err
 	}
-	outcome := &raftlogv1.RemovalOutcome{}
-	command := groups.Command{Kind: kind, Range: request.GetRange(), Payload: request.GetBlocks(), Outcome: outcome}
+	outcome, blocks := &raftlogv1.RemovalOutcome{}, request.GetBlocks()
+	if request.GetCause() != nodev1.RemovalCause_REMOVAL_CAUSE_UNSPECIFIED {
+		blocks, err = d.recordRemoval(ctx, group, request, kind != raftlogv1.Kind_KIND_REMOVE_BLOCKS)
+		if err != nil || len(blocks.GetBlocks()) == 0 {
+			return outcome, err
+		}
+	}
+	command := groups.Command{Kind: kind, Range: request.GetRange(), Payload: blocks, Outcome: outcome}
 	if _, err := d.options.Groups.Propose(ctx, group, command); err != nil {
 		return nil, err
 	}
+	for _, busy := range outcome.GetBusy() {
+		d.options.Recorder.Listed(ctx, blocks.GetTenant(), blocks.GetShard(), busy)
+	}
 	return outcome, nil
+}
+
+// recordRemoval writes a record for each of the request's blocks that the group has, and returns these blocks. The records
+// come first, because the group keeps no trace of a removal from which a missing record could be written later.
+func (d *Deletions) recordRemoval(ctx context.Context, group *raft.Replica, request *nodev1.RemoveBlocksRequest, keepsObjects bool,
+) (*raftlogv1.RemoveBlocks, error) {
+	if d.options.Cluster.Restoring() {
+		return nil, errRestoring
+	}
+	blocks := proto.CloneOf(request.GetBlocks())
+	query := statemachine.GetBlocks{Context: ctx, Range: request.GetRange(), Tenant: blocks.GetTenant(), Shard: blocks.GetShard()}
+	for _, text := range blocks.GetBlocks() {
+		id, err := metastorev1.ParseID(text)
+		if err != nil {
+			return nil, fmt.Errorf("%w: %w", fault.ErrBadRequest, err)
+		}
+		query.IDs = append(query.IDs, id)
+	}
+	found, err := group.Read(ctx, query)
+	if err != nil {
+		return nil, err
+	}
+	blocks.Blocks = nil
+	for _, encoded := range found.([][]byte) {
+		block := &metastorev1.BlockMeta{}
+		if err := block.UnmarshalVT(encoded); err != nil {
+			return nil, err
+		}
+		if err := d.options.Recorder.Removing(ctx, block, request.GetCause(), keepsObjects); err != nil {
+			return nil, fmt.Errorf("%w: block %s stays, because its removal cannot be recorded in the bucket: %v; see skerry doctor",
+				fault.ErrUnwise, block.GetId(), err)
+		}
+		blocks.Blocks = append(blocks.Blocks, block.GetId())
+	}
+	return blocks, nil
 }

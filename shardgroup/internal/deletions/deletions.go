@@ -16,15 +16,17 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/owner"
 	"github.com/skerrydb/skerry/shardgroup/internal/peers"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+	"github.com/skerrydb/skerry/shardgroup/internal/recorder"
 )
 
 // Options holds the settings and dependencies of Deletions.
 type Options struct {
-	Groups  groups.Groups
-	Peers   peers.Peers
-	Cluster *cluster.Cluster
-	Clock   *clock.Clock
-	Bucket  *owner.Bucket
+	Groups   groups.Groups
+	Peers    peers.Peers
+	Cluster  *cluster.Cluster
+	Clock    *clock.Clock
+	Bucket   *owner.Bucket
+	Recorder *recorder.Recorder
 	// Interval is the time between two scans of the tombstones. The scans look for tombstones that belong to other groups, and for
 	// deletions that must be confirmed in the bucket.
 	Interval time.Duration
@@ -58,6 +60,7 @@ func New(options Options, log *zap.Logger) *Deletions {
 // Lead runs three tasks for a group until the context ends: it hands tombstones outside the group's ranges to their owners, has blocks rewritten without their
 // deleted services, and checks that deleted objects are gone.
 func (d *Deletions) Lead(ctx context.Context, g *raft.Replica) {
+	d.options.Recorder.Lead(g)
 	var tasks sync.WaitGroup
 	tasks.Go(func() { d.sendStrays(ctx, g) })
 	tasks.Go(func() { d.rewriteBlocks(ctx, g) })
@@ -67,6 +70,9 @@ func (d *Deletions) Lead(ctx context.Context, g *raft.Replica) {
 
 // Confirms reports whether the node checks in the bucket that the objects of deleted tenants are gone.
 func (d *Deletions) Confirms() bool { return d.confirmingBucket() != nil }
+
+// Recorded reports whether the bucket has the records of all deletions that a led group knows.
+func (d *Deletions) Recorded(group uint64) bool { return d.options.Recorder.Complete(group) }
 
 // Collectors returns the metrics of deletions.
 func (d *Deletions) Collectors() []prometheus.Collector {

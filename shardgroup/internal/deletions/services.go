@@ -9,6 +9,7 @@ import (
 	"github.com/oklog/ulid/v2"
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/internal/records"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -49,6 +50,8 @@ func (d *Deletions) deleteService(ctx context.Context, request *nodev1.DeleteSer
 	case d.options.Bucket.Mirrored() && request.GetDeletion().GetUntil() > 0:
 		// The other metastore would go on serving the data, and would compact it together with newer data.
 		return fmt.Errorf("%w: a service cannot be deleted while a mirror owns the bucket: finish the switch first", fault.ErrBadRequest)
+	case d.options.Cluster.Restoring() && !request.GetRecorded() && request.GetDeletion().GetUntil() > 0:
+		return errRestoring
 	}
 	for _, ref := range request.GetRanges() {
 		command := groups.Command{Kind: raftlogv1.Kind_KIND_DELETE_SERVICE, Range: ref, Payload: request.GetDeletion()}
@@ -56,7 +59,11 @@ func (d *Deletions) deleteService(ctx context.Context, request *nodev1.DeleteSer
 			return err
 		}
 	}
-	return nil
+	if request.GetRecorded() {
+		return nil
+	}
+	s := request.GetDeletion()
+	return d.record(ctx, request.GetRanges(), records.Deletion{Tenant: s.GetTenant(), Service: s.GetService(), Until: s.GetUntil()})
 }
 
 // rewriter creates the jobs that rewrite a group's blocks without their deleted services. A new leader rebuilds all its state by scanning.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/records"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -36,6 +37,9 @@ func (d *Deletions) deleteTenant(ctx context.Context, request *nodev1.DeleteTena
 	if err != nil {
 		return nil, err
 	}
+	if d.options.Cluster.Restoring() && !request.GetRecorded() {
+		return nil, errRestoring
+	}
 	deletion := &raftlogv1.DeleteTenant{Tenant: tenant, Until: request.GetUntil()}
 	total := &nodev1.DeleteTenantResponse{}
 	for _, ref := range request.GetRanges() {
@@ -50,7 +54,27 @@ func (d *Deletions) deleteTenant(ctx context.Context, request *nodev1.DeleteTena
 			more = outcome.GetMore()
 		}
 	}
-	return total, nil
+	if request.GetRecorded() {
+		return total, nil
+	}
+	return total, d.record(ctx, request.GetRanges(), records.Deletion{Tenant: tenant, Until: request.GetUntil()})
+}
+
+// errRestoring refuses a deletion that would change the blocks that a catch-up compares. Routers retry it, because the
+// node's map may be stale.
+var errRestoring = fmt.Errorf("%w: nothing can be deleted until the restore has caught up with the bucket", fault.ErrNotReady)
+
+// record writes the record of a deletion that was applied to the given ranges. Routers delete in the tenant's own ranges
+// last, so writing only then keeps an outage of the bucket from stopping a deletion halfway.
+func (d *Deletions) record(ctx context.Context, ranges []*clusterv1.RangeRef, deletion records.Deletion) error {
+	if len(ranges) == 0 || ranges[0].GetKeyspace() != clusterv1.Keyspace_KEYSPACE_TENANT || deletion.Until == 0 {
+		return nil
+	}
+	if err := d.options.Recorder.Deleted(ctx, deletion); err != nil {
+		return fmt.Errorf("%w: the data is hidden, but a restore would bring it back, because the deletion cannot be recorded "+
+			"in the bucket: %v; see skerry doctor, and then repeat the command", fault.ErrUnwise, err)
+	}
+	return nil
 }
 
 // groupFor checks the ranges and the cutoff time of a deletion, and returns its group.

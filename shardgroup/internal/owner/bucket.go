@@ -1,7 +1,9 @@
 package owner
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -107,6 +109,28 @@ func (b *Bucket) CheckOwner(ctx context.Context) error {
 		return status.Errorf(codes.FailedPrecondition, "the owner of the bucket and its dead letters is not known: %s; see skerry doctor", report.GetError())
 	}
 	return nil
+}
+
+// Owned reads the owner record anew, and returns the store if this cluster may write to it. The store is nil if the node
+// has no bucket, if another cluster or a mirror owns it, or if this cluster is a copy. An error means that the owner is unknown.
+func (b *Bucket) Owned(ctx context.Context) (objects.Bucket, error) {
+	guard := b.guard.Load()
+	switch {
+	case guard == nil:
+		return nil, nil
+	case b.awaited():
+		return nil, errStarting
+	}
+	guard.Check(ctx)
+	cluster, _ := b.cluster.Watch()
+	switch report := guard.Report(); {
+	case guard.Allows():
+		return guard.bucket, nil
+	case report.GetOwner() != "", isCopy(cluster) && !b.record().isOf(cluster):
+		return nil, nil
+	default:
+		return nil, fmt.Errorf("the bucket's owner is not known: %s", cmp.Or(report.GetError(), "the record was not read yet"))
+	}
 }
 
 // CheckFree returns an error if the bucket has an owner, or if the owner record cannot be read. A new cluster must not use such a

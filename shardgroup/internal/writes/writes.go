@@ -18,6 +18,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/load"
 	"github.com/skerrydb/skerry/shardgroup/internal/owner"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+	"github.com/skerrydb/skerry/shardgroup/internal/recorder"
 )
 
 // Placement counts added blocks for adaptive placement.
@@ -32,6 +33,7 @@ type Options struct {
 	Cluster   *cluster.Cluster
 	Disk      groups.Disk
 	Bucket    *owner.Bucket
+	Recorder  *recorder.Recorder
 	Placement Placement
 	Meter     *load.Meter
 	Brake     *load.Brake
@@ -68,6 +70,9 @@ func (w *Writes) AddCheckedBlock(ctx context.Context, request *nodev1.AddBlockRe
 	}
 	if err != nil {
 		return nil, fault.ToStatus(err, request.GetGroupId())
+	}
+	if added && (block.TenantName() != "" || !request.GetFromClient()) { // Segment-writers never wait for the bucket.
+		w.options.Recorder.Listed(ctx, block.TenantName(), block.GetShard(), block.GetId())
 	}
 	w.options.Meter.Added(block.TenantName(), block.GetShard(), 1, len(request.GetBlock()))
 	if request.GetFromClient() {

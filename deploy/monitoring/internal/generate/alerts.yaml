@@ -245,7 +245,7 @@ warning:
   expr: |
     max by ($scope) (
       rate(skerry_objects_operation_failures_total[5m]) / rate(skerry_objects_operations_total[5m]) > 0.2
-      or skerry_cluster_findings{code=~"placement-rules-old|bucket-claim-fails"}
+      or skerry_cluster_findings{code=~"placement-rules-old|bucket-claim-fails|deletion-not-recorded"}
     )
   for: 15m
   summary: Requests to the object store are failing.

@@ -1,0 +1,191 @@
+// Package records defines the small objects in Pyroscope's bucket that outlive a cluster: one for each deletion of a
+// tenant or service, each removal of a block, and each restore. Only the nodes of the bucket's owner write them. Restores,
+// recoveries and rebuilds read them. See DESIGN.md.
+package records
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+const (
+	// Prefix starts the name of each record. Records are not in a folder, because Pyroscope takes folders for tenants.
+	Prefix = "skerry-record-"
+	suffix = ".json"
+	// bytesMax bounds the size of a record, and readsMax the concurrent reads of records.
+	bytesMax, readsMax = 64 << 10, 16
+)
+
+// Record is the content of one object. Exactly one of Deletion, Removal and Restore is set, unless the record is or was
+// damaged. Readers ignore unknown fields, so later releases can add some.
+type Record struct {
+	// Cluster is the id of the cluster that wrote the record.
+	Cluster  string    `json:"cluster_id"`
+	Written  time.Time `json:"written"`
+	Deletion *Deletion `json:"deletion,omitempty"`
+	Removal  *Removal  `json:"removal,omitempty"`
+	Restore  *Restore  `json:"restore,omitempty"`
+	// LeftOut is the reason why the record does not apply any more. It is empty while the record applies.
+	LeftOut string `json:"left_out,omitempty"`
+
+	// Damage says why the object is no valid record. All other fields are then empty.
+	Damage error `json:"-"`
+	// listed is the entry under which Read found the record.
+	listed objects.Entry
+}
+
+// Deletion is the deletion of a service, or of a whole tenant if Service is empty.
+type Deletion struct {
+	Tenant  string `json:"tenant"`
+	Service string `json:"service,omitempty"`
+	// Until is the cutoff in Unix milliseconds. The deletion covers the blocks whose ids are not newer.
+	Until uint64 `json:"until"`
+}
+
+// Cutoff returns Until as a time.
+func (d Deletion) Cutoff() time.Time { return time.UnixMilli(int64(d.Until)).UTC() }
+
+func (d Deletion) String() string {
+	tenant := fmt.Sprintf("tenant %q up to %s", d.Tenant, d.Cutoff().Format(time.RFC3339Nano))
+	if d.Service == "" {
+		return tenant
+	}
+	return fmt.Sprintf("service %q of %s", d.Service, tenant)
+}
+
+// Removal is an operator's removal of a block from the index.
+type Removal struct {
+	Tenant string `json:"tenant,omitempty"`
+	Shard  uint32 `json:"shard"`
+	Block  string `json:"block"`
+	Object string `json:"object"`
+	// ObjectWritten is the object's modification time at the removal. It is zero if the bucket lacked the object.
+	ObjectWritten time.Time `json:"object_written,omitzero"`
+	// ObjectKept is set if the object existed, and got no tombstone.
+	ObjectKept bool `json:"object_kept,omitempty"`
+	// Duplicate is set if the block was removed because other blocks have all its profiles.
+	Duplicate bool `json:"duplicate,omitempty"`
+}
+
+// Covers reports whether the removal applies to an object of its name with the given modification time. It does not
+// apply to a good copy that an operator has put back. Some responses of a bucket round that time to seconds.
+func (r Removal) Covers(modified time.Time) bool { return modified.Sub(r.ObjectWritten) < time.Second }
+
+// Restore is the completed restore that has created the record's cluster.
+type Restore struct {
+	// Backup is the backup's id. Ids sort by time.
+	Backup string `json:"backup"`
+	Place  string `json:"place"`
+}
+
+// ID identifies a record. It is a checksum of what the record is about, so a repeat writes the same object, and damage to
+// a name or a cutoff is found.
+func (r Record) ID() string {
+	var kind, subject string
+	switch {
+	case r.Deletion != nil:
+		kind = "deletion"
+		subject = fmt.Sprintf("%x %x %d", r.Deletion.Tenant, r.Deletion.Service, r.Deletion.Until)
+	case r.Removal != nil:
+		kind = "removal"
+		subject = fmt.Sprintf("%x %d %s", r.Removal.Tenant, r.Removal.Shard, r.Removal.Block)
+	case r.Restore != nil:
+		kind = "restore"
+		subject = r.Cluster + " " + r.Restore.Backup
+	}
+	return fmt.Sprintf("%s-%.10x", kind, sha256.Sum256([]byte(subject)))
+}
+
+// IsOf reports whether a cluster has written the record, or was restored from the cluster that did.
+func (r Record) IsOf(c *clusterv1.Cluster) bool {
+	return r.Cluster == c.GetClusterId() || r.Cluster == c.GetRestoration().GetClusterId()
+}
+
+// Name returns the name of a record's object.
+func Name(id string) string { return Prefix + id + suffix }
+
+// Put writes a record, and replaces the one with the same id.
+func Put(ctx context.Context, bucket objects.Bucket, id string, r Record) error {
+	content, err := json.MarshalIndent(r, "", "  ")
+	if err != nil {
+		return err
+	}
+	return bucket.Put(ctx, Name(id), append(content, '\n'))
+}
+
+// Get reads one record. A damaged record is no error: see Record.Damage.
+func Get(ctx context.Context, bucket objects.Bucket, id string) (r Record, err error) {
+	content, err := bucket.Get(ctx, Name(id), bytesMax)
+	if errors.Is(err, objects.ErrTooLarge) {
+		return Record{Damage: err}, nil
+	}
+	if err != nil {
+		return Record{}, err
+	}
+	if err := json.Unmarshal(content, &r); err != nil {
+		return Record{Damage: err}, nil
+	}
+	misnamed := r.Removal != nil && !strings.Contains(r.Removal.Object, r.Removal.Block)
+	if r.LeftOut == "" && (r.ID() != id || misnamed) {
+		return Record{Damage: errors.New("its content does not match its name")}, nil
+	}
+	return r, nil
+}
+
+// Set holds records by id.
+type Set map[string]Record
+
+// Read returns all records of a bucket. It takes those that have not changed from an earlier result, which may be nil.
+func Read(ctx context.Context, bucket objects.Bucket, earlier Set) (Set, error) {
+	all := Set{}
+	var changed []objects.Entry
+	for entry, err := range bucket.List(ctx, objects.ListOptions{Prefix: Prefix, Delimited: true}) {
+		if err != nil {
+			return nil, err
+		}
+		switch known, found := earlier[idOf(entry)]; {
+		case !strings.HasSuffix(entry.Name, suffix):
+		case found && known.listed.Size == entry.Size && known.listed.Modified.Equal(entry.Modified):
+			all[idOf(entry)] = known
+		default:
+			changed = append(changed, entry)
+		}
+	}
+	read := make([]*Record, len(changed))
+	reads, ctx := errgroup.WithContext(ctx)
+	reads.SetLimit(readsMax)
+	for i, entry := range changed {
+		reads.Go(func() error {
+			r, err := Get(ctx, bucket, idOf(entry))
+			if errors.Is(err, objects.ErrNotFound) { // The record has ended since the listing.
+				return nil
+			}
+			r.listed = entry
+			read[i] = &r
+			return err
+		})
+	}
+	if err := reads.Wait(); err != nil {
+		return nil, err
+	}
+	for _, r := range read {
+		if r != nil {
+			all[idOf(r.listed)] = *r
+		}
+	}
+	return all, nil
+}
+
+func idOf(entry objects.Entry) string {
+	return strings.TrimSuffix(strings.TrimPrefix(entry.Name, Prefix), suffix)
+}

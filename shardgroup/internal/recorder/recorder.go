@@ -1,0 +1,207 @@
+// Package recorder writes the bucket's records of deletions, removals and restores, and keeps them in line with the
+// groups that the node leads. Package internal/records has their format and their rules.
+package recorder
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/internal/records"
+	"github.com/skerrydb/skerry/proto/blockobject"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/owner"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// writeTimeout bounds the requests for one record, so that a caller learns the bucket's error before its own deadline.
+const writeTimeout = 3 * time.Second
+
+// Options holds the settings and dependencies of a Recorder.
+type Options struct {
+	Groups  groups.Groups
+	Cluster *cluster.Cluster
+	Bucket  *owner.Bucket
+	// Interval is the time between two searches for deletions without a record.
+	Interval time.Duration
+}
+
+// Recorder writes records. It writes nothing unless the node has a bucket that its cluster owns.
+type Recorder struct {
+	options Options
+	log     *zap.Logger
+	wake    chan struct{}
+
+	mu sync.Mutex
+	// known holds the records of the last listing, and those that this node has written since.
+	known records.Set
+	// complete is true for the led groups whose deletions all have a record. failure is why others have none.
+	complete map[uint64]bool
+	failure  error
+}
+
+// New returns a Recorder. The caller must run it once the node has a bucket.
+func New(options Options, log *zap.Logger) *Recorder {
+	return &Recorder{options: options, log: log, wake: make(chan struct{}, 1), known: records.Set{}, complete: map[uint64]bool{}}
+}
+
+func (r *Recorder) cluster() *clusterv1.Cluster {
+	c, _ := r.options.Cluster.Watch()
+	return c
+}
+
+func (r *Recorder) lookUp(id string) (records.Record, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	record, found := r.known[id]
+	return record, found
+}
+
+// asOwner calls write if the cluster owns the node's bucket.
+func (r *Recorder) asOwner(ctx context.Context, write func(context.Context, objects.Bucket) error) error {
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+	store, err := r.options.Bucket.Owned(ctx)
+	if store == nil {
+		return err
+	}
+	return write(ctx, store)
+}
+
+// create writes a new record of this cluster.
+func (r *Recorder) create(ctx context.Context, store objects.Bucket, record records.Record) error {
+	record.Cluster = r.cluster().GetClusterId()
+	record.Written = time.Now().UTC()
+	return r.put(ctx, store, record.ID(), record)
+}
+
+func (r *Recorder) put(ctx context.Context, store objects.Bucket, id string, record records.Record) error {
+	if err := records.Put(ctx, store, id, record); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.known[id] = record
+	return nil
+}
+
+// Deleted records a deletion that a group has applied.
+func (r *Recorder) Deleted(ctx context.Context, deletion records.Deletion) error {
+	return r.asOwner(ctx, func(ctx context.Context, store objects.Bucket) error {
+		return r.create(ctx, store, records.Record{Deletion: &deletion})
+	})
+}
+
+// Removing records that a listed block is about to be removed.
+func (r *Recorder) Removing(ctx context.Context, block *metastorev1.BlockMeta, cause nodev1.RemovalCause, keepsObject bool) error {
+	id, err := metastorev1.ParseID(block.GetId())
+	if err != nil {
+		return err
+	}
+	name := blockobject.Of(block.TenantName(), block.GetShard(), block.GetCompactionLevel(), id).Name()
+	return r.asOwner(ctx, func(ctx context.Context, store objects.Bucket) error {
+		object, err := store.Attributes(ctx, name)
+		if err != nil && !errors.Is(err, objects.ErrNotFound) && !errors.Is(err, objects.ErrName) {
+			return err
+		}
+		return r.create(ctx, store, records.Record{Removal: &records.Removal{
+			Tenant: block.TenantName(), Shard: block.GetShard(), Block: block.GetId(), Object: name,
+			ObjectWritten: object.Modified.UTC(), ObjectKept: keepsObject && err == nil,
+			Duplicate: cause == nodev1.RemovalCause_REMOVAL_CAUSE_DUPLICATE,
+		}})
+	})
+}
+
+// Listed ends the record of a block's removal, because the index has the block. It makes no request unless the node knows
+// such a record. If it fails, or does not know the record yet, a later review ends it.
+func (r *Recorder) Listed(ctx context.Context, tenant string, shard uint32, block string) {
+	id := records.Record{Removal: &records.Removal{Tenant: tenant, Shard: shard, Block: block}}.ID()
+	if record, found := r.lookUp(id); found && record.LeftOut == "" {
+		r.warn(ctx, r.end(ctx, id))
+	}
+}
+
+func (r *Recorder) end(ctx context.Context, id string) error {
+	return r.asOwner(ctx, func(ctx context.Context, store objects.Bucket) error {
+		if err := store.Delete(ctx, records.Name(id)); err != nil && !errors.Is(err, objects.ErrNotFound) {
+			return err
+		}
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(r.known, id)
+		return nil
+	})
+}
+
+// Restored records the restore that has created the cluster, if there was one. Call it only once that restore is
+// complete. If it fails, a later review writes the record.
+func (r *Recorder) Restored(ctx context.Context) {
+	c := r.cluster()
+	from := c.GetRestoration()
+	record := records.Record{Cluster: c.GetClusterId(), Restore: &records.Restore{Backup: from.GetBackupId(), Place: from.GetPlace()}}
+	if known, found := r.lookUp(record.ID()); found && known.Damage == nil || from == nil || from.GetClusterId() == c.GetClusterId() {
+		return
+	}
+	r.warn(ctx, r.asOwner(ctx, func(ctx context.Context, store objects.Bucket) error { return r.create(ctx, store, record) }))
+}
+
+func (r *Recorder) warn(ctx context.Context, err error) {
+	if err != nil && ctx.Err() == nil {
+		r.log.Warn("the bucket's records cannot be brought up to date, will try again", zap.Error(err))
+	}
+}
+
+// read returns the record that an operator's request names.
+func (r *Recorder) read(ctx context.Context, id string) (records.Record, error) {
+	store := r.options.Bucket.Store()
+	if store == nil {
+		return records.Record{}, fmt.Errorf("%w: node %s has no bucket, so it cannot read %.80q: start all nodes with the -storage settings",
+			fault.ErrUnwise, r.options.Cluster.ID(), records.Name(id))
+	}
+	record, err := records.Get(ctx, store, id)
+	if err != nil {
+		return record, fmt.Errorf("%w: node %s cannot read %.80q in %s: %v; run skerry check bucket with the node's settings",
+			fault.ErrUnwise, r.options.Cluster.ID(), records.Name(id), store, err)
+	}
+	return record, nil
+}
+
+// Deletion returns the deletion of a record. Callers name a record instead of a cutoff, so that a router without
+// -tenants.allow-delete can only repeat a deletion.
+func (r *Recorder) Deletion(ctx context.Context, id string) (*raftlogv1.DeletedService, error) {
+	record, err := r.read(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	d := record.Deletion
+	if d == nil || record.LeftOut != "" {
+		return nil, fmt.Errorf("%w: %s is damaged, was left out, or is not the record of a deletion", fault.ErrBadRequest, records.Name(id))
+	}
+	return &raftlogv1.DeletedService{Tenant: d.Tenant, Service: d.Service, Until: d.Until}, nil
+}
+
+// LeaveOut marks a record, so that it does not apply any more.
+func (r *Recorder) LeaveOut(ctx context.Context, id, reason string) error {
+	record, err := r.read(ctx, id)
+	if err != nil {
+		return err
+	}
+	store, err := r.options.Bucket.Owned(ctx)
+	if store == nil {
+		return errors.Join(fmt.Errorf("%w: only the bucket's owner can leave a record out: first run skerry dlq take-over", fault.ErrUnwise), err)
+	}
+	record.LeftOut = fault.Reportable(reason)
+	record.Damage = nil
+	r.log.Info("leaving out a record of the bucket", zap.String("record", id), zap.String("reason", record.LeftOut))
+	return r.put(ctx, store, id, record)
+}
